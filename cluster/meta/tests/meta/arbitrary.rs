@@ -21,13 +21,19 @@ pub fn store_id(number: u16) -> StoreId {
     StoreId::new(number).expect("a valid store ID")
 }
 
+/// Cluster versions that the first release supports.
+pub const FIRST_RELEASE: Versions = Versions {
+    oldest: 1,
+    newest: 1,
+};
+
 pub fn node(number: u64) -> NodeInfo {
     NodeInfo {
         id: node_id(number),
         name: format!("dunlin-{number}"),
         addresses: vec![format!("dunlin-{number}.example:7883")],
         zone: "north".into(),
-        versions: Versions::SUPPORTED,
+        versions: FIRST_RELEASE,
     }
 }
 

@@ -8,7 +8,7 @@ use dunlin_meta::{
     UnixTime, Versions, next_batch,
 };
 
-use crate::arbitrary::{TOKEN, cluster, node, node_id, store_id};
+use crate::arbitrary::{FIRST_RELEASE, TOKEN, cluster, node, node_id, store_id};
 
 const CLIENT: ClientHash = ClientHash([1; 16]);
 
@@ -590,10 +590,7 @@ fn the_cluster_version_requires_support_by_all_members() {
     log.command(1, Command::Version { version })
         .expect("all understand it");
     assert_eq!(log.state.version(), 2);
-    assert_eq!(
-        restart(&mut log, 2, Versions::SUPPORTED).map(|_| vec![]),
-        too_old
-    );
+    assert_eq!(restart(&mut log, 2, FIRST_RELEASE).map(|_| vec![]), too_old);
     assert_eq!(
         log.state.member(by).expect("a member").status,
         MemberStatus::Starting
