@@ -2,11 +2,24 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use dunlin_time::Monotonic;
+use dunlin_time::{Clock, Monotonic};
 use tokio::sync::Notify;
 
 /// Disconnect reason that clients get while this node is disconnected from its cluster.
 pub const NODE_ISOLATED: &str = "this node is disconnected from its cluster";
+
+/// Whether a node may serve its clients at the moment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ServiceState {
+    /// The node serves its clients.
+    Serving,
+    /// The node's lease has expired according to the system clock, but not according to the monotonic clock. Either
+    /// the machine was suspended, or its system clock was adjusted. Connections stay open, but neither read nor write
+    /// until the lease is renewed or expires.
+    Paused,
+    /// The cluster may treat the node as failed. Connections are closed with [`NODE_ISOLATED`] as the reason.
+    Expired,
+}
 
 pub(crate) struct Availability {
     shutting_down: AtomicBool,
@@ -14,6 +27,8 @@ pub(crate) struct Availability {
     shutdown_started: Notify,
     /// End of the period in which this cluster node may serve clients, in milliseconds of [`Monotonic`].
     serve_until: AtomicU64,
+    /// Time of the system clock from which the node pauses, in milliseconds since 1970. `u64::MAX` without a lease.
+    pause_at: AtomicU64,
 }
 
 impl Availability {
@@ -22,6 +37,7 @@ impl Availability {
             shutting_down: AtomicBool::new(false),
             shutdown_started: Notify::new(),
             serve_until: AtomicU64::new(u64::MAX),
+            pause_at: AtomicU64::new(u64::MAX),
         }
     }
 
@@ -47,7 +63,43 @@ impl Availability {
         }
     }
 
-    pub fn may_serve(&self, now: Monotonic) -> bool {
-        now.0 < self.serve_until.load(Ordering::Relaxed)
+    pub fn pause_at(&self, system_ms: u64) {
+        if self.pause_at.load(Ordering::Relaxed) != system_ms {
+            // A thread that sees the end of a pause also sees a `serve_until` that was set before.
+            self.pause_at.store(system_ms, Ordering::Release);
+        }
+    }
+
+    pub fn state(&self, now: Monotonic, clock: &Clock) -> ServiceState {
+        let pause_at = self.pause_at.load(Ordering::Acquire);
+        if now.0 >= self.serve_until.load(Ordering::Relaxed) {
+            ServiceState::Expired
+        } else if pause_at != u64::MAX && clock.system_ms() >= pause_at {
+            ServiceState::Paused
+        } else {
+            ServiceState::Serving
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dunlin_time::{ManualClock, WallTime};
+
+    use super::*;
+
+    #[test]
+    fn a_jump_of_the_system_clock_pauses_only_nodes_with_a_lease() {
+        let manual = Box::leak(Box::new(ManualClock::at(WallTime(1_000))));
+        let (clock, availability) = (Clock::manual(manual), Availability::new());
+        let state = |now| availability.state(Monotonic(now), &clock);
+        manual.set_system_clock(60_000);
+        assert_eq!(state(0), ServiceState::Serving);
+        availability.serve_until(Monotonic(10_000));
+        availability.pause_at(70_000);
+        assert_eq!(state(0), ServiceState::Serving);
+        manual.set_system_clock(70_000);
+        assert_eq!(state(0), ServiceState::Paused);
+        assert_eq!(state(10_000), ServiceState::Expired);
     }
 }

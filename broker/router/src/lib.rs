@@ -48,7 +48,7 @@ mod settings;
 mod store_log;
 mod subscriptions;
 
-pub use availability::NODE_ISOLATED;
+pub use availability::{NODE_ISOLATED, ServiceState};
 pub use lifecycle::attach::Attached;
 pub use lifecycle::detach::DetachRequest;
 pub use memory::{MemoryBudget, MemoryPressure};

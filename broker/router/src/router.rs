@@ -13,7 +13,7 @@ use dunlin_session::SessionId;
 use dunlin_time::{Clock, Monotonic, Now};
 use dunlin_topic::SubscriptionBuf;
 
-use crate::availability::Availability;
+use crate::availability::{Availability, ServiceState};
 use crate::memory::MemoryPressure;
 use crate::ports::{Barrier, Cluster, LocalMembers, Store};
 use crate::queues::capacity::Capacity;
@@ -308,10 +308,21 @@ impl Router {
         self.availability.serve_until(until);
     }
 
-    /// Returns whether this node may serve clients now. If not, their connections are closed with
-    /// [`NODE_ISOLATED`](crate::NODE_ISOLATED) as the reason.
+    /// Sets the time of the system clock, in milliseconds since 1970, from which this node is
+    /// [paused](ServiceState::Paused). `u64::MAX` means never.
+    pub fn pause_at(&self, system_ms: u64) {
+        self.availability.pause_at(system_ms);
+    }
+
+    /// Returns whether this node serves its clients, pauses or closes their connections. In a cluster, this reads the
+    /// system clock, so call it once for a batch of messages.
+    pub fn service_state(&self, now: Monotonic) -> ServiceState {
+        self.availability.state(now, &self.clock)
+    }
+
+    /// Returns whether this node may serve clients now, see [`service_state`](Self::service_state).
     pub fn may_serve(&self, now: Monotonic) -> bool {
-        self.availability.may_serve(now)
+        self.service_state(now) == ServiceState::Serving
     }
 
     /// Closes the connections of all sessions. New connections are still accepted.

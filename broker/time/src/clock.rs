@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use crate::boot_time::boot_time_ms;
 use crate::now::{Monotonic, Now, WallTime, milliseconds};
 
 /// A clock. Its copies show the same time, so each thread can have one. Callers pass the current time to the protocol
@@ -27,6 +28,19 @@ pub struct ClockReading {
     pub system_ms: u64,
 }
 
+/// The time of three clocks at one moment. They advance differently while a machine is suspended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ClockSample {
+    /// Time of the monotonic clock, which stops while the machine is suspended.
+    pub monotonic: Monotonic,
+    /// Time of the boot clock in milliseconds. It counts a suspension that the kernel knows about, but not the time
+    /// in which a hypervisor has stopped a virtual machine.
+    pub boot_ms: u64,
+    /// Time of the system clock in milliseconds since 1970-01-01 UTC. It jumps after a suspension, and when it is
+    /// adjusted.
+    pub system_ms: u64,
+}
+
 /// Longest plausible time between the end of a process and the start of the next one. A larger difference means that
 /// the system clock was adjusted.
 const MAX_DOWNTIME: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -37,6 +51,8 @@ pub struct ManualClock {
     monotonic: AtomicU64,
     wall: AtomicU64,
     system_ms: AtomicU64,
+    /// Total time in which the simulated kernel was suspended.
+    suspended_ms: AtomicU64,
 }
 
 impl Clock {
@@ -86,10 +102,29 @@ impl Clock {
     pub fn read(&self) -> ClockReading {
         ClockReading {
             wall: self.now().wall,
-            system_ms: match self.0 {
-                Source::System(..) => system_time_ms(),
-                Source::Manual(manual) => manual.system_ms.load(Ordering::Relaxed),
-            },
+            system_ms: self.system_ms(),
+        }
+    }
+
+    /// Returns the time of the system clock in milliseconds since 1970-01-01 UTC.
+    pub fn system_ms(&self) -> u64 {
+        match self.0 {
+            Source::System(..) => system_time_ms(),
+            Source::Manual(manual) => manual.system_ms.load(Ordering::Relaxed),
+        }
+    }
+
+    /// Reads the monotonic clock, the boot clock and the system clock.
+    pub fn sample(&self) -> ClockSample {
+        let monotonic = self.now().monotonic;
+        let boot_ms = match self.0 {
+            Source::System(..) => boot_time_ms(),
+            Source::Manual(manual) => monotonic.0 + manual.suspended_ms.load(Ordering::Relaxed),
+        };
+        ClockSample {
+            monotonic,
+            boot_ms,
+            system_ms: self.system_ms(),
         }
     }
 }
@@ -126,6 +161,7 @@ impl ManualClock {
             monotonic: AtomicU64::new(0),
             wall: AtomicU64::new(wall.0),
             system_ms: AtomicU64::new(wall.0),
+            suspended_ms: AtomicU64::new(0),
         }
     }
 
@@ -151,6 +187,14 @@ impl ManualClock {
         let passed = milliseconds(duration);
         for clock in [&self.monotonic, &self.wall, &self.system_ms] {
             clock.fetch_add(passed, Ordering::Relaxed);
+        }
+    }
+
+    /// Simulates a suspension that the kernel knows about: only the boot clock and the system clock advance. For a
+    /// virtual machine that its hypervisor has stopped, use [`set_system_clock`](Self::set_system_clock).
+    pub fn suspend(&self, duration: Duration) {
+        for clock in [&self.suspended_ms, &self.system_ms] {
+            clock.fetch_add(milliseconds(duration), Ordering::Relaxed);
         }
     }
 

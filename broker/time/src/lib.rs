@@ -9,14 +9,16 @@
 //! A restarted process continues where the last one stopped ([`Clock::resume`]), and adds the downtime according to the
 //! system clock. It adds nothing if the system clock went back, or forward by more than a year, because it was adjusted
 //! then. Wall-clock time may therefore differ from the date. Time during which the machine is suspended doesn't count.
+//! Code that must notice a suspension, such as the lease of a cluster node, compares [`ClockSample`]s.
 //!
 //! Start reading at [`Clock`].
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 
+mod boot_time;
 mod clock;
 mod now;
 mod wheel;
 
-pub use clock::{Clock, ClockReading, ManualClock};
+pub use clock::{Clock, ClockReading, ClockSample, ManualClock};
 pub use now::{Monotonic, Now, WallTime};
 pub use wheel::{TimerKey, TimerWheel};

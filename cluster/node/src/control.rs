@@ -5,5 +5,6 @@ mod channel;
 pub(crate) mod effects;
 pub(crate) mod event_loop;
 pub(crate) mod local_member;
+mod pauses;
 mod peer_info;
 pub(crate) mod service;

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use dunlin_codec::ReasonCode;
 use dunlin_metrics::Counter;
-use dunlin_router::{ANY_CONNECTION, ConnectionDetails, Control, NODE_ISOLATED};
+use dunlin_router::{ANY_CONNECTION, ConnectionDetails, Control, NODE_ISOLATED, ServiceState};
 use dunlin_session::Failure;
 use dunlin_time::Monotonic;
 
@@ -19,6 +20,9 @@ use crate::worker::turn::Turn;
 /// to send its TCP ACK immediately, because many clients send the next acknowledgement only after that.
 const MAX_ACK_BYTES: usize = 16;
 
+/// Interval at which a connection checks whether its node is still [paused](ServiceState::Paused).
+const PAUSE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
 impl Connection {
     /// Handles everything that has happened since the connection was last polled, then writes once. Returns the reason
     /// when the connection must end.
@@ -29,11 +33,19 @@ impl Connection {
         let turn = &mut Turn::new(&worker, context, &mut out);
         let timers = &worker.timers;
         timers.clear_expired(&mut self.timer, turn.now.monotonic);
-        let outcome = if self.draining.is_active() {
-            self.drain(turn)
-        } else {
-            self.run_steps(turn)
-                .or_else(|reason| self.begin_close(turn, reason))
+        let outcome = match worker.router.service_state(turn.now.monotonic) {
+            ServiceState::Serving if self.draining.is_active() => self.drain(turn),
+            ServiceState::Serving => self
+                .run_steps(turn)
+                .or_else(|reason| self.begin_close(turn, reason)),
+            ServiceState::Paused => {
+                let next_check = turn.now.monotonic + PAUSE_CHECK_INTERVAL;
+                timers.arm(&mut self.timer, Some(next_check), turn.context.waker());
+                return Poll::Pending;
+            }
+            ServiceState::Expired => {
+                Err(Failure::new(ReasonCode::UseAnotherServer, NODE_ISOLATED).into())
+            }
         };
         if matches!(outcome, Ok(1..=MAX_ACK_BYTES)) && turn.out.is_empty() {
             self.socket.stream.acknowledge_now();
@@ -55,7 +67,7 @@ impl Connection {
 
     /// Reads and handles packets, then sends queued messages. Returns the number of bytes read from the client.
     fn run_steps(&mut self, turn: &mut Turn<'_, '_>) -> Result<usize, CloseReason> {
-        self.refresh(turn)?;
+        self.client.refresh(turn.now.monotonic);
         self.check_deadlines(turn)?;
         self.unblock(turn)?;
         let read = self.read(turn)?;
@@ -70,17 +82,6 @@ impl Connection {
             .suppress_delivery_wakeups(&self.client.session, turn.context);
         self.client.check_plugin_time(turn)?;
         Ok(read)
-    }
-
-    /// Applies the current access rules. Fails if this node may no longer serve clients because it is isolated from the
-    /// cluster.
-    fn refresh(&mut self, turn: &Turn<'_, '_>) -> Result<(), Failure> {
-        let now = turn.now.monotonic;
-        if !turn.worker.router.may_serve(now) {
-            return Err(Failure::new(ReasonCode::UseAnotherServer, NODE_ISOLATED));
-        }
-        self.client.refresh(now);
-        Ok(())
     }
 
     fn check_deadlines(&mut self, turn: &mut Turn<'_, '_>) -> Result<(), CloseReason> {
@@ -225,7 +226,7 @@ impl Connection {
 
     /// Handles some of the packets that the client sent before the connection ended, then yields to other connections.
     fn drain(&mut self, turn: &mut Turn<'_, '_>) -> Result<usize, CloseReason> {
-        self.refresh(turn)?;
+        self.client.refresh(turn.now.monotonic);
         self.unblock(turn)?;
         if self.publisher.back_pressure.is_blocked() || self.read_more(turn)? {
             turn.schedule_next();

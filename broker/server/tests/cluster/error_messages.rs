@@ -75,5 +75,5 @@ fn a_copied_data_directory_stops_the_earlier_node() {
     let words = "was its data directory copied? Stop one";
     nodes[0].expect_log(words);
     nodes[2].expect_log(words);
-    nodes[2].expect_log("lost the majority of the cluster");
+    nodes[2].expect_log("disconnecting all clients");
 }

@@ -45,4 +45,5 @@ mod stored;
 mod subscriber;
 #[path = "../support/mod.rs"]
 mod support;
+mod suspended;
 mod trust;

@@ -305,8 +305,8 @@ impl Metadata {
             }
         }
         if self.shutdown_deadline.is_none() {
-            let until = self.lease.until(&self.consensus, me);
-            self.member.serve_until(until);
+            let end = self.lease.end(&self.consensus, me, self.member.now());
+            self.member.serve_until(end);
         }
     }
 

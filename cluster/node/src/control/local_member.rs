@@ -13,10 +13,11 @@ use dunlin_meta::{
 };
 use dunlin_peer::Transport;
 use dunlin_router::{NODE_ISOLATED, Router};
-use dunlin_time::Monotonic;
+use dunlin_time::{ClockSample, Monotonic};
 
 use crate::control::channel::ControlChannel;
 use crate::control::effects::{Effects, live_peers};
+use crate::control::pauses::Pauses;
 use crate::control::service::{Service, ServiceChange};
 use crate::frames::control::ControlFrame;
 use crate::joining::tokens::{admitted_nodes, use_up_later};
@@ -24,6 +25,7 @@ use crate::messages::barriers::SubscriptionBarriers;
 use crate::messages::retained::RetainedSync;
 use crate::metadata::consensus::{Committed, ConsensusHandler, Outgoing};
 use crate::metadata::error::{MetadataError, Unreadable};
+use crate::metadata::lease::LeaseEnd;
 use crate::metadata::proposals::Proposals;
 use crate::metadata::reports::AppliedReports;
 use crate::metadata::snapshots::SnapshotTransfers;
@@ -39,6 +41,7 @@ pub(crate) struct LocalMember {
     pub barriers: SubscriptionBarriers,
     pub retained_sync: RetainedSync,
     service: Service,
+    pauses: Pauses,
     router: Arc<Router>,
     transport: Arc<dyn Transport>,
     channel: ControlChannel,
@@ -68,6 +71,7 @@ impl LocalMember {
             effects,
             retained_sync: RetainedSync::new(router.clone(), transport.clone()),
             service: Service::new(),
+            pauses: Pauses::default(),
             router,
             channel: ControlChannel::new(me, transport.clone()),
             transport,
@@ -81,8 +85,8 @@ impl LocalMember {
         self.proposals.node_id()
     }
 
-    pub fn now(&self) -> Monotonic {
-        self.router.now().monotonic
+    pub fn now(&self) -> ClockSample {
+        self.effects.routing.clock.sample()
     }
 
     pub fn service(&self) -> &Service {
@@ -212,9 +216,9 @@ impl LocalMember {
         self.router.serve_until(Monotonic::default());
     }
 
-    /// Allows this node to serve clients until this time, if the metadata log has marked it as
-    /// ready.
-    pub fn serve_until(&mut self, until: Monotonic) {
+    /// Allows this node to serve clients until its lease ends, if the metadata log has marked it
+    /// as ready.
+    pub fn serve_until(&mut self, end: LeaseEnd) {
         // A node without a link to another live node must not serve clients, because it may not
         // know that other nodes have taken over its client IDs.
         let may_serve = self.effects.is_ready
@@ -224,28 +228,30 @@ impl LocalMember {
             !may_serve || self.state_machine.owns_its_store(),
             "each session store has one owner: this node serves clients, but another node owns its store"
         );
-        let until = if may_serve { until } else { Monotonic(0) };
+        let until = if may_serve { end.until } else { Monotonic(0) };
         self.router.serve_until(until);
-        let serves = until > self.now();
-        match self.service.update(serves) {
+        self.router.pause_at(end.pause_at_ms);
+        let now = self.now();
+        let has_pause_ended = self.pauses.update(LeaseEnd { until, ..end }, now);
+        let change = self.service.update(until > now.monotonic);
+        match change {
             Some(ServiceChange::Interrupted) => {
                 if !self.proposals.is_partitioned {
                     let state = self.state_machine.state();
                     let missing = unreachable_members(state, &self.transport.status());
-                    tracing::warn!(
-                        ?missing,
-                        "lost the majority of the cluster, disconnecting all clients until it is back"
-                    );
+                    self.pauses.log_interruption(&missing, now);
                 }
                 self.router
                     .close_connections(ReasonCode::UseAnotherServer, NODE_ISOLATED);
             }
             Some(ServiceChange::Resumed) => {
                 tracing::info!("reconnected to the majority of the cluster");
-                let has_session = |client_id: &str| self.router.session(client_id).is_some();
-                self.effects.wills.publish_orphaned(has_session);
             }
             None => {}
+        }
+        if has_pause_ended || change == Some(ServiceChange::Resumed) {
+            let has_session = |client_id: &str| self.router.session(client_id).is_some();
+            self.effects.wills.publish_orphaned(has_session);
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use dunlin_meta::{ClusterState, NodeId, Refusal};
 use dunlin_peer::{Authority, Transport, TrustBundle};
-use dunlin_time::Clock;
+use dunlin_time::{Clock, Monotonic};
 
 use crate::control::channel::ControlChannel;
 use crate::frames::control::ControlFrame;
@@ -26,6 +26,9 @@ pub(crate) struct PeerInfo {
     clock_sent: Option<Instant>,
     /// Difference between the clock of each other node and this node's clock, in milliseconds.
     pub clock_offsets_ms: HashMap<NodeId, i64>,
+    /// System time that each other member has reported last, and when the report arrived. Kept while
+    /// there is no link.
+    reported_times: HashMap<NodeId, (u64, Monotonic)>,
     /// Cluster members reported by other nodes that are not in this node's metadata log yet.
     reported_members: BTreeSet<NodeId>,
 }
@@ -45,6 +48,7 @@ impl PeerInfo {
             clock,
             clock_sent: None,
             clock_offsets_ms: HashMap::new(),
+            reported_times: HashMap::new(),
             reported_members: BTreeSet::new(),
         }
     }
@@ -80,6 +84,8 @@ impl PeerInfo {
     /// system time to other nodes.
     pub fn tick(&mut self, voters: &[NodeId], state: &ClusterState, now: Instant) {
         self.resolve_reported_members(state);
+        self.reported_times
+            .retain(|node, _| state.member(*node).is_ok());
         if voters.contains(&self.me) && self.credentials.authority().is_none() {
             let others = voters.iter().copied().filter(|voter| *voter != self.me);
             self.channel
@@ -99,7 +105,20 @@ impl PeerInfo {
         self.channel.send_to_all(state, &self.trust());
     }
 
-    /// Handles a frame about addresses, clocks or the certificate authority. Ignores other frames.
+    /// Records the system time of another node. Returns by how much more that node's clock has
+    /// advanced since its last report than this node's monotonic clock.
+    pub fn receive_time(&mut self, from: NodeId, unix_ms: u64) -> Duration {
+        let now = self.clock.sample();
+        let ahead = unix_ms.wrapping_sub(now.system_ms);
+        self.clock_offsets_ms.insert(from, ahead.cast_signed());
+        let last = self.reported_times.insert(from, (unix_ms, now.monotonic));
+        last.map_or(Duration::ZERO, |(last_ms, arrived_at)| {
+            let advanced = Duration::from_millis(unix_ms.saturating_sub(last_ms));
+            advanced.saturating_sub(now.monotonic - arrived_at)
+        })
+    }
+
+    /// Handles a frame about addresses or the certificate authority. Ignores other frames.
     pub fn receive(
         &mut self,
         from: NodeId,
@@ -113,10 +132,6 @@ impl PeerInfo {
             }
             ControlFrame::Member { node, addresses } => {
                 self.add_reported_member(node, addresses, state);
-            }
-            ControlFrame::Clock { unix_ms } => {
-                let ahead = unix_ms.wrapping_sub(self.clock.read().system_ms);
-                self.clock_offsets_ms.insert(from, ahead.cast_signed());
             }
             ControlFrame::Trust { certificates } => {
                 let certificates = certificates.into_iter().map(Into::into).collect();

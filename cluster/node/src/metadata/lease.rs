@@ -7,12 +7,19 @@
 //!
 //! The majority only responds if it has not elected another leader. So the next leader is elected
 //! after `t`. It waits for the duration of a lease before it marks any node as down.
+//!
+//! The monotonic clock stops while a machine is suspended, so a lease also ends by other clocks:
+//!
+//! | Clock that shows the end of the lease | Meaning | The node |
+//! |---|---|---|
+//! | Monotonic clock or boot clock | The time has passed | disconnects its clients |
+//! | Only the system clock, or that of another node | A suspension, or a clock was adjusted | pauses until the next renewal |
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use dunlin_meta::{ClusterState, Epoch, MemberStatus, NodeId};
-use dunlin_time::Monotonic;
+use dunlin_time::{ClockSample, Monotonic};
 
 use crate::metadata::consensus::Consensus;
 
@@ -26,6 +33,27 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 /// dropped.
 const MAX_PENDING_ROUNDS: usize = 16;
 
+/// Maximum number of this node's requests that wait for the leader's response. The oldest ones are
+/// dropped. A paused node sends one request per tick, so this number covers the duration of a lease.
+const MAX_OWN_REQUESTS: usize = 128;
+
+/// End of this node's lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct LeaseEnd {
+    /// Time at which the node disconnects its clients.
+    pub until: Monotonic,
+    /// Time of the system clock from which the node pauses, in milliseconds since 1970.
+    pub pause_at_ms: u64,
+}
+
+impl LeaseEnd {
+    /// End of a lease that does not expire.
+    pub const NEVER: LeaseEnd = LeaseEnd {
+        until: Monotonic(u64::MAX),
+        pause_at_ms: u64::MAX,
+    };
+}
+
 /// Lease request: the node, its epoch, and the time of the request on the node's own clock.
 type LeaseRequest = (NodeId, Epoch, u64);
 
@@ -33,8 +61,12 @@ type LeaseRequest = (NodeId, Epoch, u64);
 pub(crate) struct Lease {
     /// Time when this node last requested a lease.
     requested_at: Option<Monotonic>,
-    /// End of this node's lease.
-    until: Monotonic,
+    /// Times of this node's requests that were not granted yet, the oldest first.
+    own_requests: VecDeque<ClockSample>,
+    /// Time of the latest request that the leader has granted, at which this node's lease starts.
+    start: Option<ClockSample>,
+    /// Time that this node's clocks have missed according to other nodes, and when this was noticed.
+    missed: Option<(Duration, Monotonic)>,
     /// On the leader: lease requests received since the last heartbeat round.
     requests: Vec<LeaseRequest>,
     /// On the leader: numbers of unconfirmed heartbeat rounds, with the lease requests that wait
@@ -45,29 +77,78 @@ pub(crate) struct Lease {
 
 impl Lease {
     /// Returns the current time for a new lease request, or `None` if no request is due yet.
-    pub fn due(&mut self, now: Monotonic) -> Option<u64> {
+    pub fn due(&mut self, now: ClockSample) -> Option<u64> {
+        let end = self.own_end(now);
+        let is_paused = now.system_ms >= end.pause_at_ms && now.monotonic < end.until;
+        // The monotonic time identifies a request, so it must differ from that of the last one.
+        let interval = if is_paused {
+            Duration::from_millis(1)
+        } else {
+            RENEWAL_INTERVAL
+        };
         if self
             .requested_at
-            .is_some_and(|requested_at| now - requested_at < RENEWAL_INTERVAL)
+            .is_some_and(|requested_at| now.monotonic - requested_at < interval)
         {
             return None;
         }
-        self.requested_at = Some(now);
-        Some(now.0)
+        self.requested_at = Some(now.monotonic);
+        self.own_requests.push_back(now);
+        if self.own_requests.len() > MAX_OWN_REQUESTS {
+            self.own_requests.pop_front();
+        }
+        Some(now.monotonic.0)
     }
 
     /// Extends this node's lease after the leader has granted the request sent at this time.
     pub fn renew(&mut self, at: u64) {
-        self.until = self.until.max(Monotonic(at) + LEASE_DURATION);
+        let at = Monotonic(at);
+        while let Some(request) = self.own_requests.front().copied()
+            && request.monotonic <= at
+        {
+            self.own_requests.pop_front();
+            if request.monotonic == at {
+                self.start = Some(request);
+                self.missed.take_if(|(_, noticed_at)| *noticed_at < at);
+            }
+        }
+    }
+
+    /// Records that the clock of another node has advanced by `missed` more than this node's
+    /// monotonic clock. This machine may have been suspended for that long, so the time counts
+    /// against the lease until a later request is granted.
+    pub fn record_missed_time(&mut self, missed: Duration, now: Monotonic) {
+        if missed > MAX_CLOCK_DRIFT {
+            let known = self.missed.map_or(Duration::ZERO, |(known, _)| known);
+            self.missed = Some((known.max(missed), now));
+        }
     }
 
     /// Returns the end of this node's lease. The lease does not expire while this node is the only
     /// voter, because no other node can become leader.
-    pub fn until(&self, consensus: &Consensus, me: NodeId) -> Monotonic {
+    pub fn end(&self, consensus: &Consensus, me: NodeId, now: ClockSample) -> LeaseEnd {
         if consensus.is_leader() && consensus.voters_and_learners().0 == [me] {
-            Monotonic(u64::MAX)
+            LeaseEnd::NEVER
         } else {
-            self.until
+            self.own_end(now)
+        }
+    }
+
+    /// Returns the end of the lease that the leader has granted last.
+    fn own_end(&self, now: ClockSample) -> LeaseEnd {
+        let Some(start) = self.start else {
+            return LeaseEnd {
+                until: Monotonic(0),
+                ..LeaseEnd::NEVER
+            };
+        };
+        let elapsed = Duration::from_millis(now.boot_ms.saturating_sub(start.boot_ms));
+        let suspended = elapsed.saturating_sub(now.monotonic - start.monotonic);
+        let missed = self.missed.map_or(Duration::ZERO, |(missed, _)| missed);
+        let until_pause = LEASE_DURATION.saturating_sub(missed).as_millis() as u64;
+        LeaseEnd {
+            until: start.monotonic + LEASE_DURATION.saturating_sub(suspended),
+            pause_at_ms: start.system_ms.saturating_add(until_pause),
         }
     }
 
@@ -110,5 +191,74 @@ impl Lease {
             .drain(..answered)
             .flat_map(|(_, requested_at)| requested_at)
             .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dunlin_router::ServiceState::{self, Expired, Paused, Serving};
+    use dunlin_time::{Clock, ManualClock, WallTime};
+
+    use super::*;
+
+    const TICK: Duration = Duration::from_millis(100);
+    const MINUTE: Duration = Duration::from_secs(60);
+
+    /// Returns a lease that was just granted, with its clock.
+    fn granted() -> (Lease, &'static ManualClock, Clock) {
+        let manual = Box::leak(Box::new(ManualClock::at(WallTime(1_000_000))));
+        let (mut lease, clock) = (Lease::default(), Clock::manual(manual));
+        let at = lease.due(clock.sample()).expect("the first request");
+        lease.renew(at);
+        (lease, manual, clock)
+    }
+
+    fn state(lease: &Lease, clock: Clock) -> ServiceState {
+        let now = clock.sample();
+        match lease.own_end(now) {
+            end if now.monotonic >= end.until => Expired,
+            end if now.system_ms >= end.pause_at_ms => Paused,
+            _ => Serving,
+        }
+    }
+
+    #[test]
+    fn a_suspension_counts_against_the_lease() {
+        let (lease, manual, clock) = granted();
+        manual.suspend(Duration::from_secs(6));
+        assert_eq!(state(&lease, clock), Serving);
+        manual.advance(Duration::from_secs(4));
+        assert_eq!(state(&lease, clock), Expired);
+    }
+
+    #[test]
+    fn only_a_request_after_a_clock_jump_ends_the_pause() {
+        for is_own_clock in [true, false] {
+            let (mut lease, manual, clock) = granted();
+            manual.advance(RENEWAL_INTERVAL);
+            let before = lease.due(clock.sample()).expect("a request is due");
+            if is_own_clock {
+                manual.set_system_clock(clock.system_ms() + 60_000);
+            } else {
+                lease.record_missed_time(MINUTE, clock.now().monotonic);
+            }
+            lease.renew(before);
+            assert_eq!(state(&lease, clock), Paused);
+            manual.advance(TICK);
+            let after = lease
+                .due(clock.sample())
+                .expect("a paused node asks at once");
+            lease.renew(after);
+            assert_eq!(state(&lease, clock), Serving);
+        }
+    }
+
+    #[test]
+    fn setting_the_system_clock_back_does_not_extend_the_lease() {
+        let (lease, manual, clock) = granted();
+        manual.set_system_clock(0);
+        assert_eq!(state(&lease, clock), Serving);
+        manual.advance(LEASE_DURATION);
+        assert_eq!(state(&lease, clock), Expired);
     }
 }

@@ -47,6 +47,11 @@ impl Metadata {
                     self.lease.renew(asked_at);
                 }
             }
+            ControlFrame::Clock { unix_ms } => {
+                let missed = self.peer_info.receive_time(from, unix_ms);
+                self.lease
+                    .record_missed_time(missed, self.member.now().monotonic);
+            }
             frame => {
                 let (voters, _) = self.consensus.voters_and_learners();
                 let state = self.member.state_machine.state();

@@ -1,0 +1,72 @@
+//! Detection of periods in which this process did not run, so that the log names the real cause
+//! of an expired lease.
+
+use std::time::Duration;
+
+use dunlin_time::{ClockSample, Monotonic};
+
+use crate::metadata::lease::{LEASE_DURATION, LeaseEnd, MAX_CLOCK_DRIFT};
+
+/// Time between two turns of the metadata thread above which the process counts as stalled.
+const STALL_MS: u64 = 4_000;
+
+#[derive(Default)]
+pub(crate) struct Pauses {
+    /// Time of the boot clock at the last update, in milliseconds.
+    last_update_ms: Option<u64>,
+    /// Last time at which the process was found to be stalled or paused.
+    stalled_at: Option<Monotonic>,
+    /// Whether connections wait for the renewal of the lease.
+    is_paused: bool,
+}
+
+impl Pauses {
+    /// Checks the clocks, and logs the start and the end of a pause. Returns `true` if a pause has
+    /// ended because the lease was renewed.
+    pub fn update(&mut self, end: LeaseEnd, now: ClockSample) -> bool {
+        let last_ms = self.last_update_ms.replace(now.boot_ms);
+        let has_stalled = last_ms.is_some_and(|last| now.boot_ms.saturating_sub(last) > STALL_MS);
+        let remaining = end.until - now.monotonic;
+        let is_past_pause = now.system_ms >= end.pause_at_ms;
+        let was_paused = self.is_paused;
+        // A lease that just expires ends at about the same time on all clocks, which is no pause.
+        let margin = if was_paused {
+            Duration::ZERO
+        } else {
+            MAX_CLOCK_DRIFT
+        };
+        self.is_paused = is_past_pause && remaining > margin;
+        if has_stalled || self.is_paused {
+            self.stalled_at = Some(now.monotonic);
+        }
+        let has_ended = was_paused && !is_past_pause && !remaining.is_zero();
+        if self.is_paused && !was_paused {
+            tracing::info!(
+                "a clock has jumped ahead, so this machine may have been suspended: pausing clients until the lease is renewed"
+            );
+        } else if has_ended {
+            tracing::info!("lease renewed, serving clients again");
+        }
+        has_ended
+    }
+
+    /// Logs why this node disconnects its clients. `missing` describes the members to which it has
+    /// no link.
+    pub fn log_interruption(&self, missing: &[String], now: ClockSample) {
+        let is_recent = |at: Monotonic| now.monotonic - at < LEASE_DURATION;
+        if self.stalled_at.is_some_and(is_recent) {
+            tracing::warn!(
+                "the lease expired while this process or its machine was suspended or stalled, disconnecting all clients until the lease is renewed"
+            );
+        } else if missing.is_empty() {
+            tracing::warn!(
+                "the cluster has not renewed the lease of this node although all links are up, disconnecting all clients until it does: check the nodes for slow disks and overload"
+            );
+        } else {
+            tracing::warn!(
+                ?missing,
+                "lost the majority of the cluster, disconnecting all clients until it is back"
+            );
+        }
+    }
+}
