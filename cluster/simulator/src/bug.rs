@@ -61,6 +61,16 @@ pub enum Bug {
     FrameDuplicated,
     /// Frames arrive at another node in a different order than they were sent.
     FramesReordered,
+    /// The backup of a will on another node has the wrong topic, so no subscriber receives it if the client's node fails.
+    WillBackupCorrupted,
+    /// Nodes don't learn that they can remove the backup of a will, so they publish it when the client's node fails.
+    WillRemovalLost,
+    /// A normal DISCONNECT reaches the node as one that asks for the will to be published.
+    DisconnectKeepsWill,
+    /// Nodes don't notice that a client has closed its connection before CONNACK.
+    CloseNotNoticed,
+    /// The system clock doesn't jump when a suspended machine is resumed, so no clock shows that time has passed.
+    SystemClockStops,
 }
 
 /// Result of applying a bug to a frame that a node sends.
@@ -81,9 +91,10 @@ const BATCH: u8 = 1;
 const CONFIRMED: u8 = 2;
 const CLAIM: u8 = 16;
 const GRANTED: u8 = 17;
+const WILL_REMOVED: u8 = 25;
 
 impl Bug {
-    pub const ALL: [Bug; 26] = [
+    pub const ALL: [Bug; 31] = [
         Bug::VotesNotSynced,
         Bug::MessagesNotSynced,
         Bug::DirectoryNotSynced,
@@ -110,6 +121,11 @@ impl Bug {
         Bug::FrameLost,
         Bug::FrameDuplicated,
         Bug::FramesReordered,
+        Bug::WillBackupCorrupted,
+        Bug::WillRemovalLost,
+        Bug::DisconnectKeepsWill,
+        Bug::CloseNotNoticed,
+        Bug::SystemClockStops,
     ];
 
     /// Applies the bug to a frame that one node sends to another.
@@ -157,9 +173,24 @@ impl Bug {
                 put_bytes(&chunk, &mut frame);
                 TamperedFrame::Frame(frame.into())
             }
+            (Bug::WillBackupCorrupted, Channel::Messages, kind) if kind != BATCH => {
+                TamperedFrame::Frame(replace(&frame, b"$device/", b"$ignore/"))
+            }
+            (Bug::WillRemovalLost, Channel::Messages, WILL_REMOVED) => {
+                TamperedFrame::Frame(replace(&frame, b"device-", b"ignore-"))
+            }
             _ => TamperedFrame::Frame(frame),
         }
     }
+}
+
+/// Replaces the first occurrence of `old` in a frame.
+fn replace<const N: usize>(frame: &[u8], old: &[u8; N], new: &[u8; N]) -> Bytes {
+    let mut frame = frame.to_vec();
+    if let Some(at) = frame.windows(N).position(|part| part == old) {
+        frame[at..at + N].copy_from_slice(new);
+    }
+    frame.into()
 }
 
 /// Removes the first route, which describes a node's subscription, from a part of a metadata snapshot. An encoded route

@@ -8,6 +8,7 @@ use dunlin_topic::{TopicFilter, TopicName};
 
 use crate::counts::EventCounts;
 use crate::time::SimTime;
+use crate::violation::{Violation, ViolationKind};
 
 /// Index of a client's MQTT session, in the order in which the sessions of a run were created.
 pub type SessionIndex = usize;
@@ -212,7 +213,7 @@ impl Checker {
         index: SessionIndex,
         since: SimTime,
         now: SimTime,
-    ) -> Result<(), String> {
+    ) -> Result<(), Violation> {
         let session = &self.sessions[index];
         let due = self
             .recently_acknowledged
@@ -221,10 +222,10 @@ impl Checker {
         for (_, number) in due {
             let message = &self.messages[*number as usize];
             if session.missing_qos(*number, message) > Some(Qos::AtMostOnce) {
-                return Err(format!(
+                return Err(ViolationKind::MessageLate.because(format!(
                     "connected session {index} did not receive message {number}, which was acknowledged \
                      {MAX_DELIVERY_TIME:?} ago"
-                ));
+                )));
             }
         }
         Ok(())
@@ -246,19 +247,21 @@ impl Checker {
         number: u64,
         qos: Qos,
         retained: bool,
-    ) -> Result<(), String> {
+    ) -> Result<(), Violation> {
         let message = self.messages.get(number as usize);
-        let message =
-            message.ok_or_else(|| format!("session {index} received an unknown message"))?;
+        let message = message.ok_or_else(|| {
+            ViolationKind::ProtocolError
+                .because(format!("session {index} received an unknown message"))
+        })?;
         let session = &mut self.sessions[index];
         if retained {
             self.counts.add("retained messages delivered");
             session.retained.insert(number);
             return match message.retain {
                 Retain::Set => Ok(()),
-                _ => Err(format!(
+                _ => Err(ViolationKind::RetainedWrong.because(format!(
                     "session {index} received message {number} with RETAIN set, but it was published without"
-                )),
+                ))),
             };
         }
         self.counts.add("messages delivered");
@@ -279,10 +282,10 @@ impl Checker {
                 self.counts.add("QoS 1 messages delivered twice");
                 Ok(())
             } else {
-                Err(format!(
+                Err(ViolationKind::MessageTwice.because(format!(
                     "session {index} received message {number}, published with {:?}, twice with {qos:?}",
                     message.qos
-                ))
+                )))
             };
         }
         // If the publisher sends a message again, sessions that subscribed in the meantime, or with QoS 0, may receive
@@ -315,9 +318,9 @@ impl Checker {
             return if is_allowed {
                 Ok(())
             } else {
-                Err(format!(
+                Err(ViolationKind::MessageReordered.because(format!(
                     "session {index} received message {number} after message {newest}"
-                ))
+                )))
             };
         }
         *newest = number;
@@ -329,7 +332,7 @@ impl Checker {
     ///
     /// # Errors
     /// A message is missing. The error names the first one.
-    pub fn check(&mut self, without_faults: bool) -> Result<(), String> {
+    pub fn check(&mut self, without_faults: bool) -> Result<(), Violation> {
         for (index, session) in self.sessions.iter().enumerate() {
             if !session.is_open {
                 continue;
@@ -360,10 +363,10 @@ impl Checker {
                     publisher,
                     ..
                 } = message;
-                return Err(format!(
+                return Err(ViolationKind::MessageLost.because(format!(
                     "session {index} subscribed, but did not receive message {number} to {topic} with {qos:?} \
                      from session {publisher}"
-                ));
+                )));
             }
         }
         Ok(())
@@ -374,7 +377,7 @@ impl Checker {
     ///
     /// # Errors
     /// A message was lost or duplicated. The error names the first one.
-    pub fn check_shared(&self, without_faults: bool) -> Result<(), String> {
+    pub fn check_shared(&self, without_faults: bool) -> Result<(), Violation> {
         let messages = self.messages.iter().zip(0..);
         let shared = messages.filter(|(message, _)| {
             let is_kept = message.qos != Qos::AtMostOnce && message.retain != Retain::Clear;
@@ -402,9 +405,9 @@ impl Checker {
                 };
             let is_lost = receivers == 0 && have_stayed && self.sessions.iter().any(is_member);
             if is_lost || without_faults && receivers > 1 && message.qos == Qos::ExactlyOnce {
-                return Err(format!(
+                return Err(ViolationKind::SharedDelivery.because(format!(
                     "message {number} reached {receivers} members of the shared subscription"
-                ));
+                )));
             }
         }
         Ok(())
@@ -415,7 +418,7 @@ impl Checker {
     ///
     /// # Errors
     /// A newer message for the topic was acknowledged, or a subscriber did not receive the retained message.
-    pub fn check_retained(&self, topic: &str, value: Option<u64>) -> Result<(), String> {
+    pub fn check_retained(&self, topic: &str, value: Option<u64>) -> Result<(), Violation> {
         let all = self.messages.iter().zip(0..);
         let all = all.filter(|(message, _)| message.topic == topic && message.retain != Retain::No);
         let newest = all
@@ -437,16 +440,16 @@ impl Checker {
             None => message.retain == Retain::Clear,
         };
         if !candidates.any(is_value) {
-            return Err(format!(
+            return Err(ViolationKind::RetainedWrong.because(format!(
                 "{topic} retains message {value:?}, but the newer message {number} was acknowledged"
-            ));
+            )));
         }
         value.map_or(Ok(()), |value| self.check_known(value))
     }
 
     /// Checks that all sessions that subscribed after a retained message was acknowledged have received it.
     /// Subscriptions with QoS 0 are not checked, and neither are messages from before many nodes were down.
-    fn check_known(&self, number: u64) -> Result<(), String> {
+    fn check_known(&self, number: u64) -> Result<(), Violation> {
         let message = &self.messages[number as usize];
         let sessions = self.sessions.iter().zip(0..);
         for (session, index) in sessions.filter(|(session, _)| session.is_open) {
@@ -464,10 +467,10 @@ impl Checker {
             // RETAIN flag.
             let is_known = session.retained.contains(&number) || session.received.contains(&number);
             if is_due && !is_known {
-                return Err(format!(
+                return Err(ViolationKind::RetainedWrong.because(format!(
                     "session {index} did not receive message {number}, which {} retains",
                     message.topic
-                ));
+                )));
             }
         }
         Ok(())

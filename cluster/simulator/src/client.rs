@@ -3,6 +3,7 @@
 
 use std::collections::HashMap;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use dunlin_codec::{
@@ -10,17 +11,20 @@ use dunlin_codec::{
     SubscriptionOptions, UnsubscribeFiltersBuf, Version, decode,
 };
 
-use dunlin_session::client::{ConnectResponse, Connecting, Event, Options};
+use dunlin_session::client::{ConnectResponse, Connecting, Event, Options, Will};
 use dunlin_session::{Client as MqttClient, Message, MessageParts, SessionId, SessionState};
 use dunlin_time::Now;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 
 use crate::checker::Retain;
+use crate::wake::WakeFlag;
 
 /// An event that a simulated client reports.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ClientEvent {
     Connected,
+    /// The broker sent DISCONNECT with this reason code.
+    Disconnected(ReasonCode),
     Closed,
     /// The client received PUBACK or PUBREC for the message with this number.
     Acknowledged {
@@ -47,6 +51,8 @@ pub enum ClientEvent {
 pub struct Client {
     state: ClientState,
     stream: DuplexStream,
+    /// Set when the stream may have something to read.
+    is_readable: Arc<WakeFlag>,
     input: Vec<u8>,
     output: Vec<u8>,
     /// Unacknowledged PUBLISH packets, with their message numbers.
@@ -77,12 +83,14 @@ impl Client {
     pub fn connect(
         client_id: String,
         saved: Option<SavedSession>,
+        will: Option<Will>,
         now: Now,
         stream: DuplexStream,
     ) -> Self {
         let options = Options {
             client_id,
             keep_alive: 0,
+            will,
             clean_start: saved.is_none(),
             session_expiry: if saved.is_some() { u32::MAX } else { 0 },
             ..Options::default()
@@ -97,7 +105,10 @@ impl Client {
         let state = state.or_else(|| (!options.clean_start).then(SessionState::default));
         let mut output = Vec::new();
         let connecting = options.connect(now, state, &mut output);
+        let is_readable = Arc::<WakeFlag>::default();
+        is_readable.set();
         Client {
+            is_readable,
             state: ClientState::Connecting(Box::new(
                 connecting.expect("the CONNECT packet is small"),
             )),
@@ -123,6 +134,17 @@ impl Client {
             has_session: self.has_session,
         };
         (saved, self.stream)
+    }
+
+    /// Sends DISCONNECT, after which the client can only be [disconnected](Client::disconnect).
+    pub fn send_disconnect(&mut self, reason: ReasonCode) {
+        self.state = match std::mem::replace(&mut self.state, ClientState::Closed(None)) {
+            ClientState::Connected(client) => {
+                ClientState::Closed(Some(client.disconnect(reason, None, &mut self.output)))
+            }
+            state => state,
+        };
+        self.write();
     }
 
     pub fn is_connected(&self) -> bool {
@@ -186,7 +208,11 @@ impl Client {
     /// Sends pending data and handles received packets. Returns whether there were any.
     pub fn poll(&mut self, now: Now, events: &mut Vec<ClientEvent>) -> bool {
         let mut has_progress = self.write();
-        let is_open = read_available(&mut self.stream, &mut self.input);
+        if !self.is_readable.take() {
+            return has_progress;
+        }
+        let waker = Waker::from(self.is_readable.clone());
+        let is_open = read_available(&mut self.stream, &mut self.input, &waker);
         let input = std::mem::take(&mut self.input);
         let mut rest = &input[..];
         while !matches!(self.state, ClientState::Closed(_)) {
@@ -262,6 +288,9 @@ impl Client {
                     let (number, accepted) = (*number, !ack.reason.is_error());
                     events.push(ClientEvent::Acknowledged { number, accepted });
                 }
+                if let Packet::Disconnect(disconnect) = &packet {
+                    events.push(ClientEvent::Disconnected(disconnect.reason));
+                }
                 let event = client.receive(now, packet, &mut self.output);
                 let event = event.map_err(|error| error.to_string())?;
                 self.handle_event(event, &mut client, events)?;
@@ -313,7 +342,7 @@ impl Client {
 
     /// Sends pending output to the broker. Returns whether anything was sent. Errors are ignored, because the next read
     /// detects a closed connection.
-    fn write(&mut self) -> bool {
+    pub fn write(&mut self) -> bool {
         let mut context = Context::from_waker(Waker::noop());
         let mut written = 0;
         while written < self.output.len() {
@@ -328,9 +357,38 @@ impl Client {
     }
 }
 
+/// A connection on which a client has sent DISCONNECT.
+pub struct ClosingConnection {
+    stream: DuplexStream,
+    input: Vec<u8>,
+}
+
+impl ClosingConnection {
+    pub fn new(stream: DuplexStream) -> Self {
+        let input = Vec::new();
+        ClosingConnection { stream, input }
+    }
+
+    /// Returns `None` while the connection is open. Then returns whether the broker has closed it without a DISCONNECT
+    /// of its own.
+    pub fn poll(&mut self) -> Option<bool> {
+        if read_available(&mut self.stream, &mut self.input, Waker::noop()) {
+            return None;
+        }
+        let mut rest = &self.input[..];
+        while let Ok(Decoded::Packet { packet, length }) = decode(rest, Version::Mqtt5, u32::MAX) {
+            if matches!(packet, Packet::Disconnect(_)) {
+                return Some(false);
+            }
+            rest = &rest[length..];
+        }
+        Some(true)
+    }
+}
+
 /// Reads all available data from a client's connection. Returns `false` once the broker has closed the connection.
-pub fn read_available(stream: &mut DuplexStream, into: &mut Vec<u8>) -> bool {
-    let mut context = Context::from_waker(Waker::noop());
+pub fn read_available(stream: &mut DuplexStream, into: &mut Vec<u8>, waker: &Waker) -> bool {
+    let mut context = Context::from_waker(waker);
     let mut bytes = [0; 4096];
     loop {
         let mut buffer = ReadBuf::new(&mut bytes);

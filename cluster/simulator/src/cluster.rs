@@ -1,6 +1,7 @@
 //! The simulated machines with their nodes, and the simulated time.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::num::NonZeroU64;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -8,20 +9,24 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use dunlin_log::{FaultyDisk, MemoryDisk, is_simulated_fault};
-use dunlin_meta::{ClusterState, Command, Member, NodeId, NodeInfo, TokenHash, UnixTime, Versions};
+use dunlin_meta::{
+    ClusterState, Command, Member, MemberStatus, NodeId, NodeInfo, TokenHash, UnixTime, Versions,
+};
 use dunlin_node::ProposeError;
 
 use crate::bug::Bug;
+use crate::incidents::{IncidentKind, Incidents, MachineIndex};
 use crate::network::{Network, NetworkConditions};
 use crate::process::{Disks, Process, ProcessOptions};
 use crate::rng::Rng;
 use crate::time::SimTime;
-
-/// Index of a simulated machine. Each machine runs one node, whose process may be restarted.
-pub type MachineIndex = usize;
+use crate::violation::{Violation, ViolationKind};
 
 /// Each process that is not suspended runs at least once in this interval, even if it has received nothing.
 const TICK: Duration = Duration::from_millis(100);
+
+/// Free space below which a write to the session store may fail, which ends the process.
+const NEARLY_FULL_BYTES: u64 = 1 << 20;
 
 /// Hash of the join token with which machines join the cluster.
 const TOKEN: TokenHash = TokenHash([7; 32]);
@@ -35,7 +40,8 @@ pub struct Cluster {
     pub connected_since: SimTime,
     rng: Rng,
     epoch: Instant,
-    bug: Option<Bug>,
+    pub bug: Option<Bug>,
+    pub incidents: Incidents,
     /// Whether each node replicates its MQTT sessions to another node.
     pub has_replicas: bool,
     /// Cluster states by index of the Raft log. All nodes must have the same state at the same index.
@@ -52,9 +58,21 @@ pub struct Machine {
     pub process: Option<Process>,
     /// Whether the process is suspended.
     pub is_paused: bool,
+    /// Since when the whole machine is suspended, so that its monotonic clock stands still.
+    suspended_since: Option<SimTime>,
+    /// Whether the node was marked as down while its machine was suspended, and has not been marked as up since.
+    pub has_missed_lease_end: bool,
+    /// Whether the node is down according to the newest cluster state on any node.
+    is_marked_down: bool,
+    /// Whether the node has an [`IncidentKind::Fault`].
+    pub has_fault: bool,
+    /// Whether the node has an [`IncidentKind::Outage`].
+    pub has_outage: bool,
+    /// Size of the disk with the node's MQTT sessions while it is full.
+    capacity: Option<u64>,
     /// Whether the disk with the node's MQTT sessions is stuck, so that no changes are written.
     pub is_slow: bool,
-    /// Since when the machine has had no fault. `SimTime::MAX` while its disk is stuck.
+    /// Since when the machine has had no fault. `SimTime::MAX` while its disk is stuck or full.
     pub healthy_since: SimTime,
     next_tick: SimTime,
     /// Index of the Raft log at which the node's cluster state was last compared with that of other nodes.
@@ -91,6 +109,7 @@ impl Cluster {
             rng: Rng::new(seed ^ 1),
             epoch: Instant::now(),
             bug,
+            incidents: Incidents::default(),
             has_replicas: false,
             history: BTreeMap::new(),
             verbose: false,
@@ -118,6 +137,12 @@ impl Cluster {
             old_store: MemoryDisk::default(),
             process: None,
             is_paused: false,
+            suspended_since: None,
+            has_missed_lease_end: false,
+            is_marked_down: false,
+            has_fault: false,
+            has_outage: false,
+            capacity: None,
             is_slow: false,
             healthy_since: SimTime::ZERO,
             next_tick: SimTime::ZERO,
@@ -144,7 +169,7 @@ impl Cluster {
     }
 
     /// Bootstraps the cluster on the first machine.
-    pub fn bootstrap(&mut self) -> Result<(), String> {
+    pub fn bootstrap(&mut self) -> Result<(), Violation> {
         self.machines[0].membership = Membership::Member;
         self.start(0)?;
         let Some(process) = &self.machines[0].process else {
@@ -160,15 +185,16 @@ impl Cluster {
         let mut context = Context::from_waker(Waker::noop());
         for _ in 0..50 {
             if let Poll::Ready(outcome) = added.as_mut().poll(&mut context) {
-                return outcome.map_err(|error| error.to_string());
+                return outcome
+                    .map_err(|error| ViolationKind::NodeFailed.because(error.to_string()));
             }
             self.run_until(self.now + TICK)?;
         }
-        Err("the first node is not the leader after 5 s".into())
+        Err(ViolationKind::NotRecovered.because("the first node is not the leader after 5 s"))
     }
 
     /// Starts the process of a machine if the machine is a member of the cluster and no process runs yet.
-    pub fn start(&mut self, index: MachineIndex) -> Result<(), String> {
+    pub fn start(&mut self, index: MachineIndex) -> Result<(), Violation> {
         let mut process = self.rng.next();
         let mut clock_rate = self.rng.pick(&[990, 1_000, 1_000, 1_010]);
         match (self.bug, index) {
@@ -185,6 +211,7 @@ impl Cluster {
         if self.bug == Some(Bug::StaleStore) {
             machine.old_store = machine.disks.store.after_power_loss();
         }
+        machine.apply_capacity();
         let options = ProcessOptions {
             info: machine.info.clone(),
             process,
@@ -199,15 +226,18 @@ impl Cluster {
             Ok(process) => {
                 machine.process = Some(process);
                 machine.next_tick = now;
-                machine.healthy_since = if machine.is_slow { SimTime::MAX } else { now };
+                machine.update_health(now);
                 self.log(|| format!("node {index} started"));
                 Ok(())
             }
-            Err(error) if is_simulated_fault(&error) => {
+            Err(error) if machine.explains(&error) => {
                 self.after_exit(index, true);
                 Ok(())
             }
-            Err(error) => Err(format!("cannot start node {index} failed: {error}")),
+            Err(error) => {
+                Err(ViolationKind::NodeFailed
+                    .because(format!("cannot start node {index}: {error}")))
+            }
         }
     }
 
@@ -281,7 +311,10 @@ impl Cluster {
     /// Updates the machine's disks and network after its process has ended.
     fn after_exit(&mut self, index: MachineIndex, power_lost: bool) {
         self.resume(index);
+        self.record_fault(index);
+        self.update_outage(index);
         let machine = &mut self.machines[index];
+        machine.has_missed_lease_end = false;
         self.network.stop(machine.info.id);
         if self.bug == Some(Bug::StaleStore) && power_lost {
             machine.disks.store = FaultyDisk::with_content(&machine.old_store, 0);
@@ -292,28 +325,43 @@ impl Cluster {
         self.log(|| format!("node {index} stopped, power lost: {power_lost}"));
     }
 
-    /// Asks the process of a machine to shut down gracefully.
-    pub fn stop(&self, index: MachineIndex) {
+    /// Starts a planned shutdown of the process of a machine.
+    pub fn stop(&mut self, index: MachineIndex) {
         if let Some(process) = &self.machines[index].process {
             self.log(|| format!("node {index} shuts down"));
-            process.node.start_shutdown();
+            process.shut_down();
+            self.machines[index].next_tick = self.now;
+            self.record_fault(index);
         }
     }
 
-    /// Suspends the process of a machine. The process neither runs nor receives anything until it is resumed.
-    pub fn pause(&mut self, index: MachineIndex) {
+    /// Suspends the process of a machine. The process neither runs nor receives anything until it is resumed. With
+    /// `stops_clock`, the whole machine is suspended: its monotonic clock stops, and its system clock jumps when it is
+    /// resumed.
+    pub fn pause(&mut self, index: MachineIndex, stops_clock: bool) {
         let machine = &mut self.machines[index];
         if machine.is_running() {
             machine.is_paused = true;
             self.network.pause(machine.info.id);
-            self.log(|| format!("node {index} suspended"));
+            machine.suspended_since = stops_clock.then_some(self.now);
+            self.record_fault(index);
+            self.log(|| format!("node {index} suspended, clock stopped: {stops_clock}"));
         }
     }
 
     pub fn resume(&mut self, index: MachineIndex) {
         let machine = &mut self.machines[index];
         if std::mem::take(&mut machine.is_paused) {
-            machine.healthy_since = self.now;
+            machine.update_health(self.now);
+            if let Some(since) = machine.suspended_since.take()
+                && let Some(process) = &mut machine.process
+            {
+                process.skip_time(self.now - since);
+                if self.bug != Some(Bug::SystemClockStops) {
+                    process.step_system_clock(self.now - since);
+                }
+                machine.has_missed_lease_end |= machine.is_marked_down;
+            }
             self.network.resume(machine.info.id);
             self.log(|| format!("node {index} resumed"));
         }
@@ -323,14 +371,34 @@ impl Cluster {
     pub fn set_slow(&mut self, index: MachineIndex, is_slow: bool) {
         let machine = &mut self.machines[index];
         machine.is_slow = is_slow;
-        machine.healthy_since = if is_slow { SimTime::MAX } else { self.now };
+        machine.update_health(self.now);
+        if is_slow {
+            self.record_fault(index);
+        }
         self.log(|| format!("disk of node {index} stuck: {is_slow}"));
     }
 
+    /// Leaves only `free_bytes` on the disk with a node's MQTT sessions, or frees the disk if it is `None`.
+    pub fn set_free_space(&mut self, index: MachineIndex, free_bytes: Option<u64>) {
+        let machine = &mut self.machines[index];
+        machine.capacity = free_bytes.map(|free| machine.disks.store.used_bytes() + free);
+        machine.apply_capacity();
+        machine.update_health(self.now);
+        if free_bytes.is_some() {
+            self.record_fault(index);
+        }
+        self.log(|| format!("free bytes on the disk of node {index}: {free_bytes:?}"));
+    }
+
     /// Blocks all data that node `from` sends to node `to`, until [`Cluster::heal`] is called.
-    pub fn block(&mut self, from: NodeId, to: NodeId) {
-        self.network.block(from, to);
-        self.connected_since = SimTime::MAX;
+    pub fn block(&mut self, from: MachineIndex, to: MachineIndex) {
+        if from != to {
+            self.network
+                .block(self.machines[from].info.id, self.machines[to].info.id);
+            self.connected_since = SimTime::MAX;
+            self.record_fault(from);
+            self.record_fault(to);
+        }
     }
 
     pub fn heal(&mut self) {
@@ -340,23 +408,23 @@ impl Cluster {
     }
 
     /// Breaks the link between two nodes, which then reconnect.
-    pub fn break_link(&mut self, one: NodeId, other: NodeId) {
-        self.network.break_link(one, other);
+    pub fn break_link(&mut self, one: MachineIndex, other: MachineIndex) {
+        self.network
+            .break_link(self.machines[one].info.id, self.machines[other].info.id);
+        self.record_fault(one);
+        self.record_fault(other);
         self.connected_since = self.connected_since.max(self.now);
     }
 
-    /// Partitions the network into two sides that cannot communicate.
-    pub fn partition(&mut self, sides: &[bool]) {
-        self.log(|| format!("network partitioned: {sides:?}"));
-        self.connected_since = SimTime::MAX;
-        for (machine, side) in self.machines.iter().zip(sides) {
-            for (other, _) in self
-                .machines
-                .iter()
-                .zip(sides)
-                .filter(|(_, other_side)| *other_side != side)
-            {
-                self.network.block(machine.info.id, other.info.id);
+    /// Blocks all data that machines on the side `true` send to the other side. Unless the partition `is_one_way`, also
+    /// blocks the opposite direction.
+    pub fn partition(&mut self, sides: &[bool], is_one_way: bool) {
+        self.log(|| {
+            format!("network partitioned: {sides:?}, only from true to false: {is_one_way}")
+        });
+        for from in (0..sides.len()).filter(|from| sides[*from] || !is_one_way) {
+            for to in (0..sides.len()).filter(|to| sides[*to] != sides[from]) {
+                self.block(from, to);
             }
         }
     }
@@ -372,13 +440,13 @@ impl Cluster {
     ///
     /// # Errors
     /// Two nodes have different cluster states at the same log index, or a node has failed.
-    pub fn run_until(&mut self, end: SimTime) -> Result<(), String> {
+    pub fn run_until(&mut self, end: SimTime) -> Result<(), Violation> {
         while self.step(end)? {}
         Ok(())
     }
 
     /// Advances the simulated time to the next event, but not beyond `end`. Returns `false` when `end` is reached.
-    pub fn step(&mut self, end: SimTime) -> Result<bool, String> {
+    pub fn step(&mut self, end: SimTime) -> Result<bool, Violation> {
         let running = self.machines.iter().filter(|machine| machine.is_running());
         let ticks = running.map(|machine| match &machine.process {
             Some(process) if process.is_woken() => self.now,
@@ -397,13 +465,77 @@ impl Cluster {
             let is_woken = machine.process.as_ref().is_some_and(Process::is_woken);
             if machine.is_running() && (has_received || is_woken || machine.next_tick <= self.now) {
                 self.run(index)?;
+                self.update_outage(index);
             }
             self.start_admitted(index)?;
+        }
+        for index in 0..self.machines.len() {
+            if self.machines[index].has_fault && self.has_recovered(index) {
+                self.machines[index].has_fault = false;
+                self.incidents.end(index, IncidentKind::Fault, self.now);
+            }
         }
         Ok(true)
     }
 
-    fn run(&mut self, index: MachineIndex) -> Result<(), String> {
+    /// Returns whether no node has a fault or an outage.
+    pub fn is_healthy(&self) -> bool {
+        let mut machines = self.machines.iter();
+        machines.all(|machine| !machine.has_fault && !machine.has_outage)
+    }
+
+    fn record_fault(&mut self, index: MachineIndex) {
+        let machine = &mut self.machines[index];
+        if matches!(machine.membership, Membership::Member) {
+            machine.has_fault = true;
+            self.incidents.begin(index, IncidentKind::Fault, self.now);
+        }
+    }
+
+    /// Returns whether a node serves clients, has a working disk, and has links to all running nodes.
+    fn has_recovered(&self, index: MachineIndex) -> bool {
+        let machine = &self.machines[index];
+        let mut others = self.machines.iter().filter(|it| it.is_running());
+        machine.is_running()
+            && !machine.has_outage
+            && machine.healthy_since != SimTime::MAX
+            && !machine.process.as_ref().is_some_and(Process::is_stopping)
+            && others.all(|other| {
+                let (one, other) = (machine.info.id, other.info.id);
+                one == other || self.network.is_linked(one, other)
+            })
+    }
+
+    /// Records the beginning or end of a node's outage.
+    fn update_outage(&mut self, index: MachineIndex) {
+        let machine = &mut self.machines[index];
+        let may_serve = machine.process.as_ref().is_some_and(Process::may_serve);
+        let has_outage = machine.is_marked_down || !may_serve;
+        if std::mem::replace(&mut machine.has_outage, has_outage) == has_outage {
+            return;
+        }
+        if has_outage {
+            self.incidents.begin(index, IncidentKind::Outage, self.now);
+        } else {
+            self.incidents.end(index, IncidentKind::Outage, self.now);
+        }
+        self.log(|| format!("node {index} has an outage: {has_outage}"));
+    }
+
+    /// Updates which nodes are marked as down, after a node has applied a new entry of the Raft log.
+    fn update_members(&mut self) {
+        for index in 0..self.machines.len() {
+            let machine = &mut self.machines[index];
+            let newest = self.history.values().next_back();
+            if let Some(member) = newest.and_then(|state| state.member(machine.info.id).ok()) {
+                machine.is_marked_down = member.status == MemberStatus::Down;
+                machine.has_missed_lease_end &= machine.is_marked_down;
+                self.update_outage(index);
+            }
+        }
+    }
+
+    fn run(&mut self, index: MachineIndex) -> Result<(), Violation> {
         let machine = &mut self.machines[index];
         let Some(process) = &mut machine.process else {
             return Ok(());
@@ -420,22 +552,26 @@ impl Cluster {
                 self.crash(index, false);
                 return Ok(());
             }
-            Err(error) if is_simulated_fault(&error) => {
+            Err(error) if machine.explains(&error) => {
                 let power_lost = self.rng.one_in(2);
                 self.crash(index, power_lost);
                 return Ok(());
             }
-            Err(error) => return Err(format!("node {index} failed: {error}")),
+            Err(error) => {
+                return Err(
+                    ViolationKind::NodeFailed.because(format!("node {index} failed: {error}"))
+                );
+            }
         }
         let state = process.state();
         if std::mem::replace(&mut machine.compared, state.last_applied()) == state.last_applied() {
             return Ok(());
         }
         match self.history.get(&state.last_applied()) {
-            Some(others) if others != state => Err(format!(
+            Some(others) if others != state => Err(ViolationKind::StateDiverged.because(format!(
                 "state of node {index} differs from other nodes at log index {}: {state:#?}\nother nodes: {others:#?}",
                 state.last_applied()
-            )),
+            ))),
             Some(_) => Ok(()),
             None => {
                 let state = state.clone();
@@ -447,13 +583,14 @@ impl Cluster {
                     )
                 });
                 self.history.insert(state.last_applied(), state);
+                self.update_members();
                 Ok(())
             }
         }
     }
 
     /// Starts the process of a machine if the machine has just become a member of the cluster.
-    fn start_admitted(&mut self, index: MachineIndex) -> Result<(), String> {
+    fn start_admitted(&mut self, index: MachineIndex) -> Result<(), Violation> {
         let mut context = Context::from_waker(Waker::noop());
         let Membership::Joining(via, request) = &mut self.machines[index].membership else {
             return Ok(());
@@ -486,6 +623,26 @@ impl Drop for Cluster {
 impl Machine {
     pub fn is_running(&self) -> bool {
         self.process.is_some() && !self.is_paused
+    }
+
+    /// Records that a fault of the machine has begun or ended.
+    fn update_health(&mut self, now: SimTime) {
+        let has_disk_fault = self.is_slow || self.capacity.is_some();
+        self.healthy_since = if has_disk_fault { SimTime::MAX } else { now };
+    }
+
+    fn apply_capacity(&self) {
+        self.disks
+            .store
+            .set_capacity(self.capacity.unwrap_or(u64::MAX));
+    }
+
+    /// Returns whether an injected fault explains the error with which the process ends.
+    fn explains(&self, error: &io::Error) -> bool {
+        let free = self
+            .capacity
+            .map(|it| it.saturating_sub(self.disks.store.used_bytes()));
+        is_simulated_fault(error) || free.is_some_and(|free| free < NEARLY_FULL_BYTES)
     }
 }
 

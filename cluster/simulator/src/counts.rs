@@ -12,11 +12,9 @@ impl EventCounts {
         *self.0.entry(what).or_default() += 1;
     }
 
-    /// Adds the counts of another simulation run.
-    pub fn merge(&mut self, other: &EventCounts) {
-        for (what, count) in &other.0 {
-            *self.0.entry(what).or_default() += count;
-        }
+    /// Returns each kind of event with its count.
+    pub fn iter(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        self.0.iter().map(|(what, count)| (*what, *count))
     }
 }
 

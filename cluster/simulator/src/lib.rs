@@ -14,10 +14,14 @@
 //! half of the runs, each node replicates its MQTT sessions to another node, and some nodes may lose their own copy
 //! permanently.
 //!
-//! Each run is determined by its seed and can be repeated. `tests/seeds.rs` explains how to run one or many seeds. The
-//! simulator doesn't test the real transport, file system or clocks.
+//! Faults overlap in some runs, and follow each other in others. The exceptions of the guarantees mostly concern
+//! overlapping faults, so the checks are strictest in runs with one fault at a time.
 //!
-//! Start reading at `run.rs`. `checker.rs` contains the checks.
+//! Each run is determined by its seed and can be repeated. `tests/seeds.rs` explains how to run one or many seeds. The
+//! simulator doesn't test the real transport, file system or clocks, and starts no failover processes.
+//!
+//! Start reading at `run.rs`. [`ViolationKind`] lists the checks. `checker.rs` checks clients that subscribe and
+//! publish at random, and `device_log.rs` checks devices that have wills and change nodes.
 #![forbid(unsafe_code)]
 
 mod bug;
@@ -25,6 +29,8 @@ mod checker;
 mod client;
 mod cluster;
 mod counts;
+mod device_log;
+mod incidents;
 mod network;
 mod panics;
 mod process;
@@ -32,8 +38,11 @@ mod replicas;
 mod rng;
 mod run;
 mod time;
+mod violation;
+mod wake;
 
 pub use bug::Bug;
 pub use counts::{EventCounts, Trace};
 pub use run::{Outcome, Plan};
 pub use time::SimTime;
+pub use violation::{Violation, ViolationKind};

@@ -115,6 +115,17 @@ impl Network {
         self.state.lock().trace
     }
 
+    /// Returns whether two nodes have a link that works in both directions.
+    pub fn is_linked(&self, one: NodeId, other: NodeId) -> bool {
+        let state = self.state.lock();
+        let works = |direction| {
+            let is_up = state.directions.get(&direction).is_some_and(|it| it.is_up);
+            is_up && !state.is_blocked(direction)
+        };
+        let has_link = state.linked.contains(&(one.min(other), one.max(other)));
+        has_link && works((one, other)) && works((other, one))
+    }
+
     /// Blocks all data that node `from` sends to node `to`, until [`Network::heal`] is called.
     pub fn block(&self, from: NodeId, to: NodeId) {
         let mut state = self.state.lock();

@@ -4,6 +4,8 @@ use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind, set_hook, take_hook};
 use std::sync::Once;
 
+use crate::violation::{Violation, ViolationKind};
+
 thread_local! {
     /// First panic on this thread since the last call of [`catch`].
     static FIRST: RefCell<Option<String>> = const { RefCell::new(None) };
@@ -13,7 +15,7 @@ static HOOK: Once = Once::new();
 
 /// Runs a simulation, and returns the message of the first panic as an error. This includes panics in asynchronous
 /// tasks, which tokio would hide.
-pub fn catch(simulate: impl FnOnce() -> Result<(), String>) -> Result<(), String> {
+pub fn catch(simulate: impl FnOnce() -> Result<(), Violation>) -> Result<(), Violation> {
     HOOK.call_once(|| {
         let print = take_hook();
         set_hook(Box::new(move |panic| {
@@ -26,7 +28,7 @@ pub fn catch(simulate: impl FnOnce() -> Result<(), String>) -> Result<(), String
     FIRST.take();
     let outcome = catch_unwind(AssertUnwindSafe(simulate));
     match FIRST.take() {
-        Some(panic) => Err(panic),
-        None => outcome.unwrap_or_else(|_| Err("unknown panic".into())),
+        Some(panic) => Err(ViolationKind::Panic.because(panic)),
+        None => outcome.unwrap_or_else(|_| Err(ViolationKind::Panic.because("unknown panic"))),
     }
 }

@@ -1,15 +1,16 @@
 //! A simulated process of a node, which runs the real broker and cluster code.
 
-use std::cell::RefCell;
+mod shutdown;
+
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
 use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant, SystemTime};
 
 use dunlin_auth::AccessPolicy;
@@ -17,7 +18,7 @@ use dunlin_connection::{
     AdmissionLimits, Admissions, ConnectionLimits, ListenerAdmissions, ListenerContext,
     NewConnection, PreAuthenticated, Worker, WorkerSettings, serve,
 };
-use dunlin_log::{FaultyDisk, Options, SyncPoint};
+use dunlin_log::{Disk, FaultyDisk, Options, SyncPoint};
 use dunlin_meta::{ClusterIdentity, ClusterState, NodeId, NodeInfo};
 use dunlin_metrics::Registry;
 use dunlin_net::{AcceptedConnection, ByteStream};
@@ -39,8 +40,9 @@ use tokio::task::{LocalSet, spawn_local};
 
 use crate::bug::Bug;
 use crate::network::Network;
-use crate::replicas::{PolledReplicator, StoredReplicas, plant_bug};
+use crate::replicas::{DISK_RESERVE_BYTES, PolledReplicator, StoredReplicas, plant_bug};
 use crate::time::SimTime;
+use crate::wake::WakeFlag;
 
 /// Number of bytes that a connection to the simulated broker buffers in each direction.
 const PIPE_BYTES: usize = 64 * 1024;
@@ -111,17 +113,19 @@ pub struct Process {
     metadata: Metadata,
     pub router: Arc<Router>,
     store: Arc<DiskStore>,
+    store_disk: FaultyDisk,
     server: Rc<Server>,
     /// Publishes messages that don't come from a client connection, such as delayed wills.
     dispatch: Rc<RefCell<Dispatch>>,
     manual_clock: &'static ManualClock,
     /// Start time of the process as an [`Instant`], which the Raft code needs.
     epoch: Instant,
-    /// Simulated time at which the process started.
+    /// Simulated time at which the process started, plus the time for which its clocks were stopped.
     started_at: SimTime,
     clock_rate: u32,
     /// Time since the start of the process, according to the process's own clocks.
     passed: Duration,
+    has_been_ready: bool,
 }
 
 /// Wall-clock time at the start of the simulation.
@@ -155,7 +159,7 @@ impl Process {
             seed: process_options.process,
             ..Options::default()
         };
-        let store = DiskStore::open(Arc::new(disks.store), options, &mut |_| ());
+        let store = DiskStore::open(Arc::new(disks.store.clone()), options, &mut |_| ());
         let store = Arc::new(store.map_err(io::Error::other)?);
         // Leaks a few bytes per process, because clocks need a static lifetime.
         let manual_clock: &'static ManualClock =
@@ -210,6 +214,7 @@ impl Process {
             ),
             nodes: nodes_listener(),
             admissions: Admissions::new(AdmissionLimits::default()).for_listener(None),
+            is_stopping: Cell::new(false),
         });
         let dispatch = Rc::new(RefCell::new(
             router.dispatch(None, metrics.register_thread()),
@@ -217,6 +222,7 @@ impl Process {
         let replicas = StoredReplicas {
             replicas,
             receiving: Rc::default(),
+            store: disks.store.clone(),
             bug: process_options.bug,
         };
         let peers = serve_other_nodes(&node, &router, &dispatch, &server, replicas);
@@ -237,6 +243,8 @@ impl Process {
             dispatch,
             router,
             store,
+            store_disk: disks.store,
+            has_been_ready: false,
             server,
             manual_clock,
             epoch: epoch + now,
@@ -264,14 +272,56 @@ impl Process {
     pub fn serves(&self, client_id: &str) -> bool {
         let session = self.router.session(client_id);
         let is_here = session.is_some_and(|session| session.is_connected());
-        is_here && self.router.may_serve(self.now().monotonic)
+        is_here && self.may_serve()
+    }
+
+    /// Returns whether the node may currently serve clients, according to its own clock.
+    pub fn may_serve(&self) -> bool {
+        self.router.may_serve(self.now().monotonic)
+    }
+
+    /// Returns whether the node has the persistent session of a client.
+    pub fn stores(&self, client_id: &str) -> bool {
+        let session = self.router.session(client_id);
+        session.is_some_and(|session| session.is_stored())
+    }
+
+    /// Starts a planned shutdown, unless one is in progress. [`Process::run`] returns `false` when it is complete.
+    pub fn shut_down(&self) {
+        if !self.server.is_stopping.replace(true) {
+            let (node, router) = (self.node.clone(), self.router.clone());
+            let admissions = self.server.admissions.clone();
+            self.tasks
+                .spawn_local(shutdown::shut_down(node, router, admissions));
+        }
+    }
+
+    pub fn is_stopping(&self) -> bool {
+        self.server.is_stopping.get()
+    }
+
+    /// Returns whether the process listens for clients: it has been ready once, and is not shutting down.
+    pub fn is_listening(&self) -> bool {
+        self.has_been_ready && !self.is_stopping()
+    }
+
+    /// Leaves `duration` out of the process's monotonic clocks, because its machine was suspended for this long.
+    pub fn skip_time(&mut self, duration: Duration) {
+        self.started_at += duration;
+    }
+
+    /// Moves the system clock forward. The monotonic clocks don't change.
+    pub fn step_system_clock(&self, duration: Duration) {
+        let before = Clock::manual(self.manual_clock).read().system_ms;
+        self.manual_clock
+            .set_system_clock(before + duration.as_millis() as u64);
     }
 
     /// Returns whether the node has started and accepts clients.
     pub fn is_ready(&self) -> bool {
         let ready = pin!(self.node.wait_until_ready());
         let mut context = Context::from_waker(Waker::noop());
-        ready.poll(&mut context) == Poll::Ready(Ok(()))
+        !self.is_stopping() && ready.poll(&mut context) == Poll::Ready(Ok(()))
     }
 
     /// Returns the cluster state as the node knows it.
@@ -281,7 +331,7 @@ impl Process {
 
     /// Returns whether a task of the process may be ready, so that [`Process::run`] must be called now.
     pub fn is_woken(&self) -> bool {
-        self.woken.0.load(Ordering::Relaxed)
+        self.woken.is_set()
     }
 
     /// Returns the number in the payload of a topic's retained message, if there is one. The number identifies the
@@ -299,6 +349,8 @@ impl Process {
     /// A disk failed, and the process has to end.
     pub fn run(&mut self, now: SimTime, commits: bool) -> io::Result<bool> {
         self.advance((now - self.started_at) * self.clock_rate / 1_000);
+        let is_full = self.store_disk.free_bytes()? < DISK_RESERVE_BYTES;
+        self.router.set_storage_low(is_full);
         loop {
             self.run_tasks();
             while commits && self.store.commit().map_err(io::Error::other)? {}
@@ -307,6 +359,7 @@ impl Process {
                 self.metadata.turn(self.epoch + self.passed)?
             };
             if !is_running || !self.is_woken() {
+                self.has_been_ready = self.has_been_ready || self.is_ready();
                 return Ok(is_running);
             }
         }
@@ -329,10 +382,10 @@ impl Process {
     /// Runs all tasks until none is ready.
     fn run_tasks(&mut self) {
         let waker = Waker::from(self.woken.clone());
-        let (tasks, woken) = (&mut self.tasks, &self.woken.0);
+        let (tasks, woken) = (&mut self.tasks, &self.woken);
         self.runtime.block_on(async {
-            woken.store(true, Ordering::Relaxed);
-            while woken.swap(false, Ordering::Relaxed) {
+            woken.set();
+            while woken.take() {
                 let mut context = Context::from_waker(&waker);
                 // The result doesn't matter, because some tasks never end.
                 let _ = Pin::new(&mut *tasks).poll(&mut context);
@@ -343,21 +396,14 @@ impl Process {
     }
 }
 
-#[derive(Default)]
-struct WakeFlag(AtomicBool);
-
-impl Wake for WakeFlag {
-    fn wake(self: Arc<Self>) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
 /// Accepts connections from clients and from other nodes.
 struct Server {
     worker: Rc<Worker>,
     clients: Arc<ListenerContext>,
     nodes: Arc<ListenerContext>,
     admissions: Arc<ListenerAdmissions>,
+    /// Whether a planned shutdown has closed the listener for clients.
+    is_stopping: Cell<bool>,
 }
 
 impl Server {
@@ -405,6 +451,7 @@ fn serve_other_nodes(
                         spawn_local(replicas.clone().receive(stream));
                         return Ok(());
                     }
+                    _ if server.is_stopping.get() => return Err("the listener is closed".into()),
                     _ => server.connection(stream, Some(Box::new(pre_authenticated))),
                 };
                 spawn_local(serve(server.worker.clone(), connection));

@@ -15,6 +15,9 @@ use tokio::sync::oneshot;
 
 use crate::bug::Bug;
 
+/// Free space below which a node considers its disk full, like the server's `limits.disk_reserve`.
+pub const DISK_RESERVE_BYTES: u64 = 64 << 20;
+
 /// Replicates the log of a session store to another node. Never blocks, because all simulated nodes share one thread.
 pub struct PolledReplicator {
     replicas: Arc<Replication>,
@@ -63,6 +66,8 @@ pub struct StoredReplicas {
     pub replicas: Arc<Mutex<BTreeMap<StoreId, FaultyDisk>>>,
     /// One sender per replica, which ends the connection that writes the replica when a newer connection replaces it.
     pub receiving: Rc<RefCell<BTreeMap<StoreId, oneshot::Sender<()>>>>,
+    /// Disk with the node's own MQTT sessions, whose free space the replicas share.
+    pub store: FaultyDisk,
     pub bug: Option<Bug>,
 }
 
@@ -81,14 +86,18 @@ impl StoredReplicas {
                 plant_bug(&disk, self.bug);
                 disk
             });
-            Ok(ReplicaDisk(disk.clone(), self.bug))
+            Ok(ReplicaDisk {
+                disk: disk.clone(),
+                store: self.store.clone(),
+                bug: self.bug,
+            })
         };
         tokio::select! {
             biased;
             _ = replaced => {}
-            // Errors are ignored. They are caused by injected bugs, or by a link that ended before the first frame
-            // arrived.
-            _ = receive_replica_into(stream, 0, open) => {}
+            // Errors are ignored. They are caused by injected bugs, by a full disk, or by a link that ended before
+            // the first frame arrived.
+            _ = receive_replica_into(stream, DISK_RESERVE_BYTES, open) => {}
         }
     }
 }
@@ -103,13 +112,18 @@ pub fn plant_bug(disk: &FaultyDisk, bug: Option<Bug>) {
 }
 
 /// Disk of a replica, with the injected bug that affects its writes, if any.
-struct ReplicaDisk(FaultyDisk, Option<Bug>);
+struct ReplicaDisk {
+    disk: FaultyDisk,
+    /// Disk that determines the free space.
+    store: FaultyDisk,
+    bug: Option<Bug>,
+}
 
 impl ReplicaDisk {
     fn file(&self, file: Box<dyn DiskFile>) -> Box<dyn DiskFile> {
         Box::new(ReplicaFile {
             file,
-            bug: self.1,
+            bug: self.bug,
             writes: AtomicU32::default(),
         })
     }
@@ -117,27 +131,27 @@ impl ReplicaDisk {
 
 impl Disk for ReplicaDisk {
     fn list(&self) -> io::Result<Vec<String>> {
-        self.0.list()
+        self.disk.list()
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
-        Ok(self.file(self.0.create(name)?))
+        Ok(self.file(self.disk.create(name)?))
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
-        Ok(self.file(self.0.open(name)?))
+        Ok(self.file(self.disk.open(name)?))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        self.0.remove(name)
+        self.disk.remove(name)
     }
 
     fn sync_names(&self, point: SyncPoint) -> io::Result<()> {
-        self.0.sync_names(point)
+        self.disk.sync_names(point)
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
-        self.0.free_bytes()
+        self.store.free_bytes()
     }
 }
 

@@ -1,7 +1,9 @@
 //! A simulation run: starts a cluster, connects clients, injects faults, and repairs them.
 
 mod clients;
+mod device;
 mod faults;
+mod watchers;
 mod world;
 
 use std::time::Duration;
@@ -10,12 +12,16 @@ use crate::bug::Bug;
 use crate::checker::Checker;
 use crate::cluster::Cluster;
 use crate::counts::{EventCounts, Trace};
+use crate::device_log::DeviceLog;
 use crate::network::NetworkConditions;
 use crate::panics;
 use crate::rng::Rng;
 use crate::time::SimTime;
+use crate::violation::{Violation, ViolationKind, Violations};
 use clients::{Clients, TOPICS};
+use device::Device;
 use faults::Faults;
+use watchers::{WATCHERS, Watchers};
 use world::World;
 
 /// Parameters of a simulation run. Everything else is determined by the seed.
@@ -32,11 +38,14 @@ pub struct Plan {
 #[derive(Debug)]
 pub struct Outcome {
     pub counts: EventCounts,
-    /// The first guarantee that the cluster violated. `None` if the run was successful.
-    pub violation: Option<String>,
+    /// The first violation of each kind. Empty if the run was successful.
+    pub violations: Vec<Violation>,
     /// Hash of all events, which is equal for identical runs.
     pub trace: Trace,
 }
+
+/// Number of devices in each run.
+const DEVICES: usize = 4;
 
 /// Time limit for the cluster to recover after all faults were repaired.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -56,12 +65,14 @@ impl Plan {
     /// Runs the simulation.
     pub fn run(self) -> Outcome {
         let mut run = Run::new(self);
-        let violation = panics::catch(|| run.execute()).err();
+        if let Err(violation) = panics::catch(|| run.execute()) {
+            run.world.violations.add(violation);
+        }
         let mut world = run.world;
         world.trace.merge(world.cluster.network.trace());
         Outcome {
             counts: world.checker.counts,
-            violation,
+            violations: world.violations.into_vec(),
             trace: world.trace,
         }
     }
@@ -70,6 +81,8 @@ impl Plan {
 struct Run {
     world: World,
     clients: Clients,
+    devices: Vec<Device>,
+    watchers: Watchers,
     faults: Faults,
 }
 
@@ -90,65 +103,107 @@ impl Run {
         cluster.has_replicas = rng.one_in(2);
         cluster.verbose = plan.verbose;
         let max_members = machines - usize::from(rng.one_in(3));
+        let faults = Faults::new(has_faults, rng.one_in(2));
+        let mut world = World {
+            cluster,
+            rng,
+            checker: Checker::default(),
+            devices: DeviceLog::default(),
+            violations: Violations::default(),
+            trace: Trace::default(),
+            max_members,
+        };
         Run {
-            world: World {
-                cluster,
-                rng,
-                checker: Checker::default(),
-                trace: Trace::default(),
-                max_members,
-            },
+            devices: (0..DEVICES)
+                .map(|index| Device::new(index, &mut world))
+                .collect(),
+            world,
             clients: Clients::default(),
-            faults: Faults::new(has_faults),
+            watchers: Watchers::default(),
+            faults,
         }
     }
 
-    fn execute(&mut self) -> Result<(), String> {
+    fn execute(&mut self) -> Result<(), Violation> {
         let has_faults = self.faults.are_enabled;
         self.world.cluster.bootstrap()?;
         self.wait_until_joined()?;
-        for _ in 0..20 + self.world.rng.below(200) {
+        // Faults that don't overlap need more time.
+        let min_steps = if has_faults && !self.faults.may_overlap {
+            100
+        } else {
+            20
+        };
+        for _ in 0..min_steps + self.world.rng.below(200) {
             let world = &mut self.world;
             self.faults.run_due_repairs(world)?;
             for _ in 0..world.rng.below(4) {
                 self.clients.random_action(world);
+            }
+            self.watchers.reconnect(world);
+            if self.watchers.are_subscribed() {
+                self.devices
+                    .iter_mut()
+                    .for_each(|device| device.random_action(world));
             }
             if world.max_members < world.cluster.machines.len() && world.rng.one_in(50) {
                 world.checker.counts.add("late joins");
                 world.max_members += 1;
             }
             world.join_machines();
-            if self.faults.are_enabled && world.rng.one_in(12) {
+            if self.faults.may_inject(world) && world.rng.one_in(12) {
                 self.faults.inject(world);
             }
             let millis = world.rng.pick(&[0, 1, 5, 50, 300, 1_000]);
             self.run_for(Duration::from_millis(millis))?;
         }
         self.recover()?;
+        let world = &mut self.world;
+        world
+            .devices
+            .check(WATCHERS, &world.cluster.incidents, &mut world.violations);
         self.world.checker.check(!has_faults)?;
         self.world.checker.check_shared(!has_faults)?;
         self.check_retained()
     }
 
     /// Checks that all nodes have the same retained messages, and that these are the newest.
-    fn check_retained(&self) -> Result<(), String> {
+    fn check_retained(&self) -> Result<(), Violation> {
         let nodes = self.world.cluster.machines.iter();
         let nodes = nodes.filter_map(|machine| machine.process.as_ref());
         for topic in TOPICS {
             let mut values = nodes.clone().map(|process| process.retained(topic));
             let first = values.next().flatten();
             if let Some(other) = values.find(|value| *value != first) {
-                return Err(format!(
+                return Err(ViolationKind::RetainedWrong.because(format!(
                     "nodes retain different messages for {topic}: {first:?} and {other:?}"
-                ));
+                )));
             }
             self.world.checker.check_retained(topic, first)?;
         }
         Ok(())
     }
 
+    /// Checks that no node retains an outdated will. Nodes may lack the newest retained message during faults.
+    fn check_retained_wills(&mut self) {
+        let world = &mut self.world;
+        if !world.cluster.is_healthy() {
+            return;
+        }
+        for (node, machine) in world.cluster.machines.iter().enumerate() {
+            for device in &self.devices {
+                if let Some(process) = &machine.process
+                    && let Some(number) = process.retained(&device.status_topic)
+                    && let Err(violation) = world.devices.check_retained(node, number)
+                {
+                    world.violations.add(violation);
+                }
+            }
+        }
+    }
+
     /// Waits until all nodes have joined the cluster. Clients already connect in the meantime.
-    fn wait_until_joined(&mut self) -> Result<(), String> {
+    fn wait_until_joined(&mut self) -> Result<(), Violation> {
         let mut end = self.world.cluster.now + RECOVERY_TIMEOUT;
         while !self.world.all_ready() {
             let world = &mut self.world;
@@ -157,7 +212,8 @@ impl Run {
                 end = world.cluster.now + RECOVERY_TIMEOUT;
             }
             if world.cluster.now > end {
-                return Err("joining nodes are not ready after a minute".into());
+                return Err(ViolationKind::NotRecovered
+                    .because("joining nodes are not ready after a minute"));
             }
             self.faults.run_due_repairs(world)?;
             world.join_machines();
@@ -168,11 +224,15 @@ impl Run {
     }
 
     /// Runs nodes and clients for the given time.
-    fn run_for(&mut self, duration: Duration) -> Result<(), String> {
+    fn run_for(&mut self, duration: Duration) -> Result<(), Violation> {
         let end = self.world.cluster.now + duration;
         loop {
             let has_advanced = self.world.cluster.step(end)?;
-            let has_progress = self.clients.poll(&mut self.world, &mut self.faults)?;
+            let mut has_progress = self.watchers.poll(&mut self.world)?;
+            for device in &mut self.devices {
+                has_progress |= device.poll(&mut self.world)?;
+            }
+            has_progress |= self.clients.poll(&mut self.world, &mut self.faults)?;
             if !has_advanced && !has_progress {
                 return self.check_invariants();
             }
@@ -180,7 +240,7 @@ impl Run {
     }
 
     /// Checks the delivery guarantees that must hold at any time, even during faults.
-    fn check_invariants(&mut self) -> Result<(), String> {
+    fn check_invariants(&mut self) -> Result<(), Violation> {
         let world = &mut self.world;
         let machines = &world.cluster.machines;
         let members = machines[..world.max_members].iter();
@@ -204,32 +264,51 @@ impl Run {
         world.checker.forget_delivered(world.cluster.now);
         self.clients.check_owners(world)?;
         self.clients.forget_closed();
+        self.check_retained_wills();
         Ok(())
     }
 
     /// Repairs all faults and waits until the cluster has recovered.
-    fn recover(&mut self) -> Result<(), String> {
+    fn recover(&mut self) -> Result<(), Violation> {
         self.world.cluster.log(|| "repairing all faults".into());
         self.faults.end(&mut self.world)?;
         // A node that was suspended must first notice that the other nodes consider it down.
         self.run_for(Duration::from_secs(2))?;
         let end = self.world.cluster.now + RECOVERY_TIMEOUT;
+        loop {
+            self.wait_for_recovery(end)?;
+            // Gives nodes time to deliver the messages that they have queued for each other.
+            self.run_for(SETTLE_TIME)?;
+            if self.recovery_problem().is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Starts all nodes and connects all clients, and waits until no client waits for the cluster.
+    fn wait_for_recovery(&mut self, end: SimTime) -> Result<(), Violation> {
         while let Some(problem) = self.recovery_problem() {
             let world = &mut self.world;
             if world.cluster.now > end {
-                return Err(format!(
+                return Err(ViolationKind::NotRecovered.because(format!(
                     "not recovered a minute after the last fault: {problem}"
-                ));
+                )));
             }
             for node in 0..world.max_members {
                 world.cluster.start(node)?;
             }
             world.join_machines();
             self.clients.reconnect(world);
+            self.watchers.reconnect(world);
+            if self.watchers.are_subscribed() {
+                for device in &mut self.devices {
+                    device.end_pause(world.cluster.now);
+                    device.handle_deadline(world, false);
+                }
+            }
             self.run_for(Duration::from_millis(500))?;
         }
-        // Gives nodes time to deliver the messages that they have queued for each other.
-        self.run_for(SETTLE_TIME)
+        Ok(())
     }
 
     /// Returns why the cluster has not recovered yet, or `None` if it has.
@@ -237,7 +316,11 @@ impl Run {
         let mut nodes = 0..self.world.max_members;
         match nodes.find(|node| !self.world.is_ready(*node)) {
             Some(node) => Some(format!("node {node} is not ready")),
-            None => self.clients.recovery_problem(),
+            None => self
+                .clients
+                .recovery_problem()
+                .or_else(|| self.watchers.recovery_problem())
+                .or_else(|| self.devices.iter().find_map(Device::recovery_problem)),
         }
     }
 }

@@ -8,18 +8,21 @@
 
 use std::sync::Mutex;
 
-use dunlin_simulator::{Bug, Plan};
+use dunlin_simulator::{Bug, Plan, Violation};
 
 /// Maximum number of seeds tried until one detects the injected bug.
 const SEEDS: u64 = 1_000;
 
 /// Returns the first seed that fails because of the injected bug, and the violated guarantee.
-fn find_failing_seed(bug: Bug) -> Option<(u64, String)> {
+fn find_failing_seed(bug: Bug) -> Option<(u64, Violation)> {
     (0..SEEDS).find_map(|seed| {
         let plan = Plan::new(seed);
         let bug = Some(bug);
-        let violation = Plan { bug, ..plan }.run().violation?;
-        plan.run().violation.is_none().then_some((seed, violation))
+        let violation = Plan { bug, ..plan }.run().violations.pop()?;
+        plan.run()
+            .violations
+            .is_empty()
+            .then_some((seed, violation))
     })
 }
 
@@ -32,6 +35,7 @@ fn assert_detected(bugs: &[Bug]) {
             };
             match find_failing_seed(bug) {
                 Some((seed, violation)) => {
+                    let violation = violation.to_string();
                     let violation = violation.lines().next().unwrap_or_default();
                     println!("{bug:?} -> {seed}: {violation:.200}");
                 }

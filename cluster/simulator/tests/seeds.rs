@@ -1,29 +1,46 @@
-//! Runs the simulator with many seeds. The simulation must succeed with every seed.
+//! Runs the simulator with many seeds, on all cores. The simulation must succeed with every seed.
 //!
 //! ```text
-//! cargo test -p dunlin-simulator                                           100 seeds
-//! DUNLIN_TEST_SCALE=100 cargo test -p dunlin-simulator -- --nocapture      10,000 seeds, with statistics
-//! DUNLIN_SIMULATOR_SEED=42 cargo test -p dunlin-simulator -- --nocapture   a single seed, with all events
+//! cargo test -p dunlin-simulator --test seeds                                            100 seeds
+//! DUNLIN_TEST_SCALE=100 cargo test -p dunlin-simulator --test seeds                      10,000 seeds
+//! DUNLIN_SIMULATOR_SEEDS=500..900 cargo test -p dunlin-simulator delivery -- --nocapture    a range, with statistics
+//! DUNLIN_SIMULATOR_SEED=42 cargo test -p dunlin-simulator delivery -- --nocapture           one seed, with all events
 //! ```
 //!
-//! `DUNLIN_SIMULATOR_FIRST` sets the first seed. Each run leaks about 1 MB of memory, so run at most 10,000 seeds at a
-//! time.
-//!
-//! `CARGO_PROFILE_DEV_OPT_LEVEL=1` makes the runs five times as fast: 10,000 seeds take 10 minutes on two cores.
+//! `DUNLIN_SIMULATOR_BUG=NoBarrier` injects a [`Bug`] into these runs. `CARGO_PROFILE_DEV_OPT_LEVEL=1` makes the runs
+//! five times as fast.
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::process::Command;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
 
-use dunlin_simulator::{EventCounts, Plan};
+use dunlin_simulator::{Bug, Plan};
+
+/// Kinds of violations that the cluster is known to have. They are listed, but don't fail the test.
+const KNOWN_VIOLATIONS: &[&str] = &[
+    "abandoned-attempt-takeover",
+    "abandoned-attempt-will",
+    "order-across-connections",
+    "suspended-node-serves",
+    "will-after-reconnect",
+    "will-lost",
+    "will-retained-after-reconnect",
+    "will-twice",
+];
 
 /// Number of seeds that are run by default, or with `DUNLIN_TEST_SCALE=1`.
 const SEEDS: u64 = 100;
 
-fn number(name: &str) -> Option<u64> {
-    let value = std::env::var(name).ok()?;
-    Some(value.parse().unwrap())
-}
+/// Number of seeds that one child process runs. Each run leaks about 1 MB of memory, which the end of the process frees.
+const SEEDS_PER_PROCESS: usize = 10;
+
+/// Environment variable with the range of seeds for a child process.
+const CHILD_SEEDS: &str = "DUNLIN_SIMULATOR_CHILD_SEEDS";
+
+/// Maximum number of seeds that are listed for each kind of violation.
+const MAX_LISTED_SEEDS: usize = 20;
 
 #[test]
 fn runs_are_reproducible() {
@@ -35,48 +52,150 @@ fn runs_are_reproducible() {
 
 #[test]
 fn delivery_guarantees_hold() {
-    if let Some(seed) = number("DUNLIN_SIMULATOR_SEED") {
-        let log = tracing_subscriber::fmt().without_time().with_test_writer();
-        log.with_max_level(tracing_subscriber::filter::LevelFilter::DEBUG)
-            .init();
-        let plan = Plan::new(seed);
-        let outcome = Plan {
-            verbose: true,
-            ..plan
-        }
-        .run();
-        println!("{}{:?}", outcome.counts, outcome.trace);
-        assert_eq!(outcome.violation, None);
-        return;
+    if let Some(seeds) = range(CHILD_SEEDS) {
+        return print_outcomes(seeds);
     }
-    let seeds = SEEDS * number("DUNLIN_TEST_SCALE").unwrap_or(1);
-    let first = number("DUNLIN_SIMULATOR_FIRST").unwrap_or(0);
-    let (next, failures) = (AtomicU64::new(first), Mutex::new(Vec::new()));
-    let counts = Mutex::new(EventCounts::default());
+    if let Some(seed) = number("DUNLIN_SIMULATOR_SEED") {
+        return trace(seed);
+    }
+    let default = 0..SEEDS * number("DUNLIN_TEST_SCALE").unwrap_or(1);
+    let seeds = range("DUNLIN_SIMULATOR_SEEDS").unwrap_or(default);
+    let summary = run_in_child_processes(&seeds);
+    println!("seeds {seeds:?}");
+    summary.print();
+    let kinds = summary.violations.keys();
+    let kinds: Vec<_> = kinds
+        .filter(|kind| !KNOWN_VIOLATIONS.contains(&kind.as_str()))
+        .collect();
+    assert!(
+        kinds.is_empty(),
+        "violations: {kinds:?}; to print all events of a seed, set DUNLIN_SIMULATOR_SEED"
+    );
+}
+
+/// Results of many simulation runs.
+#[derive(Default)]
+struct Summary {
+    counts: BTreeMap<String, u64>,
+    /// Descriptions of the violations, by kind and seed.
+    violations: BTreeMap<String, BTreeMap<u64, String>>,
+}
+
+impl Summary {
+    /// Adds the output of [`print_outcomes`].
+    fn add(&mut self, output: &str) {
+        for line in output.lines() {
+            match line.splitn(4, '\t').collect::<Vec<_>>()[..] {
+                ["count", what, count] => {
+                    *self.counts.entry(what.into()).or_default() += count.parse::<u64>().unwrap();
+                }
+                ["violation", kind, seed, description] => {
+                    let seeds = self.violations.entry(kind.into()).or_default();
+                    seeds.insert(seed.parse().unwrap(), description.into());
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn print(&self) {
+        for (what, count) in &self.counts {
+            println!("{count:>12} {what}");
+        }
+        println!("{} kinds of violations", self.violations.len());
+        for (kind, seeds) in &self.violations {
+            let first: Vec<_> = seeds.keys().take(MAX_LISTED_SEEDS).collect();
+            println!("{kind}: {} seeds, first {first:?}", seeds.len());
+            for (seed, description) in seeds.iter().take(2) {
+                println!("    seed {seed}: {description:.400}");
+            }
+        }
+    }
+}
+
+/// Runs the seeds in child processes, with one process per core at a time.
+fn run_in_child_processes(seeds: &Range<u64>) -> Summary {
+    let starts = Mutex::new(seeds.clone().step_by(SEEDS_PER_PROCESS));
+    let next_start = || starts.lock().unwrap().next();
+    let summary = Mutex::new(Summary::default());
+    let work = || {
+        while let Some(start) = next_start() {
+            let part = start..seeds.end.min(start + SEEDS_PER_PROCESS as u64);
+            let output = Command::new(std::env::current_exe().unwrap())
+                .args(["--exact", "delivery_guarantees_hold", "--nocapture"])
+                .env(CHILD_SEEDS, format!("{part:?}"))
+                .output()
+                .unwrap();
+            let [stdout, stderr] =
+                [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
+            let is_complete = output.status.success() && stdout.contains("count\truns");
+            assert!(is_complete, "seeds {part:?}: {}\n{stderr}", output.status);
+            summary.lock().unwrap().add(&stdout);
+        }
+    };
     std::thread::scope(|scope| {
         for _ in 0..std::thread::available_parallelism().unwrap().get() {
-            scope.spawn(|| {
-                loop {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= first + seeds {
-                        return;
-                    }
-                    let outcome = Plan::new(seed).run();
-                    counts.lock().unwrap().merge(&outcome.counts);
-                    if let Some(violation) = outcome.violation {
-                        println!("seed {seed}: {violation}");
-                        failures.lock().unwrap().push(seed);
-                    }
-                }
-            });
+            scope.spawn(work);
         }
     });
-    print!("{seeds} seeds\n{}", counts.into_inner().unwrap());
-    let failures = failures.into_inner().unwrap();
-    assert!(
-        failures.is_empty(),
-        "{} of {seeds} seeds failed; to print all events of the first, set DUNLIN_SIMULATOR_SEED={}",
-        failures.len(),
-        failures[0]
-    );
+    summary.into_inner().unwrap()
+}
+
+/// Runs the seeds, and prints their outcomes for [`Summary::add`].
+fn print_outcomes(seeds: Range<u64>) {
+    // The test harness may not have ended its line.
+    println!();
+    for seed in seeds {
+        let outcome = plan(seed).run();
+        for (what, count) in outcome.counts.iter().chain([("runs", 1)]) {
+            println!("count\t{what}\t{count}");
+        }
+        for violation in outcome.violations {
+            let description = violation.description.replace('\n', " ");
+            println!(
+                "violation\t{}\t{seed}\t{description}",
+                violation.kind.name()
+            );
+        }
+    }
+}
+
+/// Runs one seed, and prints all events and the logs of the nodes.
+fn trace(seed: u64) {
+    let log = tracing_subscriber::fmt().without_time().with_test_writer();
+    log.with_max_level(tracing_subscriber::filter::LevelFilter::DEBUG)
+        .init();
+    let outcome = Plan {
+        verbose: true,
+        ..plan(seed)
+    }
+    .run();
+    println!("{}{:?}", outcome.counts, outcome.trace);
+    for violation in &outcome.violations {
+        println!("{violation}");
+    }
+    assert!(outcome.violations.is_empty());
+}
+
+fn plan(seed: u64) -> Plan {
+    let bug = std::env::var("DUNLIN_SIMULATOR_BUG").ok().map(|name| {
+        let bug = Bug::ALL.into_iter().find(|bug| format!("{bug:?}") == name);
+        bug.expect("DUNLIN_SIMULATOR_BUG names a variant of Bug")
+    });
+    Plan {
+        bug,
+        ..Plan::new(seed)
+    }
+}
+
+fn number(name: &str) -> Option<u64> {
+    let value = std::env::var(name).ok()?;
+    Some(value.parse().unwrap())
+}
+
+/// Parses an environment variable such as `0..100`.
+fn range(name: &str) -> Option<Range<u64>> {
+    let value = std::env::var(name).ok()?;
+    let (start, end) = value.split_once("..").expect("a range such as 0..100");
+    Some(start.parse().unwrap()..end.parse().unwrap())
 }

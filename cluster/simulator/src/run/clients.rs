@@ -1,5 +1,6 @@
 //! Actions and events of the simulated MQTT clients.
 
+use std::task::Waker;
 use std::time::Duration;
 
 use dunlin_codec::Qos;
@@ -7,10 +8,11 @@ use tokio::io::DuplexStream;
 
 use crate::checker::{Retain, SHARED, SHARED_TOPIC, SessionIndex};
 use crate::client::{Client, ClientEvent, SavedSession, read_available};
-use crate::cluster::MachineIndex;
+use crate::incidents::MachineIndex;
 use crate::run::faults::Faults;
 use crate::run::world::World;
 use crate::time::SimTime;
+use crate::violation::{Violation, ViolationKind};
 
 /// Maximum number of clients at the same time.
 const MAX_CLIENTS: usize = 12;
@@ -65,18 +67,13 @@ struct AbandonedConnection {
 
 impl Clients {
     /// Sends and receives the packets of all connected clients. Returns whether there were any.
-    pub fn poll(&mut self, world: &mut World, faults: &mut Faults) -> Result<bool, String> {
+    pub fn poll(&mut self, world: &mut World, faults: &mut Faults) -> Result<bool, Violation> {
         let mut has_progress = false;
         let mut at = 0;
         while at < self.connected.len() {
             let mut events = Vec::new();
             let connected = &mut self.connected[at];
-            let machine = &world.cluster.machines[connected.node];
-            if let Some(process) = machine.process.as_ref().filter(|_| !machine.is_paused) {
-                has_progress |= connected.client.poll(process.now(), &mut events);
-            } else if machine.process.is_none() {
-                events.push(ClientEvent::Closed);
-            }
+            has_progress |= world.poll_client(connected.node, &mut connected.client, &mut events);
             let (node, session) = (connected.node, connected.session);
             let mut is_open = true;
             for event in events {
@@ -159,11 +156,8 @@ impl Clients {
         node: MachineIndex,
         session: SessionIndex,
         event: ClientEvent,
-    ) -> Result<bool, String> {
-        world
-            .cluster
-            .log(|| format!("session {session} at node {node}: {event:?}"));
-        world.trace.add(format!("{session} {event:?}").as_bytes());
+    ) -> Result<bool, Violation> {
+        world.observe(format_args!("session {session}"), node, &event)?;
         match event {
             ClientEvent::Connected => {
                 let mut connected = self.connected.iter();
@@ -176,7 +170,9 @@ impl Clients {
                     world.checker.replaced(connection.session);
                 }
             }
-            ClientEvent::Unsubscribed { .. } => {}
+            ClientEvent::Unsubscribed { .. }
+            | ClientEvent::Disconnected(_)
+            | ClientEvent::ProtocolError(_) => {}
             ClientEvent::Closed => return Ok(false),
             ClientEvent::Acknowledged { number, accepted } => {
                 if accepted {
@@ -184,7 +180,7 @@ impl Clients {
                 }
                 // Sometimes crashes the node right after an acknowledgement, because acknowledged messages must survive
                 // a crash.
-                if faults.are_enabled && world.rng.one_in(100) {
+                if faults.may_inject(world) && world.rng.one_in(100) {
                     faults.crash(world, node);
                 }
             }
@@ -198,9 +194,6 @@ impl Clients {
                 qos,
                 retained,
             } => world.checker.received(session, number, qos, retained)?,
-            ClientEvent::ProtocolError(what) => {
-                return Err(format!("session {session} at node {node}: {what}"));
-            }
         }
         Ok(true)
     }
@@ -309,7 +302,7 @@ impl Clients {
         self.connected.push(ConnectedClient {
             node,
             session,
-            client: Client::connect(client_id.clone(), saved, process.now(), stream),
+            client: Client::connect(client_id.clone(), saved, None, process.now(), stream),
             client_id,
             is_persistent,
         });
@@ -317,7 +310,7 @@ impl Clients {
 
     /// Checks that connected clients with non-persistent sessions have received all messages in time. Messages from
     /// before `since` are ignored, because there was a fault until then.
-    pub fn check_delivery(&self, world: &World, since: SimTime) -> Result<(), String> {
+    pub fn check_delivery(&self, world: &World, since: SimTime) -> Result<(), Violation> {
         // Clients with pending acknowledgements are not checked, because these may delay further messages.
         let clients = self.connected.iter();
         for connected in clients.filter(|it| !it.is_persistent && it.client.is_idle()) {
@@ -330,7 +323,7 @@ impl Clients {
     }
 
     /// Checks that at most one node serves each client ID.
-    pub fn check_owners(&self, world: &World) -> Result<(), String> {
+    pub fn check_owners(&self, world: &World) -> Result<(), Violation> {
         for ConnectedClient { client_id, .. } in &self.connected {
             let machines = world.cluster.machines.iter().zip(0..);
             let owners = machines.filter(|(machine, _)| {
@@ -339,7 +332,16 @@ impl Clients {
             });
             let owners: Vec<MachineIndex> = owners.map(|(_, node)| node).collect();
             if owners.len() > 1 {
-                return Err(format!("several nodes serve {client_id}: {owners:?}"));
+                let machines = &world.cluster.machines;
+                let kind = if owners
+                    .iter()
+                    .any(|node| machines[*node].has_missed_lease_end)
+                {
+                    ViolationKind::SuspendedNodeServes
+                } else {
+                    ViolationKind::TwoOwners
+                };
+                return Err(kind.because(format!("several nodes serve {client_id}: {owners:?}")));
             }
         }
         Ok(())
@@ -347,8 +349,9 @@ impl Clients {
 
     /// Forgets the abandoned connections that the broker has closed.
     pub fn forget_closed(&mut self) {
-        self.abandoned
-            .retain_mut(|connection| read_available(&mut connection.stream, &mut Vec::new()));
+        self.abandoned.retain_mut(|connection| {
+            read_available(&mut connection.stream, &mut Vec::new(), Waker::noop())
+        });
     }
 
     /// Returns which client still waits for the cluster after a recovery, or `None` if there is none.

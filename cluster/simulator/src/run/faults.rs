@@ -2,14 +2,18 @@
 
 use std::time::Duration;
 
-use crate::cluster::MachineIndex;
+use crate::incidents::{GRACE_TIME, MachineIndex};
+use crate::replicas::DISK_RESERVE_BYTES;
 use crate::run::world::World;
 use crate::time::SimTime;
+use crate::violation::Violation;
 
 /// The faults of a simulation run.
 pub struct Faults {
     /// Whether the run injects faults. Set to `false` when the cluster has to recover.
     pub are_enabled: bool,
+    /// Whether a fault may begin before the cluster has recovered from the previous one.
+    pub may_overlap: bool,
     /// Active faults, with the time at which they are repaired.
     repairs: Vec<(SimTime, Repair)>,
 }
@@ -21,13 +25,15 @@ enum Repair {
     Crash(MachineIndex),
     Resume(MachineIndex),
     RestoreDiskSpeed(MachineIndex),
+    FreeDiskSpace(MachineIndex),
     Heal,
 }
 
 impl Faults {
-    pub fn new(are_enabled: bool) -> Self {
+    pub fn new(are_enabled: bool, may_overlap: bool) -> Self {
         Faults {
             are_enabled,
+            may_overlap,
             repairs: Vec::new(),
         }
     }
@@ -37,11 +43,17 @@ impl Faults {
         !self.repairs.is_empty()
     }
 
+    /// Returns whether a fault may be injected now.
+    pub fn may_inject(&self, world: &World) -> bool {
+        let (now, incidents) = (world.cluster.now, &world.cluster.incidents);
+        let mut recent = incidents.during(now.saturating_sub(GRACE_TIME), now);
+        self.are_enabled && (self.may_overlap || !self.are_active() && recent.next().is_none())
+    }
+
     /// Injects a random fault.
     pub fn inject(&mut self, world: &mut World) {
         let (node, other) = (world.random_machine(), world.random_machine());
-        let ids = [node, other].map(|node| world.cluster.machines[node].info.id);
-        match world.rng.below(10) {
+        match world.rng.below(13) {
             0 | 1 => self.crash(world, node),
             2 => {
                 world.checker.counts.add("disk failures");
@@ -49,13 +61,18 @@ impl Faults {
                 self.schedule_repair(world, Repair::Start(node));
             }
             3 => {
-                world.checker.counts.add("graceful shutdowns");
+                world.checker.counts.add("planned shutdowns");
                 world.cluster.stop(node);
                 self.schedule_repair(world, Repair::Start(node));
             }
-            4 => {
-                world.checker.counts.add("suspended nodes");
-                world.cluster.pause(node);
+            4 | 9 => {
+                let stops_clock = world.rng.one_in(2);
+                world.checker.counts.add(if stops_clock {
+                    "suspended machines"
+                } else {
+                    "suspended processes"
+                });
+                world.cluster.pause(node, stops_clock);
                 self.schedule_repair(world, Repair::Resume(node));
             }
             5 => {
@@ -64,17 +81,18 @@ impl Faults {
                 world
                     .cluster
                     .log(|| format!("connection between nodes {node} and {other} blocked"));
-                world.cluster.block(ids[0], ids[1]);
+                world.cluster.block(node, other);
                 if world.rng.one_in(2) {
-                    world.cluster.block(ids[1], ids[0]);
+                    world.cluster.block(other, node);
                 }
                 self.schedule_repair(world, Repair::Heal);
             }
-            6 | 7 => {
+            6 | 7 | 10 => {
                 world.checker.counts.add("network partitions");
                 let machines = world.cluster.machines.iter();
                 let sides: Vec<_> = machines.map(|_| world.rng.one_in(2)).collect();
-                world.cluster.partition(&sides);
+                let is_one_way = world.rng.one_in(4);
+                world.cluster.partition(&sides, is_one_way);
                 self.schedule_repair(world, Repair::Heal);
             }
             8 => {
@@ -82,12 +100,20 @@ impl Faults {
                 world.cluster.set_slow(node, true);
                 self.schedule_repair(world, Repair::RestoreDiskSpeed(node));
             }
+            11 => {
+                world.checker.counts.add("full disks");
+                // A node refuses new messages once it uses its reserve, and stops when a write fails.
+                let reserve = DISK_RESERVE_BYTES / 2;
+                let free_bytes = world.rng.pick(&[0, reserve, reserve]);
+                world.cluster.set_free_space(node, Some(free_bytes));
+                self.schedule_repair(world, Repair::FreeDiskSpace(node));
+            }
             _ => {
                 world.checker.counts.add("broken links");
                 world
                     .cluster
                     .log(|| format!("link between nodes {node} and {other} broken"));
-                world.cluster.break_link(ids[0], ids[1]);
+                world.cluster.break_link(node, other);
             }
         }
     }
@@ -111,13 +137,17 @@ impl Faults {
     }
 
     fn schedule_repair(&mut self, world: &mut World, repair: Repair) {
-        let millis = world.rng.pick(&[10, 500, 3_000, 8_000, 20_000]);
+        let millis = world.rng.pick(if self.may_overlap {
+            &[10, 500, 3_000, 8_000, 20_000]
+        } else {
+            &[500, 3_000, 8_000, 11_000, 20_000]
+        });
         let millis = millis + world.rng.below(millis);
         let at = world.cluster.now + Duration::from_millis(millis);
         self.repairs.push((at, repair));
     }
 
-    pub fn run_due_repairs(&mut self, world: &mut World) -> Result<(), String> {
+    pub fn run_due_repairs(&mut self, world: &mut World) -> Result<(), Violation> {
         let now = world.cluster.now;
         let due = self.repairs.extract_if(.., |(at, _)| *at <= now);
         let due: Vec<_> = due.map(|(_, repair)| repair).collect();
@@ -126,18 +156,24 @@ impl Faults {
     }
 
     /// Repairs all faults, and injects no more.
-    pub fn end(&mut self, world: &mut World) -> Result<(), String> {
+    pub fn end(&mut self, world: &mut World) -> Result<(), Violation> {
         self.are_enabled = false;
         let all = std::mem::take(&mut self.repairs);
         all.into_iter()
             .try_for_each(|(_, repair)| self.repair(world, repair))
     }
 
-    fn repair(&mut self, world: &mut World, repair: Repair) -> Result<(), String> {
+    fn repair(&mut self, world: &mut World, repair: Repair) -> Result<(), Violation> {
         match repair {
             Repair::Start(node) => {
+                let process = world.cluster.machines[node].process.as_ref();
+                if self.are_enabled && process.is_some_and(|process| process.is_stopping()) {
+                    // The next process starts as soon as the planned shutdown is complete.
+                    self.repairs.push((world.cluster.now, repair));
+                    return Ok(());
+                }
                 world.cluster.start(node)?;
-                if self.are_enabled && world.rng.one_in(3) {
+                if self.are_enabled && self.may_overlap && world.rng.one_in(3) {
                     let millis = world.rng.pick(&[5, 100, 500, 2_000]);
                     let at = world.cluster.now + Duration::from_millis(millis);
                     self.repairs.push((at, Repair::Crash(node)));
@@ -147,6 +183,10 @@ impl Faults {
             Repair::Crash(_) => {}
             Repair::Resume(node) => world.cluster.resume(node),
             Repair::RestoreDiskSpeed(node) => world.cluster.set_slow(node, false),
+            Repair::FreeDiskSpace(node) => {
+                world.cluster.set_free_space(node, None);
+                world.cluster.start(node)?;
+            }
             Repair::Heal => world.cluster.heal(),
         }
         Ok(())

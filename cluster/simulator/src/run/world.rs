@@ -1,14 +1,23 @@
 //! The simulated cluster, with the state that clients and faults share.
 
+use std::fmt;
+
 use crate::checker::Checker;
-use crate::cluster::{Cluster, MachineIndex};
+use crate::client::{Client, ClientEvent};
+use crate::cluster::Cluster;
 use crate::counts::Trace;
+use crate::device_log::DeviceLog;
+use crate::incidents::MachineIndex;
 use crate::rng::Rng;
+use crate::violation::{Violation, ViolationKind, Violations};
 
 pub struct World {
     pub cluster: Cluster,
     pub rng: Rng,
     pub checker: Checker,
+    pub devices: DeviceLog,
+    /// Violations after which the run can continue.
+    pub violations: Violations,
     /// Hash of all events that clients reported.
     pub trace: Trace,
     /// Number of machines that may join the cluster. The other machines join later or never.
@@ -16,6 +25,50 @@ pub struct World {
 }
 
 impl World {
+    /// Sends and receives the packets of a client of `node`. Returns whether there were any.
+    pub fn poll_client(
+        &self,
+        node: MachineIndex,
+        client: &mut Client,
+        events: &mut Vec<ClientEvent>,
+    ) -> bool {
+        let machine = &self.cluster.machines[node];
+        match &machine.process {
+            Some(_) if machine.is_paused => false,
+            Some(process) => client.poll(process.now(), events),
+            None => {
+                events.push(ClientEvent::Closed);
+                false
+            }
+        }
+    }
+
+    /// Logs an event of any client of `node`.
+    ///
+    /// # Errors
+    /// The node has violated the protocol, or has served the client without a valid lease.
+    pub fn observe(
+        &mut self,
+        client: fmt::Arguments<'_>,
+        node: MachineIndex,
+        event: &ClientEvent,
+    ) -> Result<(), Violation> {
+        let description = format!("{client} at node {node}: {event:?}");
+        self.trace.add(description.as_bytes());
+        self.cluster.log(|| description.clone());
+        match event {
+            ClientEvent::ProtocolError(_) => Err(ViolationKind::ProtocolError.because(description)),
+            ClientEvent::Connected
+            | ClientEvent::Acknowledged { accepted: true, .. }
+            | ClientEvent::Message { .. }
+                if self.cluster.machines[node].has_missed_lease_end =>
+            {
+                Err(ViolationKind::SuspendedNodeServes.because(description))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Lets machines join the cluster through a node that is ready.
     pub fn join_machines(&mut self) {
         for node in 0..self.max_members {

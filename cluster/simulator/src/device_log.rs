@@ -1,0 +1,128 @@
+//! Records what devices do and what their watchers receive, and checks wills and the order of messages.
+//!
+//! A device keeps its client ID, but changes nodes. Each of its connections has a retained will ("offline") on the
+//! device's status topic, and starts with a retained "online" message on this topic. Watchers are persistent sessions
+//! that subscribe to the topics of all devices with QoS 2. The payload of each message and will is its number.
+
+mod order;
+mod records;
+mod wills;
+
+use dunlin_codec::Qos;
+
+use crate::incidents::{Incidents, MachineIndex};
+use crate::time::SimTime;
+use crate::violation::{Violation, ViolationKind, Violations};
+pub use records::{Connection, ConnectionIndex, Content, Ending};
+use records::{End, Message, Records};
+
+#[derive(Default)]
+pub struct DeviceLog(Records);
+
+impl DeviceLog {
+    /// Records a connection attempt. Returns its index, and the number of its will.
+    pub fn connecting(&mut self, connection: Connection, will_qos: Qos) -> (ConnectionIndex, u64) {
+        let (index, now) = (self.0.connections.len(), connection.opened_at);
+        self.0.connections.push(connection);
+        (index, self.publishing(index, Content::Will, will_qos, now))
+    }
+
+    pub fn connection(&self, index: ConnectionIndex) -> &Connection {
+        &self.0.connections[index]
+    }
+
+    /// Records that a device received CONNACK, and that its session is on node `owner`.
+    pub fn accepted(&mut self, index: ConnectionIndex, owner: MachineIndex) {
+        let connection = &mut self.0.connections[index];
+        (connection.is_accepted, connection.owner) = (true, owner);
+    }
+
+    /// Records the end of a connection. `owner_serves` tells whether the node with the session could still act on it.
+    pub fn ended(&mut self, index: ConnectionIndex, how: Ending, at: SimTime, owner_serves: bool) {
+        self.0.connections[index].end = Some(End {
+            how,
+            at,
+            owner_serves,
+        });
+    }
+
+    /// Records that the broker closed a connection in response to the device's DISCONNECT.
+    pub fn disconnect_confirmed(&mut self, index: ConnectionIndex, now: SimTime) {
+        if let Some(end) = &mut self.0.connections[index].end {
+            end.how = Ending::Disconnected { closed_at: now };
+        }
+    }
+
+    /// Records a message of a device and returns its number.
+    pub fn publishing(
+        &mut self,
+        connection: ConnectionIndex,
+        content: Content,
+        qos: Qos,
+        now: SimTime,
+    ) -> u64 {
+        self.0.messages.push(Message {
+            connection,
+            content,
+            qos,
+            published_at: now,
+            is_acknowledged: false,
+        });
+        self.0.messages.len() as u64 - 1
+    }
+
+    /// Records that a device received PUBACK or PUBREC for a message.
+    pub fn acknowledged(&mut self, number: u64) {
+        self.0.messages[number as usize].is_acknowledged = true;
+    }
+
+    /// Records a message that a watcher received.
+    ///
+    /// # Errors
+    /// No device has published the message.
+    pub fn received(&mut self, watcher: usize, number: u64, now: SimTime) -> Result<(), Violation> {
+        if number >= self.0.messages.len() as u64 {
+            let description = format!("watcher-{watcher} received an unknown message");
+            return Err(ViolationKind::ProtocolError.because(description));
+        }
+        let deliveries = self.0.deliveries.entry(watcher).or_default();
+        deliveries.push((number as usize, now));
+        Ok(())
+    }
+
+    /// Returns the violation for a connection that the broker has closed as taken over, although it is the newest
+    /// connection of its device.
+    pub fn taken_over(&self, index: ConnectionIndex) -> Violation {
+        let (records, connection) = (&self.0, self.connection(index));
+        let mut earlier = records.connections[..index].iter();
+        let abandoned = earlier.rposition(|it| {
+            let is_abandoned = it.end.is_some_and(|end| end.how == Ending::Vanished);
+            it.device == connection.device && !it.is_accepted && is_abandoned
+        });
+        let description = format!("{} was taken over", records.describe(index));
+        match abandoned {
+            Some(abandoned) => ViolationKind::AbandonedAttemptTakeover.because(format!(
+                "{description}; the last abandoned attempt is {}",
+                records.describe(abandoned)
+            )),
+            None => ViolationKind::UnexpectedTakeover.because(description),
+        }
+    }
+
+    /// Checks the message with this number, which `node` retains on the status topic of a device.
+    ///
+    /// # Errors
+    /// The message is a will, but the "online" message of a later connection was acknowledged.
+    pub fn check_retained(&self, node: MachineIndex, number: u64) -> Result<(), Violation> {
+        wills::check_retained(&self.0, node, number as usize)
+    }
+
+    /// Checks what the watchers have received, after the cluster has recovered from all faults.
+    pub fn check(&self, watchers: usize, incidents: &Incidents, violations: &mut Violations) {
+        for watcher in 0..watchers {
+            let received = self.0.received_by(watcher);
+            wills::check(&self.0, &received, incidents, violations);
+            order::check(&self.0, &received, incidents, violations);
+        }
+    }
+}

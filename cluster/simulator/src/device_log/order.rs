@@ -1,0 +1,76 @@
+//! Checks that the acknowledged messages of devices arrive, and in which order.
+
+use std::collections::BTreeMap;
+
+use dunlin_codec::Qos;
+
+use super::records::{Content, Received, Records};
+use crate::incidents::Incidents;
+use crate::violation::{ViolationKind, Violations};
+
+/// Checks the messages that one watcher has received, except wills.
+pub fn check(
+    records: &Records,
+    received: &Received,
+    incidents: &Incidents,
+    violations: &mut Violations,
+) {
+    check_counts(records, received, violations);
+    check_order(records, received, incidents, violations);
+}
+
+fn check_counts(records: &Records, received: &Received, violations: &mut Violations) {
+    let messages = records.messages.iter().enumerate();
+    for (number, message) in messages.filter(|(_, it)| it.content != Content::Will) {
+        let times = &received.times[number];
+        let kind = match times.len() {
+            0 if message.is_acknowledged => ViolationKind::MessageLost,
+            2.. if message.qos == Qos::ExactlyOnce => ViolationKind::MessageTwice,
+            _ => continue,
+        };
+        let (message, watcher) = (records.describe_message(number), received.watcher);
+        let description = format!("{message} reached watcher-{watcher} at {times:.3?}");
+        violations.add(kind.because(description));
+    }
+}
+
+/// Checks that first deliveries have the order of their acknowledgements, per device, topic and QoS. A device has one
+/// connection at a time, so this is also the order of the message numbers.
+fn check_order(
+    records: &Records,
+    received: &Received,
+    incidents: &Incidents,
+    violations: &mut Violations,
+) {
+    let mut streams: BTreeMap<_, Vec<usize>> = BTreeMap::new();
+    for number in received.order.iter().copied() {
+        let (message, connection) = (&records.messages[number], records.connection_of(number));
+        if !message.is_acknowledged {
+            continue;
+        }
+        let key = (connection.device, message.content, message.qos as u8);
+        let stream = streams.entry(key).or_default();
+        for newer in stream.iter().copied().filter(|other| *other > number) {
+            let overtaken_at = received.times[newer][0];
+            let is_same_session = connection.is_persistent
+                || records.messages[newer].connection == message.connection;
+            // Messages that are stored on a node with an outage arrive when the node returns.
+            let mut outages = incidents.outages(message.published_at, overtaken_at);
+            let kind = if is_same_session {
+                ViolationKind::MessageReordered
+            } else if outages.any(|outage| outage.node == connection.owner) {
+                continue;
+            } else {
+                ViolationKind::OrderAcrossConnections
+            };
+            violations.add(kind.because(format!(
+                "{} reached watcher-{} at {:.3?}, after {} at {overtaken_at:.3?}",
+                records.describe_message(number),
+                received.watcher,
+                received.times[number][0],
+                records.describe_message(newer),
+            )));
+        }
+        stream.push(number);
+    }
+}

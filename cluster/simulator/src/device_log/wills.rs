@@ -1,0 +1,177 @@
+//! Checks the wills of devices. Each exception of a guarantee is a function whose name starts with `may_`.
+
+use dunlin_codec::Qos;
+
+use super::records::{Connection, Content, End, Ending, Received, Records};
+use crate::incidents::{GRACE_TIME, IncidentKind, Incidents, MachineIndex};
+use crate::time::SimTime;
+use crate::violation::{Violation, ViolationKind, Violations};
+
+/// Checks that a watcher has received each will as often as it should, and not after its device was online again.
+pub fn check(
+    records: &Records,
+    received: &Received,
+    incidents: &Incidents,
+    violations: &mut Violations,
+) {
+    let messages = records.messages.iter().enumerate();
+    for (number, message) in messages.filter(|(_, it)| it.content == Content::Will) {
+        let (connection, times) = (records.connection_of(number), &received.times[number]);
+        let mut report = |kind: ViolationKind, detail: &str| {
+            let (will, watcher) = (records.describe_message(number), received.watcher);
+            let description = format!("{will} reached watcher-{watcher} at {times:.3?}{detail}");
+            violations.add(kind.because(description));
+        };
+        let Some(end) = connection.end else {
+            if !times.is_empty() {
+                report(ViolationKind::WillWhileConnected, "");
+            }
+            continue;
+        };
+        let will = EndedConnection {
+            connection,
+            end,
+            incidents,
+        };
+        match (end.how, times.is_empty()) {
+            (Ending::Vanished | Ending::Closed, true)
+                if connection.is_accepted && !will.may_be_lost() =>
+            {
+                report(ViolationKind::WillLost, "");
+            }
+            (Ending::Disconnected { closed_at }, false) if !will.may_miss_disconnect(closed_at) => {
+                report(ViolationKind::WillAfterDisconnect, "");
+            }
+            _ => {}
+        }
+        if let [first, .., last] = times[..]
+            && !will.may_be_published_twice(first)
+            && !will.may_be_resent(message.qos, last)
+        {
+            report(ViolationKind::WillTwice, "");
+        }
+        if let Some(online) = earlier_online(records, received, number)
+            && !will.may_be_late(received.times[online][0])
+        {
+            let kind = if connection.is_accepted {
+                ViolationKind::WillAfterReconnect
+            } else {
+                ViolationKind::AbandonedAttemptWill
+            };
+            let detail = format!(", after {}", records.describe_message(online));
+            report(kind, &detail);
+        }
+    }
+}
+
+/// Checks that the message that a node retains is no will that an acknowledged "online" message should have replaced.
+pub fn check_retained(
+    records: &Records,
+    node: MachineIndex,
+    number: usize,
+) -> Result<(), Violation> {
+    let message = records.messages.get(number);
+    if message.is_none_or(|message| message.content != Content::Will) {
+        return Ok(());
+    }
+    let mut later = number..records.messages.len();
+    let Some(online) = later.find(|other| {
+        is_later_online(records, *other, number) && records.messages[*other].is_acknowledged
+    }) else {
+        return Ok(());
+    };
+    let kind = if records.connection_of(number).is_accepted {
+        ViolationKind::WillRetainedAfterReconnect
+    } else {
+        ViolationKind::AbandonedAttemptWill
+    };
+    let [will, online] = [number, online].map(|number| records.describe_message(number));
+    Err(kind.because(format!("node {node} retains {will} instead of {online}")))
+}
+
+/// Returns the first "online" message of a later connection that arrived before a will.
+fn earlier_online(records: &Records, received: &Received, will: usize) -> Option<usize> {
+    let position = received.order.iter().position(|number| *number == will)?;
+    let mut before = received.order[..position].iter().copied();
+    before.find(|number| is_later_online(records, *number, will))
+}
+
+/// Returns whether a message is the "online" message of a later connection than the one with this will.
+fn is_later_online(records: &Records, number: usize, will: usize) -> bool {
+    let message = &records.messages[number];
+    message.content == Content::Online
+        && message.connection > records.messages[will].connection
+        && records.connection_of(number).device == records.connection_of(will).device
+}
+
+struct EndedConnection<'a> {
+    connection: &'a Connection,
+    end: End,
+    incidents: &'a Incidents,
+}
+
+impl EndedConnection<'_> {
+    /// The will of a clean session may be lost if its node has an outage before the will is safe, and another node,
+    /// which may have the backup, has an outage at about the same time.
+    fn may_be_lost(&self) -> bool {
+        let (owner, incidents) = (self.connection.owner, self.incidents);
+        let safe_at = incidents.settled_after(self.end.at);
+        let mut outages = incidents.outages(self.connection.opened_at, safe_at);
+        let has_second_outage = outages.any(|outage| {
+            // A node that is cut off cannot replace a backup, although it still has a lease.
+            let faults = incidents.during(outage.start, outage.start);
+            let since = faults.filter(|it| it.node == owner).map(|it| it.start);
+            let since = since.min().unwrap_or(outage.start);
+            let until = outage.end.saturating_add(GRACE_TIME);
+            let mut others = incidents.outages(since.saturating_sub(GRACE_TIME), until);
+            outage.node == owner && others.any(|other| other.node != owner)
+        });
+        !self.connection.is_persistent && has_second_outage
+    }
+
+    /// A DISCONNECT may have no effect if the client's node has an incident before it can tell the other nodes.
+    fn may_miss_disconnect(&self, closed_at: SimTime) -> bool {
+        let nodes = [self.connection.node, self.connection.owner];
+        let known_at = self.incidents.settled_after(closed_at);
+        let mut incidents = self.incidents.during(self.end.at, known_at);
+        incidents.any(|incident| nodes.contains(&incident.node))
+    }
+
+    /// A will may be published twice if a fault hits a node after it has begun to publish the will, and before it can
+    /// tell the other nodes. Faults that began before the connection ended are no excuse.
+    fn may_be_published_twice(&self, first_delivery: SimTime) -> bool {
+        let known_at = self.incidents.settled_after(first_delivery);
+        let mut incidents = self.incidents.during(self.end.at, known_at);
+        incidents.any(|incident| {
+            incident.kind == IncidentKind::Fault
+                && self.end.may_have_published_by(incident.start)
+                && (incident.node == self.connection.owner || self.has_lost_owner_by(known_at))
+        })
+    }
+
+    /// Like every QoS 1 message, a will may be sent again if there is an incident while it is on its way, or just
+    /// before.
+    fn may_be_resent(&self, qos: Qos, last_delivery: SimTime) -> bool {
+        let since = self.end.at.saturating_sub(GRACE_TIME);
+        let mut incidents = self.incidents.during(since, last_delivery);
+        qos == Qos::AtLeastOnce && incidents.next().is_some()
+    }
+
+    /// A will may arrive late if the node that has published it has an outage before it can deliver it.
+    fn may_be_late(&self, online_delivery: SimTime) -> bool {
+        let mut outages = self.incidents.outages(self.end.at, online_delivery);
+        outages.any(|outage| {
+            if outage.node == self.connection.owner {
+                self.end.may_have_published_by(outage.start)
+            } else {
+                self.has_lost_owner_by(online_delivery)
+            }
+        })
+    }
+
+    /// Returns whether the node with the session had an outage by `time`, so that another node may publish the will.
+    fn has_lost_owner_by(&self, time: SimTime) -> bool {
+        let mut outages = self.incidents.outages(self.connection.opened_at, time);
+        outages.any(|outage| outage.node == self.connection.owner)
+    }
+}

@@ -1,0 +1,75 @@
+//! Records when nodes had faults and outages, so that checks can apply the exceptions of a guarantee.
+
+use std::time::Duration;
+
+use crate::time::SimTime;
+
+/// Index of a simulated machine. Each machine runs one node, whose process may be restarted.
+pub type MachineIndex = usize;
+
+/// Time that nodes without faults get to tell each other about a change, such as a published will.
+pub const GRACE_TIME: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IncidentKind {
+    /// An injected fault affects the node or one of its links. It ends when the node serves clients and has links to
+    /// all running nodes.
+    Fault,
+    /// The node has no process, has no lease, or is marked as down.
+    Outage,
+}
+
+pub struct Incident {
+    pub node: MachineIndex,
+    pub kind: IncidentKind,
+    pub start: SimTime,
+    /// `SimTime::MAX` while the incident lasts.
+    pub end: SimTime,
+}
+
+#[derive(Default)]
+pub struct Incidents(Vec<Incident>);
+
+impl Incidents {
+    pub fn begin(&mut self, node: MachineIndex, kind: IncidentKind, now: SimTime) {
+        self.0.push(Incident {
+            node,
+            kind,
+            start: now,
+            end: SimTime::MAX,
+        });
+    }
+
+    /// Ends all incidents of one kind on a node.
+    pub fn end(&mut self, node: MachineIndex, kind: IncidentKind, now: SimTime) {
+        let incidents = self.0.iter_mut();
+        for incident in incidents.filter(|it| it.node == node && it.kind == kind) {
+            incident.end = incident.end.min(now);
+        }
+    }
+
+    /// Returns the incidents that overlap the time from `from` to `to`.
+    pub fn during(&self, from: SimTime, to: SimTime) -> impl Iterator<Item = &Incident> + Clone {
+        let incidents = self.0.iter();
+        incidents.filter(move |it| it.start <= to && it.end >= from)
+    }
+
+    /// Returns the outages that overlap the time from `from` to `to`.
+    pub fn outages(&self, from: SimTime, to: SimTime) -> impl Iterator<Item = &Incident> + Clone {
+        let incidents = self.during(from, to);
+        incidents.filter(|it| it.kind == IncidentKind::Outage)
+    }
+
+    /// Returns the end of the first [`GRACE_TIME`] without incidents from `from` on. All nodes must know by then what
+    /// happened at `from`.
+    pub fn settled_after(&self, from: SimTime) -> SimTime {
+        // Incidents are ordered by their start, so one pass is enough.
+        self.0.iter().fold(from + GRACE_TIME, |settled, incident| {
+            if incident.start <= settled {
+                settled.max(incident.end.saturating_add(GRACE_TIME))
+            } else {
+                settled
+            }
+        })
+    }
+}

@@ -1,0 +1,43 @@
+//! The planned shutdown of a simulated process, with the steps of the server's `serve/shutdown.rs`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dunlin_codec::ReasonCode;
+use dunlin_connection::ListenerAdmissions;
+use dunlin_node::Node;
+use dunlin_router::Router;
+use tokio::time::{sleep, timeout};
+
+/// The server's default for `drain_timeout`.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// Interval between disconnecting two clients.
+const STEP_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+const REASON: &str = "the server is shutting down";
+
+/// Disconnects all clients one by one, waits until their connections are closed, and stops the node.
+pub async fn shut_down(node: Arc<Node>, router: Arc<Router>, admissions: Arc<ListenerAdmissions>) {
+    let drained = async {
+        let reason = if node.has_live_peers() {
+            let mut sessions = router.list_sessions(usize::MAX);
+            sessions.retain(|session| session.is_connected());
+            // Sorted, so that simulations are reproducible.
+            sessions.sort_unstable_by_key(|session| session.id);
+            for session in sessions {
+                session.disconnect(ReasonCode::UseAnotherServer, REASON);
+                sleep(STEP_INTERVAL).await;
+            }
+            ReasonCode::UseAnotherServer
+        } else {
+            ReasonCode::ServerShuttingDown
+        };
+        router.shut_down(reason, REASON);
+        while admissions.connections() > 0 {
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    // The server also stops if connections are still open after the timeout.
+    let _ = timeout(DRAIN_TIMEOUT, drained).await;
+    node.start_shutdown();
+}

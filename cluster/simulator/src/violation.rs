@@ -1,0 +1,122 @@
+//! Violations of the cluster's guarantees.
+
+use std::fmt;
+
+/// A guarantee that the cluster violated in a simulation run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Violation {
+    pub kind: ViolationKind,
+    /// The affected clients, messages and nodes, as they are named in the events of the run.
+    pub description: String,
+}
+
+/// The kind of a [`Violation`]. Each kind has a short, stable [name](ViolationKind::name).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ViolationKind {
+    /// An assertion failed in a node or in the simulator.
+    Panic,
+    /// A node stopped with an error that no injected fault explains.
+    NodeFailed,
+    /// Two nodes have different cluster states at the same index of the Raft log.
+    StateDiverged,
+    /// The cluster did not start in time, or did not recover in time after all faults were repaired.
+    NotRecovered,
+    /// A node violated the MQTT protocol, or lost a persistent session.
+    ProtocolError,
+    /// Several nodes serve the same client ID.
+    TwoOwners,
+    /// A machine served clients after it was suspended, although the cluster had marked its node as down.
+    SuspendedNodeServes,
+    /// An acknowledged message did not reach a subscriber.
+    MessageLost,
+    /// An acknowledged message did not reach a subscriber in time, although there was no fault.
+    MessageLate,
+    /// A subscriber received a message twice, although its QoS forbids that.
+    MessageTwice,
+    /// Messages of one connection, or of one persistent session, arrived in the wrong order.
+    MessageReordered,
+    /// A message overtook one that was acknowledged on an earlier connection with the same client ID.
+    OrderAcrossConnections,
+    /// A message for the shared subscription reached no member, or too many.
+    SharedDelivery,
+    /// A node retains the wrong message, or a subscriber did not receive the retained message.
+    RetainedWrong,
+    /// The will of a connection that ended without DISCONNECT did not arrive.
+    WillLost,
+    /// A will arrived twice.
+    WillTwice,
+    /// A will arrived although a node had processed the client's DISCONNECT.
+    WillAfterDisconnect,
+    /// A will arrived although its connection is still open.
+    WillWhileConnected,
+    /// A will arrived after the "online" message of a later connection.
+    WillAfterReconnect,
+    /// A will replaced the retained "online" message of a later connection.
+    WillRetainedAfterReconnect,
+    /// The will of a connection attempt without CONNACK followed the "online" message of a later connection.
+    AbandonedAttemptWill,
+    /// The newest connection of a client was taken over, after the client had abandoned a connection attempt.
+    AbandonedAttemptTakeover,
+    /// The newest connection of a client was taken over, although the client had abandoned no connection attempt.
+    UnexpectedTakeover,
+}
+
+impl ViolationKind {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Panic => "panic",
+            Self::NodeFailed => "node-failed",
+            Self::StateDiverged => "state-diverged",
+            Self::NotRecovered => "not-recovered",
+            Self::ProtocolError => "protocol-error",
+            Self::TwoOwners => "two-owners",
+            Self::SuspendedNodeServes => "suspended-node-serves",
+            Self::MessageLost => "message-lost",
+            Self::MessageLate => "message-late",
+            Self::MessageTwice => "message-twice",
+            Self::MessageReordered => "message-reordered",
+            Self::OrderAcrossConnections => "order-across-connections",
+            Self::SharedDelivery => "shared-delivery",
+            Self::RetainedWrong => "retained-wrong",
+            Self::WillLost => "will-lost",
+            Self::WillTwice => "will-twice",
+            Self::WillAfterDisconnect => "will-after-disconnect",
+            Self::WillWhileConnected => "will-while-connected",
+            Self::WillAfterReconnect => "will-after-reconnect",
+            Self::WillRetainedAfterReconnect => "will-retained-after-reconnect",
+            Self::AbandonedAttemptWill => "abandoned-attempt-will",
+            Self::AbandonedAttemptTakeover => "abandoned-attempt-takeover",
+            Self::UnexpectedTakeover => "unexpected-takeover",
+        }
+    }
+
+    /// Creates a violation of this kind.
+    pub(crate) fn because(self, description: impl Into<String>) -> Violation {
+        Violation {
+            kind: self,
+            description: description.into(),
+        }
+    }
+}
+
+impl fmt::Display for Violation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.kind.name(), self.description)
+    }
+}
+
+/// The first violation of each kind in a simulation run.
+#[derive(Default)]
+pub struct Violations(Vec<Violation>);
+
+impl Violations {
+    pub fn add(&mut self, violation: Violation) {
+        if self.0.iter().all(|known| known.kind != violation.kind) {
+            self.0.push(violation);
+        }
+    }
+
+    pub fn into_vec(self) -> Vec<Violation> {
+        self.0
+    }
+}
