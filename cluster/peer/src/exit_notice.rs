@@ -5,10 +5,11 @@
 
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs, UdpSocket};
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 
 use tokio::net::UdpSocket as AsyncSocket;
 
+use crate::resolver::{RESOLVE_TIMEOUT, literal};
 use crate::transport::LinkHandler;
 
 pub use crate::transport::ExitSecret;
@@ -18,19 +19,36 @@ pub use crate::transport::ExitSecret;
 const EXIT_NOTICE: u8 = 1;
 
 /// Notifies the nodes at `addresses` (`host:port`) that the process with this secret has exited. Unreachable nodes are
-/// skipped.
+/// skipped. Names are resolved in parallel, and the call waits at most two seconds for them.
 pub fn send(secret: &ExitSecret, addresses: &[String]) {
-    let datagram = [&[EXIT_NOTICE], &secret[..]].concat();
-    let resolved = addresses.iter().filter_map(|it| it.to_socket_addrs().ok());
-    for address in resolved.flatten() {
-        let any: SocketAddr = match address {
-            SocketAddr::V4(_) => ([0; 4], 0).into(),
-            SocketAddr::V6(_) => ([0; 16], 0).into(),
-        };
-        let socket = UdpSocket::bind(any);
-        // Errors are ignored, because a node that misses the notice waits until the exited node's lease expires.
-        let _ = socket.and_then(|socket| socket.send_to(&datagram, address));
+    let secret = *secret;
+    let (running, finished) = mpsc::channel::<()>();
+    for address in addresses {
+        if let Some(address) = literal(address) {
+            send_to(&secret, address);
+            continue;
+        }
+        let (name, running) = (address.clone(), running.clone());
+        // Without a thread, the node misses the notice as if the datagram were lost.
+        let _ = std::thread::Builder::new().spawn(move || {
+            let resolved = name.to_socket_addrs().into_iter().flatten();
+            resolved.for_each(|address| send_to(&secret, address));
+            drop(running);
+        });
     }
+    drop(running);
+    // Returns as soon as all threads have dropped their senders.
+    let _ = finished.recv_timeout(RESOLVE_TIMEOUT);
+}
+
+fn send_to(secret: &ExitSecret, address: SocketAddr) {
+    let datagram = [&[EXIT_NOTICE], &secret[..]].concat();
+    let any: SocketAddr = match address {
+        SocketAddr::V4(_) => ([0; 4], 0).into(),
+        SocketAddr::V6(_) => ([0; 16], 0).into(),
+    };
+    // Errors are ignored, because a node that misses the notice waits until the exited node's lease expires.
+    let _ = UdpSocket::bind(any).and_then(|socket| socket.send_to(&datagram, address));
 }
 
 /// Passes received exit notices to `handler` until the runtime stops.

@@ -32,6 +32,7 @@
 //!  accept.rs                      incoming connections
 //!  link.rs     registration.rs    links to other nodes         certificate requests
 //!        endpoints.rs             sockets, TLS and QUIC connections
+//!        resolver.rs              DNS lookups
 //!        identity.rs              certificates, certificate authorities and join tokens
 //!        transport.rs             interface to the node
 //! ```
@@ -50,6 +51,7 @@ mod identity;
 mod link;
 mod quic;
 mod registration;
+mod resolver;
 mod transport;
 
 pub use cluster_id::ClusterId;
@@ -67,6 +69,7 @@ pub use registration::{
     Applicant, CertificateIssuer, CertificateRequest, CertificateResponse, RegistrationError, join,
     renew,
 };
+pub use resolver::order_for_connecting;
 pub use transport::{
     BoxFuture, Channel, ChannelCounts, LinkHandler, LinkStream, MAX_FRAME_BYTES, PeerStatus,
     ReadWrite, SendError, Transport,

@@ -66,7 +66,7 @@ pub async fn join_or_bootstrap(
     let joined = loop {
         let mut responses = BTreeMap::new();
         let mut joined = false;
-        for seed in &seeds {
+        for seed in dunlin_peer::order_for_connecting(&seeds) {
             match request_join(&settings.directory, seed, &token, &node).await {
                 Ok(()) => joined = true,
                 Err(error) => {

@@ -96,7 +96,7 @@ async fn renewed(
 
 async fn renew_at_any(addresses: &[String], identity: &Identity) -> Result<Identity, String> {
     let mut refusals = Vec::new();
-    for address in addresses {
+    for address in dunlin_peer::order_for_connecting(addresses) {
         match renew(address, identity, Bytes::new()).await {
             Ok((identity, _)) => return Ok(identity),
             Err(error) => refusals.push(error.to_string()),

@@ -116,7 +116,7 @@ pub async fn join(
         versions: Versions::SUPPORTED,
     };
     let mut errors = Vec::new();
-    for seed in seeds {
+    for seed in dunlin_peer::order_for_connecting(seeds) {
         match request_join(directory, seed, token, &node).await {
             Ok(()) => return Ok(()),
             Err(error) => errors.push(error.to_string()),

@@ -140,7 +140,8 @@ impl Node {
         let details = Bytes::from(details);
         let own = self.credentials().identity();
         let mut errors = Vec::new();
-        for address in members.iter().flat_map(|member| &member.addresses) {
+        let addresses = members.iter().flat_map(|member| member.addresses.clone());
+        for address in dunlin_peer::order_for_connecting(&addresses.collect::<Vec<_>>()) {
             match renew(address, &own, details.clone()).await {
                 Ok((identity, _)) => return Ok(identity),
                 Err(error) => errors.push(error.to_string()),

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::identity::verify::CertificateRefusal;
+use crate::resolver::{Resolver, SYSTEM_RESOLVER, literal};
 
 /// Maximum number of addresses tried in one attempt to connect to a node.
 const MAX_ADDRESSES: usize = 16;
@@ -57,8 +58,11 @@ impl fmt::Display for Unreachable {
     }
 }
 
-/// Tries the addresses of `names` (`host:port`) in order, and returns the first successful connection. The next address
-/// is tried when an attempt fails, or after a short delay.
+/// Tries the addresses of `names` (`host:port`), and returns the first successful connection. The next address is tried
+/// when an attempt fails, or after a short delay.
+///
+/// IP addresses are tried first, while all names are resolved (RFC 8305, 3). If a lookup is slow or fails, the last
+/// known addresses of the name are tried. They may be outdated, so `connect` must authenticate the node.
 pub(crate) async fn connect_first<T, F>(
     names: &[String],
     connect: impl Fn(SocketAddr) -> F,
@@ -66,52 +70,157 @@ pub(crate) async fn connect_first<T, F>(
 where
     F: Future<Output = Result<T, ConnectError>>,
 {
-    let no_address = |reason| Unreachable {
-        address: None,
-        error: ConnectError::Failed(reason),
-    };
-    let mut failure = no_address("peer has no address".into());
+    connect_with(&SYSTEM_RESOLVER, names, connect).await
+}
+
+async fn connect_with<T, F>(
+    resolver: &Resolver,
+    names: &[String],
+    connect: impl Fn(SocketAddr) -> F,
+) -> Result<T, Unreachable>
+where
+    F: Future<Output = Result<T, ConnectError>>,
+{
     let mut addresses = Vec::new();
-    for name in names {
-        match tokio::net::lookup_host(name).await {
-            Ok(found) => addresses.extend(found.map(|address| (name, address))),
-            Err(error) => failure = no_address(format!("cannot resolve {name}: {error}")),
+    let mut lookups = FuturesUnordered::new();
+    for (index, name) in names.iter().enumerate() {
+        match literal(name) {
+            Some(address) => addresses.push((index, address)),
+            None => lookups.push(look_up(resolver, names, index, false)),
         }
     }
-    let mut addresses = addresses.into_iter().take(MAX_ADDRESSES).peekable();
+    let (mut failure, mut lookup_error) = (None, None);
     let mut under_way = FuturesUnordered::new();
+    let (mut tried, mut next_attempt) = (0, Instant::now());
     loop {
-        if let Some((name, address)) = addresses.next() {
+        addresses.truncate(MAX_ADDRESSES);
+        if let Some(&(index, address)) = addresses.get(tried)
+            && next_attempt <= Instant::now()
+        {
             let connecting = connect(address);
-            under_way.push(async move {
-                connecting.await.map_err(|error| {
-                    let address = match address.to_string() {
-                        address if address == *name => address,
-                        address => format!("{name} ({address})"),
-                    };
-                    Unreachable {
-                        address: Some(address),
-                        error,
-                    }
-                })
-            });
+            under_way.push(async move { (index, address, connecting.await) });
+            tried += 1;
+            next_attempt = Instant::now() + CONNECTION_ATTEMPT_DELAY;
         }
         tokio::select! {
-            connected = under_way.next() => match connected {
-                Some(Ok(connection)) => return Ok(connection),
-                Some(Err(error)) => failure = error,
-                None => return Err(failure),
+            Some((index, address, connected)) = under_way.next() => match connected {
+                Ok(connection) => return Ok(connection),
+                Err(error) => {
+                    let address = Some(describe(&names[index], address));
+                    failure = Some(Unreachable { address, error });
+                    next_attempt = Instant::now();
+                }
             },
-            () = sleep(CONNECTION_ATTEMPT_DELAY), if addresses.peek().is_some() => {}
+            Some((index, result)) = lookups.next() => {
+                let name = &names[index];
+                let found = match result {
+                    Some(Ok(found)) => found,
+                    Some(Err(error)) => {
+                        lookup_error = Some(format!("cannot resolve {name}: {error}"));
+                        resolver.last_addresses(name)
+                    }
+                    None => {
+                        lookups.push(look_up(resolver, names, index, true));
+                        resolver.last_addresses(name)
+                    }
+                };
+                for address in found {
+                    if addresses.iter().all(|(_, known)| *known != address) {
+                        addresses.push((index, address));
+                    }
+                }
+            }
+            () = sleep_until(next_attempt), if tried < addresses.len() => {}
+            else => break,
         }
+    }
+    Err(failure.unwrap_or_else(|| Unreachable {
+        address: None,
+        error: ConnectError::Failed(lookup_error.unwrap_or_else(|| "peer has no address".into())),
+    }))
+}
+
+/// Resolves the name at `index`, and returns the index with the result. Unless the lookup `is_slow` already, returns
+/// `None` if there is no result after a short delay.
+async fn look_up(
+    resolver: &Resolver,
+    names: &[String],
+    index: usize,
+    is_slow: bool,
+) -> (usize, Option<Result<Vec<SocketAddr>, String>>) {
+    let lookup = resolver.resolve(&names[index]);
+    if is_slow {
+        (index, Some(lookup.await))
+    } else {
+        (index, timeout(CONNECTION_ATTEMPT_DELAY, lookup).await.ok())
+    }
+}
+
+/// Formats an address with the name that it was resolved from.
+fn describe(name: &str, address: SocketAddr) -> String {
+    match address.to_string() {
+        address if address == name => address,
+        address => format!("{name} ({address})"),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Instant;
+    use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+    use std::sync::{Arc, mpsc};
+
+    use parking_lot::Mutex;
 
     use super::*;
+
+    /// Returns a resolver whose lookups each wait for a port from the returned channel, and the number of lookups.
+    fn manual_resolver() -> (Resolver, mpsc::Sender<u16>, Arc<AtomicUsize>) {
+        let (answer, answers) = mpsc::channel();
+        let (answers, lookups) = (Mutex::new(answers), Arc::new(AtomicUsize::new(0)));
+        let counted = lookups.clone();
+        let resolver = Resolver::new(move |_| {
+            counted.fetch_add(1, Relaxed);
+            let port = answers.lock().recv().map_err(std::io::Error::other)?;
+            Ok(vec![([127, 0, 0, 1], port).into()])
+        });
+        (resolver, answer, lookups)
+    }
+
+    async fn port_of(resolver: &Resolver, names: &[&str]) -> Result<u16, String> {
+        let names: Vec<_> = names.iter().map(ToString::to_string).collect();
+        let connected = connect_with(resolver, &names, |to| async move { Ok(to.port()) });
+        connected.await.map_err(|error| error.to_string())
+    }
+
+    #[tokio::test]
+    async fn ip_addresses_do_not_wait_for_dns() {
+        let (resolver, _silent, _) = manual_resolver();
+        let connected = port_of(&resolver, &["node:1", "127.0.0.1:2"]);
+        let connected = futures_util::FutureExt::now_or_never(connected);
+        assert_eq!(connected, Some(Ok(2)));
+    }
+
+    #[tokio::test]
+    async fn an_unresponsive_dns_server_is_reported_and_asked_once() {
+        let (resolver, _silent, lookups) = manual_resolver();
+        for _ in 0..3 {
+            let error = "cannot resolve node:1: the DNS server did not respond within 2 s";
+            assert_eq!(port_of(&resolver, &["node:1"]).await, Err(error.into()));
+        }
+        assert_eq!(lookups.load(Relaxed), 1);
+    }
+
+    #[tokio::test]
+    async fn the_last_addresses_are_used_while_dns_fails() {
+        let (resolver, answer, _) = manual_resolver();
+        answer.send(7).expect("a resolver");
+        assert_eq!(port_of(&resolver, &["node:1"]).await, Ok(7));
+        // The second lookup gets no answer.
+        assert_eq!(port_of(&resolver, &["node:1"]).await, Ok(7));
+        // Further lookups fail at once.
+        drop(answer);
+        assert_eq!(port_of(&resolver, &["node:1"]).await, Ok(7));
+    }
 
     #[tokio::test]
     async fn unresponsive_addresses_do_not_delay_others() {
