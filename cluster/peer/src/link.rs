@@ -13,6 +13,7 @@ pub(crate) mod link_connection;
 pub(crate) mod local;
 mod outbox;
 pub(crate) mod peer;
+pub(crate) mod streams;
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -204,15 +205,8 @@ async fn read(
 
 /// Passes streams opened by the peer to the handler. Returns why the connection ended.
 async fn accept(local: Arc<LocalNode>, peer: Arc<Peer>, connection: Connection) -> String {
-    loop {
-        match connection.accept_bi().await {
-            Ok((send, receive)) => {
-                let stream = Box::new(tokio::io::join(receive, send));
-                local.handler.stream_opened(peer.node, stream);
-            }
-            Err(error) => return explain_connection_error(&error),
-        }
-    }
+    let opened = |stream| local.handler.stream_opened(peer.node, stream);
+    streams::accept(connection, opened).await
 }
 
 const _: () = assert!(FRAME_CONNECTION_COUNT == STREAMS as usize);

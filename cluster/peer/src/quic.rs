@@ -95,8 +95,7 @@ impl QuicTransport {
                     format!("not connected to node {to}"),
                 )
             };
-            let (send, receive) = connection.ok_or_else(not_connected)?.open_bi().await?;
-            Ok(Box::new(tokio::io::join(receive, send)) as LinkStream)
+            link::streams::open(&connection.ok_or_else(not_connected)?).await
         })
     }
 }

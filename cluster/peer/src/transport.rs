@@ -67,7 +67,8 @@ pub trait Transport: Send + Sync + 'static {
     fn send(&self, to: NodeId, channel: Channel, stream: u8, frame: Bytes)
     -> Result<(), SendError>;
 
-    /// Opens a byte stream to `to`. The peer is notified when the first byte arrives.
+    /// Opens a byte stream to `to`. The peer is notified when the first byte arrives. Fails with
+    /// [`io::ErrorKind::QuotaExceeded`] if too many streams are open. Requires a tokio runtime with time enabled.
     fn open(&self, to: NodeId) -> BoxFuture<io::Result<LinkStream>>;
 
     /// Opens a byte stream with a large flow-control window, for bulk data. Only a few such streams may be open at a

@@ -511,6 +511,40 @@ async fn byte_streams_are_bidirectional_until_either_side_closes() {
     }
 }
 
+#[tokio::test]
+async fn the_stream_limit_grows_with_the_number_of_relayed_clients() {
+    let cluster = Cluster::new(1);
+    let (a, b) = (cluster.node(1), cluster.node(2));
+    link(&[&a, &b]);
+    let mut open = Vec::new();
+    for _ in 0..70 {
+        for _ in 0..1_000 {
+            open.push(a.quic.open(b.id).await.expect("below the limit"));
+        }
+        // Data on a stream also announces all earlier streams to the peer.
+        let last = open.last_mut().expect("a stream");
+        last.write_all(b"x").await.expect("written");
+        open.extend((0..1_000).map(|_| b.next_stream().1));
+    }
+}
+
+#[tokio::test]
+async fn opening_a_stream_fails_at_the_limit() {
+    let cluster = Cluster::new(1);
+    let (a, b) = (cluster.node(1), cluster.node(2));
+    link(&[&a, &b]);
+    let mut open = Vec::new();
+    let error = loop {
+        match a.quic.open_bulk(b.id).await {
+            Ok(stream) => open.push(stream),
+            Err(error) => break error,
+        }
+    };
+    assert_eq!(error.kind(), std::io::ErrorKind::QuotaExceeded);
+    assert!(error.to_string().contains("limit of open streams"));
+    assert!(open.len() >= 16);
+}
+
 /// UDP proxy in front of a node, which drops packets above a given size.
 struct LossyPath {
     address: String,

@@ -38,8 +38,8 @@ pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A link ends if nothing was received from the peer on the control connection for this long.
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Maximum number of byte streams that a peer may have open to this node.
-const MAX_STREAMS: u32 = 1 << 16;
+/// Number of byte streams that a peer may open to this node at first. `link/streams.rs` raises the limit when needed.
+pub(crate) const INITIAL_MAX_STREAMS: u32 = 1 << 16;
 
 /// Maximum number of byte streams for bulk data that a peer may have open to this node.
 const MAX_BULK_STREAMS: u32 = 16;
@@ -94,7 +94,7 @@ pub(crate) fn transport_config(number: u8) -> Arc<quinn::TransportConfig> {
         .max_concurrent_uni_streams(VarInt::from_u32(0));
     if number == STREAMS {
         transport
-            .max_concurrent_bidi_streams(VarInt::from_u32(MAX_STREAMS))
+            .max_concurrent_bidi_streams(VarInt::from_u32(INITIAL_MAX_STREAMS))
             .stream_receive_window(VarInt::from_u32(64 << 10))
             .receive_window(VarInt::MAX)
             .send_window(1 << 30);

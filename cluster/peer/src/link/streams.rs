@@ -1,0 +1,71 @@
+//! Byte streams of a link: opens them with a deadline, and accepts those of the peer.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use quinn::{Connection, RecvStream, VarInt};
+use tokio::io::{AsyncRead, ReadBuf};
+use tokio::time::timeout;
+
+use crate::endpoints::close_reason::explain_connection_error;
+use crate::endpoints::connection::INITIAL_MAX_STREAMS;
+use crate::transport::LinkStream;
+
+/// Maximum number of byte streams that a peer may have open to this node.
+const MAX_STREAMS: u32 = 1 << 22;
+
+/// How long to wait until the peer allows another stream.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Opens a byte stream. Fails if the peer's limit for open streams is reached.
+pub(crate) async fn open(connection: &Connection) -> io::Result<LinkStream> {
+    let Ok(opened) = timeout(OPEN_TIMEOUT, connection.open_bi()).await else {
+        return Err(io::Error::new(
+            io::ErrorKind::QuotaExceeded,
+            "the link to the node has reached its limit of open streams (one per relayed client)",
+        ));
+    };
+    let (send, receive) = opened?;
+    Ok(Box::new(tokio::io::join(receive, send)))
+}
+
+/// Passes streams opened by the peer to `opened`. Returns why the connection ended.
+///
+/// quinn allocates memory for every stream that the peer may open, so the limit starts at [`INITIAL_MAX_STREAMS`] and
+/// doubles when half of it is used. A connection with a small limit never reaches this number and keeps its limit.
+pub(crate) async fn accept(connection: Connection, opened: impl Fn(LinkStream)) -> String {
+    let open_streams = Arc::new(());
+    let mut limit = INITIAL_MAX_STREAMS;
+    loop {
+        let (send, stream) = match connection.accept_bi().await {
+            Ok(halves) => halves,
+            Err(error) => return explain_connection_error(&error),
+        };
+        if limit < MAX_STREAMS && Arc::strong_count(&open_streams) > limit as usize / 2 {
+            limit *= 2;
+            connection.set_max_concurrent_bi_streams(VarInt::from_u32(limit));
+        }
+        let _count = open_streams.clone();
+        let receive = CountedStream { stream, _count };
+        opened(Box::new(tokio::io::join(receive, send)));
+    }
+}
+
+/// Stream that counts as open until it is dropped.
+struct CountedStream {
+    stream: RecvStream,
+    _count: Arc<()>,
+}
+
+impl AsyncRead for CountedStream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        AsyncRead::poll_read(Pin::new(&mut self.stream), context, buffer)
+    }
+}
