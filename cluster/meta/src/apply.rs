@@ -12,13 +12,10 @@ use crate::changes::Changes;
 use crate::ids::{ClusterIdentity, Epoch, NodeId};
 use crate::proposal::{Command, Proposal};
 use crate::refusal::Refusal;
-use crate::state::ClusterState;
 use crate::state::invariants;
 use crate::state::members::{NodeInfo, RaftRole};
+use crate::state::{AUTOMATIC_VOTERS_VERSION, ClusterState, DEFAULT_VOTERS};
 use transition::Transition;
-
-/// Default number of members that vote in Raft.
-const DEFAULT_VOTERS: u16 = 3;
 
 impl ClusterState {
     /// Applies the log entry at `index`. An error means that the whole entry was refused.
@@ -123,6 +120,7 @@ impl Transition<'_> {
             Command::Voters { count } => match count {
                 1 | 3 | 5 => {
                     state.voters = count;
+                    state.has_explicit_voters = state.version >= AUTOMATIC_VOTERS_VERSION;
                     Ok(())
                 }
                 _ => Err(Refusal::InvalidVoterCount),

@@ -62,6 +62,8 @@ enum Item {
         store: StoreId,
         client: ClientHash,
     },
+    /// Marks the number of voters in [`Item::Head`] as set by an operator.
+    ExplicitVoters,
 }
 
 wire_enum! {
@@ -76,6 +78,7 @@ wire_enum! {
         8 End {}
         9 Failover { node parent }
         10 Ended { store client }
+        40 ExplicitVoters {} since 2
     }
     MemberStatus { 0 Down {} 1 Starting {} 2 Ready {} }
 }
@@ -121,6 +124,7 @@ impl ClusterState {
         let ended = self.sessions.ended.iter().map(|(key, ())| *key);
         let end = head.as_ref().map(|_| Item::End);
         head.into_iter()
+            .chain(self.has_explicit_voters.then_some(Item::ExplicitVoters))
             .chain(members.map(|member| Item::Member { member }))
             .chain(removed.map(|node| Item::Removed { node }))
             .chain(failovers.map(|(&node, &parent)| Item::Failover { node, parent }))
@@ -275,6 +279,7 @@ impl SnapshotDecoder {
             Item::Ended { store, client } => {
                 state.sessions.ended.insert((store, client), ());
             }
+            Item::ExplicitVoters => state.has_explicit_voters = true,
             Item::End => self.complete = true,
         }
         Ok(())

@@ -15,6 +15,13 @@ use crate::state::sessions::{PersistentSession, Sessions};
 use crate::state::stores::{SessionStore, Stores};
 use crate::state::tokens::Tokens;
 
+/// Default number of members that vote in Raft.
+pub(crate) const DEFAULT_VOTERS: u16 = 3;
+/// Default number of voters in clusters that have at least this many nodes.
+const LARGE_CLUSTER_VOTERS: u16 = 5;
+/// First cluster version in which the default number of voters depends on the number of nodes.
+pub(crate) const AUTOMATIC_VOTERS_VERSION: u16 = 2;
+
 /// Replicated state of the cluster. Nodes that have applied the same entries have equal states,
 /// whether they applied every entry or started from a [snapshot](ClusterState::snapshot).
 ///
@@ -27,6 +34,8 @@ pub struct ClusterState {
     pub(crate) cluster: Option<ClusterIdentity>,
     pub(crate) version: u16,
     pub(crate) voters: u16,
+    /// Whether an operator has set `voters`. Cluster version 1 doesn't record this.
+    pub(crate) has_explicit_voters: bool,
     pub(crate) members: Members,
     pub(crate) stores: Stores,
     pub(crate) sessions: Sessions,
@@ -49,9 +58,16 @@ impl ClusterState {
         self.version
     }
 
-    /// Returns the configured number of voters.
-    pub fn configured_voters(&self) -> u16 {
-        self.voters
+    /// Returns the number of voters for a cluster of this many nodes, not counting failover instances: the number that
+    /// an operator has set, or else five for five or more nodes, and three for fewer.
+    pub fn wanted_voters(&self, nodes: usize) -> u16 {
+        let is_default = self.voters == DEFAULT_VOTERS && !self.has_explicit_voters;
+        let is_large = nodes >= usize::from(LARGE_CLUSTER_VOTERS);
+        if is_default && is_large && self.version >= AUTOMATIC_VOTERS_VERSION {
+            LARGE_CLUSTER_VOTERS
+        } else {
+            self.voters
+        }
     }
 
     /// Returns all members, ordered by ID.

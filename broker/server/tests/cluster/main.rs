@@ -47,3 +47,4 @@ mod subscriber;
 mod support;
 mod suspended;
 mod trust;
+mod voters;

@@ -296,8 +296,9 @@ fn snapshots_of_a_failover_have_the_bytes_of_version_1() {
     let mut restore = SnapshotDecoder::default();
     restore.add(&written).expect("version 1");
     assert_eq!(restore.finish(), Ok(state));
-    // Together with the snapshot in `snapshots_have_the_bytes_of_version_1`, this one contains all kinds of items.
-    expect_numbers((1..=10).collect(), |kind| {
+    // Together with the snapshots in `snapshots_have_the_bytes_of_version_1` and `voters.rs`, this one contains all
+    // kinds of items.
+    expect_numbers((1..=10).chain([40]).collect(), |kind| {
         SnapshotDecoder::default().add(&[1, 0, kind])
     });
 }

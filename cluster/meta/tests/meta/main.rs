@@ -7,3 +7,4 @@ mod bytes;
 mod golden;
 mod replicas;
 mod rules;
+mod voters;

@@ -24,11 +24,13 @@ pub(crate) fn choose_voters(
         }
         return;
     }
+    // A failover instance cannot be a voter, because it runs on the same machine as another node
+    // and would fail together with it.
+    let may_vote = |node: &&NodeId| state.failover_parent(**node).is_none() && !is_leaving(**node);
+    let wanted_voters = state.wanted_voters(members.iter().filter(may_vote).count());
     let candidate = |node: &NodeId| {
-        // A failover instance cannot be a voter, because it runs on the same machine as another
-        // node and would fail together with it.
         let member = state.member(*node).ok()?;
-        if state.failover_parent(*node).is_some() || is_leaving(*node) {
+        if !may_vote(&node) {
             return None;
         }
         let votes = voters.contains(node);
@@ -48,7 +50,7 @@ pub(crate) fn choose_voters(
         })
     };
     let candidates = members.iter().filter_map(candidate).collect();
-    let chosen_voters = choose(candidates, usize::from(state.configured_voters()));
+    let chosen_voters = choose(candidates, usize::from(wanted_voters));
     let is_known = |node: &NodeId| voters.contains(node) || learners.contains(node);
     let mut demoted: Vec<_> = voters
         .iter()
