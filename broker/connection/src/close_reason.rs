@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use dunlin_codec::ReasonCode;
+use dunlin_codec::{DecodeError, ReasonCode, packet_length};
 use dunlin_metrics::{Counter, DisconnectReason};
 use dunlin_session::{ClientDisconnect, Failure};
 
@@ -86,3 +86,26 @@ pub(crate) fn limit_counter(reason: ReasonCode) -> Option<Counter> {
         _ => None,
     }
 }
+
+/// Converts the error of decoding the packet at the start of `bytes`. For a packet that is too large, the failure names
+/// its size, the `maximum` size, and the origin of this `limit`.
+#[cold]
+pub(crate) fn decode_failure(
+    error: DecodeError,
+    bytes: &[u8],
+    maximum: u32,
+    limit: &str,
+) -> Failure {
+    let failure = Failure::from(error);
+    match packet_length(bytes) {
+        Some(size) if failure.reason == ReasonCode::PacketTooLarge => Failure::new(
+            failure.reason,
+            format!("the packet has {size} bytes, but {limit} allows {maximum} [MQTT-3.2.2-15]"),
+        ),
+        _ => failure,
+    }
+}
+
+/// Settings that limit the size of a client's packets.
+pub(crate) const PACKET_SIZE_SETTINGS: &str =
+    "limits.packet_size or the listener's max_packet_size";

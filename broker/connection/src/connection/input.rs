@@ -11,7 +11,7 @@ use dunlin_net::ReadinessSource;
 use dunlin_session::{ClientRequest, Failure};
 use dunlin_topic::TopicName;
 
-use crate::close_reason::CloseReason;
+use crate::close_reason::{CloseReason, PACKET_SIZE_SETTINGS, decode_failure};
 use crate::connection::Connection;
 use crate::subscriber::subscribe::unsubscribe;
 use crate::worker::turn::Turn;
@@ -168,7 +168,7 @@ impl Connection {
                 }
                 continue;
             }
-            match decode(&bytes[used..], version, maximum).map_err(Failure::from) {
+            match decode(&bytes[used..], version, maximum) {
                 Ok(Decoded::Packet { packet, length }) => {
                     packets += 1;
                     let raw = &bytes[used..used + length];
@@ -184,7 +184,11 @@ impl Connection {
                     }
                     break Ok(used);
                 }
-                Err(failure) => break Err(CloseReason::Failed(failure)),
+                Err(error) => {
+                    let failure =
+                        decode_failure(error, &bytes[used..], maximum, PACKET_SIZE_SETTINGS);
+                    break Err(CloseReason::Failed(failure));
+                }
             }
         };
         turn.worker.counters.add(Counter::PacketsReceived, packets);

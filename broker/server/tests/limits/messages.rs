@@ -96,13 +96,18 @@ fn bytes_a_second() {
 
 #[test]
 fn packet_size() {
-    let daemon = Daemon::with("limits.packet_size = 1024\n");
+    let mut daemon = Daemon::with("limits.packet_size = 1024\n");
     let mut client = daemon.client("large");
     client.send(&publish(&[0; 1000], 1));
     assert_eq!(client.receive().puback().0, 1);
     client.send(&publish(&[0; 1100], 2));
     client.expect_end(ReasonCode::PacketTooLarge);
     assert_eq!(daemon.metric("packets_too_large_total"), 1);
+    let line = daemon.expect_log("bytes, but limits.packet_size");
+    assert!(
+        line.contains("the packet has 11") && line.contains("allows 1024"),
+        "{line}"
+    );
 }
 
 #[test]

@@ -128,3 +128,28 @@ fn a_client_with_thousands_of_matching_filters_does_not_block_others() {
     let between = (1..=MESSAGES).find(is_other);
     assert!(between.is_some_and(|at| at < MESSAGES), "{between:?}");
 }
+
+#[test]
+fn the_api_accepts_as_many_levels_as_clients_may_use() {
+    let daemon = Daemon::with("limits.topic_levels = 200\n");
+    let topic = |levels: usize| vec!["a"; levels].join("/");
+    let publish = |levels| {
+        let body = format!(
+            r#"{{"topic":"{}","payload":"x","retain":true}}"#,
+            topic(levels)
+        );
+        daemon.http("POST", "/api/v1/publish", &body)
+    };
+    assert_eq!(publish(200).0, 200);
+    let (status, error) = publish(201);
+    assert!(
+        status == 400 && error.contains("limits.topic_levels"),
+        "{error}"
+    );
+    let (status, list) = daemon.http(
+        "GET",
+        &format!("/api/v1/retained?filter={}", topic(200)),
+        "",
+    );
+    assert!(status == 200 && list.contains(&topic(200)), "{list}");
+}

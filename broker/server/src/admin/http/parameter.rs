@@ -65,8 +65,8 @@ impl ParameterType {
             }
             ParameterType::Flag => matches!(value, "true" | "false"),
             ParameterType::OneOf(words) => words.contains(&value),
-            ParameterType::Filter => TopicFilter::new(value).is_ok(),
             // The limit on topic levels depends on the configuration.
+            ParameterType::Filter => TopicFilter::new_bounded(value, usize::MAX).is_ok(),
             ParameterType::Topic => TopicName::new_bounded(value, usize::MAX).is_ok(),
         }
     }

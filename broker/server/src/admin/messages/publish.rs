@@ -5,7 +5,7 @@ use base64::prelude::BASE64_STANDARD;
 use dunlin_codec::{Qos, ReasonCode};
 use dunlin_metrics::Counter;
 use dunlin_router::Publication;
-use dunlin_topic::TopicName;
+use dunlin_topic::{TopicError, TopicName};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -55,13 +55,24 @@ async fn publish(call: Call) -> Reply {
         Ok(payload) => payload,
         Err(what) => return reply::bad_request(&what),
     };
-    let topic = match TopicName::new(&request.topic) {
+    let max_levels = call
+        .admin
+        .config
+        .running()
+        .current
+        .config
+        .limits
+        .topic_levels;
+    let topic = match TopicName::new_bounded(&request.topic, max_levels.into()) {
         Ok(topic) if topic.is_system() => {
             return reply::bad_request(
                 "topic: names that start with $ are reserved for the broker",
             );
         }
         Ok(topic) => topic,
+        Err(TopicError::TooDeep) => {
+            return reply::bad_request("topic: exceeds limits.topic_levels");
+        }
         Err(error) => return reply::bad_request(&format!("topic: {error}")),
     };
     let Some(qos) = Qos::from_u8(request.qos) else {

@@ -45,7 +45,8 @@ pub const ROUTES: &[Route] = &[
 async fn list(call: Call) -> Reply {
     let (limit, router) = (call.limit(), &call.admin.router);
     // The parameters `filter` and `after` are valid, because the route has checked them.
-    let Ok(filter) = TopicFilter::new(call.text("filter").unwrap_or("#")) else {
+    let Ok(filter) = TopicFilter::new_bounded(call.text("filter").unwrap_or("#"), usize::MAX)
+    else {
         return reply::bad_request("filter: must be a topic filter");
     };
     let after = call
