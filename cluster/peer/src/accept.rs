@@ -10,13 +10,16 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use tokio::sync::Semaphore;
 
 use crate::endpoints::close_reason::{CloseReason, LinkError, explain_connection_error};
-use crate::endpoints::connection::{REGISTRATION, number_from_cid};
+use crate::endpoints::connection::{LARGE, REGISTRATION, WORKER, number_from_cid};
 use crate::endpoints::tls;
 use crate::identity::verify::CertifiedNode;
 use crate::link::link_connection::LinkConnection;
 use crate::link::local::LocalNode;
+use crate::link::path_tasks;
+use crate::link::peer::Peer;
 use crate::registration::CertificateIssuer;
 use crate::registration::server::{ServeError, TIME_LIMITS, serve};
+use crate::transport::MessagePath;
 
 /// Maximum number of connections per socket whose caller is not authenticated yet.
 const MAX_UNAUTHENTICATED: usize = 256;
@@ -27,11 +30,13 @@ const MAX_WITHOUT_RETRY: usize = MAX_UNAUTHENTICATED / 2;
 /// Maximum number of concurrent certificate requests per socket, counted separately for members and unknown callers.
 const MAX_CERTIFICATE_REQUESTS: usize = 16;
 
-/// Accepts connections from other nodes until `endpoint` is closed.
+/// Accepts connections from other nodes until `endpoint` is closed. `path` selects the handler for frames on
+/// message paths that arrive at this endpoint.
 pub(crate) async fn accept(
     local: Arc<LocalNode>,
     issuer: Arc<dyn CertificateIssuer>,
     endpoint: quinn::Endpoint,
+    path: MessagePath,
 ) {
     let unauthenticated = Arc::new(Semaphore::new(MAX_UNAUTHENTICATED));
     let requests = [(); 2].map(|()| Arc::new(Semaphore::new(MAX_CERTIFICATE_REQUESTS)));
@@ -52,8 +57,18 @@ pub(crate) async fn accept(
             let authenticated = authenticate(&local, incoming).await;
             drop(permit);
             let refused = match authenticated {
-                Ok(None) => return,
-                Ok(Some(request)) => match answer(&*issuer, &requests, &request).await {
+                Ok(Accepted::Link) => return,
+                Ok(Accepted::Path(peer, part)) => {
+                    let Some(handler) = local.path_handler(path) else {
+                        return CloseReason::ProtocolViolation.close(&part.connection);
+                    };
+                    match path_tasks::accept(&local, peer, *part, handler).await {
+                        Ok(()) => return,
+                        Err(reason) => reason.to_string(),
+                    }
+                }
+                Ok(Accepted::Request(request)) => match answer(&*issuer, &requests, &request).await
+                {
                     Ok(()) => return,
                     Err(error) if error.is_local() => {
                         let node = request.member;
@@ -69,6 +84,15 @@ pub(crate) async fn accept(
             tracing::debug!(%address, error = %refused, "a connection to cluster.address was refused or failed");
         });
     }
+}
+
+/// Purpose of an authenticated connection.
+enum Accepted {
+    /// The connection was passed to the task that maintains the link.
+    Link,
+    /// Connection for a message path of the peer.
+    Path(Arc<Peer>, Box<LinkConnection>),
+    Request(PendingRequest),
 }
 
 /// Connection on which the caller requests a certificate.
@@ -91,12 +115,9 @@ async fn answer(
     serve(issuer, connection, *member, &TIME_LIMITS).await
 }
 
-/// Authenticates the caller. A connection of a link is passed to the task that maintains the link; a connection for a
-/// certificate request is returned.
-async fn authenticate(
-    local: &LocalNode,
-    incoming: Incoming,
-) -> Result<Option<PendingRequest>, LinkError> {
+/// Authenticates the caller. A connection of a link is passed to the task that maintains the link; other connections
+/// are returned.
+async fn authenticate(local: &LocalNode, incoming: Incoming) -> Result<Accepted, LinkError> {
     let number = number_from_cid(incoming.orig_dst_cid());
     let connection = local.endpoints.accept(incoming, number).await;
     let connection = connection.map_err(|error| match error {
@@ -113,7 +134,7 @@ async fn authenticate(
     }
     if register {
         let member = certified.map(|certified| certified.node);
-        return Ok(Some(PendingRequest { connection, member }));
+        return Ok(Accepted::Request(PendingRequest { connection, member }));
     }
     let Some(CertifiedNode { node, is_expired }) = certified else {
         CloseReason::ProtocolViolation.close(&connection);
@@ -135,9 +156,12 @@ async fn authenticate(
         CloseReason::ProtocolViolation.close(&part.connection);
         return Err("peer sent a wrong connection number".into());
     }
+    if matches!(number, LARGE | WORKER) {
+        return Ok(Accepted::Path(peer, Box::new(part)));
+    }
     let arrived = peer.incoming.try_send(part);
     arrived.map_err(|_| format!("too many pending connections from node {node}"))?;
-    Ok(None)
+    Ok(Accepted::Link)
 }
 
 /// Verifies the peer's certificate again, because rustls doesn't return the result of the first verification. Returns

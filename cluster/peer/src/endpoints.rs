@@ -1,4 +1,4 @@
-//! QUIC endpoints of a node. Each endpoint has its own UDP socket and thread.
+//! QUIC endpoints of a node. Each endpoint has its own UDP socket, and runs on its own thread or on a worker.
 
 pub(crate) mod addresses;
 pub(crate) mod close_reason;
@@ -8,6 +8,7 @@ pub(crate) mod members;
 mod probe;
 mod socket;
 pub(crate) mod tls;
+mod worker_socket;
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
@@ -20,20 +21,25 @@ use parking_lot::Mutex;
 use quinn::crypto::rustls::QuicServerConfig;
 use quinn::{Connection, ConnectionError, EndpointConfig, Incoming, ServerConfig, TokioRuntime};
 use tokio::runtime::{Builder, Handle, Runtime};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use crate::endpoints::addresses::ConnectError;
 use crate::endpoints::connection::{
-    CONNECTION_COUNT, CONTROL, HANDSHAKE_TIMEOUT, MAX_CONNECTION_NUMBER, MAX_PAYLOAD_BYTES,
-    SocketCidGenerator, initial_dst_cid, transport_config,
+    CONNECTION_COUNT, CONTROL, HANDSHAKE_TIMEOUT, LARGE, MAX_CONNECTION_NUMBER, MAX_PAYLOAD_BYTES,
+    SocketCidGenerator, WORKER, random_cid, transport_config,
 };
 use crate::endpoints::tls::SERVER_NAME;
+use crate::endpoints::worker_socket::WorkerSocket;
+use crate::transport::MessagePath;
 
 /// How long a busy thread sleeps to receive several packets at once. The kernel's timer slack adds about 50 µs.
 const BATCH_DELAY: Duration = Duration::from_micros(100);
 
 pub(crate) struct Endpoints {
     all: Vec<Endpoint>,
+    /// Socket of each worker, and its endpoints once it is attached. The socket stays open if the worker stops, because
+    /// closing it would change the numbers of other sockets.
+    workers: Vec<(UdpSocket, watch::Sender<Option<PathEndpoint>>)>,
     /// Socket that receives datagrams other than QUIC packets. At startup, the task that reads from the socket takes
     /// it.
     pub non_quic_socket: Mutex<Option<UdpSocket>>,
@@ -48,11 +54,26 @@ pub(crate) struct Endpoint {
     pub runtime: Handle,
 }
 
+/// Endpoints of the thread that runs a message path.
+#[derive(Clone)]
+pub(crate) struct PathEndpoint {
+    /// Endpoint on the node's listening port.
+    pub listening: quinn::Endpoint,
+    /// Endpoint for a worker's outgoing connections. With a port for each worker, network cards and routers can
+    /// distribute the connections over their queues.
+    pub own_port: Option<quinn::Endpoint>,
+    pub runtime: Handle,
+}
+
 /// Threads of the QUIC endpoints. Dropping this value stops the threads.
 pub(crate) struct Threads(Vec<(oneshot::Sender<()>, JoinHandle<()>)>);
 
 impl Endpoints {
-    pub fn start(address: SocketAddr, tls: QuicServerConfig) -> io::Result<(Self, Threads)> {
+    pub fn start(
+        address: SocketAddr,
+        tls: QuicServerConfig,
+        workers: u16,
+    ) -> io::Result<(Self, Threads)> {
         let tls = Arc::new(tls);
         let server_configs = (0..=MAX_CONNECTION_NUMBER).map(|number| {
             let mut config = ServerConfig::with_crypto(tls.clone());
@@ -62,8 +83,8 @@ impl Endpoints {
         let server_configs = server_configs.collect::<Vec<_>>();
         let mut all = Vec::new();
         let mut threads = Vec::new();
-        let (sockets, other) = socket::bind(address)?;
-        for (number, socket) in (0..).zip(sockets) {
+        let sockets = socket::bind(address, workers)?;
+        for (number, socket) in (0..).zip(sockets.quic) {
             let mut builder = Builder::new_current_thread();
             if number != CONTROL % socket::SOCKET_COUNT {
                 batch_packets(&mut builder);
@@ -79,9 +100,11 @@ impl Endpoints {
             let thread = thread.spawn(move || drop(runtime.block_on(stopped)))?;
             threads.push((stop, thread));
         }
+        let workers = sockets.workers.into_iter();
         let endpoints = Self {
             all,
-            non_quic_socket: Mutex::new(other),
+            workers: workers.map(|it| (it, watch::Sender::new(None))).collect(),
+            non_quic_socket: Mutex::new(sockets.other),
             server_configs,
         };
         Ok((endpoints, Threads(threads)))
@@ -94,6 +117,67 @@ impl Endpoints {
 
     pub fn all(&self) -> &[Endpoint] {
         &self.all
+    }
+
+    /// Returns the number of workers that have a socket. It is 0 if the system cannot distribute packets among sockets.
+    pub fn worker_count(&self) -> u16 {
+        self.workers.len() as u16
+    }
+
+    /// Creates the endpoints of a worker on the current runtime. Returns `None` if the worker has no socket.
+    pub fn attach_worker(&self, worker: u16) -> io::Result<Option<PathEndpoint>> {
+        let Some((shared, attached)) = self.workers.get(usize::from(worker)) else {
+            return Ok(None);
+        };
+        let endpoint = |socket, server| {
+            let config = endpoint_config(WORKER, worker)?;
+            let socket = Arc::new(WorkerSocket::new(socket)?);
+            quinn::Endpoint::new_with_abstract_socket(
+                config,
+                server,
+                socket,
+                Arc::new(TokioRuntime),
+            )
+        };
+        let server = limit_incoming(&self.server_configs[0]);
+        let endpoint = PathEndpoint {
+            listening: endpoint(shared.try_clone()?, Some(server))?,
+            own_port: Some(endpoint(
+                socket::bind_free_port(shared.local_addr()?)?,
+                None,
+            )?),
+            runtime: Handle::current(),
+        };
+        attached.send_replace(Some(endpoint.clone()));
+        Ok(Some(endpoint))
+    }
+
+    /// Returns the endpoints of a message path, as soon as its worker is attached.
+    pub async fn wait_for_path(&self, path: MessagePath) -> PathEndpoint {
+        let MessagePath::Worker(worker) = path else {
+            let Endpoint { quic, runtime } = self.get(LARGE).clone();
+            return PathEndpoint {
+                listening: quic,
+                own_port: None,
+                runtime,
+            };
+        };
+        let mut attached = self.workers[usize::from(worker)].1.subscribe();
+        loop {
+            if let Some(endpoint) = attached.borrow_and_update().clone() {
+                return endpoint;
+            }
+            // The sender is a field of `self`, so the channel is open.
+            let _ = attached.changed().await;
+        }
+    }
+
+    /// Returns all QUIC endpoints, including those of attached workers.
+    pub fn with_workers(&self) -> Vec<quinn::Endpoint> {
+        let attached = self.workers.iter().filter_map(|it| it.1.borrow().clone());
+        let workers = attached.flat_map(|it| it.own_port.into_iter().chain([it.listening]));
+        let own = self.all.iter().map(|it| it.quic.clone());
+        own.chain(workers).collect()
     }
 
     /// Opens the connection with this connection number to `address`, and completes the handshake. Runs on the thread
@@ -151,9 +235,21 @@ pub(crate) async fn connect(
     address: SocketAddr,
     tls: tls::ClientTls,
 ) -> Result<Connection, ConnectError> {
+    connect_to_worker(endpoint, number, 0, address, tls).await
+}
+
+/// Connects to `address` from an endpoint, and completes the handshake. If `number` is [`WORKER`], `worker` selects the
+/// worker of the peer, modulo the number of its workers.
+pub(crate) async fn connect_to_worker(
+    endpoint: &quinn::Endpoint,
+    number: u8,
+    worker: u16,
+    address: SocketAddr,
+    tls: tls::ClientTls,
+) -> Result<Connection, ConnectError> {
     let mut config = quinn::ClientConfig::new(tls.config);
     config.transport_config(transport_config(number));
-    config.initial_dst_cid_provider(Arc::new(move || initial_dst_cid(number)));
+    config.initial_dst_cid_provider(Arc::new(move || random_cid(number, worker)));
     let connecting = endpoint.connect_with(config, address, SERVER_NAME);
     match with_timeout(connecting.map_err(ConnectError::failed)?).await {
         Ok(connection) => Ok(connection),
@@ -179,24 +275,32 @@ fn endpoint(
     server_configs: &Arc<ServerConfig>,
 ) -> io::Result<quinn::Endpoint> {
     let _entered = runtime.enter();
+    let (config, server) = (endpoint_config(number, 0)?, limit_incoming(server_configs));
+    let same = socket.try_clone()?;
+    let endpoint = quinn::Endpoint::new(config, Some(server), socket, Arc::new(TokioRuntime))?;
+    gro::disable(&same)?;
+    Ok(endpoint)
+}
+
+fn endpoint_config(socket: u8, worker: u16) -> io::Result<EndpointConfig> {
     let mut config = EndpointConfig::default();
     config
-        .cid_generator(move || Box::new(SocketCidGenerator { socket: number }))
+        .cid_generator(move || Box::new(SocketCidGenerator { socket, worker }))
         // The BPF program in `socket.rs` recognises QUIC packets by their fixed bit, so this bit must always be set.
         .grease_quic_bit(false)
         .max_udp_payload_size(MAX_PAYLOAD_BYTES)
         .map_err(io::Error::other)?;
-    let mut server_configs = ServerConfig::clone(server_configs);
-    // Limits the memory that unauthenticated callers can use.
-    server_configs
+    Ok(config)
+}
+
+/// Limits the memory that unauthenticated callers can use.
+fn limit_incoming(config: &ServerConfig) -> ServerConfig {
+    let mut config = config.clone();
+    config
         .max_incoming(CONNECTION_COUNT * 64)
         .incoming_buffer_size(64 << 10)
         .incoming_buffer_size_total(4 << 20);
-    let same = socket.try_clone()?;
-    let endpoint =
-        quinn::Endpoint::new(config, Some(server_configs), socket, Arc::new(TokioRuntime))?;
-    gro::disable(&same)?;
-    Ok(endpoint)
+    config
 }
 
 impl Drop for Threads {
@@ -233,7 +337,7 @@ mod tests {
         let runtime = Builder::new_current_thread().enable_all().build();
         let runtime = runtime.expect("a runtime");
         let address = SocketAddr::from(([127, 0, 0, 1], 0));
-        let (sockets, _) = socket::bind(address).expect("a free port");
+        let sockets = socket::bind(address, 0).expect("a free port").quic;
         for (number, socket) in (0..).zip(sockets) {
             let same = socket.try_clone().expect("a descriptor");
             let _endpoint =

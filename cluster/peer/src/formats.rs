@@ -9,9 +9,12 @@ use dunlin_meta::NodeId;
 use quinn::VarInt;
 
 use crate::endpoints::close_reason::CloseReason;
-use crate::endpoints::connection::{BULK, CONTROL, REGISTRATION, STREAMS, connection_number};
+use crate::endpoints::connection::{
+    BULK, CONTROL, LARGE, REGISTRATION, STREAMS, WORKER, connection_number, random_cid,
+};
 use crate::endpoints::tls;
 use crate::identity::certificate::{authority_name, node_name};
+use crate::link::hello::MESSAGE_PATHS;
 use crate::{Channel, ClusterId, exit_notice};
 
 #[test]
@@ -32,6 +35,10 @@ fn protocol_names_and_connection_numbers_are_unchanged() {
     let messages = [0, 1, 2].map(|stream| connection_number(Channel::Messages, stream));
     assert_eq!(messages, [0, 1, 0]);
     assert_eq!([BULK, CONTROL, STREAMS, REGISTRATION], [2, 3, 4, 6]);
+    assert_eq!([LARGE, WORKER], [5, 7]);
+    assert_eq!(MESSAGE_PATHS, 1);
+    let id = random_cid(WORKER, 0x0102);
+    assert_eq!([id[0] & 7, id[1], id[2]], [7, 1, 2]);
 }
 
 #[test]

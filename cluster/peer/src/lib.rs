@@ -5,11 +5,15 @@
 //!                     outbox ─▶ writer ══ messages ══▶ reader      (two of these)
 //!                     outbox ─▶ writer ══ bulk ══════▶ reader
 //!  Transport::open ◀═══════════════════ streams ═════════════════▶ LinkHandler::stream_opened
+//!  Transport::send_on_path ─▶ outbox ══ one per worker, large ══▶ PathHandler::frame_received
 //! ```
 //!
 //! A *link* between two nodes consists of five QUIC connections that are opened and closed together. Each [`Channel`]
 //! has its own connections, sockets and threads, so heartbeats don't wait behind messages, and messages don't wait
 //! behind snapshots. All sockets share one UDP port (`endpoints/socket.rs`).
+//!
+//! Each node also opens a connection for each [`MessagePath`]: one per worker thread, which that worker drives on its own
+//! runtime, and one for large messages (`link/paths.rs`).
 //!
 //! Frames accepted by [`Transport::send`] arrive in order within their channel and stream. None is lost or duplicated
 //! while the link is up, but frames in flight can be lost when it ends. Either node may initiate a link. If both do at
@@ -71,6 +75,6 @@ pub use registration::{
 };
 pub use resolver::order_for_connecting;
 pub use transport::{
-    BoxFuture, Channel, ChannelCounts, LinkHandler, LinkStream, MAX_FRAME_BYTES, PeerStatus,
-    ReadWrite, SendError, Transport,
+    BoxFuture, Channel, ChannelCounts, LinkHandler, LinkStream, MAX_FRAME_BYTES, MessagePath,
+    PathHandler, PathHandlers, PeerStatus, ReadWrite, ReturnPath, SendError, Transport,
 };

@@ -8,41 +8,40 @@
 
 mod dial;
 mod establish;
-mod hello;
+mod frame_io;
+pub(crate) mod hello;
 pub(crate) mod link_connection;
 pub(crate) mod local;
 mod outbox;
+pub(crate) mod path_tasks;
+mod paths;
 pub(crate) mod peer;
 pub(crate) mod streams;
 
-use std::future::poll_fn;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use quinn::{Connection, RecvStream, SendStream};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
 
-use crate::endpoints::close_reason::{CloseReason, explain_connection_error};
+use crate::endpoints::close_reason::CloseReason;
 use crate::endpoints::connection::{
     BULK, CONNECTION_COUNT, CONTROL, FRAME_CONNECTION_COUNT, STREAMS, channel_of,
 };
-use crate::frames::{FrameDecoder, FrameTooLarge};
 use crate::link::establish::{Backoff, MAX_BACKOFF, establish_link};
+use crate::link::frame_io::{read_frames, write_frames};
+use crate::link::hello::MESSAGE_PATHS;
 use crate::link::link_connection::{LinkConnection, LinkConnections};
 use crate::link::local::LocalNode;
 use crate::link::outbox::Outbox;
+use crate::link::paths::LinkPaths;
 use crate::link::peer::{Peer, StopReason};
 
 /// How long a node that shuts down waits for its last frames to be acknowledged.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Maximum number of chunks per read. A chunk contains at most the payload of one packet.
-const MAX_CHUNKS: usize = 64;
 
 /// Keeps `peer` connected until it is removed or this node shuts down.
 pub(crate) async fn maintain_link(
@@ -90,8 +89,15 @@ async fn run(
     let control = &link[usize::from(CONTROL)];
     let address = control.connection.remote_address();
     tracing::info!(node = %peer.node, %address, "connected to node");
+    let workers = match control.hello.features & MESSAGE_PATHS {
+        0 => 0,
+        _ => local.endpoints.worker_count(),
+    };
+    let paths = Arc::new(LinkPaths::new(control.hello.link, address, workers));
     peer.link_established(control, &connections);
+    peer.paths.start(paths.clone());
     local.handler.connected(peer.node);
+    path_tasks::open_all(local, peer, &paths);
 
     let writers = FuturesUnordered::new();
     let mut readers = FuturesUnordered::new();
@@ -118,6 +124,7 @@ async fn run(
                 let reason = reason.unwrap_or_else(|error| format!("internal error: {error}"));
                 break (CloseReason::LinkEnded, reason);
             }
+            reason = paths.failed() => break (CloseReason::LinkEnded, reason),
             Ok(stop) = stop.wait_for(Option::is_some) => break match *stop {
                 Some(StopReason::Removed) => (CloseReason::Removed, "the node was removed from the cluster".into()),
                 _ => (CloseReason::ShuttingDown, "this node is shutting down".into()),
@@ -136,33 +143,28 @@ async fn run(
     };
 
     peer.outboxes.iter().for_each(Outbox::close);
+    paths.stop_sending();
     let mut written = writers.count();
     if closing == CloseReason::ShuttingDown {
-        let _ = timeout(SHUTDOWN_TIMEOUT, &mut written).await;
+        let all_written = async { tokio::join!(&mut written, paths.writing.closed()) };
+        let _ = timeout(SHUTDOWN_TIMEOUT, all_written).await;
     }
     connections
         .iter()
         .for_each(|connection| closing.close(connection));
+    paths.close(closing).await;
     written.await;
     readers.count().await;
     tracing::info!(node = %peer.node, %reason, "disconnected from node");
+    peer.paths.end();
     peer.link_ended(&reason);
     local.handler.disconnected(peer.node, &reason);
     next
 }
 
-/// Sends the queued frames of one connection until the queue is closed, then waits until the peer has acknowledged all
-/// frames.
-async fn write(peer: Arc<Peer>, number: u8, mut send: SendStream) {
-    let outbox = &peer.outboxes[usize::from(number)];
-    while let Some(mut chunks) = poll_fn(|context| outbox.poll_take(context)).await {
-        // The task that reads from the same connection reports the error.
-        if send.write_all_chunks(&mut chunks).await.is_err() {
-            return;
-        }
-    }
-    let _ = send.finish();
-    let _ = send.stopped().await;
+/// Sends the queued frames of one connection.
+async fn write(peer: Arc<Peer>, number: u8, send: SendStream) {
+    write_frames(&peer.outboxes[usize::from(number)], send).await;
 }
 
 /// Passes received frames of one connection to the handler. Returns why the connection ended.
@@ -170,37 +172,11 @@ async fn read(
     local: Arc<LocalNode>,
     peer: Arc<Peer>,
     number: u8,
-    (connection, mut receive): (Connection, RecvStream),
+    (connection, receive): (Connection, RecvStream),
 ) -> String {
-    let received = &peer.received[usize::from(number)];
-    let channel = channel_of(number);
-    let mut frames = FrameDecoder::default();
-    let mut chunks = [const { Bytes::new() }; MAX_CHUNKS];
-    loop {
-        let count = match receive.read_chunks(&mut chunks).await {
-            Ok(Some(count)) => count,
-            // The peer sends no more frames, for example because it is shutting down. Waits until the peer closes the
-            // connection, because frames may still be in flight on the link's other connections.
-            Ok(None) => return explain_connection_error(&connection.closed().await),
-            Err(quinn::ReadError::ConnectionLost(error)) => {
-                return explain_connection_error(&error);
-            }
-            Err(error) => return error.to_string(),
-        };
-        let (mut number_of_frames, mut bytes) = (0, 0);
-        for chunk in &mut chunks[..count] {
-            let result = frames.push(std::mem::take(chunk), |frame| {
-                number_of_frames += 1;
-                bytes += frame.len() as u64;
-                local.handler.frame_received(peer.node, channel, frame);
-            });
-            if let Err(FrameTooLarge(size)) = result {
-                return format!("peer sent a frame of {size} bytes, which is too large");
-            }
-        }
-        received.frames.fetch_add(number_of_frames, Relaxed);
-        received.bytes.fetch_add(bytes, Relaxed);
-    }
+    let (received, channel) = (&peer.received[usize::from(number)], channel_of(number));
+    let handle = |frame| local.handler.frame_received(peer.node, channel, frame);
+    read_frames(&connection, receive, received, handle).await
 }
 
 /// Passes streams opened by the peer to the handler. Returns why the connection ended.

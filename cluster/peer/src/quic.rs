@@ -19,7 +19,8 @@ use crate::link::local::LocalNode;
 use crate::link::peer::{Peer, StopReason};
 use crate::registration::CertificateIssuer;
 use crate::transport::{
-    BoxFuture, Channel, LinkHandler, LinkStream, PeerStatus, SendError, Transport,
+    BoxFuture, Channel, LinkHandler, LinkStream, MessagePath, PathHandlers, PeerStatus, SendError,
+    Transport,
 };
 use crate::{Identity, accept, exit_notice, link};
 
@@ -29,6 +30,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(300);
 /// Links to other nodes over QUIC, on a single UDP port.
 pub struct QuicTransport {
     local: Arc<LocalNode>,
+    issuer: Arc<dyn CertificateIssuer>,
     // Tasks and threads of the transport, with one task per peer. `None` after shutdown.
     running: Mutex<Option<Running>>,
 }
@@ -48,21 +50,38 @@ impl QuicTransport {
         issuer: Arc<dyn CertificateIssuer>,
         software: String,
     ) -> io::Result<Self> {
+        Self::start_with_paths(address, identity, handler, None, issuer, software)
+    }
+
+    /// Starts the transport like [`QuicTransport::start`], with [message paths](MessagePath) if there are handlers for
+    /// them. Each worker must then call [`Transport::attach_worker`].
+    pub fn start_with_paths(
+        address: SocketAddr,
+        identity: Identity,
+        handler: Arc<dyn LinkHandler>,
+        paths: Option<PathHandlers>,
+        issuer: Arc<dyn CertificateIssuer>,
+        software: String,
+    ) -> io::Result<Self> {
+        let workers = paths.as_ref().map_or(0, |paths| paths.workers.len());
+        let workers = u16::try_from(workers).map_err(io::Error::other)?;
         let members = Arc::new(Members::new(identity)?);
         let tls = tls::server_config(members.clone()).map_err(io::Error::other)?;
-        let (endpoints, threads) = Endpoints::start(address, tls)
+        let (endpoints, threads) = Endpoints::start(address, tls, workers)
             .map_err(|error| io::Error::new(error.kind(), format!("UDP {address}: {error}")))?;
-        let local = Arc::new(LocalNode::new(members, endpoints, handler, software));
+        let local = Arc::new(LocalNode::new(members, endpoints, handler, paths, software));
         if let Some(other) = local.endpoints.non_quic_socket.lock().take() {
             let listen = exit_notice::listen(other, local.handler.clone());
             local.endpoints.get(CONTROL).runtime.spawn(listen);
         }
         for endpoint in local.endpoints.all() {
-            let accept = accept::accept(local.clone(), issuer.clone(), endpoint.quic.clone());
+            let quic = endpoint.quic.clone();
+            let accept = accept::accept(local.clone(), issuer.clone(), quic, MessagePath::Large);
             endpoint.runtime.spawn(accept);
         }
         Ok(Self {
             local,
+            issuer,
             running: Mutex::new(Some(Running {
                 links: Vec::new(),
                 _threads: threads,
@@ -149,6 +168,34 @@ impl Transport for QuicTransport {
         sent.unwrap_or(Err(SendError::NotConnected))
     }
 
+    fn send_on_path(&self, to: NodeId, path: MessagePath, frame: Bytes) -> Result<(), SendError> {
+        let sent = self.local.with_peer(to, |peer| {
+            let paths = peer.paths.current.load();
+            match paths.as_ref().ok_or(SendError::NotConnected)?.outbox(path) {
+                Some(outbox) => outbox.send(frame),
+                None => self.send(to, Channel::Messages, 0, frame),
+            }
+        });
+        sent.unwrap_or(Err(SendError::NotConnected))
+    }
+
+    fn attach_worker(&self, number: u16) -> io::Result<BoxFuture<()>> {
+        // The lock makes sure that a shutdown either closes the new endpoints or prevents them.
+        let running = self.running.lock();
+        let attached = running
+            .as_ref()
+            .map(|_| self.local.endpoints.attach_worker(number));
+        let Some(endpoint) = attached.transpose()?.flatten() else {
+            return Ok(Box::pin(async {}));
+        };
+        let (local, issuer) = (self.local.clone(), self.issuer.clone());
+        Ok(Box::pin(async move {
+            let (listening, path) = (endpoint.listening, MessagePath::Worker(number));
+            accept::accept(local, issuer, listening.clone(), path).await;
+            drain(endpoint.own_port.into_iter().chain([listening])).await;
+        }))
+    }
+
     fn open(&self, to: NodeId) -> BoxFuture<io::Result<LinkStream>> {
         self.open_on(STREAMS, to)
     }
@@ -181,16 +228,21 @@ impl Transport for QuicTransport {
                 // The result is ignored, because a panic in the task was already reported when it happened.
                 let _ = link.await;
             }
-            let endpoints = local.endpoints.all();
+            let endpoints = local.endpoints.with_workers();
             endpoints
                 .iter()
-                .for_each(|endpoint| endpoint.quic.close(0u32.into(), b""));
-            let _ = timeout(DRAIN_TIMEOUT, async {
-                for endpoint in endpoints {
-                    endpoint.quic.wait_idle().await;
-                }
-            })
-            .await;
+                .for_each(|endpoint| endpoint.close(0u32.into(), b""));
+            drain(endpoints).await;
         })
     }
+}
+
+/// Waits briefly until closed endpoints have sent their last packets.
+async fn drain(endpoints: impl IntoIterator<Item = quinn::Endpoint>) {
+    let _ = timeout(DRAIN_TIMEOUT, async {
+        for endpoint in endpoints {
+            endpoint.wait_idle().await;
+        }
+    })
+    .await;
 }

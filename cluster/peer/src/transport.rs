@@ -4,6 +4,7 @@ use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -27,6 +28,17 @@ pub enum Channel {
 impl Channel {
     /// All channels.
     pub const ALL: [Channel; 3] = [Channel::Control, Channel::Messages, Channel::Bulk];
+}
+
+/// Connection for frames of [`Channel::Messages`] that is reserved for one kind of sender. Frames of one path arrive in
+/// order, and don't wait for frames of other paths.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum MessagePath {
+    /// Path of the local worker with this number, which runs on that worker's thread. A worker of the peer receives the
+    /// frames, and it is the same worker as long as both processes run.
+    Worker(u16),
+    /// Path for large frames, which runs on a thread of the transport.
+    Large,
 }
 
 /// Reason why a frame was not accepted for sending.
@@ -67,6 +79,21 @@ pub trait Transport: Send + Sync + 'static {
     fn send(&self, to: NodeId, channel: Channel, stream: u8, frame: Bytes)
     -> Result<(), SendError>;
 
+    /// Sends a frame on a message path. Uses stream 0 of [`Channel::Messages`] instead if the peer doesn't support
+    /// message paths, or if the transport has no such worker.
+    fn send_on_path(&self, to: NodeId, _path: MessagePath, frame: Bytes) -> Result<(), SendError> {
+        self.send(to, Channel::Messages, 0, frame)
+    }
+
+    /// Makes the current tokio runtime drive the connections of the worker with this number. The runtime must poll the
+    /// returned future, which completes after [`Transport::shut_down`].
+    ///
+    /// # Errors
+    /// The worker's sockets cannot be created.
+    fn attach_worker(&self, _number: u16) -> io::Result<BoxFuture<()>> {
+        Ok(Box::pin(async {}))
+    }
+
     /// Opens a byte stream to `to`. The peer is notified when the first byte arrives. Fails with
     /// [`io::ErrorKind::QuotaExceeded`] if too many streams are open. Requires a tokio runtime with time enabled.
     fn open(&self, to: NodeId) -> BoxFuture<io::Result<LinkStream>>;
@@ -104,6 +131,30 @@ pub trait LinkHandler: Send + Sync + 'static {
 
     /// The peer opened a byte stream.
     fn stream_opened(&self, from: NodeId, stream: LinkStream);
+}
+
+/// Handles the frames that arrive on message paths on one thread.
+pub trait PathHandler: Send + Sync + 'static {
+    /// A frame arrived: one that the peer has sent on a path, or a reply. Called within the thread's tokio runtime, so
+    /// it must return quickly.
+    fn frame_received(&self, from: NodeId, frame: Bytes, reply: &Arc<dyn ReturnPath>);
+}
+
+/// Handlers of all threads that run message paths.
+pub struct PathHandlers {
+    /// One handler for each worker.
+    pub workers: Vec<Arc<dyn PathHandler>>,
+    /// Handler for [`MessagePath::Large`].
+    pub large: Arc<dyn PathHandler>,
+}
+
+/// Connection of a message path on which a frame has arrived.
+pub trait ReturnPath: Send + Sync + 'static {
+    /// Sends a reply. Fails with [`SendError::NotConnected`] after the connection's link has ended.
+    fn send(&self, frame: Bytes) -> Result<(), SendError>;
+
+    /// Returns the round-trip time of the connection.
+    fn round_trip(&self) -> Duration;
 }
 
 /// Status of another node and of the link to it. Counters start at 0 when the local process adds the peer, and never

@@ -2,14 +2,14 @@
 //!
 //! The connection number is sent in the hello, the first message on a connection. It is also in the last three bits of
 //! the first byte of the initial connection ID. The last two of these bits select the socket, and therefore the thread,
-//! on both nodes.
+//! on both nodes. Connections of workers have their own sockets, which the next two bytes of the ID select.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use quinn::{AckFrequencyConfig, ConnectionId, ConnectionIdGenerator, MtuDiscoveryConfig, VarInt};
 
-use crate::endpoints::socket::SOCKET_COUNT;
+use crate::endpoints::socket::WORKER_SOCKETS;
 use crate::transport::Channel;
 
 /// Number of QUIC connections of a link between two nodes. The connections are numbered from 0.
@@ -26,9 +26,13 @@ pub(crate) const CONTROL: u8 = 3;
 /// Connection for byte streams, on the same socket as connection 0. Each stream has its own small flow-control window,
 /// so a relayed MQTT client that doesn't read cannot block other traffic.
 pub(crate) const STREAMS: u8 = 4;
+/// Connection for large messages, on the same socket as connection 1. Each node opens one after the link is up.
+pub(crate) const LARGE: u8 = 5;
 /// Connection for a certificate request, which doesn't belong to a link. It uses the same socket as the bulk
 /// connection.
 pub(crate) const REGISTRATION: u8 = 6;
+/// Connection between a worker of the node that opens it and a worker of the peer.
+pub(crate) const WORKER: u8 = WORKER_SOCKETS;
 /// Largest connection number, because QUIC connection IDs have three bits for the number.
 pub(crate) const MAX_CONNECTION_NUMBER: u8 = 0b111;
 
@@ -130,7 +134,7 @@ fn ack_frequency() -> AckFrequencyConfig {
 
 /// Generates the initial destination connection ID (QUIC) of a connection. The ID contains the connection number.
 pub(crate) fn initial_dst_cid(number: u8) -> ConnectionId {
-    random_cid(number, MAX_CONNECTION_NUMBER)
+    random_cid(number, 0)
 }
 
 /// Returns the connection number in an initial destination connection ID.
@@ -140,21 +144,28 @@ pub(crate) fn number_from_cid(first_id: ConnectionId) -> u8 {
         .map_or(0, |first| first & MAX_CONNECTION_NUMBER)
 }
 
-fn random_cid(number: u8, mask: u8) -> ConnectionId {
+/// Generates a connection ID with a connection or socket number. `worker` is only included if the number is [`WORKER`].
+pub(crate) fn random_cid(number: u8, worker: u16) -> ConnectionId {
     let mut bytes = [0; 8];
     getrandom::fill(&mut bytes).expect("the system has randomness: TLS has just used it");
-    bytes[0] = bytes[0] & !mask | number & mask;
+    bytes[0] = bytes[0] & !MAX_CONNECTION_NUMBER | number;
+    if number == WORKER {
+        bytes[1..3].copy_from_slice(&worker.to_be_bytes());
+    }
     ConnectionId::new(&bytes)
 }
 
 /// Generates QUIC connection IDs that contain a socket number, by which the kernel selects the socket for each packet.
+#[derive(Clone, Copy)]
 pub(crate) struct SocketCidGenerator {
     pub socket: u8,
+    /// Number of the worker, if `socket` is [`WORKER`].
+    pub worker: u16,
 }
 
 impl ConnectionIdGenerator for SocketCidGenerator {
     fn generate_cid(&mut self) -> ConnectionId {
-        random_cid(self.socket, SOCKET_COUNT - 1)
+        random_cid(self.socket, self.worker)
     }
 
     fn cid_len(&self) -> usize {
@@ -169,14 +180,15 @@ impl ConnectionIdGenerator for SocketCidGenerator {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::endpoints::socket::SOCKET_COUNT;
 
     #[test]
     fn connection_ids_select_the_right_socket() {
-        for number in [0, 1, BULK, CONTROL, STREAMS, REGISTRATION] {
+        for number in [0, 1, BULK, CONTROL, STREAMS, LARGE, REGISTRATION] {
             assert_eq!(number_from_cid(initial_dst_cid(number)), number);
             let socket = number % SOCKET_COUNT;
             assert_eq!(
-                SocketCidGenerator { socket }.generate_cid()[0] % SOCKET_COUNT,
+                SocketCidGenerator { socket, worker: 0 }.generate_cid()[0] % SOCKET_COUNT,
                 socket
             );
         }

@@ -3,7 +3,7 @@
 //!
 //! The kernel selects the socket by the first byte of the destination connection ID (RFC 9000, 17.2 and 17.3), in which
 //! the node that generates the ID puts the socket's number. Packets without QUIC's fixed bit go to an additional
-//! socket.
+//! socket. Each worker thread has a socket as well.
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
@@ -14,36 +14,61 @@ use socket2::{Domain, Protocol, Socket, Type};
 /// connection selects the peer's socket.
 pub(crate) const SOCKET_COUNT: u8 = 4;
 
+/// Value of the last three bits of a connection ID's first byte that selects the sockets of the workers. The next two
+/// bytes, modulo the number of workers, select one of them.
+pub(crate) const WORKER_SOCKETS: u8 = 7;
+
 /// Size of the socket buffers, limited by `net.core.rmem_max` and `net.core.wmem_max`. They hold packets while a thread
 /// is busy.
 const BUFFER_BYTES: usize = 4 << 20;
 
-/// Binds [`SOCKET_COUNT`] QUIC sockets to `address`, and one for other datagrams. If the system cannot distribute
-/// packets among sockets, binds only a single QUIC socket.
-pub(crate) fn bind(address: SocketAddr) -> io::Result<(Vec<UdpSocket>, Option<UdpSocket>)> {
+/// Sockets that share the port of a node.
+pub(crate) struct Sockets {
+    /// QUIC sockets of the transport's own threads.
+    pub quic: Vec<UdpSocket>,
+    /// Socket for datagrams other than QUIC packets.
+    pub other: Option<UdpSocket>,
+    /// One QUIC socket for each worker.
+    pub workers: Vec<UdpSocket>,
+}
+
+/// Binds [`SOCKET_COUNT`] QUIC sockets to `address`, one for other datagrams and one for each worker. If the system
+/// cannot distribute packets among sockets, binds only a single QUIC socket.
+pub(crate) fn bind(address: SocketAddr, workers: u16) -> io::Result<Sockets> {
     // The first socket is bound without SO_REUSEPORT, so that binding fails if another process already uses the port.
     let first = socket(address)?;
     first.bind(&address.into())?;
     let mut sockets = vec![first];
-    if let Err(error) = share(&mut sockets) {
+    if let Err(error) = share(&mut sockets, workers) {
         tracing::warn!(%error, "cannot distribute UDP packets among sockets, using one thread for all links to other nodes, which limits their throughput");
         sockets.truncate(1);
     }
-    let other = (sockets.len() > 1).then(|| sockets.pop()).flatten();
-    let sockets = sockets.into_iter().map(Into::into);
-    Ok((sockets.collect(), other.map(Into::into)))
+    let mut sockets = sockets.into_iter().map(Into::into);
+    Ok(Sockets {
+        quic: sockets.by_ref().take(SOCKET_COUNT.into()).collect(),
+        other: sockets.next(),
+        workers: sockets.collect(),
+    })
 }
 
-fn share(sockets: &mut Vec<Socket>) -> io::Result<()> {
+/// Binds a socket to a free port, on the IP address of `address`.
+pub(crate) fn bind_free_port(mut address: SocketAddr) -> io::Result<UdpSocket> {
+    address.set_port(0);
+    let socket = socket(address)?;
+    socket.bind(&address.into())?;
+    Ok(socket.into())
+}
+
+fn share(sockets: &mut Vec<Socket>, workers: u16) -> io::Result<()> {
     let address = sockets[0].local_addr()?;
     sockets[0].set_reuse_port(true)?;
-    for _ in 0..SOCKET_COUNT {
+    for _ in 0..usize::from(SOCKET_COUNT) + usize::from(workers) {
         let socket = socket(address.as_socket().ok_or(io::ErrorKind::Unsupported)?)?;
         socket.set_reuse_port(true)?;
         socket.bind(&address)?;
         sockets.push(socket);
     }
-    steering::attach(&sockets[0])
+    steering::attach(&sockets[0], workers)
 }
 
 fn socket(address: SocketAddr) -> io::Result<Socket> {
@@ -70,18 +95,23 @@ mod steering {
 
     use socket2::{SockFilter, Socket};
 
-    use super::SOCKET_COUNT;
+    use super::{SOCKET_COUNT, WORKER_SOCKETS};
 
     /// `SO_ATTACH_REUSEPORT_CBPF` of socket(7), which the libc crate lacks.
     const ATTACH: libc::c_int = 51;
 
     /// Attaches a BPF program that selects a socket for each packet. Sockets are numbered in the order in which they
     /// were bound.
-    pub fn attach(socket: &Socket) -> io::Result<()> {
+    pub fn attach(socket: &Socket, workers: u16) -> io::Result<()> {
         const LOAD_BYTE: u16 = 0x30;
+        const SET_OFFSET: u16 = 0x01;
+        const LOAD_BYTE_AT_OFFSET: u16 = 0x50;
+        const LOAD_TWO_BYTES_AT_OFFSET: u16 = 0x48;
         const JUMP_IF_SET: u16 = 0x45;
-        const JUMP: u16 = 0x05;
+        const JUMP_IF_EQUAL: u16 = 0x15;
+        const ADD: u16 = 0x04;
         const AND: u16 = 0x54;
+        const MODULO: u16 = 0x94;
         const RETURN: u16 = 0x16;
         const RETURN_THIS: u16 = 0x06;
         let mut program = [
@@ -90,11 +120,18 @@ mod steering {
             SockFilter::new(RETURN_THIS, 0, 0, u32::from(SOCKET_COUNT)),
             // The first bit of a QUIC packet is set if the packet has a long header. The connection ID is then at
             // another position.
-            SockFilter::new(JUMP_IF_SET, 0, 2, 0x80),
-            SockFilter::new(LOAD_BYTE, 0, 0, 6),
-            SockFilter::new(JUMP, 0, 0, 1),
-            SockFilter::new(LOAD_BYTE, 0, 0, 1),
+            SockFilter::new(SET_OFFSET, 0, 0, 1),
+            SockFilter::new(JUMP_IF_SET, 0, 1, 0x80),
+            SockFilter::new(SET_OFFSET, 0, 0, 6),
+            SockFilter::new(LOAD_BYTE_AT_OFFSET, 0, 0, 0),
+            SockFilter::new(AND, 0, 0, 0b111),
+            SockFilter::new(JUMP_IF_EQUAL, 2, 0, u32::from(WORKER_SOCKETS)),
             SockFilter::new(AND, 0, 0, u32::from(SOCKET_COUNT - 1)),
+            SockFilter::new(RETURN, 0, 0, 0),
+            // Without workers, the result is no socket's number, and the kernel selects any socket.
+            SockFilter::new(LOAD_TWO_BYTES_AT_OFFSET, 0, 0, 1),
+            SockFilter::new(MODULO, 0, 0, u32::from(workers.max(1))),
+            SockFilter::new(ADD, 0, 0, u32::from(SOCKET_COUNT + 1)),
             SockFilter::new(RETURN, 0, 0, 0),
         ];
         let program = libc::sock_fprog {
@@ -122,7 +159,7 @@ mod steering {
 
 #[cfg(not(target_os = "linux"))]
 mod steering {
-    pub fn attach(_: &socket2::Socket) -> std::io::Result<()> {
+    pub fn attach(_: &socket2::Socket, _: u16) -> std::io::Result<()> {
         Err(std::io::ErrorKind::Unsupported.into())
     }
 }
@@ -134,24 +171,28 @@ mod tests {
     #[test]
     fn a_port_that_is_taken_is_refused() {
         let address = SocketAddr::from(([127, 0, 0, 1], 0));
-        let (sockets, _) = bind(address).expect("a free port");
-        let address = sockets[0].local_addr().expect("an address");
-        let error = bind(address).expect_err("another node has it");
+        let sockets = bind(address, 1).expect("a free port");
+        let address = sockets.quic[0].local_addr().expect("an address");
+        let error = bind(address, 1).err().expect("another node has it");
         assert_eq!(error.kind(), io::ErrorKind::AddrInUse);
     }
 
     #[test]
     #[cfg(target_os = "linux")]
     fn connection_ids_select_the_socket() {
-        let (sockets, other) = bind(SocketAddr::from(([127, 0, 0, 1], 0))).expect("a free port");
-        let address = sockets[0].local_addr().expect("an address");
+        let sockets = bind(SocketAddr::from(([127, 0, 0, 1], 0)), 5).expect("a free port");
+        let address = sockets.quic[0].local_addr().expect("an address");
         let sender = UdpSocket::bind("127.0.0.1:0").expect("a socket");
         for id in 0..32 {
             let mut long = [id; 16];
             long[..6].copy_from_slice(&[0xC0, 0, 0, 0, 1, 8]);
             let mut short = [id; 16];
             short[0] = 0x40;
-            let socket = &sockets[usize::from(id % SOCKET_COUNT)];
+            let socket = if id % 8 == WORKER_SOCKETS {
+                &sockets.workers[usize::from(u16::from_be_bytes([id, id]) % 5)]
+            } else {
+                &sockets.quic[usize::from(id % SOCKET_COUNT)]
+            };
             let bound = Some(std::time::Duration::from_secs(5));
             socket.set_read_timeout(bound).expect("a timeout");
             for packet in [long, short] {
@@ -163,7 +204,7 @@ mod tests {
         }
         sender.send_to(&[1; 33], address).expect("sent");
         let mut received = [0; 64];
-        let length = other.expect("one more").recv(&mut received);
+        let length = sockets.other.expect("one more").recv(&mut received);
         assert_eq!(length.expect("the packet"), 33);
     }
 }

@@ -54,6 +54,12 @@ async fn connect(
     number: u8,
     address: SocketAddr,
 ) -> Result<Connection, ConnectError> {
+    let tls = tls_for(local, peer)?;
+    local.endpoints.connect(number, address, tls).await
+}
+
+/// Returns the TLS settings for a connection that only `peer` can accept.
+pub(crate) fn tls_for(local: &LocalNode, peer: &Peer) -> Result<tls::ClientTls, ConnectError> {
     let (members, expected) = (local.members.clone(), peer.node);
     let check = move |certificate: &CertificateDer<'_>, others: &[CertificateDer<'_>], now| {
         let holder = members.admit(certificate, others, now)?;
@@ -67,6 +73,5 @@ async fn connect(
         }
     };
     let tls = tls::client_config(tls::LINK_ALPN, Some(local.members.clone()), check);
-    let tls = tls.map_err(ConnectError::failed)?;
-    local.endpoints.connect(number, address, tls).await
+    tls.map_err(ConnectError::failed)
 }

@@ -4,7 +4,7 @@
 //! length of the rest  u16
 //! protocol versions   u8 oldest, u8 newest
 //! connection          u8, see `connection.rs`
-//! features            u64, one bit per feature; none yet
+//! features            u64, one bit per feature: 1 = message paths
 //! process             u64, random number of the sending process
 //! link                u64, random number chosen by the initiator, the same for all connections of a link
 //! clock               u64, milliseconds since 1970
@@ -19,6 +19,9 @@ use std::ops::RangeInclusive;
 /// Versions of the protocol between nodes that this release supports. Two nodes can only connect if they have a version
 /// in common.
 pub(crate) const SUPPORTED_VERSIONS: RangeInclusive<u8> = 1..=1;
+
+/// Feature bit: the node accepts connections for message paths, and opens them if the peer has this bit too.
+pub(crate) const MESSAGE_PATHS: u64 = 1;
 
 /// Maximum length in bytes of a hello, the first message on a connection between nodes, without the length field.
 pub(crate) const MAX_HELLO_BYTES: usize = 1024;

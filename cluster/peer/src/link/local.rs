@@ -9,15 +9,17 @@ use parking_lot::Mutex;
 
 use crate::endpoints::Endpoints;
 use crate::endpoints::members::Members;
-use crate::link::hello::{Hello, SUPPORTED_VERSIONS};
+use crate::link::hello::{Hello, MESSAGE_PATHS, SUPPORTED_VERSIONS};
 use crate::link::link_connection::unix_time_ms;
 use crate::link::peer::Peer;
-use crate::transport::LinkHandler;
+use crate::transport::{LinkHandler, MessagePath, PathHandler, PathHandlers};
 
 pub(crate) struct LocalNode {
     pub members: Arc<Members>,
     pub endpoints: Endpoints,
     pub handler: Arc<dyn LinkHandler>,
+    /// `None` if this node doesn't use message paths.
+    path_handlers: Option<PathHandlers>,
     /// Software version of this node, which other nodes display.
     software: String,
     /// Random number that identifies this process. Other nodes detect a restart by it.
@@ -34,6 +36,7 @@ impl LocalNode {
         members: Arc<Members>,
         endpoints: Endpoints,
         handler: Arc<dyn LinkHandler>,
+        path_handlers: Option<PathHandlers>,
         software: String,
     ) -> Self {
         Self {
@@ -41,6 +44,7 @@ impl LocalNode {
             members,
             endpoints,
             handler,
+            path_handlers,
             software,
             process: random_u64(),
             peers: ArcSwap::default(),
@@ -52,12 +56,25 @@ impl LocalNode {
         self.node
     }
 
+    /// Returns the handler of the thread that runs a message path.
+    pub fn path_handler(&self, path: MessagePath) -> Option<Arc<dyn PathHandler>> {
+        let handlers = self.path_handlers.as_ref()?;
+        match path {
+            MessagePath::Worker(number) => handlers.workers.get(usize::from(number)).cloned(),
+            MessagePath::Large => Some(handlers.large.clone()),
+        }
+    }
+
     /// Creates the hello, which is the first message that this node sends on a connection of a link.
     pub fn hello(&self, link: u64, connection: u8) -> Hello {
         Hello {
             versions: SUPPORTED_VERSIONS,
             connection,
-            features: 0,
+            features: if self.endpoints.worker_count() > 0 {
+                MESSAGE_PATHS
+            } else {
+                0
+            },
             process: self.process,
             link,
             clock_ms: unix_time_ms(),

@@ -117,6 +117,20 @@ impl Outbox {
         Poll::Pending
     }
 
+    /// Returns `Ready` as soon as a frame is queued. Only the writer may call this method.
+    pub fn poll_filled(&self, context: &Context<'_>) -> Poll<()> {
+        let mut queue = self.queue.lock();
+        if queue.bytes > 0 {
+            return Poll::Ready(());
+        }
+        queue.writer = Some(context.waker().clone());
+        Poll::Pending
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.queue.lock().bytes == 0
+    }
+
     /// Opens the outbox for a new connection and discards frames queued for the previous connection.
     pub fn open(&self) {
         let mut queue = self.queue.lock();

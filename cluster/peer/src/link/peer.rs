@@ -2,7 +2,7 @@
 //! link.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use dunlin_meta::NodeId;
@@ -14,8 +14,10 @@ use crate::endpoints::close_reason::CloseReason;
 use crate::endpoints::connection::{
     CONTROL, FRAME_CONNECTION_COUNT, channel_of, max_buffered_bytes,
 };
+use crate::link::frame_io::ReceivedCounts;
 use crate::link::link_connection::LinkConnection;
 use crate::link::outbox::Outbox;
+use crate::link::paths::PeerPaths;
 use crate::transport::{Channel, ChannelCounts, PeerStatus};
 
 /// Maximum number of earlier process IDs remembered per peer. If one of them returns, two processes use copies of the
@@ -29,6 +31,7 @@ pub(crate) struct Peer {
     /// Queues of frames to be sent, one for each connection that carries frames, indexed by connection number.
     pub outboxes: [Outbox; FRAME_CONNECTION_COUNT],
     pub received: [ReceivedCounts; FRAME_CONNECTION_COUNT],
+    pub paths: PeerPaths,
     /// Passes connections that the peer has initiated to the task that maintains the link.
     pub incoming: mpsc::Sender<LinkConnection>,
     /// Set when the link has to be closed and not established again.
@@ -45,13 +48,6 @@ pub(crate) enum StopReason {
     Removed,
     /// The local node is shutting down.
     ShuttingDown,
-}
-
-/// Number of frames and bytes received on one connection. Only the task that reads from the connection updates them.
-#[derive(Default)]
-pub(crate) struct ReceivedCounts {
-    pub frames: AtomicU64,
-    pub bytes: AtomicU64,
 }
 
 #[derive(Default)]
@@ -102,6 +98,7 @@ impl Peer {
             node,
             outboxes: std::array::from_fn(|number| Outbox::new(max_buffered_bytes(number as u8))),
             received: std::array::from_fn(|_| ReceivedCounts::default()),
+            paths: PeerPaths::default(),
             incoming,
             stop: watch::Sender::new(None),
             addresses_changed: Notify::new(),
@@ -177,7 +174,11 @@ impl Peer {
     }
 
     pub fn status(&self) -> PeerStatus {
-        let mut channels = [ChannelCounts::default(); 3];
+        let paths = self.paths.traffic();
+        let mut channels = Channel::ALL.map(|channel| match channel {
+            Channel::Messages => paths.frames,
+            _ => ChannelCounts::default(),
+        });
         for (number, (outbox, received)) in self.outboxes.iter().zip(&self.received).enumerate() {
             let of = channel_of(number as u8);
             let index = Channel::ALL.iter().position(|channel| *channel == of);
@@ -204,8 +205,8 @@ impl Peer {
             disconnected_for: progress.disconnected_since.map(|since| since.elapsed()),
             last_error: progress.last_error.clone(),
             channels,
-            packets_sent: packets.sent,
-            packets_lost: packets.lost,
+            packets_sent: packets.sent + paths.packets_sent,
+            packets_lost: packets.lost + paths.packets_lost,
             round_trip: control.map(Connection::rtt),
             path_mtu: control.map(|control| control.stats().path.current_mtu),
         }

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant, SystemTime};
 use bytes::Bytes;
 use dunlin_peer::{
     Applicant, Authority, BoxFuture, CertificateIssuer, CertificateRequest, CertificateResponse,
-    Channel, ClusterId, Identity, JoinToken, LinkHandler, LinkStream, NodeId, PeerStatus,
-    QuicTransport, Transport,
+    Channel, ClusterId, Identity, JoinToken, LinkHandler, LinkStream, NodeId, PathHandlers,
+    PeerStatus, QuicTransport, Transport,
 };
 
 /// Time limit for each event that a test waits for, with a large margin for busy machines.
@@ -71,14 +71,30 @@ impl Cluster {
         receiver: Arc<dyn LinkHandler>,
         events: mpsc::Receiver<Event>,
     ) -> Node {
+        self.start_with_paths(identity, receiver, None, events)
+    }
+
+    pub fn start_with_paths(
+        &self,
+        identity: Identity,
+        receiver: Arc<dyn LinkHandler>,
+        paths: Option<PathHandlers>,
+        events: mpsc::Receiver<Event>,
+    ) -> Node {
         let registrar = Arc::new(TestIssuer {
             authority: self.authority.clone(),
             token: self.token.hash(),
         });
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
-        let quic =
-            QuicTransport::start(any, identity.clone(), receiver, registrar, SOFTWARE.into())
-                .expect("a free port");
+        let quic = QuicTransport::start_with_paths(
+            any,
+            identity.clone(),
+            receiver,
+            paths,
+            registrar,
+            SOFTWARE.into(),
+        )
+        .expect("a free port");
         Node {
             id: identity.node(),
             identity,
