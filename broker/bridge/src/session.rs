@@ -5,3 +5,4 @@ pub(crate) mod intake;
 pub(crate) mod local;
 pub(crate) mod policy;
 mod qos_0;
+pub(crate) mod retained;

@@ -2,7 +2,7 @@
 
 use bytes::Buf;
 use dunlin_codec::{
-    AckKind, Decoded, Packet, PacketId, PropertiesBuf, Qos, ReasonCode, RetainHandling,
+    AckKind, Decoded, Packet, PacketId, PropertiesBuf, Property, Qos, ReasonCode, RetainHandling,
     SubscribeFiltersBuf, SubscriptionOptions, UnsubscribeFiltersBuf, Version, decode, encode_ack,
 };
 use dunlin_net::client::BufferedStream;
@@ -118,6 +118,33 @@ impl Connection {
         side: BrokerSide,
         retained: RetainHandling,
     ) {
+        self.subscribe_with(now, topics, side, retained, &PropertiesBuf::new());
+    }
+
+    /// Requests the retained messages of the forwarded topics from the local broker. They arrive with this Subscription
+    /// Identifier. Later messages don't, except those that are published while the broker handles the request.
+    pub fn request_retained(&mut self, now: Now, topics: &Topics, identifier: u32) {
+        let (side, mut properties) = (BrokerSide::Local, PropertiesBuf::new());
+        // Can't fail: the property is valid and short.
+        let _ = properties.push(Property::SubscriptionIdentifier(identifier));
+        self.subscribe_with(
+            now,
+            topics,
+            side,
+            RetainHandling::SendAtSubscribe,
+            &properties,
+        );
+        self.subscribe(now, topics, side, RetainHandling::DoNotSend);
+    }
+
+    fn subscribe_with(
+        &mut self,
+        now: Now,
+        topics: &Topics,
+        side: BrokerSide,
+        retained: RetainHandling,
+        properties: &PropertiesBuf,
+    ) {
         for chunk in topics.subscriptions(side).chunks(MAX_FILTERS) {
             let mut filters = SubscribeFiltersBuf::new();
             for (filter, qos) in chunk {
@@ -137,9 +164,7 @@ impl Connection {
                 let _ = filters.push(filter, options);
             }
             let output = &mut self.wire.output;
-            let sent = self
-                .client
-                .subscribe(now, &filters, &PropertiesBuf::new(), output);
+            let sent = self.client.subscribe(now, &filters, properties, output);
             match sent {
                 Ok(packet_id) => self.subscriptions.sent(packet_id, chunk),
                 Err(error) => {

@@ -274,6 +274,15 @@ impl Pipe {
         self.pending_bytes = self.pending.iter().map(OutboundMessage::bytes).sum();
     }
 
+    /// Prepares for retained messages that the bridge requests from the source broker again. Messages that are still on
+    /// their way to the destination broker aren't forwarded a second time.
+    pub fn expect_retained(&mut self) {
+        let outbound = self.pending.iter().chain(&self.deferred);
+        let outbound = outbound.chain(self.in_flight.values());
+        self.intake
+            .expect_retained(outbound.map(|it| it.origin.number));
+    }
+
     /// Whether a status notification was published and the destination broker has not acknowledged it yet.
     pub fn has_unconfirmed_status(&self) -> bool {
         self.in_flight.values().any(|outbound| outbound.is_status)
@@ -300,8 +309,9 @@ impl Pipe {
     }
 
     /// Returns when to publish refused messages again, or to call a failed mapper plugin again, whichever is earlier.
-    pub fn deadline(&self) -> Option<Monotonic> {
-        let deferred = (!self.deferred.is_empty()).then_some(self.retry_at);
+    /// `publishes` is set if the bridge can publish to the destination broker.
+    pub fn deadline(&self, publishes: bool) -> Option<Monotonic> {
+        let deferred = (publishes && !self.deferred.is_empty()).then_some(self.retry_at);
         self.intake.deadline().into_iter().chain(deferred).min()
     }
 }

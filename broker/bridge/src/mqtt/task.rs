@@ -26,6 +26,7 @@ use crate::client::error::{ConnectionError, ConnectionFailure};
 use crate::client::handshake::Established;
 use crate::client::link::LinkEvent;
 use crate::session::local::LocalSession;
+use crate::session::retained::REQUESTED;
 use crate::system::kind::LogEvent;
 use crate::system::life_cycle::{Context, GaveUp, Task};
 use crate::topics::{BrokerSide, Topics};
@@ -94,18 +95,11 @@ impl BridgeTask {
             handshake.release_packet_ids = topics.uses_exactly_once(BrokerSide::Remote);
             handshake
         });
-        if let StartMode::Lazy {
-            threshold,
-            idle_timeout,
-        } = self.settings.start
-        {
+        if let StartMode::Lazy { threshold, .. } = self.settings.start {
             if self.remote.is_idle() && self.egress.queued() >= threshold.into() {
                 self.remote.wake();
             }
-            let open_messages =
-                self.egress.queued() + self.egress.in_flight() + self.ingress.in_flight();
-            let since = now.monotonic - self.last_message;
-            if self.remote.is_up() && open_messages == 0 && since >= idle_timeout {
+            if self.idle_at().is_some_and(|at| at <= now.monotonic) {
                 self.disconnect_idle();
             }
         }
@@ -227,8 +221,8 @@ impl BridgeTask {
             return;
         }
         if let Some(local) = self.local.connection() {
-            let retained = RetainHandling::SendAtSubscribe;
-            local.subscribe(now, &self.topics, BrokerSide::Local, retained);
+            self.egress.expect_retained();
+            local.request_retained(now, &self.topics, REQUESTED);
             self.resend_retained = false;
         }
     }
@@ -262,21 +256,28 @@ impl BridgeTask {
         }
     }
 
+    /// Returns when a bridge that connects on demand disconnects, or `None` while it has undelivered messages.
+    fn idle_at(&self) -> Option<Monotonic> {
+        let StartMode::Lazy { idle_timeout, .. } = self.settings.start else {
+            return None;
+        };
+        let open_messages =
+            self.egress.queued() + self.egress.in_flight() + self.ingress.in_flight();
+        (self.remote.is_up() && open_messages == 0).then(|| self.last_message + idle_timeout)
+    }
+
+    /// Returns the times at which the bridge must act. Omits actions that aren't possible now, because their time would
+    /// stay in the past and wake the task continuously.
     fn deadlines(&self) -> [Option<Monotonic>; 5] {
         let reads_remote = self.should_read_remote();
-        let connects = self.local.is_up();
-        let idle_at = match self.settings.start {
-            StartMode::Lazy { idle_timeout, .. } if self.remote.is_up() => {
-                Some(self.last_message + idle_timeout)
-            }
-            _ => None,
-        };
+        let is_running = !self.is_stopping;
+        let connects = self.local.is_up() && is_running;
         [
-            self.egress.deadline(),
-            self.ingress.deadline(),
+            self.egress.deadline(is_running && self.remote.is_up()),
+            self.ingress.deadline(is_running && self.local.is_up()),
             self.remote.deadline(reads_remote).filter(|_| connects),
-            self.remote.probe_deadline(),
-            idle_at,
+            self.remote.probe_deadline().filter(|_| is_running),
+            self.idle_at().filter(|_| is_running),
         ]
     }
 }

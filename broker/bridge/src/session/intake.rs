@@ -21,6 +21,7 @@ use dunlin_topic::{LEVELS_CEILING, TopicName};
 
 use super::acknowledgements::Acknowledgements;
 use super::policy::IntakePolicy;
+use super::retained::RecentRetained;
 use crate::system::mapper::{Mapper, MapperError, MessageOrigin, TransitMessage};
 use crate::system::status::TrafficCounters;
 use crate::topics::BrokerSide;
@@ -37,6 +38,8 @@ pub(crate) struct Intake {
     bytes: usize,
     map_retry_at: Option<Monotonic>,
     acknowledgements: Acknowledgements,
+    /// `None` if the source is the remote broker, from which retained messages aren't requested again.
+    retained: Option<RecentRetained>,
     traffic: Arc<TrafficCounters>,
     last_number: u64,
 }
@@ -50,6 +53,7 @@ impl Intake {
             bytes: 0,
             map_retry_at: None,
             acknowledgements: Acknowledgements::default(),
+            retained: (source == BrokerSide::Local).then(RecentRetained::default),
             traffic,
             last_number: 0,
         }
@@ -73,7 +77,9 @@ impl Intake {
         let renamed = topic
             .ok()
             .and_then(|topic| policy.topics.rename(self.source, topic));
-        let Some(renamed) = renamed.filter(|_| !policy.has_crossed(publish)) else {
+        let retained = self.retained.as_mut();
+        let is_copy = retained.is_some_and(|it| it.is_copy(incoming.topic.as_str(), publish));
+        let Some(renamed) = renamed.filter(|_| !is_copy && !policy.has_crossed(publish)) else {
             self.traffic.count_filtered();
             if let Some(acknowledgement) = incoming.acknowledgement {
                 client.acknowledge(acknowledgement, ReasonCode::Success, out);
@@ -99,6 +105,9 @@ impl Intake {
         self.last_number = origin.number;
         if !policy.queue_messages {
             return self.drop_message(origin);
+        }
+        if let Some(retained) = &mut self.retained {
+            retained.add(incoming.topic.as_str(), publish, origin.number);
         }
         let mapped = TransitMessage {
             topic: renamed.into_owned(),
@@ -194,6 +203,14 @@ impl Intake {
         }
     }
 
+    /// Prepares for retained messages that are requested from the source broker again. `outbound` contains the sequence
+    /// numbers of the messages that have left this queue, but haven't reached the destination.
+    pub fn expect_retained(&mut self, outbound: impl Iterator<Item = u64>) {
+        if let Some(retained) = &mut self.retained {
+            retained.keep_only(self.queue.iter().map(|it| it.origin.number).chain(outbound));
+        }
+    }
+
     /// Drops all messages that are queued for the mapper plugin.
     pub fn discard_queued(&mut self) {
         for mapped in self.take(usize::MAX) {
@@ -234,9 +251,9 @@ impl Intake {
         self.bytes
     }
 
-    /// Returns when to call the mapper plugin again after an error, or `None` if it hasn't failed.
+    /// Returns when to call the mapper plugin again after an error, or `None` if it hasn't failed or has no messages.
     pub fn deadline(&self) -> Option<Monotonic> {
-        self.map_retry_at
+        self.map_retry_at.filter(|_| !self.queue.is_empty())
     }
 }
 

@@ -7,6 +7,8 @@ mod daemon;
 mod support;
 
 mod access;
+#[cfg(target_os = "linux")]
+mod idle;
 mod mosquitto;
 #[path = "../support/mosquitto_broker.rs"]
 mod mosquitto_broker;
@@ -14,6 +16,7 @@ mod mosquitto_broker;
 mod ports;
 mod reloading;
 mod restarts;
+mod retained;
 mod starting;
 mod trust;
 mod unreachable;
