@@ -94,12 +94,9 @@ impl Outbound {
 
     /// Returns the number of inflight QoS 1 messages.
     pub fn inflight_qos_1(&self) -> usize {
-        let deliveries = self
-            .inflight
-            .messages
-            .iter()
-            .filter_map(|it| it.delivery.as_ref());
-        deliveries.filter(|it| it.qos == Qos::AtLeastOnce).count()
+        self.deliveries()
+            .filter(|it| it.qos == Qos::AtLeastOnce)
+            .count()
     }
 
     /// Returns the number of inflight messages, including those of an earlier connection.
@@ -129,6 +126,12 @@ impl Outbound {
     }
 
     /// Returns the messages that the peer hasn't acknowledged, oldest first.
+    pub fn deliveries(&self) -> impl Iterator<Item = &Delivery> {
+        let entries = self.inflight.messages.iter();
+        entries.filter_map(|entry| entry.delivery.as_ref())
+    }
+
+    /// Returns the messages that the peer hasn't acknowledged, oldest first, so that they can be changed.
     pub fn deliveries_mut(&mut self) -> impl Iterator<Item = &mut Delivery> {
         let entries = self.inflight.messages.iter_mut();
         entries.filter_map(|entry| entry.delivery.as_mut())

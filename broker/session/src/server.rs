@@ -167,6 +167,11 @@ impl Server {
         self.outbound.inflight_delivery(packet_id)
     }
 
+    /// Returns the inflight messages that the client has not confirmed, oldest first.
+    pub fn inflight_deliveries(&self) -> impl Iterator<Item = &Delivery> {
+        self.outbound.deliveries()
+    }
+
     /// Sends a message again that the client has refused.
     pub fn resend_refused(&mut self, wall: WallTime, packet_id: PacketId, out: &mut Vec<u8>) {
         let (outbound, context) = self.outbound(wall);

@@ -82,10 +82,21 @@ impl Client {
             // PUBREL.
             return turn.record(Change::PubrecReceived { session, packet_id }, Urgency::Now);
         }
+        if self.has_inflight_twin(&finished.delivery) {
+            // `Change::Dequeued` would remove the first of the two entries. Only the packet ID tells them apart.
+            return self.record_pubcomp(turn, packet_id);
+        }
         self.record_dropped(turn, &finished.delivery);
     }
 
-    /// Records in the store that the client has sent PUBCOMP.
+    /// Returns whether the message of a shared subscription is also in flight for another shared subscription.
+    fn has_inflight_twin(&self, delivery: &Delivery) -> bool {
+        let key = EntryKey::from_delivery(delivery);
+        let mut inflight = self.mqtt.inflight_deliveries();
+        key.shared && inflight.any(|other| other.stored && EntryKey::from_delivery(other) == key)
+    }
+
+    /// Records in the store that the exchange with this packet ID is complete, usually after PUBCOMP.
     fn record_pubcomp(&self, turn: &mut Turn<'_, '_>, packet_id: PacketId) {
         let session = self.session.id;
         if self.session.is_stored() {

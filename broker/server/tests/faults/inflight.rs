@@ -69,3 +69,28 @@ fn mqtt_4_4_0_1_a_stopped_broker_resends_with_the_same_packet_ids() {
         assert!(daemon.wait().success());
     });
 }
+
+#[test]
+fn a_message_for_two_shared_subscriptions_keeps_its_packet_id() {
+    let mut daemon = Daemon::with("");
+    let connect = Connect {
+        version: Version::Mqtt311,
+        client_id: "member",
+        ..Connect::default()
+    };
+    let mut member = daemon.client_with(&connect);
+    member.subscribe("$share/one/t", Qos::AtLeastOnce);
+    member.subscribe("$share/two/t", Qos::AtLeastOnce);
+    daemon
+        .client("publisher")
+        .publish("t", b"", Qos::AtLeastOnce);
+    let [first, second] = [(); 2].map(|()| member.receive().publish().packet_id);
+    member.puback(second.expect("QoS 1"));
+    // SUBACK is sent once the earlier acknowledgement is on disk.
+    member.subscribe("other", Qos::AtLeastOnce);
+    daemon.crash();
+    daemon.start_again();
+    let mut member = daemon.client_with(&connect);
+    assert_eq!(member.receive().publish().packet_id, first);
+    member.ping();
+}
