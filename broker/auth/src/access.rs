@@ -304,6 +304,23 @@ impl AccessPolicy {
         authorizers.all(|rules| rules.authorize(principal, &request).decision != Decision::Deny)
     }
 
+    /// Returns whether a decision may need a plugin, which can be slow or unavailable.
+    pub fn has_plugins(&self) -> bool {
+        !self.authorizers.iter().all(|rules| rules.is_name_based())
+    }
+
+    /// Returns whether the client's granted rules or an ACL file deny a request. No plugin can allow it then.
+    pub fn denies_without_plugins(
+        &self,
+        principal: &Principal,
+        request: &AccessRequest<'_>,
+    ) -> bool {
+        let granted = principal.granted_rules();
+        let mut files = self.authorizers.iter().filter(|it| it.is_name_based());
+        granted.is_some_and(|rules| rules.authorize(principal.names(), request) == Decision::Deny)
+            || files.any(|rules| rules.authorize(principal, request).decision == Decision::Deny)
+    }
+
     /// Returns whether this policy has fewer authorizers or filters than `other`.
     pub fn has_fewer_checks_than(&self, other: &AccessPolicy) -> bool {
         self.authorizers.len() < other.authorizers.len() || self.filters.len() < other.filters.len()

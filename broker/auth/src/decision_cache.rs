@@ -118,7 +118,8 @@ impl DecisionCache {
         found.map(|entry| entry.allowed)
     }
 
-    fn get(
+    /// Returns whether the action is allowed, if a decision from this [`AccessPolicy::epoch`] is cached.
+    pub fn get(
         &mut self,
         epoch: u64,
         action: Action,
@@ -140,7 +141,8 @@ impl DecisionCache {
         Some(entry.allowed)
     }
 
-    fn insert(
+    /// Caches a decision that was made in this [`AccessPolicy::epoch`], if its validity permits that.
+    pub fn insert(
         &mut self,
         epoch: u64,
         request: &AccessRequest<'_>,

@@ -37,6 +37,12 @@ pub enum Change<'a> {
     },
     /// A session ended. Its whole state is deleted.
     SessionEnded { session: SessionId },
+    /// The client of a session has a new identity, which replaces the previous one.
+    Identified {
+        session: SessionId,
+        /// Result of [`ClientIdentity::encode`](crate::ClientIdentity::encode).
+        identity: Cow<'a, str>,
+    },
     /// A subscription was added or replaced.
     Subscribed {
         session: SessionId,
@@ -84,7 +90,8 @@ pub enum Change<'a> {
         session: SessionId,
         packet_id: PacketId,
     },
-    /// The client sent PUBCOMP. The packet ID of the QoS 2 message that it received is free again.
+    /// The client sent PUBCOMP. The packet ID of the QoS 2 message that it received is free again. Also removes an
+    /// acknowledged message whose [`EntryKey`] is ambiguous, because it was queued for several shared subscriptions.
     PubcompReceived {
         session: SessionId,
         packet_id: PacketId,

@@ -21,6 +21,7 @@
 mod bytes;
 mod change;
 mod compaction;
+mod identity;
 mod queue_entry;
 mod recovery;
 mod session_record;
@@ -30,6 +31,7 @@ mod subscription;
 pub use bytes::{FormatVersion, RecordError, RecordReader};
 pub use change::{Change, QueuedDelivery, RetainedChange};
 pub use compaction::CompactionItem;
+pub use identity::{ClientIdentity, IdentityDetails};
 pub use queue_entry::{DeliveryState, EntryKey, QueueEntry};
 pub use recovery::MissingMessage;
 pub use session_record::SessionRecord;

@@ -14,6 +14,8 @@ use crate::subscription::SubscriptionState;
 #[derive(Clone, Debug)]
 pub struct SessionRecord {
     pub client_id: Box<str>,
+    /// Encoded [`ClientIdentity`](crate::ClientIdentity) of the client's last connection, if it was recorded.
+    pub identity: Option<Box<str>>,
     /// Session Expiry Interval in seconds. `u32::MAX` means that the session never expires.
     pub expiry: u32,
     /// Time at which the client's last connection ended. `None` while the client is connected.
@@ -52,6 +54,7 @@ impl SessionRecord {
     pub fn new(client_id: Box<str>, expiry: u32, will: Option<Will>) -> Self {
         SessionRecord {
             client_id,
+            identity: None,
             expiry,
             disconnected_at: None,
             will: will.map(Box::new),
@@ -67,6 +70,7 @@ impl SessionRecord {
         let subscriptions = self.subscriptions.iter();
         SESSION_BYTES
             + self.client_id.len() as u64
+            + self.identity.as_deref().map_or(0, filter_bytes)
             + will_bytes(self.will.as_deref())
             + subscriptions
                 .map(|(filter, _)| filter_bytes(filter))
@@ -149,6 +153,12 @@ impl SessionRecord {
     pub(crate) fn has_correct_size(&self) -> bool {
         const MAX_CHECKED_ENTRIES: usize = 64;
         self.queue.len() > MAX_CHECKED_ENTRIES || self.bytes == self.measure()
+    }
+
+    pub(crate) fn set_identity(&mut self, identity: Box<str>) {
+        self.bytes -= self.identity.as_deref().map_or(0, filter_bytes);
+        self.bytes += filter_bytes(&identity);
+        self.identity = Some(identity);
     }
 
     pub(crate) fn set_will(&mut self, will: Option<Box<Will>>) {

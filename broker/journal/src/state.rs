@@ -73,10 +73,23 @@ impl StoreState {
         // IDs above `before` are assigned during this call. Their messages are written by earlier changes, so they
         // count as known.
         let before = self.last_message;
-        let changes = changes.iter().cloned();
-        changes
-            .map(|change| self.identify_one(change, before))
-            .collect()
+        let mut prepared = Vec::with_capacity(changes.len());
+        for change in changes {
+            prepared.extend(self.remove_replaced_identity(change));
+            prepared.push(self.identify_one(change.clone(), before));
+        }
+        prepared
+    }
+
+    /// Returns the change that removes a session's previous identity, if `change` replaces it. Releases that read
+    /// identities as subscriptions would otherwise keep all of them.
+    fn remove_replaced_identity<'a>(&self, change: &Change<'_>) -> Option<Change<'a>> {
+        let Change::Identified { session, .. } = *change else {
+            return None;
+        };
+        let previous = self.sessions.get(&session)?.identity.as_deref()?;
+        let filter = previous.to_owned().into();
+        Some(Change::Unsubscribed { session, filter })
     }
 
     fn identify_one<'a>(&mut self, change: Change<'a>, before: u64) -> Change<'a> {
@@ -157,6 +170,7 @@ impl StoreState {
             Change::SessionEnded { session } => self.remove(session),
             Change::SessionResumed { session, .. }
             | Change::SessionDisconnected { session, .. }
+            | Change::Identified { session, .. }
             | Change::Subscribed { session, .. }
             | Change::Unsubscribed { session, .. }
             | Change::PublishReceived { session, .. }
@@ -341,6 +355,7 @@ fn apply(change: Change<'_>, record: &mut SessionRecord) -> Option<MessageId> {
             }
         }
         Change::WillCleared { .. } => record.set_will(None),
+        Change::Identified { identity, .. } => record.set_identity(identity.into()),
         Change::Subscribed {
             filter,
             subscription,

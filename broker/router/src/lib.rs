@@ -13,8 +13,9 @@
 //! [`Router::attach`] and [`Router::detach`] start and end a connection's ownership of a session: client directory,
 //! session takeover, wills and session expiry.
 //!
-//! The router does no disk or network I/O: storage and other nodes are behind the traits in [`ports`]. It checks no
-//! permissions: callers ask `dunlin-auth` first.
+//! The router does no disk or network I/O: storage and other nodes are behind the traits in [`ports`]. It knows no
+//! access rules: callers ask `dunlin-auth` before they publish or subscribe, and give each session its
+//! [`ports::ReadAccess`], which decides about messages before they enter the session's queue.
 //!
 //! # Layers
 //!
@@ -29,7 +30,7 @@
 //! | `subscriptions` | Topic index, shared subscriptions, observers, and announcements to other nodes |
 //! | `queues` | Space in the queues, and deliveries from any thread |
 //! | `sessions` | Sessions with their queues, and the table of all sessions |
-//! | `ports`, `settings` | Interfaces to storage and other nodes; limits |
+//! | `ports`, `settings` | Interfaces to storage, access rules and other nodes; limits |
 //!
 //! Start reading at [`Dispatch::publish`], then `publish/plan.rs` and `publish/execution.rs`.
 #![forbid(unsafe_code)]
@@ -64,6 +65,7 @@ pub use restore::RestoredSession;
 pub use retained::limits::RetainedLimit;
 pub use retained::scan::ScanOutcome;
 pub use router::Router;
+pub use sessions::access::{CheckScope, SessionAccess};
 pub use sessions::claim::{AttachError, AttachRequest};
 pub use sessions::client_info::{ClientInfo, ConnectionDetails};
 pub use sessions::control::{ANY_CONNECTION, Control};

@@ -1,5 +1,6 @@
-//! Interfaces to storage and to other cluster nodes, implemented by other crates.
+//! Interfaces to storage, access rules and other cluster nodes, implemented by other crates.
 
+mod access;
 mod acks;
 mod cluster;
 mod forwarder;
@@ -7,6 +8,7 @@ pub(crate) mod recipients;
 mod remote_plan;
 mod store;
 
+pub use access::{PluginTime, ReadAccess, ReadDecision, ReadRequest};
 pub use acks::PendingAcks;
 pub use cluster::{Barrier, Cluster, LocalInterest, RemoteMembers};
 pub use forwarder::{Forwarded, Forwarder, ShareOutcome};

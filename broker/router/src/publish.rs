@@ -4,6 +4,7 @@ pub mod delivery_options;
 pub mod dispatch;
 pub mod execution;
 pub mod fan_out;
+pub mod member_choice;
 pub mod plan;
 pub mod publication;
 pub mod routing_plan;

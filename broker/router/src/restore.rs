@@ -3,12 +3,13 @@
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-use dunlin_journal::SubscriptionState;
+use dunlin_journal::{ClientIdentity, SubscriptionState};
 use dunlin_metrics::{Counter, WorkerCounters};
 use dunlin_session::{Delivery, SessionId, SessionState, Will};
 use dunlin_time::{Now, WallTime};
 use dunlin_topic::{SubscriptionBuf, TopicName};
 
+use crate::sessions::client_info::ClientInfo;
 use crate::sessions::detached::DetachedSession;
 use crate::sessions::directory::{DirectoryEntry, SessionOwner};
 use crate::sessions::memory_limit::filter_bytes;
@@ -23,6 +24,8 @@ pub struct RestoredSession {
     pub id: SessionId,
     /// Client ID, unique among the restored sessions.
     pub client_id: Arc<str>,
+    /// Identity of the client's last connection. `None` if an older release has stored the session.
+    pub identity: Option<ClientIdentity>,
     /// Time at which the session's last connection ended.
     pub disconnected_at: WallTime,
     /// Seconds from `disconnected_at` to the end of the session; `u32::MAX` means no expiry.
@@ -52,6 +55,15 @@ impl RestoredSession {
         counters: &WorkerCounters,
     ) {
         let session = Arc::new(Session::new(self.id, self.client_id, worker, true));
+        if let Some(identity) = self.identity {
+            session.set_client_info(ClientInfo {
+                user: identity.user.as_deref().map(Into::into),
+                listener: Some(identity.listener.as_str().into()),
+                ..ClientInfo::default()
+            });
+            let restored = Some(Box::new(identity));
+            session.subscriptions.lock().set_access(None, restored);
+        }
         session.set_disconnected_at(self.disconnected_at);
         let (mut filters, mut queue, mut state) = (self.subscriptions, self.queue, self.state);
         filters.sort_by(|one, other| one.0.cmp(&other.0));

@@ -1,5 +1,6 @@
 //! Sessions with their message queues, and the table of all sessions.
 
+pub mod access;
 pub mod back_pressure;
 pub mod claim;
 pub mod client_info;

@@ -129,6 +129,7 @@ impl Broker {
     /// Returns a stored session whose client disconnected `seconds` ago.
     fn session(&self, client_id: &str, seconds: u64) -> RestoredSession {
         RestoredSession {
+            identity: None,
             id: SessionId::new(0, 7),
             client_id: client_id.into(),
             disconnected_at: WallTime(self.router.now().wall.0 - seconds * 1000),

@@ -7,7 +7,9 @@ use std::collections::HashSet;
 use std::num::NonZeroU32;
 use std::sync::mpsc::{SyncSender, sync_channel};
 
-use dunlin_journal::{Change, DeliveryState, QueueEntry, SessionRecord, StoreState};
+use dunlin_journal::{
+    Change, ClientIdentity, DeliveryState, QueueEntry, SessionRecord, StoreState,
+};
 use dunlin_metrics::WorkerCounters;
 use dunlin_router::ports::{Store, Urgency};
 use dunlin_router::{RestoredSession, Router};
@@ -160,6 +162,7 @@ fn restore_session(
     RestoredSession {
         id,
         client_id: (*record.client_id).into(),
+        identity: record.identity.as_deref().and_then(ClientIdentity::decode),
         disconnected_at: record.disconnected_at.unwrap_or(now.wall),
         expiry: record.expiry,
         will: record.will.as_deref().cloned(),

@@ -59,6 +59,15 @@ pub(super) fn put_subscription(out: &mut Vec<u8>, filter: &str, subscription: &S
     put_number(out, identifier.into());
 }
 
+/// Writes an encoded [`ClientIdentity`](crate::ClientIdentity) in the form of a subscription.
+pub(super) fn put_identity(out: &mut Vec<u8>, identity: &str) {
+    let subscription = SubscriptionState {
+        flags: SubscriptionFlags::from_byte(0),
+        identifier: None,
+    };
+    put_subscription(out, identity, &subscription);
+}
+
 pub(super) fn read_subscription<'a>(
     reader: &mut RecordReader<'a>,
 ) -> Result<(&'a str, SubscriptionState), RecordError> {

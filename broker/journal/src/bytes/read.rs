@@ -8,6 +8,7 @@ use dunlin_time::{ClockReading, WallTime};
 use super::kind;
 use super::number::{RecordError, RecordReader};
 use super::parts::*;
+use crate::identity::is_identity;
 use crate::{Change, DeliveryState, RetainedChange, SessionRecord};
 
 impl<'a> Change<'a> {
@@ -105,6 +106,10 @@ impl<'a> Change<'a> {
             kind::SESSION_ENDED => Change::SessionEnded { session },
             kind::SUBSCRIBED => {
                 let (filter, subscription) = read_subscription(reader)?;
+                if is_identity(filter) {
+                    let identity = filter.into();
+                    return Ok(Change::Identified { session, identity });
+                }
                 Change::Subscribed {
                     session,
                     filter: filter.into(),
@@ -159,7 +164,11 @@ fn read_record(reader: &mut RecordReader<'_>) -> Result<SessionRecord, RecordErr
     record.disconnected_at = reader.number()?.checked_sub(1).map(WallTime);
     for _ in 0..reader.number()? {
         let (filter, subscription) = read_subscription(reader)?;
-        record.subscriptions.push((filter.into(), subscription));
+        if is_identity(filter) {
+            record.identity = Some(filter.into());
+        } else {
+            record.subscriptions.push((filter.into(), subscription));
+        }
     }
     for _ in 0..reader.number()? {
         record.received.insert(read_packet_id(reader)?);

@@ -93,7 +93,24 @@ fn changes() -> Vec<(Change<'static>, &'static str)> {
         message: MessageId::from_u64(6),
         shared: true,
     };
+    let mut identified = SessionRecord::new("c".into(), 60, None);
+    identified.identity = Some("\0#u1:a".into());
+    identified.subscriptions.push(("t".into(), subscription()));
     vec![
+        (
+            Change::Identified {
+                session,
+                identity: "\0#u1:a".into(),
+            },
+            "05c80106002375313a610000",
+        ),
+        (
+            Change::SessionSnapshot {
+                session,
+                record: Cow::Owned(identified),
+            },
+            "12c80101633c00000206002375313a610000017405050000",
+        ),
         (
             Change::SessionCreated {
                 session,
@@ -257,6 +274,29 @@ fn changes_of_version_1_are_read() {
             assert!(part.is_err(), "{end} of {hex}");
         }
     }
+}
+
+#[test]
+fn a_new_identity_removes_the_previous_one_for_older_releases() {
+    let session = SessionId::new(0, 1);
+    let identified = |identity: &'static str| Change::Identified {
+        session,
+        identity: identity.into(),
+    };
+    let created = Change::SessionCreated {
+        session,
+        client_id: "c".into(),
+        expiry: 1,
+        will: None,
+    };
+    let mut state = StoreState::default();
+    state.apply([created, identified("\0#u1:b")], 1);
+    let changes = state.assign_message_ids(&[identified("\0#u1:a")]);
+    assert!(matches!(&changes[0], Change::Unsubscribed { filter, .. } if filter == "\0#u1:b"));
+    state.apply(changes, 1);
+    let record = &state.sessions[&session];
+    assert_eq!(record.identity.as_deref(), Some("\0#u1:a"));
+    assert!(record.subscriptions.is_empty());
 }
 
 proptest::proptest! {

@@ -116,6 +116,10 @@ impl Change<'_> {
                 put_session_change(out, format, kind::SUBSCRIBED, *session, None);
                 put_subscription(out, filter, subscription);
             }
+            Change::Identified { session, identity } => {
+                put_session_change(out, format, kind::SUBSCRIBED, *session, None);
+                put_identity(out, identity);
+            }
             Change::Unsubscribed { session, filter } => {
                 put_session_change(out, format, kind::UNSUBSCRIBED, *session, None);
                 put_bytes(out, filter.as_bytes());
@@ -176,7 +180,12 @@ fn put_record(out: &mut Vec<u8>, record: &SessionRecord) {
             .disconnected_at
             .map_or(0, |at| at.0.saturating_add(1)),
     );
-    put_number(out, record.subscriptions.len() as u64);
+    let identities = u64::from(record.identity.is_some());
+    put_number(out, identities + record.subscriptions.len() as u64);
+    // The identity comes first, because subscriptions are sorted.
+    if let Some(identity) = &record.identity {
+        put_identity(out, identity);
+    }
     for (filter, subscription) in &record.subscriptions {
         put_subscription(out, filter, subscription);
     }

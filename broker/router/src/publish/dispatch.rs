@@ -13,7 +13,7 @@ use super::plan::Plan;
 use super::publication::{Origin, Publication, Published};
 use super::routing_plan::RoutingPlan;
 use crate::ports::{Commit, OfflineDestination, PendingAcks};
-use crate::retained::scan::ScanOutcome;
+use crate::retained::scan::{ScanOutcome, ScanTurn};
 use crate::router::Router;
 use crate::sessions::session::Session;
 use crate::subscriptions::groups::Group;
@@ -43,12 +43,14 @@ impl Router {
     ) -> Dispatch {
         let thread = worker.unwrap_or(self.settings().workers);
         let forwarder = self.cluster().map(|cluster| cluster.forwarder());
-        Dispatch::new(self, FanOut::new(thread, counters, forwarder))
+        let plugin_time = self.queues.capacity.plugin_time();
+        Dispatch::new(self, FanOut::new(thread, counters, forwarder, plugin_time))
     }
 
     /// Creates a [`Dispatch`] that delivers messages from other nodes, to local sessions only.
     pub fn dispatch_for_peers(self: &Arc<Self>, counters: Arc<WorkerCounters>) -> Dispatch {
-        let mut fan_out = FanOut::new(self.settings().workers, counters, None);
+        let plugin_time = self.queues.capacity.plugin_time();
+        let mut fan_out = FanOut::new(self.settings().workers, counters, None, plugin_time);
         fan_out.is_for_peers = true;
         Dispatch::new(self, fan_out)
     }
@@ -78,8 +80,8 @@ impl Dispatch {
     /// is retained. Has no effect: nothing is queued, sent or counted, and no member of a shared subscription loses its
     /// turn.
     ///
-    /// Access rules and the checks of a client's connection are not included; see `dunlin-connection`. For a message
-    /// with unknown content, any payload that isn't empty will do: an empty one would clear the retained message.
+    /// The publisher's permissions and the checks of its connection are not included; see `dunlin-connection`. For a
+    /// message with unknown content, any payload that isn't empty will do: an empty one would clear the retained message.
     pub fn plan(&mut self, publication: &Publication<'_>) -> RoutingPlan {
         let Dispatch {
             router,
@@ -143,13 +145,26 @@ impl Dispatch {
     /// may call this.
     pub fn queue_retained(&mut self, session: &Session, wall: WallTime) -> ScanOutcome {
         let (retained, limits) = (&self.router.retained, &self.router.settings().queue);
-        retained.queue_for(session, limits, wall, &mut self.fan_out.scanned)
+        let fan_out = &mut self.fan_out;
+        let mut turn = ScanTurn {
+            wall,
+            scanned: &mut fan_out.scanned,
+            plugin_time: &mut fan_out.plugin_time,
+            counters: &fan_out.outbox.counters,
+        };
+        retained.queue_for(session, limits, &mut turn)
+    }
+
+    /// Passes a delivery of a shared subscription to another member, because the client of `session` may not read it.
+    /// Only the session's own connection may call this, after it has taken the delivery from the queue.
+    pub fn pass_on_denied(&mut self, session: &Session, delivery: &Delivery) {
+        self.fan_out.pass_on_denied(&self.router, session, delivery);
     }
 
     /// Returns whether this thread has done so much work since the last [flush](Dispatch::flush) that it should yield
     /// to other connections.
     pub fn should_yield(&self) -> bool {
-        self.fan_out.scanned > MAX_SCANNED_PER_TURN
+        self.fan_out.scanned > MAX_SCANNED_PER_TURN || self.fan_out.plugin_time.should_yield()
     }
 
     /// Queues a message on this node for sessions on another node, which is unreachable or slow, or has not
@@ -216,6 +231,13 @@ impl Dispatch {
         self.fan_out.route_to_group(&self.router, &group, message)
     }
 
+    /// Counts a message that is dropped because no node has a member of the shared subscription `$share/name/filter`
+    /// that accepts it. It counts as denied if no member on this node may read it.
+    pub fn report_unaccepted(&mut self, message: &Message, subscription: &str) {
+        let group = self.router.subscriptions.groups.find(subscription);
+        self.fan_out.report_unaccepted(group.as_deref(), message);
+    }
+
     /// Requests acknowledgements from other nodes for all messages published so far, and returns the counter of those
     /// that are still missing.
     pub fn request_all_acks(&mut self) -> Option<Arc<PendingAcks>> {
@@ -258,6 +280,7 @@ impl Dispatch {
     pub fn flush(&mut self) {
         let queues = &self.router.queues;
         self.fan_out.scanned = 0;
+        self.fan_out.plugin_time.reset();
         self.fan_out.outbox.wake_workers(queues);
         let thread = self.fan_out.outbox.thread;
         match &mut self.fan_out.forwarder {

@@ -8,6 +8,7 @@ use dunlin_session::{Message, MessageParts, SessionId};
 use super::fan_out::FanOut;
 use super::plan::{LocalDelivery, Plan, RetainedPlan};
 use super::publication::{Origin, Published};
+use super::shared::GroupOutcome;
 use crate::ports::{RemotePlan, Urgency};
 use crate::retained::limits::report_not_retained;
 use crate::router::Router;
@@ -47,6 +48,9 @@ impl FanOut {
             None => RetainedChange::Untouched,
         };
         published.is_retained = retained.is_some();
+        if published.is_retained {
+            self.plugin_time.set_locked(true);
+        }
         self.queue_locally(router, message, &mut plan, origin, &mut published);
         if let Some(remote) = &plan.remote {
             let (destinations, is_from_node) = (remote.queued(), plan.is_from_node);
@@ -60,7 +64,9 @@ impl FanOut {
         if retained.is_some() || !self.outbox.stored.is_empty() || origin.is_tracked() {
             self.record(router, message, change, origin, &mut published);
         }
-        drop(retained);
+        if retained.take().is_some() {
+            self.plugin_time.set_locked(false);
+        }
         self.reassign_returned(router);
         self.send(router, &plan, Some(message), origin, &mut published);
         published
@@ -105,8 +111,16 @@ impl FanOut {
                 self.queue(router, session, message, delivery, is_from_node, published);
             }
             LocalDelivery::Shared(group) => {
-                if !self.queue_to_group(router, group, message, is_from_node, published) {
-                    refused.push(group);
+                match self.queue_to_group(router, group, message, is_from_node, published) {
+                    GroupOutcome::Done => {}
+                    // Queues between nodes don't count hops, so a message that no member may read would circulate in
+                    // them forever.
+                    GroupOutcome::Denied if matches!(origin, Origin::Node { .. }) => {
+                        published.matched += 1;
+                        self.for_remote_members
+                            .push((group.clone(), message.clone()));
+                    }
+                    GroupOutcome::Denied | GroupOutcome::Full => refused.push(group),
                 }
             }
             LocalDelivery::Observer(observer) => observer.record(message),

@@ -10,10 +10,11 @@ use dunlin_metrics::WorkerCounters;
 use dunlin_session::{Arrival, Delivery, Message};
 
 use super::publication::{Origin, Published};
-use crate::ports::{Forwarder, OfflineDestination, Urgency};
+use crate::ports::{Forwarder, OfflineDestination, PluginTime, Urgency};
 use crate::queues::outbox::Outbox;
 use crate::retained::values::is_retained_durably;
 use crate::router::Router;
+use crate::sessions::access;
 use crate::sessions::session::Session;
 use crate::subscriptions::groups::Group;
 
@@ -27,6 +28,8 @@ pub(crate) struct FanOut {
     pub is_for_peers: bool,
     /// Number of matched subscriptions and scanned retained topics since the last flush.
     pub scanned: usize,
+    /// Time that plugins have needed for the permissions of subscribers since the last flush.
+    pub plugin_time: PluginTime,
     /// Deliveries from shared subscriptions whose chosen member's session ended before they were queued. They go to
     /// other members.
     pub(super) to_reassign: Vec<Delivery>,
@@ -44,12 +47,14 @@ impl FanOut {
         thread: u16,
         counters: Arc<WorkerCounters>,
         forwarder: Option<Box<dyn Forwarder>>,
+        plugin_time: PluginTime,
     ) -> Self {
         FanOut {
             outbox: Outbox::new(thread, counters),
             forwarder,
             is_for_peers: false,
             scanned: 0,
+            plugin_time,
             to_reassign: Vec::new(),
             for_remote_members: Vec::new(),
             unsampled: 0,
@@ -83,7 +88,9 @@ impl FanOut {
     ) {
         published.matched += 1;
         let slow_consumer = &mut published.slow_consumer;
-        if let Some(delivery) = delivery
+        if let Some(mut delivery) = delivery
+            && (!access::needs_check(session, delivery.unchecked)
+                || self.admit(router, session, &mut delivery))
             && !self.outbox.offer(
                 &router.queues,
                 session,
@@ -96,6 +103,17 @@ impl FanOut {
             let capacity = &router.queues.capacity;
             capacity.report_dropped(session, message.topic(), &self.outbox.counters);
         }
+    }
+
+    /// Returns whether the access rules let a delivery enter the session's queue.
+    fn admit(&mut self, router: &Router, session: &Session, delivery: &mut Delivery) -> bool {
+        if access::discards(session, delivery) && !router.queues.capacity.limits.keep_qos_0 {
+            // The queue refuses the message, unless the client connects in the meantime.
+            delivery.unchecked = true;
+            return true;
+        }
+        let (time, counters) = (&mut self.plugin_time, &self.outbox.counters);
+        access::admit(session, delivery, time, counters)
     }
 
     /// Queues a message on this node for sessions on other nodes.

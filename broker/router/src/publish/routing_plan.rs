@@ -7,8 +7,9 @@ use dunlin_codec::Qos;
 
 use super::delivery_options::{DeliveryOptions, MessageFlags};
 use super::plan::{LocalDelivery, Plan, RetainedPlan};
-use crate::ports::{GroupDestination, StoreAction, StoreDelivery};
+use crate::ports::{GroupDestination, ReadDecision, ReadRequest, StoreAction, StoreDelivery};
 use crate::router::Router;
+use crate::sessions::access;
 use crate::sessions::session::Session;
 
 /// Decision about one message: which clients and nodes get it, and whether it is retained. Returned by
@@ -17,6 +18,9 @@ use crate::sessions::session::Session;
 pub struct RoutingPlan {
     /// Sessions on this node with matching non-shared subscriptions, sorted by client ID. Each session appears once.
     pub sessions: Vec<PlannedSession>,
+    /// Sorted client IDs of the sessions that have matching non-shared subscriptions, but may not read the message.
+    /// They are not in `sessions`.
+    pub denied: Vec<Arc<str>>,
     /// Matching shared subscriptions, sorted by name. One member of each gets the message.
     pub groups: Vec<PlannedGroup>,
     /// Other nodes with matching non-shared subscriptions, sorted by the ID of their session store.
@@ -65,7 +69,7 @@ pub enum ShareTarget {
     Member(PlannedSession),
     /// Member on another node, which chooses it.
     Node(NodeDelivery),
-    /// No member can get the message, because their nodes are down.
+    /// No member can get the message, because their nodes are down or they may not read it.
     Unavailable,
 }
 
@@ -95,20 +99,36 @@ pub enum NodeDeliveryState {
 impl RoutingPlan {
     pub(crate) fn new(plan: &Plan<'_>, router: &Router) -> Self {
         let message = MessageFlags::from(plan.message);
-        let (mut sessions, mut groups) = (Vec::new(), Vec::new());
+        let (mut sessions, mut denied, mut groups) = (Vec::new(), Vec::new(), Vec::new());
+        let time = &mut router.queues.capacity.plugin_time();
+        let mut is_denied = |session: &Session, options: &DeliveryOptions| {
+            let request = ReadRequest {
+                topic: plan.message.topic,
+                qos: options.qos,
+                retain: options.retain,
+            };
+            access::needs_check(session, options.unchecked)
+                && access::decide(session, request, time) == ReadDecision::Denied
+        };
         plan.for_each_local(|local| match local {
+            LocalDelivery::Session(session, Some(options)) if is_denied(session, &options) => {
+                denied.push(session.client_id.clone());
+            }
             LocalDelivery::Session(session, options) => {
                 sessions.push(PlannedSession::new(session, options, router));
             }
-            LocalDelivery::Shared(group) => groups.push(PlannedGroup {
-                subscription: group.subscription().into(),
-                target: group
-                    .peek_member()
-                    .map_or(ShareTarget::Unavailable, |member| {
-                        let options = DeliveryOptions::new(&member, message);
-                        ShareTarget::Member(PlannedSession::new(&member.session, options, router))
-                    }),
-            }),
+            LocalDelivery::Shared(group) => {
+                let mut members = group.members_in_turn().into_iter().flatten();
+                let member = members.find_map(|member| {
+                    let options = DeliveryOptions::new(&member, message)?;
+                    let may_read = !is_denied(&member.session, &options);
+                    may_read.then(|| PlannedSession::new(&member.session, Some(options), router))
+                });
+                groups.push(PlannedGroup {
+                    subscription: group.subscription().into(),
+                    target: member.map_or(ShareTarget::Unavailable, ShareTarget::Member),
+                });
+            }
             LocalDelivery::Observer(_) => {}
         });
         let remote = plan.remote.iter().flat_map(|remote| &remote.groups);
@@ -133,8 +153,10 @@ impl RoutingPlan {
         sessions.sort_by(|one, other| one.client_id.cmp(&other.client_id));
         groups.sort_by(|one, other| one.subscription.cmp(&other.subscription));
         nodes.sort_by_key(|node| node.store_id);
+        denied.sort_unstable();
         RoutingPlan {
             sessions,
+            denied,
             groups,
             nodes,
             retained: plan.retained,

@@ -3,21 +3,34 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use dunlin_journal::{Change, RetainedChange};
+use dunlin_journal::{Change, EntryKey, RetainedChange};
 use dunlin_metrics::Counter;
 use dunlin_session::{Delivery, Message, SessionId};
 
-use super::delivery_options::DeliveryOptions;
 use super::fan_out::FanOut;
+use super::member_choice::{Choice, MemberChoice};
 use super::publication::{Origin, Published};
-use crate::ports::{RemoteMembers, ShareOutcome, Urgency};
+use crate::ports::{ReadDecision, ReadRequest, RemoteMembers, ShareOutcome, Urgency};
 use crate::queues::dropped;
 use crate::router::Router;
+use crate::sessions::access::{self, SessionAccess};
+use crate::sessions::session::Session;
 use crate::subscriptions::groups::Group;
 use crate::subscriptions::subscriber::SessionTarget;
 
+/// Result of offering a message to the members of a shared subscription on this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum GroupOutcome {
+    /// The message was queued for a member, or dropped because other nodes have no members either.
+    Done,
+    /// Other nodes should deliver the message, because no member here has accepted it.
+    Full,
+    /// Other nodes should deliver the message, because no member here may read it.
+    Denied,
+}
+
 impl FanOut {
-    /// Delivers a message to one member of a shared subscription. Returns `false` if other nodes should deliver it.
+    /// Delivers a message to one member of a shared subscription.
     pub fn queue_to_group(
         &mut self,
         router: &Router,
@@ -25,41 +38,117 @@ impl FanOut {
         message: &Message,
         is_from_node: bool,
         published: &mut Published,
-    ) -> bool {
-        let slow_consumer = &mut published.slow_consumer;
-        let mut offer_to = |member: SessionTarget| {
-            let options = DeliveryOptions::new(&member, message.into());
-            options.is_some_and(|options| {
-                let delivery = options.into_delivery(message.clone(), Some(group.number()));
-                let (queues, session) = (&router.queues, &member.session);
-                self.outbox
-                    .offer(queues, session, delivery, is_from_node, slow_consumer)
-            })
+    ) -> GroupOutcome {
+        // An offline member of the shared subscription doesn't get the message if a connected member on another node
+        // can, unless another node has chosen this node.
+        let may_wait = || is_from_node || !has_available_remote_member(router, group);
+        let mut members = self.members(router, group, message, is_from_node, published);
+        let choice = members.offer(may_wait);
+        self.finish_choice(router, group, message, choice, published)
+    }
+
+    /// Passes a delivery of a shared subscription to another member, because the client of `session` may not read it.
+    /// The store records this together with the removal from the session's queue.
+    pub fn pass_on_denied(&mut self, router: &Router, session: &Session, delivery: &Delivery) {
+        if let Some(permissions) = SessionAccess::of(session) {
+            permissions.clear_cache();
+        }
+        let group = delivery
+            .group
+            .and_then(|it| router.subscriptions.groups.get(it));
+        if let Some(group) = group {
+            let (message, published) = (&delivery.message, &mut Published::default());
+            let may_wait = !has_available_remote_member(router, &group);
+            let mut members = self.members(router, &group, message, false, published);
+            let choice = match members.search(may_wait, Some(session.id)) {
+                // The caller reports the message as denied.
+                Choice::Denied(_) => Choice::Denied(None),
+                choice => choice,
+            };
+            if self.finish_choice(router, &group, message, choice, published) != GroupOutcome::Done
+            {
+                self.for_remote_members.push((group, message.clone()));
+            }
+        }
+        let dequeued = delivery.stored.then(|| Change::Dequeued {
+            session: session.id,
+            entry: EntryKey::from_delivery(delivery),
+        });
+        self.record_reassigned(router, dequeued);
+        self.reassign_returned(router);
+    }
+
+    /// Counts a message that no member on any node has accepted. `group` contains the members on this node.
+    pub fn report_unaccepted(&mut self, group: Option<&Group>, message: &Message) {
+        let (time, counters) = (&mut self.plugin_time, &self.outbox.counters);
+        let members = group
+            .map(Group::members_in_turn)
+            .unwrap_or_default()
+            .concat();
+        let is_denied = |member: &SessionTarget| {
+            let request = ReadRequest {
+                topic: message.topic(),
+                qos: member.flags.delivery_qos(message.qos()),
+                retain: message.retain() && member.flags.retain_as_published(),
+            };
+            access::decide(&member.session, request, time) == ReadDecision::Denied
         };
-        let remote = || router.subscriptions.remote_members(group);
-        let is_accepted = group.next_member().is_some_and(&mut offer_to) || {
-            // An offline member of the shared subscription doesn't get the message if a connected member on another
-            // node can, unless another node has chosen this node.
-            let may_wait = is_from_node || remote() != RemoteMembers::Available;
-            let others = group.fallback_members(may_wait);
-            others.into_iter().any(offer_to)
-        };
-        if !is_accepted && remote() != RemoteMembers::None {
-            return false;
+        match members.first() {
+            Some(first) if members.iter().all(is_denied) => {
+                access::report_denied(&first.session, message.topic(), time, counters);
+            }
+            _ => counters.add(Counter::DroppedQueueFull, 1),
+        }
+    }
+
+    #[inline]
+    fn members<'a>(
+        &'a mut self,
+        router: &'a Router,
+        group: &'a Group,
+        message: &'a Message,
+        is_from_node: bool,
+        published: &'a mut Published,
+    ) -> MemberChoice<'a> {
+        MemberChoice {
+            group,
+            message,
+            is_from_node,
+            queues: &router.queues,
+            outbox: &mut self.outbox,
+            plugin_time: &mut self.plugin_time,
+            slow_consumer: &mut published.slow_consumer,
+            scanned: &mut self.scanned,
+        }
+    }
+
+    /// Counts a message for a shared subscription and reports if it was dropped, unless other nodes should deliver it.
+    #[inline]
+    fn finish_choice(
+        &mut self,
+        router: &Router,
+        group: &Group,
+        message: &Message,
+        choice: Choice,
+        published: &mut Published,
+    ) -> GroupOutcome {
+        let has_remote = || router.subscriptions.remote_members(group) != RemoteMembers::None;
+        let counters = &self.outbox.counters;
+        match choice {
+            Choice::Full if has_remote() => return GroupOutcome::Full,
+            Choice::Denied(_) if has_remote() => return GroupOutcome::Denied,
+            Choice::Accepted | Choice::Denied(None) => {}
+            Choice::Denied(Some(member)) => {
+                access::report_denied(&member, message.topic(), &mut self.plugin_time, counters);
+            }
+            Choice::Full => {
+                published.full += 1;
+                let is_short = router.is_short_of_memory();
+                dropped::report_group(group.number(), message.topic(), is_short, counters);
+            }
         }
         published.matched += 1;
-        if !is_accepted {
-            published.full += 1;
-            let is_short_of_memory = router.is_short_of_memory();
-            let counters = &self.outbox.counters;
-            dropped::report_group(
-                group.number(),
-                message.topic(),
-                is_short_of_memory,
-                counters,
-            );
-        }
-        true
+        GroupOutcome::Done
     }
 
     /// Delivers a message from another node to one member of a shared subscription. Returns `None` if no member on this
@@ -71,7 +160,9 @@ impl FanOut {
         message: &Message,
     ) -> Option<Published> {
         let mut published = Published::default();
-        if !self.queue_to_group(router, group, message, self.is_for_peers, &mut published) {
+        let outcome =
+            self.queue_to_group(router, group, message, self.is_for_peers, &mut published);
+        if outcome != GroupOutcome::Done {
             return None;
         }
         let (retained, origin) = (RetainedChange::Untouched, Origin::Untracked);
@@ -91,6 +182,7 @@ impl FanOut {
         ended: Option<SessionId>,
     ) {
         self.reassign(router, deliveries, left_groups);
+        let ended = ended.map(|session| Change::SessionEnded { session });
         self.record_reassigned(router, ended);
         self.reassign_returned(router);
     }
@@ -146,7 +238,8 @@ impl FanOut {
         for Delivery { group, message, .. } in deliveries {
             let mut published = Published::default();
             if let Some(group) = group.and_then(find)
-                && !self.queue_to_group(router, &group, &message, is_from_node, &mut published)
+                && self.queue_to_group(router, &group, &message, is_from_node, &mut published)
+                    != GroupOutcome::Done
             {
                 self.for_remote_members.push((group, message));
                 continue;
@@ -158,9 +251,9 @@ impl FanOut {
             .add(Counter::DroppedSessionEnded, dropped);
     }
 
-    /// Records in the store that deliveries from shared subscriptions have moved to other sessions, and that the
-    /// session `ended` is over.
-    fn record_reassigned(&mut self, router: &Router, ended: Option<SessionId>) {
+    /// Records in the store that deliveries from shared subscriptions have moved to other sessions. `removal` is the
+    /// change that removes them from their previous session.
+    fn record_reassigned(&mut self, router: &Router, removal: Option<Change<'static>>) {
         // `reserved` also contains QoS 2 deliveries to sessions that aren't stored on disk. These are not recorded.
         let deliveries = self.outbox.reserved.iter().map(|(_, delivery)| delivery);
         let stored = deliveries.filter(|delivery| delivery.stored);
@@ -170,11 +263,14 @@ impl FanOut {
             retained: RetainedChange::Untouched,
             queued: std::slice::from_ref(queued).into(),
         });
-        let ended = ended.map(|session| Change::SessionEnded { session });
-        let changes: Vec<_> = moved.chain(ended).collect();
+        let changes: Vec<_> = moved.chain(removal).collect();
         if !changes.is_empty() {
             router.store.record(&changes, Urgency::Now);
         }
         self.push_recorded(router);
     }
+}
+
+fn has_available_remote_member(router: &Router, group: &Group) -> bool {
+    router.subscriptions.remote_members(group) == RemoteMembers::Available
 }

@@ -11,7 +11,8 @@ use dunlin_time::Clock;
 
 use super::dropped;
 use crate::memory::{CurrentPressure, MemoryPressure};
-use crate::ports::Urgency;
+use crate::ports::{PluginTime, ReadDecision, Urgency};
+use crate::sessions::access::{self, SessionAccess};
 use crate::sessions::queue::PushOutcome;
 use crate::sessions::session::Session;
 use crate::settings::{QueueLimits, Settings};
@@ -98,8 +99,8 @@ impl Capacity {
         }
     }
 
-    /// Frees space for a new delivery in a session's full queue. Drops expired messages, or else some QoS 0 messages if
-    /// the new delivery is above QoS 0. Returns whether messages were dropped.
+    /// Frees space for a new delivery in a session's full queue. Drops denied or expired messages, or else some QoS 0
+    /// messages if the new delivery is above QoS 0. Returns whether messages were dropped.
     #[cold]
     pub fn make_room(
         &self,
@@ -107,9 +108,37 @@ impl Capacity {
         delivery: &Delivery,
         counters: &WorkerCounters,
     ) -> bool {
-        self.drop_expired(session, counters)
+        self.drop_denied(session, counters)
+            || self.drop_expired(session, counters)
             || delivery.qos != Qos::AtMostOnce
                 && self.drop_qos_0(session, delivery.memory_bytes(), counters)
+    }
+
+    /// Drops messages that were queued before the client lost the permission to read them. Searches the queue once per
+    /// change of the rules, and calls no plugins. Keeps messages of shared subscriptions, which go to another member
+    /// when they leave the queue.
+    fn drop_denied(&self, session: &Session, counters: &WorkerCounters) -> bool {
+        let has_changed = access::take_may_have_denied(session);
+        let Some(permissions) = has_changed.then(|| SessionAccess::of(session)).flatten() else {
+            return false;
+        };
+        let time = &mut PluginTime::none(self.clock);
+        let denied = session.take_denied(|delivery| {
+            delivery.group.is_none()
+                && permissions.check(access::request(delivery), time) == ReadDecision::Denied
+        });
+        let Some(first) = denied.front() else {
+            return false;
+        };
+        access::report_denied(session, first.message.topic(), time, counters);
+        counters.add(Counter::DeliveriesDenied, denied.len() as u64 - 1);
+        self.record_removed(session, &denied);
+        true
+    }
+
+    /// Returns a new budget for calls of plugins.
+    pub fn plugin_time(&self) -> PluginTime {
+        PluginTime::new(self.clock)
     }
 
     fn drop_expired(&self, session: &Session, counters: &WorkerCounters) -> bool {

@@ -8,12 +8,14 @@ use std::borrow::Cow;
 
 use dunlin_codec::Qos;
 use dunlin_journal::{Change, QueuedDelivery, RetainedChange};
+use dunlin_metrics::WorkerCounters;
 use dunlin_session::{Delivery, Identifiers, Message};
 use dunlin_time::WallTime;
 use dunlin_topic::{Cursor, TopicName};
 
 use super::store::Retained;
-use crate::ports::Urgency;
+use crate::ports::{PluginTime, Urgency};
+use crate::sessions::access;
 use crate::sessions::session::Session;
 use crate::sessions::subscriptions::RetainedScan;
 use crate::settings::QueueLimits;
@@ -44,6 +46,15 @@ pub enum ScanOutcome {
     StoreBusy,
 }
 
+/// Turn of the connection for which retained messages are queued.
+pub(crate) struct ScanTurn<'a> {
+    pub wall: WallTime,
+    /// Counter of the thread's work, which increases with each visited topic.
+    pub scanned: &'a mut usize,
+    pub plugin_time: &'a mut PluginTime,
+    pub counters: &'a WorkerCounters,
+}
+
 /// Returns whether the session's client published a message, in this session or in an earlier one [MQTT-3.8.3-3].
 /// Messages from earlier sessions are recognized only if they contain the client ID of their publisher.
 fn is_own(message: &Message, session: &Session) -> bool {
@@ -52,27 +63,28 @@ fn is_own(message: &Message, session: &Session) -> bool {
 }
 
 impl Retained {
-    /// Queues retained messages for a session's new subscriptions while its queue is less than half full. Adds the
-    /// number of visited topics to `scanned`. Only the session's own connection may call this.
+    /// Queues retained messages for a session's new subscriptions while its queue is less than half full. Only the
+    /// session's own connection may call this.
     pub fn queue_for(
         &self,
         session: &Session,
         limits: &QueueLimits,
-        wall: WallTime,
-        scanned: &mut usize,
+        turn: &mut ScanTurn<'_>,
     ) -> ScanOutcome {
-        let until = *scanned + MAX_NAMES_PER_TURN;
+        let until = *turn.scanned + MAX_NAMES_PER_TURN;
         loop {
             let Some(mut scan) = session.subscriptions.lock().next_scan() else {
                 return ScanOutcome::Done;
             };
             let outcome = match quota(session, limits) {
-                _ if *scanned >= until => Some(ScanOutcome::More),
+                _ if *turn.scanned >= until || turn.plugin_time.should_yield() => {
+                    Some(ScanOutcome::More)
+                }
                 0 => Some(ScanOutcome::NoRoom),
                 _ if session.is_stored() && self.store.is_busy() => Some(ScanOutcome::StoreBusy),
                 quota => {
-                    *scanned +=
-                        self.scan(&mut scan, session, limits, wall, NAMES_PER_STEP.min(quota));
+                    let names = NAMES_PER_STEP.min(quota);
+                    *turn.scanned += self.scan(&mut scan, session, limits, turn, names);
                     None
                 }
             };
@@ -92,7 +104,7 @@ impl Retained {
         scan: &mut RetainedScan,
         session: &Session,
         limits: &QueueLimits,
-        wall: WallTime,
+        turn: &mut ScanTurn<'_>,
         names: usize,
     ) -> usize {
         let filter = scan.subscription.as_subscription().filter;
@@ -102,12 +114,12 @@ impl Retained {
         let step = retained.scan(filter, scan.from.as_ref(), names);
         scan.from = step.next;
         for (_, message) in step.matches {
-            let is_expired = message.expires().is_some_and(|at| at <= wall);
+            let is_expired = message.expires().is_some_and(|at| at <= turn.wall);
             let is_own = scan.flags.no_local() && is_own(&message, session);
             if is_expired || is_own || retained.is_withheld(message.topic()) {
                 continue;
             }
-            if quota(session, limits) == 0 {
+            if quota(session, limits) == 0 || turn.plugin_time.should_yield() {
                 let topic = TopicName::new_bounded(message.topic(), usize::MAX);
                 scan.from = topic.ok().map(Cursor::at);
                 break;
@@ -121,6 +133,11 @@ impl Retained {
                 stored: false,
                 message,
             };
+            if access::needs_check(session, delivery.unchecked)
+                && !access::admit(session, &mut delivery, turn.plugin_time, turn.counters)
+            {
+                continue;
+            }
             if !session.is_stored() || delivery.qos == Qos::AtMostOnce {
                 // This returns no error: there is no limit, and only the calling connection can end the session.
                 let _ = session.push(delivery, &UNLIMITED);

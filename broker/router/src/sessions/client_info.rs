@@ -13,7 +13,7 @@ use dunlin_time::WallTime;
 pub struct ClientInfo {
     /// Authenticated user name.
     pub user: Option<Arc<str>>,
-    /// Name of the client's listener. `None` if the client has not connected since the broker started.
+    /// Name of the client's listener. `None` if the session was restored from a store without the client's identity.
     pub listener: Option<Arc<str>>,
     /// IP address and port of the client; `None` for a unix socket. This form saves twelve bytes per session compared
     /// to a [`SocketAddr`].

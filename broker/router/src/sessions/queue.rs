@@ -7,6 +7,7 @@ use std::task::Waker;
 use dunlin_codec::Qos;
 use dunlin_session::Delivery;
 
+use super::access;
 use super::inbox::Inbox;
 use super::session::{NEVER, Session};
 use crate::settings::QueueLimits;
@@ -111,6 +112,7 @@ impl Session {
     pub(crate) fn set_connected(&self, attached: bool) {
         let mut inbox = self.inbox.lock();
         inbox.is_connected = attached;
+        access::set_connected(self, attached);
         if !attached {
             inbox.waker = None;
             let wakers = self.take_room_waiters(&mut inbox);

@@ -48,6 +48,8 @@ pub struct Session {
     /// State of back-pressure on publishers: [`INACTIVE`], [`ACTIVE`] or [`SUSPENDED`].
     // Changed only while `inbox` is locked.
     pub(super) back_pressure: AtomicU8,
+    /// Messages that need a permission check before they are queued: see [`access`](super::access).
+    pub(super) access_flags: AtomicU8,
     /// Memory use of the will, which counts towards [`SessionMemory`](super::memory_limit::SessionMemory).
     pub(super) will_bytes: AtomicUsize,
     /// Earliest expiry of a queued message, in milliseconds of [`dunlin_time::WallTime`], or [`NEVER`]. May be too
@@ -58,7 +60,8 @@ pub struct Session {
     pub(super) inbox: Mutex<Inbox>,
     // Locked when a client connects or disconnects, and to display it. No other lock is taken while it is held.
     pub(super) client_info: Mutex<ClientInfo>,
-    // Locked by the session's own connection, by the thread that ends the session, and to display the subscriptions.
+    // Locked by the session's own connection, by the thread that ends the session, to display the subscriptions, and
+    // briefly by any thread that needs the session's read permissions.
     pub(crate) subscriptions: Mutex<SessionSubscriptions>,
 }
 
@@ -73,6 +76,7 @@ impl Session {
             stored,
             full: AtomicBool::new(false),
             back_pressure: AtomicU8::new(INACTIVE),
+            access_flags: AtomicU8::new(0),
             will_bytes: AtomicUsize::new(0),
             next_expiry: AtomicU64::new(NEVER),
             inbox: Mutex::default(),

@@ -1,4 +1,4 @@
-//! Removal of messages that can't be delivered: they expired, the session ended, or memory is short.
+//! Removal of messages that can't be delivered: they expired or are denied, the session ended, or memory is short.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -30,6 +30,14 @@ impl Session {
     /// Removes all messages that aren't stored on disk and returns them. Used when memory is short.
     pub(crate) fn take_unstored(&self) -> VecDeque<Delivery> {
         self.remove_matching(self.inbox.lock(), |delivery| !delivery.stored)
+    }
+
+    /// Removes the messages that the client may no longer read, and returns them.
+    pub(crate) fn take_denied(
+        &self,
+        is_denied: impl FnMut(&Delivery) -> bool,
+    ) -> VecDeque<Delivery> {
+        self.remove_matching(self.inbox.lock(), is_denied)
     }
 
     /// Removes the oldest QoS 0 messages: at least `bytes`, and at least a sixteenth of the queue, so that a full queue

@@ -28,8 +28,8 @@ pub struct Group {
 struct Members {
     /// Connected members that may read all topics of the filter.
     connected: RoundRobin,
-    /// Connected members whose access rules permit only some topics of the filter. Messages on other topics would be
-    /// lost if such a member were chosen.
+    /// Connected members whose access rules permit only some topics of the filter. Each message for such a member
+    /// needs a permission check.
     limited: RoundRobin,
     offline: RoundRobin,
 }
@@ -54,7 +54,7 @@ pub fn group_identifier(subscription: &str) -> NonZeroU32 {
 }
 
 /// Maximum number of further members that are offered a message if the first chosen one doesn't accept it.
-const MAX_TRIES: usize = 8;
+pub(crate) const MAX_TRIES: usize = 8;
 
 impl Group {
     /// Returns the number that identifies this shared subscription in deliveries.
@@ -79,12 +79,27 @@ impl Group {
         }
     }
 
-    /// Returns the member whose turn it is, without changing the order.
-    pub(crate) fn peek_member(&self) -> Option<SessionTarget> {
+    /// Returns all connected and all offline members, each in the order of their turns. Doesn't change the order.
+    pub(crate) fn members_in_turn(&self) -> [Vec<SessionTarget>; 2] {
         let members = self.members.lock();
-        let sets = [&members.connected, &members.limited, &members.offline];
-        let mut next = sets.into_iter().flat_map(RoundRobin::iter_from_next);
-        next.next().cloned()
+        let connected = members.connected.iter_from_next();
+        let connected = connected.chain(members.limited.iter_from_next());
+        let offline = members.offline.iter_from_next();
+        [connected.cloned().collect(), offline.cloned().collect()]
+    }
+
+    /// Continues the round-robin order after a member that got a message out of turn.
+    pub(crate) fn end_turn(&self, session: SessionId) {
+        let members = &mut *self.members.lock();
+        for set in [
+            &mut members.connected,
+            &mut members.limited,
+            &mut members.offline,
+        ] {
+            if set.members.contains_key(&session) {
+                set.last = session;
+            }
+        }
     }
 
     pub(crate) fn member(&self, session: SessionId) -> Option<SessionTarget> {

@@ -26,6 +26,9 @@ pub fn subscribers(plan: &RoutingPlan, node_name: impl Fn(u16) -> String) -> Ste
             ));
         }
     }
+    for client_id in &plan.denied {
+        excluded.push(format!("{client_id} may not read this topic."));
+    }
     for group in &plan.groups {
         let subscription = &group.subscription;
         if group.target == ShareTarget::Unavailable {

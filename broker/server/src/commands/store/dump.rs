@@ -11,7 +11,9 @@ use std::io::{self, Write};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use dunlin_journal::{DeliveryState, QueueEntry, SessionRecord, StoreState, SubscriptionState};
+use dunlin_journal::{
+    ClientIdentity, DeliveryState, QueueEntry, SessionRecord, StoreState, SubscriptionState,
+};
 use dunlin_session::{Message, MessageId, Will};
 use dunlin_store::StoreContents;
 use serde_json::{Value, json};
@@ -40,9 +42,12 @@ fn session(state: &StoreState, session: &SessionRecord, payloads: bool) -> Value
     let expiry = Some(session.expiry).filter(|seconds| *seconds != u32::MAX);
     let subscriptions = session.subscriptions.iter();
     let queue = session.queue.iter();
+    let identity = session.identity.as_deref().and_then(ClientIdentity::decode);
     json!({
         "kind": "session",
         "client_id": session.client_id,
+        "user": identity.as_ref().and_then(|it| it.user.as_ref()),
+        "listener": identity.as_ref().map(|it| &it.listener),
         "expiry_seconds": expiry,
         "left_ms": session.disconnected_at.map(|at| at.0),
         "will": session.will.as_deref().map(|one| will(one, payloads)),

@@ -1,0 +1,123 @@
+//! Interface for asking whether a client may read a message, before the message enters its queue.
+
+use std::any::Any;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use dunlin_codec::Qos;
+use dunlin_metrics::WorkerCounters;
+use dunlin_time::{Clock, Monotonic};
+
+/// Read permissions of a session's client, whether it is connected or offline. Any thread that publishes calls it.
+pub trait ReadAccess: Any + Send + Sync {
+    /// Decides whether the client may read a message. Calls plugins only through `plugin_time`.
+    fn check(&self, request: ReadRequest<'_>, plugin_time: &mut PluginTime) -> ReadDecision;
+
+    /// Logs that the client at `address` doesn't get a message, because it may not read the topic.
+    fn report_denied(
+        &self,
+        topic: &str,
+        address: &dyn Fn() -> Option<IpAddr>,
+        counters: &WorkerCounters,
+        plugin_time: &mut PluginTime,
+    );
+
+    /// Forgets cached decisions, because one of them has turned out to be outdated.
+    fn clear_cache(&self);
+}
+
+/// Message as a subscriber would receive it.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadRequest<'a> {
+    pub topic: &'a str,
+    pub qos: Qos,
+    pub retain: bool,
+}
+
+/// Result of [`ReadAccess::check`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadDecision {
+    /// The client may read the message until the access rules change.
+    Allowed,
+    /// The client may read the message now. The decision can expire, so the message is checked again on delivery.
+    AllowedForNow,
+    /// The client may not read the message.
+    Denied,
+    /// No decision is possible now. The message is queued, and checked on delivery.
+    Undecided,
+}
+
+/// Time that a thread may spend in plugins for the subscribers of its messages, until its current turn ends. Keeps a
+/// slow plugin from blocking a thread that publishes to many subscribers.
+pub struct PluginTime {
+    clock: Clock,
+    /// Time of the turn's first call of [`PluginTime::now`].
+    now: Option<Monotonic>,
+    used: Duration,
+    limit: Duration,
+}
+
+/// Maximum time for plugins in one turn. The last call may end later.
+const MAX_PER_TURN: Duration = Duration::from_millis(10);
+/// Time for plugins after which a connection yields, so that its next message has most of `MAX_PER_TURN` available.
+const YIELD_AFTER: Duration = Duration::from_millis(1);
+/// Maximum time for plugins while a lock is held that other workers need.
+const MAX_WHILE_LOCKED: Duration = Duration::from_millis(2);
+
+impl PluginTime {
+    /// Creates the budget of one turn.
+    pub fn new(clock: Clock) -> Self {
+        PluginTime {
+            clock,
+            now: None,
+            used: Duration::ZERO,
+            limit: MAX_PER_TURN,
+        }
+    }
+
+    /// Creates a budget that permits no calls of plugins.
+    pub(crate) fn none(clock: Clock) -> Self {
+        PluginTime {
+            limit: Duration::ZERO,
+            ..PluginTime::new(clock)
+        }
+    }
+
+    /// Returns the time for the expiry of cached decisions. Reads the clock at most once per turn.
+    pub fn now(&mut self) -> Monotonic {
+        *self.now.get_or_insert_with(|| self.clock.now().monotonic)
+    }
+
+    /// Runs a function that calls plugins. Returns `None` instead if the time is used up.
+    pub fn run<T>(&mut self, call: impl FnOnce() -> T) -> Option<T> {
+        if self.used >= self.limit {
+            return None;
+        }
+        let start = Instant::now();
+        let result = call();
+        self.used += start.elapsed();
+        Some(result)
+    }
+
+    /// Lowers the limit while the thread holds a lock that other workers need, or restores it.
+    pub(crate) fn set_locked(&mut self, is_locked: bool) {
+        self.limit = if is_locked {
+            MAX_PER_TURN.min(self.used + MAX_WHILE_LOCKED)
+        } else {
+            MAX_PER_TURN
+        };
+    }
+
+    /// Returns whether the thread should end its turn before it handles another message.
+    #[inline]
+    pub(crate) fn should_yield(&self) -> bool {
+        self.used >= YIELD_AFTER
+    }
+
+    /// Starts a new turn.
+    #[inline]
+    pub(crate) fn reset(&mut self) {
+        self.now = None;
+        self.used = Duration::ZERO;
+    }
+}

@@ -1,0 +1,140 @@
+//! Choice of the member of a shared subscription that gets a message: one that may read it and has space for it.
+
+use std::sync::Arc;
+
+use dunlin_session::{Delivery, Message, SessionId};
+
+use super::delivery_options::DeliveryOptions;
+use crate::ports::{PluginTime, ReadDecision};
+use crate::queues::mailbox::Queues;
+use crate::queues::outbox::Outbox;
+use crate::sessions::access;
+use crate::sessions::session::Session;
+use crate::subscriptions::groups::{Group, MAX_TRIES};
+use crate::subscriptions::subscriber::SessionTarget;
+
+/// Offer of one message to the members of a shared subscription on this node.
+pub(super) struct MemberChoice<'a> {
+    pub group: &'a Group,
+    pub message: &'a Message,
+    pub is_from_node: bool,
+    pub queues: &'a Queues,
+    pub outbox: &'a mut Outbox,
+    pub plugin_time: &'a mut PluginTime,
+    pub slow_consumer: &'a mut Option<Arc<Session>>,
+    /// Counter of the thread's work, which increases with each member whose permissions are checked.
+    pub scanned: &'a mut usize,
+}
+
+/// Result of offering a message to members of a shared subscription.
+pub(super) enum Choice {
+    Accepted,
+    /// No member that may read the message has accepted it.
+    Full,
+    /// No member may read the message. Contains one of the members that were checked.
+    Denied(Option<Arc<Session>>),
+}
+
+impl MemberChoice<'_> {
+    /// Queues the message for the member whose turn it is, or else for another one. `may_wait` returns whether offline
+    /// members may get the message.
+    #[inline]
+    pub fn offer(&mut self, may_wait: impl Fn() -> bool) -> Choice {
+        let group = self.group;
+        let first = group.next_member();
+        let others = std::iter::once_with(|| group.fallback_members(may_wait())).flatten();
+        for member in first.into_iter().chain(others) {
+            match self.check(&member) {
+                Some((ReadDecision::Denied | ReadDecision::Undecided, _)) => {
+                    return self.search(may_wait(), None);
+                }
+                Some((_, delivery)) => {
+                    if self.queue(&member, delivery) {
+                        return Choice::Accepted;
+                    }
+                }
+                None => {}
+            }
+        }
+        Choice::Full
+    }
+
+    /// Searches all members for one that may read the message: connected members first, then offline ones if the
+    /// message `may_wait`. `denied_by` is the member that had the message in its queue, but may not read it.
+    #[cold]
+    pub fn search(&mut self, may_wait: bool, denied_by: Option<SessionId>) -> Choice {
+        let [mut connected, mut offline] = self.group.members_in_turn();
+        connected.retain(|member| Some(member.session.id) != denied_by);
+        offline.retain(|member| Some(member.session.id) != denied_by);
+        match self.search_in(&connected, denied_by) {
+            Choice::Denied(one) if may_wait => match self.search_in(&offline, None) {
+                Choice::Denied(other) => Choice::Denied(one.or(other)),
+                choice => choice,
+            },
+            choice => choice,
+        }
+    }
+
+    /// Queues the message for the first of `members` that may read it. Otherwise, uses members whose permissions are
+    /// unknown at the moment. These get the message in the order of their session IDs, starting after `denied_by`. Each
+    /// passes the message on if it may not read it, so that the message visits all of them, but doesn't circulate.
+    fn search_in(&mut self, members: &[SessionTarget], denied_by: Option<SessionId>) -> Choice {
+        let (mut undecided, mut denied, mut full) = (Vec::new(), None, 0);
+        *self.scanned += members.len();
+        for member in members {
+            match self.check(member) {
+                Some((ReadDecision::Denied, _)) => denied = Some(member),
+                Some((ReadDecision::Undecided, delivery)) => undecided.push((member, delivery)),
+                Some((_, delivery)) => {
+                    if self.queue(member, delivery) {
+                        self.group.end_turn(member.session.id);
+                        return Choice::Accepted;
+                    }
+                    full += 1;
+                    if full == MAX_TRIES {
+                        break;
+                    }
+                }
+                None => {}
+            }
+        }
+        undecided.retain(|(member, _)| Some(member.session.id) > denied_by);
+        undecided.sort_by_key(|(member, _)| member.session.id);
+        for (member, delivery) in undecided.into_iter().take(MAX_TRIES) {
+            if self.queue(member, delivery) {
+                return Choice::Accepted;
+            }
+            full += 1;
+        }
+        if full > 0 {
+            Choice::Full
+        } else {
+            Choice::Denied(denied.map(|member| member.session.clone()))
+        }
+    }
+
+    /// Returns the delivery to a member and whether the member may read it, or `None` if its options exclude it.
+    #[inline]
+    fn check(&mut self, member: &SessionTarget) -> Option<(ReadDecision, Delivery)> {
+        let options = DeliveryOptions::new(member, self.message.into())?;
+        let mut delivery = options.into_delivery(self.message.clone(), Some(self.group.number()));
+        let decision = if access::needs_check(&member.session, delivery.unchecked) {
+            access::check(&member.session, &mut delivery, self.plugin_time)
+        } else {
+            ReadDecision::Allowed
+        };
+        Some((decision, delivery))
+    }
+
+    #[inline]
+    fn queue(&mut self, member: &SessionTarget, delivery: Delivery) -> bool {
+        let (session, is_from_node) = (&member.session, self.is_from_node);
+        self.outbox.offer(
+            self.queues,
+            session,
+            delivery,
+            is_from_node,
+            self.slow_consumer,
+        )
+    }
+}

@@ -1,0 +1,163 @@
+//! Read permissions of a session. They are checked before a message enters the queue, so that messages that the client
+//! may not read use neither its limits nor the disk.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use dunlin_codec::Qos;
+use dunlin_journal::ClientIdentity;
+use dunlin_metrics::{Counter, WorkerCounters};
+use dunlin_session::Delivery;
+use dunlin_topic::SubscriptionBuf;
+
+use super::session::Session;
+use crate::ports::{PluginTime, ReadAccess, ReadDecision, ReadRequest};
+
+/// Messages of a session that its [`ReadAccess`] must check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CheckScope {
+    /// No messages, because the client may read all topics.
+    Nothing,
+    /// Messages for subscriptions that are marked as [`unchecked`](crate::SubscribeRequest::unchecked).
+    Marked,
+    /// All messages, because subscriptions may have been made under other rules or by another user.
+    All,
+}
+
+/// Read permissions of a session, for [`SessionAccess::update`].
+pub struct SessionAccess {
+    /// Permissions of the session's current or last client. `None` if they are unrestricted or unknown.
+    pub permissions: Option<Arc<dyn ReadAccess>>,
+    /// Identity from the store, until `permissions` is derived from it.
+    pub restored: Option<Box<ClientIdentity>>,
+}
+
+impl SessionAccess {
+    /// Returns the read permissions of a session's current or last client, unless they are unrestricted or unknown.
+    pub fn of(session: &Session) -> Option<Arc<dyn ReadAccess>> {
+        session.subscriptions.lock().permissions()
+    }
+
+    /// Changes the read permissions of a session. `change` also gets the session's topic filters, and returns which
+    /// messages must be checked. It runs under a lock, so that a reload and a new connection can't overwrite each
+    /// other's changes.
+    pub fn update(
+        session: &Session,
+        change: impl FnOnce(&mut SessionAccess, &[SubscriptionBuf]) -> CheckScope,
+    ) {
+        let mut subscriptions = session.subscriptions.lock();
+        let (permissions, restored) = subscriptions.take_access();
+        let mut access = SessionAccess {
+            permissions,
+            restored,
+        };
+        let scope = change(&mut access, &subscriptions.filters);
+        subscriptions.set_access(access.permissions, access.restored);
+        let bits = match scope {
+            CheckScope::Nothing => 0,
+            CheckScope::Marked => CHECK_MARKED,
+            CheckScope::All => CHECK_ALL | MAY_HAVE_DENIED,
+        };
+        let flags = &session.access_flags;
+        let set = |before| Some(before & CONNECTED | bits);
+        // The update never fails, because `set` always returns a value.
+        let _ = flags.fetch_update(Ordering::Relaxed, Ordering::Relaxed, set);
+    }
+}
+
+/// Bit of [`Session::access_flags`] for [`CheckScope::Marked`].
+const CHECK_MARKED: u8 = 1;
+/// Bit of [`Session::access_flags`] for [`CheckScope::All`].
+const CHECK_ALL: u8 = 2;
+/// Bit of [`Session::access_flags`]: the queue may contain messages that were allowed under other rules.
+const MAY_HAVE_DENIED: u8 = 4;
+/// Bit of [`Session::access_flags`]: a client is connected. Can be read without the lock of the queue.
+const CONNECTED: u8 = 8;
+
+/// Records whether a client is connected to the session, for [`discards`].
+pub(super) fn set_connected(session: &Session, is_connected: bool) {
+    if is_connected {
+        session.access_flags.fetch_or(CONNECTED, Ordering::Relaxed);
+    } else {
+        session
+            .access_flags
+            .fetch_and(!CONNECTED, Ordering::Relaxed);
+    }
+}
+
+/// Returns whether a delivery must be passed to [`check`] before it is queued.
+#[inline]
+pub(crate) fn needs_check(session: &Session, is_unchecked: bool) -> bool {
+    let marked = if is_unchecked { CHECK_MARKED } else { 0 };
+    session.access_flags.load(Ordering::Relaxed) & (CHECK_ALL | marked) != 0
+}
+
+/// Returns whether a delivery has QoS 0 and its client is offline, so that it is usually dropped without a check.
+pub(crate) fn discards(session: &Session, delivery: &Delivery) -> bool {
+    delivery.qos == Qos::AtMostOnce && session.access_flags.load(Ordering::Relaxed) & CONNECTED == 0
+}
+
+/// Returns whether the rules have changed since the last call, so that the queue may contain denied messages.
+pub(crate) fn take_may_have_denied(session: &Session) -> bool {
+    let flags = &session.access_flags;
+    flags.load(Ordering::Relaxed) & MAY_HAVE_DENIED != 0
+        && flags.fetch_and(!MAY_HAVE_DENIED, Ordering::Relaxed) & MAY_HAVE_DENIED != 0
+}
+
+/// Decides whether the session's client may read a message.
+pub(crate) fn decide(
+    session: &Session,
+    request: ReadRequest<'_>,
+    time: &mut PluginTime,
+) -> ReadDecision {
+    let permissions = SessionAccess::of(session);
+    permissions.map_or(ReadDecision::AllowedForNow, |it| it.check(request, time))
+}
+
+/// Decides whether the session's client may read a delivery, and marks whether its connection must check it again.
+pub(crate) fn check(
+    session: &Session,
+    delivery: &mut Delivery,
+    time: &mut PluginTime,
+) -> ReadDecision {
+    let decision = decide(session, request(delivery), time);
+    delivery.unchecked = decision != ReadDecision::Allowed;
+    decision
+}
+
+/// Returns the request to read a delivery.
+pub(crate) fn request(delivery: &Delivery) -> ReadRequest<'_> {
+    ReadRequest {
+        topic: delivery.message.topic(),
+        qos: delivery.qos,
+        retain: delivery.retain,
+    }
+}
+
+/// Returns whether a delivery may enter the session's queue. If not, counts and logs it.
+pub(crate) fn admit(
+    session: &Session,
+    delivery: &mut Delivery,
+    time: &mut PluginTime,
+    counters: &WorkerCounters,
+) -> bool {
+    let is_denied = check(session, delivery, time) == ReadDecision::Denied;
+    if is_denied {
+        report_denied(session, delivery.message.topic(), time, counters);
+    }
+    !is_denied
+}
+
+/// Counts and logs a message that the session's client may not read.
+pub(crate) fn report_denied(
+    session: &Session,
+    topic: &str,
+    time: &mut PluginTime,
+    counters: &WorkerCounters,
+) {
+    counters.add(Counter::DeliveriesDenied, 1);
+    if let Some(permissions) = SessionAccess::of(session) {
+        let address = || session.client_info().address.map(|(ip, _)| ip);
+        permissions.report_denied(topic, &address, counters, time);
+    }
+}
