@@ -21,7 +21,7 @@ pub struct Directory {
     names: File,
     /// The lock file, locked so that no other process uses the directory. The operating system releases the lock when
     /// the process ends, even after a crash.
-    _lock: File,
+    _lock: Option<File>,
 }
 
 impl Directory {
@@ -32,7 +32,20 @@ impl Directory {
             Ok((names, lock)) => Ok(Directory {
                 path,
                 names,
-                _lock: lock,
+                _lock: Some(lock),
+            }),
+            Err(cause) => Err(DirectoryError { path, cause }),
+        }
+    }
+
+    /// Opens an existing directory that another process has locked. The caller must only read from it.
+    pub fn open_unlocked(path: impl Into<PathBuf>) -> Result<Self, DirectoryError> {
+        let path = path.into();
+        match File::open(&path).map_err(Cause::Open) {
+            Ok(names) => Ok(Directory {
+                path,
+                names,
+                _lock: None,
             }),
             Err(cause) => Err(DirectoryError { path, cause }),
         }

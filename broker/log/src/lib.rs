@@ -23,6 +23,7 @@
 //!
 //! The log can be replicated to another machine. A [`Replicator`] is notified of written data, and nothing counts as
 //! committed until it confirms the replication. [`LogReplica`] writes the replica, which can be opened as a [`Log`].
+//! [`LogCursor`] reads a replica while it grows, so that little remains to be read when it is opened.
 //!
 //! All I/O goes through [`Disk`]: [`Directory`] uses the file system, [`MemoryDisk`] and [`FaultyDisk`] are for tests.
 //! Only [`Log::run`] reads a clock.
@@ -30,6 +31,7 @@
 //! Start reading in `log.rs`. `format.rs` documents the file format, and `recovery.rs` reads it.
 #![forbid(unsafe_code)]
 
+mod cursor;
 mod directory;
 mod disk;
 mod error;
@@ -52,6 +54,7 @@ mod watermark;
 mod window;
 mod writer;
 
+pub use cursor::LogCursor;
 pub use directory::{Directory, DirectoryError, create_private_directory};
 pub use disk::{Disk, DiskFile, SyncPoint};
 pub use error::{CommitError, OpenError};

@@ -9,6 +9,7 @@ use std::time::Instant;
 use dunlin_metrics::HistogramSnapshot;
 use parking_lot::{Condvar, Mutex};
 
+use crate::cursor::LogCursor;
 use crate::disk::{Disk, DiskFile};
 use crate::error::{CommitError, OpenError};
 use crate::format::{MAX_BATCH_BYTES, file_name, record_bytes};
@@ -79,10 +80,24 @@ impl Log {
         replay: ReplayFn<'_>,
         progress: &mut dyn FnMut(RecoveryProgress),
     ) -> Result<Log, OpenError> {
+        Log::open_after(disk, options, &LogCursor::default(), replay, progress)
+    }
+
+    /// Like [`Log::open`], but skips the records that `cursor` has already replayed.
+    ///
+    /// # Errors
+    /// Those of [`Log::open`]. Also fails if the log no longer contains the position of the cursor.
+    pub fn open_after(
+        disk: Arc<dyn Disk>,
+        options: Options,
+        cursor: &LogCursor,
+        replay: ReplayFn<'_>,
+        progress: &mut dyn FnMut(RecoveryProgress),
+    ) -> Result<Log, OpenError> {
         if options.segment_bytes > MAX_SEGMENT_BYTES {
             return Err(OpenError::SegmentBytes(options.segment_bytes));
         }
-        let recovered = recovery::read(&*disk, replay, progress)?;
+        let recovered = recovery::read(&*disk, cursor.replayed()?, replay, progress)?;
         let found = recovered.found.clone();
         let counters = Arc::new(Counters::default());
         let writer = Writer::resume(disk.clone(), &options, recovered, counters.clone())?;

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use crate::disk::{Disk, DiskFile};
 use crate::error::OpenError;
 use crate::format::{SegmentHeader, file_name, segment_of, split_records};
-use crate::segment::{Segment, damaged, reading};
+use crate::segment::{Segment, SegmentEnd, damaged, reading};
 
 /// Progress of reading a log from disk, for display.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -68,7 +68,7 @@ pub fn inspect(
     replay: ReplayFn<'_>,
     progress: &mut dyn FnMut(RecoveryProgress),
 ) -> Result<RecoveryReport, OpenError> {
-    Ok(read(disk, replay, progress)?.found)
+    Ok(read(disk, None, replay, progress)?.found)
 }
 
 /// Result of reading a log.
@@ -91,8 +91,16 @@ pub(crate) struct Tail {
     pub oldest: u64,
 }
 
+/// End of the records that were already replayed while the log was being written.
+#[derive(Clone, Copy)]
+pub(crate) struct ReplayedPart {
+    pub segment: u64,
+    pub end: SegmentEnd,
+}
+
 pub(crate) fn read(
     disk: &dyn Disk,
+    replayed: Option<ReplayedPart>,
     replay: ReplayFn<'_>,
     progress: &mut dyn FnMut(RecoveryProgress),
 ) -> Result<Recovered, OpenError> {
@@ -100,6 +108,18 @@ pub(crate) fn read(
     let mut found = RecoveryReport::default();
     let mut segments = BTreeMap::new();
     let tail = find_tail(disk, &mut numbers, &mut found)?;
+    if let Some(ReplayedPart { segment, end }) = replayed {
+        let contains = |tail: &Tail| {
+            tail.oldest <= segment && (segment, end.offset) <= (tail.header.segment, tail.end)
+        };
+        if !tail.as_ref().is_some_and(contains) {
+            return Err(damaged(
+                segment,
+                end.offset,
+                "the log no longer continues here",
+            ));
+        }
+    }
     if let Some(tail) = &tail {
         let last = tail.header.segment;
         found.leftovers.extend(
@@ -122,7 +142,7 @@ pub(crate) fn read(
             segments.insert(number, bytes);
         }
         found.bytes = segments.values().sum();
-        found.records = replay_all(disk, &segments, tail, replay, progress)?;
+        found.records = replay_all(disk, &segments, tail, replayed, replay, progress)?;
         segments.insert(last, tail.end);
     }
     Ok(Recovered {
@@ -132,8 +152,14 @@ pub(crate) fn read(
     })
 }
 
+/// Returns the number of the log's oldest segment, or `None` if the log has not been created yet.
+pub(crate) fn oldest_segment(disk: &dyn Disk) -> Result<Option<u64>, OpenError> {
+    let tail = find_tail(disk, &mut numbers(disk)?, &mut RecoveryReport::default())?;
+    Ok(tail.map(|tail| tail.oldest))
+}
+
 /// Returns the numbers of all segment files, sorted.
-fn numbers(disk: &dyn Disk) -> Result<Vec<u64>, OpenError> {
+pub(crate) fn numbers(disk: &dyn Disk) -> Result<Vec<u64>, OpenError> {
     let names = disk.list().map_err(|error| OpenError::Disk {
         operation: "listing the directory".into(),
         error,
@@ -206,11 +232,12 @@ fn end_of(
     }))
 }
 
-/// Passes the records of all segments to `replay`, and returns their number.
+/// Passes the records of all segments to `replay`, except the `replayed` ones, and returns their number.
 fn replay_all(
     disk: &dyn Disk,
     segments: &BTreeMap<u64, u64>,
     tail: &Tail,
+    replayed: Option<ReplayedPart>,
     replay: ReplayFn<'_>,
     progress: &mut dyn FnMut(RecoveryProgress),
 ) -> Result<u64, OpenError> {
@@ -221,7 +248,7 @@ fn replay_all(
     let mut last_progress = 0;
     let mut before = 0;
     let mut position = None;
-    for (&number, &bytes) in segments {
+    for (&number, &bytes) in segments.range(replayed.map_or(0, |part| part.segment)..) {
         let file = open(disk, number)?;
         let Some(mut segment) = Segment::open(number, &*file)? else {
             return Err(damaged(number, 0, "the segment header is invalid"));
@@ -233,7 +260,9 @@ fn replay_all(
                 "batches are missing at the end of the previous segment",
             ));
         }
-        let end = segment.walk(&mut |offset, body, records| {
+        let start = replayed.filter(|part| part.segment == number);
+        let start = start.map_or(segment.start(), |part| part.end);
+        let end = segment.walk_from(start, &mut |offset, body, records| {
             replay_batch(number, offset, body, records, replay)?;
             now.records += u64::from(records);
             now.bytes = before + offset + body.len() as u64;
@@ -256,7 +285,7 @@ fn replay_all(
     Ok(now.records)
 }
 
-fn replay_batch(
+pub(crate) fn replay_batch(
     number: u64,
     offset: u64,
     body: &[u8],
@@ -273,7 +302,7 @@ fn replay_batch(
     Ok(())
 }
 
-fn open(disk: &dyn Disk, number: u64) -> Result<Box<dyn DiskFile>, OpenError> {
+pub(crate) fn open(disk: &dyn Disk, number: u64) -> Result<Box<dyn DiskFile>, OpenError> {
     disk.open(&file_name(number))
         .map_err(|error| OpenError::Disk {
             operation: format!("opening {}", file_name(number)),
@@ -337,7 +366,7 @@ mod tests {
                 disk.put(&file_name(number), bytes);
             }
             let mut records = 0;
-            let read = read(&disk, &mut |_, _| { records += 1; Ok(()) }, &mut |_| ());
+            let read = read(&disk, None, &mut |_, _| { records += 1; Ok(()) }, &mut |_| ());
             if let Ok(read) = read {
                 prop_assert_eq!(read.found.records, records);
             }

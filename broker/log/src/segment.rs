@@ -17,6 +17,7 @@ pub(crate) struct Segment<'a> {
 }
 
 /// Describes where the valid part of a segment ends.
+#[derive(Clone, Copy)]
 pub(crate) struct SegmentEnd {
     pub offset: u64,
     /// Length of the segment that was already synced when its last valid frame was written.
@@ -73,14 +74,28 @@ impl<'a> Segment<'a> {
 
     /// Calls `visit` for all batches up to the first invalid one. Returns where the valid part ends.
     pub fn walk(&mut self, visit: Visit<'_>) -> Result<SegmentEnd, OpenError> {
-        let number = self.header.segment;
-        let mut end = SegmentEnd {
+        self.walk_from(self.start(), visit)
+    }
+
+    /// Returns the end of the header, where the first batch starts.
+    pub fn start(&self) -> SegmentEnd {
+        SegmentEnd {
             offset: HEADER_BYTES,
             synced: 0,
             position: self.header.first - 1,
             oldest: self.header.oldest,
             invalid: None,
-        };
+        }
+    }
+
+    /// Like [`Segment::walk`], but continues at the end of an earlier walk.
+    pub fn walk_from(
+        &mut self,
+        mut end: SegmentEnd,
+        visit: Visit<'_>,
+    ) -> Result<SegmentEnd, OpenError> {
+        let number = self.header.segment;
+        end.invalid = None;
         while end.offset < self.file_bytes() {
             let frame = match self.frame(end.offset)? {
                 Ok(frame) => frame,

@@ -13,6 +13,8 @@ use dunlin_router::ports::{Commit, Durability, Store, StoreError, Urgency};
 use dunlin_time::ClockReading;
 use parking_lot::Mutex;
 
+use crate::preload::Preload;
+
 /// A store that keeps sessions, queues and retained messages through restarts and power loss.
 ///
 /// [`DiskStore::restore`] loads the stored data into a router. The store needs two threads: one for [`DiskStore::run`],
@@ -55,11 +57,39 @@ impl DiskStore {
         options: Options,
         progress: &mut dyn FnMut(RecoveryProgress),
     ) -> Result<Self, OpenError> {
-        let mut state = StoreState::recovering();
+        Self::open_after(storage, options, Preload::default(), progress)
+    }
+
+    /// Like [`DiskStore::open`], but only reads the changes that are not in `preload`. Reads the whole store if the log
+    /// doesn't continue where `preload` ends.
+    ///
+    /// # Errors
+    /// Those of [`DiskStore::open`].
+    pub fn open_preloaded(
+        storage: Arc<dyn Disk>,
+        options: Options,
+        preload: Preload,
+        progress: &mut dyn FnMut(RecoveryProgress),
+    ) -> Result<Self, OpenError> {
+        if !preload.cursor.is_at_start()
+            && let Ok(store) = Self::open_after(storage.clone(), options.clone(), preload, progress)
+        {
+            return Ok(store);
+        }
+        Self::open(storage, options, progress)
+    }
+
+    fn open_after(
+        storage: Arc<dyn Disk>,
+        options: Options,
+        Preload { mut state, cursor }: Preload,
+        progress: &mut dyn FnMut(RecoveryProgress),
+    ) -> Result<Self, OpenError> {
         let mut scratch = Vec::new();
-        let log = Log::open(
+        let log = Log::open_after(
             storage,
             options,
+            &cursor,
             &mut |segment, record| {
                 let read = state.read(record, segment, &mut scratch);
                 read.map_err(|error| error.to_string())

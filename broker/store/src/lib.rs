@@ -17,10 +17,12 @@
 mod compact;
 mod disk;
 mod inspect;
+mod preload;
 mod restore;
 #[cfg(test)]
 mod tests;
 
 pub use disk::DiskStore;
 pub use inspect::{StoreContents, StoreTotals, inspect};
+pub use preload::Preload;
 pub use restore::RestoreSummary;

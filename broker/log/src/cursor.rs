@@ -1,0 +1,166 @@
+//! Reads a log while it is still being written, so that it can be opened quickly later.
+
+use crate::disk::Disk;
+use crate::error::OpenError;
+use crate::recovery::{ReplayFn, ReplayedPart, numbers, oldest_segment, open, replay_batch};
+use crate::segment::{Segment, SegmentEnd, damaged};
+
+/// Position in a log that another process appends to, such as a replica. [`Log::open_after`](crate::Log::open_after)
+/// continues from this position.
+#[derive(Default)]
+pub struct LogCursor {
+    /// Number of the segment that is being read, and the end of its last replayed batch. `None` before the first read.
+    at: Option<(u64, SegmentEnd)>,
+    /// Whether reading has failed within a segment, so that the replayed records are unknown.
+    is_broken: bool,
+}
+
+impl LogCursor {
+    /// Passes the records that were appended since the last call to `replay`. Stops before a batch that is incomplete.
+    ///
+    /// # Errors
+    /// The disk failed, the log is damaged, or segments were dropped before they were read. Start again with a new
+    /// cursor, and discard the replayed records.
+    pub fn advance(&mut self, disk: &dyn Disk, replay: ReplayFn<'_>) -> Result<(), OpenError> {
+        let existing = numbers(disk)?;
+        let first = match self.replayed()? {
+            Some(part) => part.segment,
+            None => match oldest_segment(disk)? {
+                Some(oldest) => oldest,
+                None => return Ok(()),
+            },
+        };
+        for number in first..=first.max(existing.last().copied().unwrap_or(0)) {
+            let file = open(disk, number)?;
+            let Some(mut segment) = Segment::open(number, &*file)? else {
+                break;
+            };
+            let start = match self.at {
+                Some((current, end)) if current == number => end,
+                // The previous segment was listed as complete, but its last batches are missing.
+                Some((_, end)) if segment.header.first != end.position + 1 => {
+                    return Err(damaged(number, 0, "the previous segment is incomplete"));
+                }
+                _ => segment.start(),
+            };
+            self.is_broken = true;
+            let end = segment.walk_from(start, &mut |offset, body, records| {
+                replay_batch(number, offset, body, records, replay)
+            })?;
+            (self.at, self.is_broken) = (Some((number, end)), false);
+        }
+        Ok(())
+    }
+
+    /// Returns whether nothing was read yet.
+    pub fn is_at_start(&self) -> bool {
+        self.at.is_none() && !self.is_broken
+    }
+
+    /// Returns the part of the log that was replayed, or `None` if nothing was read yet.
+    pub(crate) fn replayed(&self) -> Result<Option<ReplayedPart>, OpenError> {
+        if self.is_broken {
+            let number = self.at.map_or(0, |(number, _)| number);
+            return Err(damaged(number, 0, "an earlier read has failed"));
+        }
+        Ok(self.at.map(|(segment, end)| ReplayedPart { segment, end }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::{Log, LogReplica, MemoryDisk, Options, Urgency};
+
+    fn open_after(
+        disk: &MemoryDisk,
+        cursor: &LogCursor,
+        read: &mut Vec<u8>,
+    ) -> Result<Log, OpenError> {
+        let options = Options {
+            segment_bytes: 4096,
+            low_space_bytes: 0,
+            ..Options::default()
+        };
+        let disk = Arc::new(disk.clone());
+        Log::open_after(disk, options, cursor, &mut collect(read), &mut |_| ())
+    }
+
+    fn collect(read: &mut Vec<u8>) -> impl FnMut(u64, &[u8]) -> Result<(), String> {
+        |_, record| {
+            read.push(record[0]);
+            Ok(())
+        }
+    }
+
+    fn log_with(records: u8) -> (MemoryDisk, Log) {
+        let disk = MemoryDisk::default();
+        let log = open_after(&disk, &LogCursor::default(), &mut Vec::new()).unwrap();
+        append(&log, 0..records);
+        (disk, log)
+    }
+
+    fn append(log: &Log, numbers: std::ops::Range<u8>) {
+        for number in numbers {
+            log.append(&[number; 700], Urgency::Now);
+            log.commit().unwrap();
+        }
+    }
+
+    #[test]
+    fn each_record_is_replayed_once_wherever_following_ends() {
+        let (_, log) = log_with(20);
+        let mut pieces = Vec::new();
+        for (segment, length) in log.extents() {
+            let mut bytes = vec![0; length as usize];
+            let file = log.open_segment(segment).unwrap();
+            file.read_at(0, &mut bytes).unwrap();
+            let parts = (0..).step_by(333).zip(bytes.chunks(333));
+            pieces.extend(parts.map(|(offset, part)| (segment, offset, part.to_vec())));
+        }
+        for followed in 0..=pieces.len() {
+            let disk = MemoryDisk::default();
+            let mut replica = LogReplica::new(Arc::new(disk.clone()));
+            let (mut cursor, mut read) = (LogCursor::default(), Vec::new());
+            for (index, (segment, offset, bytes)) in pieces.iter().enumerate() {
+                replica.write(*segment, *offset, bytes).unwrap();
+                if index < followed {
+                    cursor.advance(&disk, &mut collect(&mut read)).unwrap();
+                }
+            }
+            assert!(followed < pieces.len() || read.len() == 20);
+            let opened = open_after(&disk, &cursor, &mut read).unwrap();
+            assert_eq!(read, Vec::from_iter(0..20), "after {followed} pieces");
+            append(&opened, 20..21);
+        }
+    }
+
+    #[test]
+    fn only_segments_that_were_read_may_be_dropped() {
+        for is_read in [true, false] {
+            let (disk, log) = log_with(2);
+            let (mut cursor, mut read) = (LogCursor::default(), Vec::new());
+            cursor.advance(&disk, &mut collect(&mut read)).unwrap();
+            append(&log, 2..20);
+            if is_read {
+                cursor.advance(&disk, &mut collect(&mut read)).unwrap();
+            }
+            log.drop_before(log.segment_range().1).unwrap();
+            drop(log);
+            assert_eq!(open_after(&disk, &cursor, &mut read).is_ok(), is_read);
+            assert_eq!(read.len(), if is_read { 20 } else { 2 });
+        }
+    }
+
+    #[test]
+    fn a_log_that_ends_before_the_cursor_is_refused() {
+        let (disk, log) = log_with(2);
+        let shorter = disk.copy();
+        append(&log, 2..3);
+        let mut cursor = LogCursor::default();
+        cursor.advance(&disk, &mut |_, _| Ok(())).unwrap();
+        assert!(open_after(&shorter, &cursor, &mut Vec::new()).is_err());
+    }
+}
