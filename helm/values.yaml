@@ -61,6 +61,6 @@ files: {} # volumes to mount at /etc/dunlin/NAME, such as { keys: { secret: { se
 scaleDown:
   loseSessions: 0 # if equal to `replicas`, nodes are removed even if sessions get lost
 
-drainSeconds: 30 # time in which a stopping node gradually redirects its clients
+drainSeconds: 30 # time in which a stopping node redirects its clients and prepares the handover of its sessions
 networkPolicy: true # restricts the port for connections between nodes to the nodes
 pod: {} # affinity, annotations, imagePullSecrets, labels, nodeSelector, priorityClassName, tolerations, ...

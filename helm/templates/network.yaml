@@ -18,8 +18,8 @@ spec:
     # Metrics and the HTTP API, which require a token, are available to all pods.
     - ports: [{ port: admin }]
       from: [{ namespaceSelector: {} }]
-    # Connections between nodes. Failover instances use port 7983.
-    - ports: [{ port: peers, protocol: UDP }, { port: 7983, protocol: UDP }]
+    # Connections between nodes. Failover instances use the ports 7983 to 7998.
+    - ports: [{ port: peers, protocol: UDP }, { port: 7983, endPort: 7998, protocol: UDP }]
       from:
         - podSelector:
             matchLabels:

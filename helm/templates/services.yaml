@@ -14,6 +14,10 @@ spec:
     {{- include "dunlin.selector" . | nindent 4 }}
   ports:
     - { name: peers, port: 7883, protocol: UDP }
+    # Failover instances, which serve the sessions of a node that is down.
+    {{- range untilStep 7983 7999 1 }}
+    - { name: failover-{{ . }}, port: {{ . }}, protocol: UDP }
+    {{- end }}
 ---
 # Service for clients and the admin API.
 apiVersion: v1

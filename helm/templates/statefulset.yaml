@@ -32,7 +32,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # Time for preStop, the drain and the last write to disk.
+      # Time for preStop, for the drain, and for the handover of sessions and the last write to disk.
       terminationGracePeriodSeconds: {{ add 5 .Values.drainSeconds 15 }}
       securityContext:
         {{- include "dunlin.nobody" . | nindent 8 }}

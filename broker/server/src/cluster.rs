@@ -4,9 +4,12 @@
 //!  membership                      `Cluster`, the interface for the rest of the broker
 //!    start   peers                 connects to the cluster, and serves the connections of other nodes
 //!    failback   removal            ends of a node's life: restarts this process
-//!    failover   replication        replicas of sessions, here and on other nodes
+//!    replication                   replicas of sessions, here and on other nodes
 //!    bootstrap   join   identity   creates and joins clusters
 //!    status   nodes   metrics      describe the cluster to operators
+//!  failover                        `Failover`, the interface for moving sessions between machines
+//!    takeover   handover           after a node has failed, and when it stops
+//!    instances   instance          child processes that serve the sessions of other nodes
 //! ```
 //!
 //! Raft, links and routing between nodes are implemented in the crates below `cluster/`. Builds without the feature
@@ -17,8 +20,12 @@ mod commands;
 mod exit_notifier;
 mod failback;
 mod failover;
+mod failover_port;
 mod formats;
+mod handover;
 mod identity;
+mod instance;
+mod instances;
 mod join;
 mod members;
 mod membership;
@@ -31,11 +38,13 @@ mod replication;
 mod restart;
 mod start;
 mod status;
+mod takeover;
 mod view;
 
 pub use bootstrap::{init, prepare_data_dir, recover};
 pub use dunlin_node::MAX_TOKEN_NODES;
 pub use exit_notifier::run as run_exit_notifier;
+pub use failover::Failover;
 pub use identity::node_name;
 pub use members::Member;
 pub use membership::Cluster;

@@ -28,13 +28,16 @@ mod flat;
 pub mod load;
 pub mod print;
 pub mod reference;
+mod referenced;
 mod request;
 mod restart;
 mod sections;
+mod snapshot;
 
 pub use broker::{Config, SessionsConfig, SysConfig, WorkerCount};
 pub use diff::{ConfigDiff, SettingChange};
 pub use load::{LoadedConfig, load, load_without_file_checks};
+pub use referenced::referenced_files;
 pub use request::{ConfigRequest, ConfigSource, INSTALLED_CONFIG};
 pub use sections::access::{AccessConfig, AccessOverrides, AnonymousAccess};
 pub use sections::admin::{AdminConfig, AdminRole, AdminToken};
@@ -47,6 +50,7 @@ pub use sections::plugin::{
     KeySetConfig, OnFailure, PluginConfig, PluginGrants, PluginLimits, Sha256Digest,
 };
 pub use sections::storage::{Durability, StoreKind};
+pub use snapshot::{ConfigSnapshot, FileCopies};
 
 pub use crate::remote_systems::mqtt::{
     BridgeConfig, BridgeDirection, BridgeStart, BridgeTls, BridgeTopic,

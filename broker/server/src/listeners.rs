@@ -282,9 +282,12 @@ impl Listeners {
         self.shared.is_draining.store(is_draining, Relaxed);
     }
 
-    /// Closes all listening sockets. Existing connections are kept.
+    /// Closes all listening sockets. Existing connections are kept, and clients that other nodes forward are still
+    /// accepted.
     pub fn close_all(&mut self) {
-        self.running.clear();
+        for running in &mut self.running {
+            running.close();
+        }
     }
 
     /// Replaces the running listeners by those of a new configuration, and returns the listeners that were opened.

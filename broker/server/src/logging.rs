@@ -92,21 +92,24 @@ impl Subscriber for LogSubscriber {
     fn exit(&self, _: &Id) {}
 }
 
-/// Sets up logging for the process.
+/// Sets up logging for the process. In a failover instance, each line ends with the name `instance`.
 ///
 /// # Errors
 /// The log file cannot be opened, or the thread that writes the log cannot be started.
-pub fn start(logging: &LoggingConfig) -> Result<LogHandle, String> {
+pub fn start(logging: &LoggingConfig, instance: Option<&str>) -> Result<LogHandle, String> {
     let reopen = Arc::new(AtomicBool::new(false));
     let lines = lines(&logging.destination, &reopen)?;
     let format = LineFormat {
         format: logging.format,
         timestamps: logging.timestamps,
     };
-    let writer = lines.clone();
+    let (writer, instance) = (lines.clone(), instance.map(str::to_owned));
     let log = Arc::new(LogSubscriber::new(filter(logging.level), move |event| {
         if let Some(lines) = &writer {
-            let line = format.line(event, SystemTime::now());
+            let mut line = format.line(event, SystemTime::now());
+            if let Some(name) = &instance {
+                format.append_field(&mut line, "failover_instance", name);
+            }
             lines.push(&line, *event.metadata().level() == Level::ERROR);
         }
     }));

@@ -1,64 +1,101 @@
 //! `dunlin serve`: starts the broker, runs its main loop and shuts it down.
 
 mod broker;
+mod client_gate;
 mod file_watch;
 mod main_loop;
+mod parent;
 mod reload;
 mod shutdown;
 mod start;
 
 use std::rc::Rc;
 
-use rustix::process::{Signal, set_parent_process_death_signal};
+use dunlin_store::Preload;
 use tokio::runtime::{Builder, LocalOptions};
 
-use crate::config::{self, ConfigRequest, InvalidConfig};
+use crate::config::{self, ConfigRequest, InvalidConfig, LoadedConfig};
 use crate::listeners::InheritedSockets;
+use crate::logging::{self, LogHandle};
 use crate::process::open_files;
 use crate::process::signals::Signals;
 use crate::process::supervisor::Supervisor;
-use crate::{logging, wiring};
+use crate::wiring;
 use file_watch::FileWatch;
+use parent::Parent;
 
 /// Runs a broker until it is stopped, usually by a signal.
 ///
 /// # Errors
 /// The configuration is invalid, or the system refused a resource. The error message names the cause and the fix.
 pub fn run(request: ConfigRequest) -> Result<(), String> {
+    if request.is_failover {
+        return run_failover_instance(&request);
+    }
     let loaded = config::load(&request).map_err(|invalid: InvalidConfig| invalid.to_string())?;
-    let read = FileWatch::new(&loaded);
-    let log = logging::start(&loaded.config.logging)?;
+    let log = logging::start(&loaded.config.logging, None)?;
     for warning in &loaded.warnings {
         tracing::warn!("{warning}");
     }
+    let outcome = run_broker(&request, loaded, &log, None, Preload::default());
+    log.flush();
+    outcome
+}
+
+/// Runs a process that serves the sessions of another node, with the configuration of the node that has started it.
+fn run_failover_instance(request: &ConfigRequest) -> Result<(), String> {
+    let failed = |error| format!("cannot start a failover instance: {error}");
+    let (mut parent, reader) = Parent::connect(request).map_err(failed)?;
+    let logging = parent.config().map_err(failed)?.config.logging;
+    let log = logging::start(&logging, Some(&parent.start.name))?;
+    reader.spawn(log.clone()).map_err(failed)?;
+    let outcome = parent.stand_by().and_then(|preload| {
+        let loaded = parent.config().map_err(failed)?;
+        run_broker(request, loaded, &log, Some(parent), preload)
+    });
+    // The error is logged instead of returned, so that its line has the name of the instance.
+    let outcome = outcome.map_err(|error| {
+        tracing::error!(error, "cannot serve the sessions of another node, exiting");
+        String::new()
+    });
+    log.flush();
+    outcome
+}
+
+fn run_broker(
+    request: &ConfigRequest,
+    loaded: LoadedConfig,
+    log: &LogHandle,
+    mut parent: Option<Parent>,
+    preload: Preload,
+) -> Result<(), String> {
+    let read = FileWatch::new(&loaded);
     let inherited = InheritedSockets::from_env();
-    if loaded.is_failover {
-        // If the main broker process on this machine dies, end this failover instance, too. Another node then takes
-        // over the sessions that it serves.
-        let tied = set_parent_process_death_signal(Some(Signal::KILL));
-        tied.map_err(|error| format!("cannot start: {error}"))?;
-    }
     open_files::raise_limit(wiring::effective_limits(&loaded.config).connections);
     let runtime = Builder::new_current_thread()
         .enable_all()
         .build_local(LocalOptions::default())
         .map_err(|error| format!("cannot start: {error}"))?;
-    let outcome = runtime.block_on(async {
+    runtime.block_on(async {
         let mut signals =
             Signals::new().map_err(|error| format!("cannot install signal handlers: {error}"))?;
         let supervisor = Rc::new(Supervisor::from_env());
+        let started = start::start(
+            request,
+            loaded,
+            log.clone(),
+            supervisor.clone(),
+            inherited,
+            preload,
+        );
         let broker = tokio::select! {
-            broker = start::start(&request, loaded, log.clone(), supervisor.clone(), inherited) => {
-                broker?
-            }
+            broker = started => broker?,
             never = supervisor.extend_start_timeout() => match never {},
             () = signals.wait_for_stop() => {
                 tracing::info!("stopped before startup was complete");
                 return Ok(());
             }
         };
-        main_loop::run(broker, &request, &read, &mut signals).await
-    });
-    log.flush();
-    outcome
+        main_loop::run(broker, request, &read, &mut signals, parent.as_mut()).await
+    })
 }

@@ -1,6 +1,7 @@
 //! The store for sessions and retained messages, and its threads.
 
 pub mod restore;
+pub mod standby;
 pub mod version;
 
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use dunlin_log::{Directory, Durability, Options};
 use dunlin_metrics::WorkerCounters;
 use dunlin_router::Router;
 use dunlin_router::ports::{NoStore, Store};
-use dunlin_store::DiskStore;
+use dunlin_store::{DiskStore, Preload};
 use dunlin_time::{Clock, ClockReading};
 
 use crate::config::{self, Config};
@@ -56,11 +57,15 @@ pub enum Storage {
 }
 
 impl Storage {
-    /// Opens and reads the store. This may take a while.
+    /// Opens the store, and reads the part that is not in `preload`. This may take a while.
     ///
     /// # Errors
     /// The data directory cannot be used. The error message names the fix.
-    pub fn open(config: &Config, progress: &RestoreProgress) -> Result<Self, String> {
+    pub fn open(
+        config: &Config,
+        progress: &RestoreProgress,
+        preload: Preload,
+    ) -> Result<Self, String> {
         if config.store == config::StoreKind::Memory {
             return Ok(Storage::Memory);
         }
@@ -78,7 +83,7 @@ impl Storage {
             ..Options::default()
         };
         let mut logged_at = Instant::now();
-        let disk = DiskStore::open(Arc::new(directory), options, &mut |read| {
+        let disk = DiskStore::open_preloaded(Arc::new(directory), options, preload, &mut |read| {
             let percent = read.bytes * 100 / read.total_bytes.max(1);
             progress.set(percent);
             if logged_at.elapsed() >= PROGRESS_INTERVAL {

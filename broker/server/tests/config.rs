@@ -339,17 +339,15 @@ fn errors_have_line_key_and_advice() {
 
 #[test]
 fn failover_instances_always_store_on_disk() {
-    for (stands_in, store) in [(false, StoreKind::Memory), (true, StoreKind::Disk)] {
-        let request = ConfigRequest {
-            variables: variables(&[("DUNLIN__STORE", "memory")]),
-            is_failover: stands_in,
-            ..ConfigRequest::default()
-        };
-        assert_eq!(
-            load(&request).expect("valid configuration").config.store,
-            store
-        );
-    }
+    let request = ConfigRequest {
+        variables: variables(&[("DUNLIN__STORE", "memory")]),
+        ..ConfigRequest::default()
+    };
+    let node = load(&request).expect("valid configuration");
+    assert_eq!(node.config.store, StoreKind::Memory);
+    let snapshot = dunlin::config::ConfigSnapshot::capture(&node);
+    let instance = dunlin::config::FileCopies::default().load(&snapshot, "name", "data".as_ref());
+    assert_eq!(instance.expect("a copy").config.store, StoreKind::Disk);
 }
 
 #[test]

@@ -23,7 +23,7 @@
 //!
 //! | Module | Purpose |
 //! |---|---|
-//! | `replication` | Copies this node's session store to a follower; failover and failback |
+//! | `replication` | Copies this node's session store to a follower; failover, handover and failback |
 //! | `serving` | Tasks for other nodes: relayed clients, ended sessions, wills, queued messages |
 //! | `node` | [`Node`], its assembly, and the receiving end of the links |
 //! | `control` | Metadata thread: follows the log, and applies its changes to the modules below |
@@ -94,8 +94,14 @@ pub use replication::failback::complete_failback;
 pub use replication::failover::{
     FailoverStatus, OrphanedStore, failover_directories, failover_status, remove_stale_replicas,
 };
+pub use replication::handover::{
+    HANDOVER_LISTENER, HandoverObstacle, IncomingHandover, OutgoingHandover, handover_target,
+    move_replica,
+};
 pub use replication::progress::Replication;
-pub use replication::receive::{REPLICATION_LISTENER, receive_replica, receive_replica_into};
+pub use replication::receive::{
+    REPLICATION_LISTENER, receive_replica, receive_replica_into, replica_directory,
+};
 pub use replication::replicator::replicate;
 pub use serving::evictions::run_evictions;
 pub use serving::exchange::{NODE_LISTENER, exchange_queues};

@@ -90,8 +90,6 @@ impl Cluster {
         std::future::pending().await
     }
 
-    pub async fn fail_back(&self, _: &Router) {}
-
     pub fn publish_file_digests(&self, _: &Config) {}
 
     pub async fn stop(&self) {}
@@ -111,6 +109,33 @@ impl Cluster {
     pub async fn create_token(&self, _: u16) -> Result<String, String> {
         Err(ABSENT.into())
     }
+}
+
+/// Moves sessions between the machines of a cluster. Never constructed in this build.
+pub struct Failover(());
+
+impl Failover {
+    pub fn start(_: &Cluster, _: &Arc<Router>, _: &LoadedConfig) -> Option<Rc<Self>> {
+        None
+    }
+
+    pub fn stage_config(&self, _: &LoadedConfig) -> impl FnOnce() + use<> {
+        || ()
+    }
+
+    pub fn reopen_logs(&self) {}
+
+    pub fn is_handover(&self, _: &PreAuthenticated) -> bool {
+        false
+    }
+
+    pub async fn take_over(self: Rc<Self>, _: Box<dyn ByteStream>) {}
+
+    pub async fn prepare_stop(&self, _: &Config) -> Option<()> {
+        None
+    }
+
+    pub async fn move_sessions(&self, (): ()) {}
 }
 
 pub fn prepare_data_dir(_: &mut Config) -> Result<(), String> {

@@ -15,12 +15,11 @@ use prometheus::proto::MetricFamily;
 use serde_json::Value;
 use tokio::task::spawn_local;
 
-use super::identity::directory;
 use super::members::{self, Member};
 use super::view::ClusterNodes;
 use super::{
-    commands, failback, failover, formats, metrics, nodes, peers, problems, removal, replication,
-    start, status,
+    commands, failback, formats, metrics, nodes, peers, problems, removal, replication, start,
+    status,
 };
 use crate::config::{Config, LoadedConfig};
 use crate::internal_connections::ConnectorFactory;
@@ -46,8 +45,7 @@ impl Cluster {
         start::start(loaded, router, clock).await.map(Cluster)
     }
 
-    /// Replicates the sessions of this node to another one, and starts to serve the sessions of unreachable nodes from
-    /// replicas on this machine.
+    /// Replicates the sessions of this node to another one.
     ///
     /// # Errors
     /// A thread cannot be started.
@@ -67,14 +65,6 @@ impl Cluster {
             replication::replicate_store(node, disk, config)
                 .map_err(|error| format!("cannot start replication: {error}"))?;
         }
-        if !loaded.is_failover {
-            let (data, takeover_delay) = (config.data_dir.clone(), config.cluster.takeover);
-            spawn_local(failback::restart_on_failover(
-                node.clone(),
-                directory(config),
-            ));
-            spawn_local(failover::run_failover(node.clone(), data, takeover_delay));
-        }
         Ok(())
     }
 
@@ -87,12 +77,9 @@ impl Cluster {
         }
     }
 
-    /// Transfers the sessions that this failover instance serves back to the node that they belong to, if that node has
-    /// a complete copy of them. Call this last, because it removes the instance from the cluster.
-    pub async fn fail_back(&self, router: &Router) {
-        if let Some(node) = &self.0 {
-            failback::return_sessions(node, router).await;
-        }
+    /// Returns the node of this broker, if it belongs to a cluster.
+    pub(super) fn node(&self) -> Option<&Arc<Node>> {
+        self.0.as_ref()
     }
 
     /// Starts to end local sessions whose clients have moved to other nodes. After a start, the node accepts clients

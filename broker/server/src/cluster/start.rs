@@ -12,16 +12,12 @@ use tokio::time::sleep;
 
 use super::identity::{advertised_addresses, directory, node_name};
 use super::join::{ReservedPort, join, secret};
-use super::{exit_notifier, failback, removal};
+use super::{exit_notifier, failback, failover_port, removal};
 use crate::config::LoadedConfig;
 use crate::version;
 
 /// Interval at which a starting broker logs that it still waits for a majority of its cluster.
 const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(10);
-
-/// Offset between the port of a node and that of a failover instance on the same machine. A failover instance is a
-/// process that serves the sessions of an unreachable node.
-const FAILOVER_PORT_OFFSET: u16 = 100;
 
 /// Joins the configured cluster, or reconnects to the one that the data directory belongs to. Returns `None` without
 /// either.
@@ -42,9 +38,8 @@ pub async fn start(
     let mut wanted = with_ipv4_fallback(config.cluster.address);
     let mut is_fixed = loaded.origins.contains_key("cluster.address") && wanted.port() != 0;
     if loaded.is_failover {
-        // Use a fixed offset to the configured port, so that firewalls can allow the port of a failover instance.
-        wanted.set_port(wanted.port().saturating_add(FAILOVER_PORT_OFFSET));
-        is_fixed = false;
+        wanted = failover_port::choose(wanted, loaded.failover_number)?;
+        is_fixed = wanted.port() != 0;
     }
     let mut reserved = (!is_fixed).then(|| ReservedPort::new(wanted));
     let listen = reserved.as_ref().map_or(wanted, |port| port.address);

@@ -1,6 +1,7 @@
 //! Loads and checks a configuration, starting from the command line.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
@@ -30,6 +31,21 @@ pub struct LoadedConfig {
     /// Whether the configuration is for a failover instance, which serves the sessions of a failed
     /// node.
     pub is_failover: bool,
+    /// Number of the failover instance among those of its node, or 0.
+    pub failover_number: u16,
+    /// Values from which the configuration was parsed.
+    pub(super) values: WrittenValues,
+}
+
+/// Values of the configuration file, the environment and the command line. They contain secrets as text, so they are
+/// never displayed.
+#[derive(Clone, PartialEq)]
+pub(super) struct WrittenValues(pub Node);
+
+impl fmt::Debug for WrittenValues {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("WrittenValues(..)")
+    }
 }
 
 impl LoadedConfig {
@@ -93,6 +109,30 @@ pub fn from_mosquitto(text: &str) -> Result<LoadedConfig, InvalidConfig> {
     finish(raw, &ConfigRequest::default(), FileChecks::Skipped)
 }
 
+/// Parses values that a node has accepted and checked, for its failover instance with this name and data directory.
+pub(super) fn load_for_failover_instance(
+    root: Node,
+    name: &str,
+    data_dir: &Path,
+) -> Result<LoadedConfig, InvalidConfig> {
+    let mut reader = Reader::default();
+    let config = Config::read(&root, &mut reader);
+    let Some(mut config) = config.filter(|_| reader.errors.is_empty()) else {
+        return Err(InvalidConfig(reader.errors));
+    };
+    config.cluster.name = Some(name.to_owned());
+    config.data_dir = data_dir.to_owned();
+    Ok(LoadedConfig {
+        config: for_failover_instance(config),
+        warnings: Vec::new(),
+        files: Vec::new(),
+        origins: reader.origins,
+        is_failover: true,
+        failover_number: 0,
+        values: WrittenValues(root),
+    })
+}
+
 fn read(request: &ConfigRequest, file_checks: FileChecks) -> Result<LoadedConfig, InvalidConfig> {
     finish(read_raw(request), request, file_checks)
 }
@@ -139,13 +179,10 @@ fn finish(
     errors.append(&mut checker.errors);
     warnings.append(&mut checker.warnings);
     if errors.is_empty() {
-        let config = if request.is_failover {
-            for_failover_instance(config)
-        } else {
-            config
-        };
         Ok(LoadedConfig {
-            is_failover: request.is_failover,
+            is_failover: false,
+            failover_number: 0,
+            values: WrittenValues(root),
             config,
             warnings,
             files,

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::interval::every;
 use crate::config::Config;
 use crate::process::allocator;
-use crate::process::usage::resident_memory_bytes;
+use crate::process::usage::{budgeted_memory_bytes, resident_memory_bytes};
 use crate::wiring;
 
 /// Interval at which the memory use of the process is measured.
@@ -32,7 +32,8 @@ pub async fn enable_large_pages() {
     allocator::allow_large_pages(true);
 }
 
-/// Compares the memory use of the process with its limit. Above the limit, drops messages that are queued only in
+/// Compares the memory use of the node and its failover instances with its limit.
+/// Above the limit, drops messages that are queued only in
 /// memory. Never returns. `restored` is the memory use in bytes after the store was loaded.
 pub async fn watch_memory(
     router: &Router,
@@ -48,7 +49,7 @@ pub async fn watch_memory(
     let mut returned: Option<Instant> = None;
     loop {
         tick.tick().await;
-        let Some(resident) = resident_memory_bytes() else {
+        let Some(resident) = budgeted_memory_bytes() else {
             continue;
         };
         let before = router.memory_pressure();

@@ -51,6 +51,19 @@ impl LineFormat {
         line.push('\n');
         line
     }
+
+    /// Adds a field to the end of a line that [`LineFormat::line`] has returned.
+    pub fn append_field(self, line: &mut String, name: &str, value: &str) {
+        line.pop();
+        // Writing to a string cannot fail.
+        let _ = match self.format {
+            LogFormat::Text => writeln!(line, " {name}={value:?}"),
+            LogFormat::Json => {
+                line.pop();
+                writeln!(line, r#","{name}":{}}}"#, Json::from(value))
+            }
+        };
+    }
 }
 
 /// Log fields whose values are chosen by clients.
@@ -235,6 +248,19 @@ mod tests {
         });
         tracing::subscriber::with_default(subscriber, log);
         lines.lock().unwrap().clone()
+    }
+
+    #[test]
+    fn a_field_can_be_appended_in_both_formats() {
+        let appended = |format| {
+            let mut line = logged(format, || tracing::info!("ready"));
+            let timestamps = true;
+            LineFormat { format, timestamps }.append_field(&mut line, "name", "a \"b\"");
+            line
+        };
+        assert!(appended(LogFormat::Text).ends_with("ready name=\"a \\\"b\\\"\"\n"));
+        let json: Json = serde_json::from_str(&appended(LogFormat::Json)).unwrap();
+        assert_eq!(json["name"], "a \"b\"");
     }
 
     #[test]

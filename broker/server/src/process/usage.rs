@@ -1,6 +1,7 @@
 //! Memory and CPU usage of this process.
 
 use std::cell::Cell;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
@@ -11,6 +12,27 @@ use super::machine;
 /// Returns the resident memory of the process in bytes, or `None` if the system doesn't report it.
 pub fn resident_memory_bytes() -> Option<u64> {
     machine::proc_bytes("/proc/self/status", "VmRSS:")
+}
+
+/// Memory use in bytes of the other processes that share `limits.memory` with this one.
+static OTHER_MEMORY_BYTES: AtomicU64 = AtomicU64::new(0);
+
+/// Returns the memory use in bytes that counts towards `limits.memory`. A node and its failover instances share this
+/// limit, so the result includes all of them.
+pub fn budgeted_memory_bytes() -> Option<u64> {
+    Some(resident_memory_bytes()? + OTHER_MEMORY_BYTES.load(Ordering::Relaxed))
+}
+
+/// Sets the memory use of the other processes that share `limits.memory` with this one.
+pub fn set_other_memory_bytes(bytes: u64) {
+    OTHER_MEMORY_BYTES.store(bytes, Ordering::Relaxed);
+}
+
+/// Returns the resident memory of a process in bytes, without mapped files such as the program.
+#[cfg(feature = "cluster")]
+pub fn private_memory_bytes(process: u32) -> Option<u64> {
+    let status = format!("/proc/{process}/status");
+    machine::proc_bytes(&status, "RssAnon:").or_else(|| machine::proc_bytes(&status, "VmRSS:"))
 }
 
 /// CPU usage of this process.

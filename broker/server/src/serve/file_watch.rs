@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
-use crate::config::{self, Config, ConfigRequest, LoadedConfig};
+use crate::config::{self, ConfigRequest, LoadedConfig, referenced_files};
 
 /// Interval at which the configuration files are checked for changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -84,29 +84,4 @@ fn modified(file: &PathBuf) -> Option<SystemTime> {
     std::fs::metadata(file)
         .and_then(|data| data.modified())
         .ok()
-}
-
-fn referenced_files(config: &Config) -> Vec<PathBuf> {
-    let mut files = Vec::new();
-    for listener in &config.listeners {
-        let access = config.access.for_listener(&listener.access);
-        files.extend(access.password_file);
-        files.extend(access.acl_file);
-        if let Some(tls) = &listener.tls {
-            files.extend([tls.certificate.clone(), tls.key.clone()]);
-            files.extend(tls.intermediates.iter().cloned());
-            files.extend(tls.client_ca.iter().cloned());
-            files.extend(tls.crl.clone());
-        }
-    }
-    let remote_systems = config.remote_systems.iter();
-    files.extend(remote_systems.flat_map(|(_, system)| system.referenced_files()));
-    for plugin in &config.plugins {
-        files.push(plugin.path.clone());
-        files.extend(plugin.config.referenced_files());
-        files.extend(plugin.cases.clone());
-        let secrets = plugin.key_sets.iter();
-        files.extend(secrets.filter_map(|key_set| key_set.secret_file.clone()));
-    }
-    files
 }

@@ -4,6 +4,7 @@ use tokio::task::spawn_local;
 
 use super::broker::Broker;
 use super::file_watch::{FileWatch, until_valid};
+use super::parent::Parent;
 use super::reload::reload;
 use super::shutdown::shut_down;
 use crate::admin::{Admin, ReloadRequest};
@@ -21,7 +22,8 @@ enum Event {
     Removed(&'static str),
 }
 
-/// Runs the main loop until shutdown. Configuration files that have changed since `read` was recorded cause a reload.
+/// Runs the main loop until shutdown. Configuration files that have changed since `read` was recorded cause a reload. A
+/// failover instance gets its configuration from `parent` instead.
 ///
 /// # Errors
 /// This node was removed from its cluster.
@@ -30,17 +32,22 @@ pub async fn run(
     request: &ConfigRequest,
     read: &FileWatch,
     signals: &mut Signals,
+    mut parent: Option<&mut Parent>,
 ) -> Result<(), String> {
     spawn_housekeeping(&broker);
     let mut watch = FileWatch::new(&broker.loaded).with_baseline(read);
     let mut is_invalid = false;
     loop {
-        match next_event(&mut broker, request, &mut watch, is_invalid, signals).await {
+        let changed = config_changed(request, &mut watch, is_invalid, parent.as_deref_mut());
+        match next_event(&mut broker, changed, signals).await {
             Event::Reload(reply) => {
                 // Record the modification times before reading the files, so that a change during the read causes
                 // another reload.
                 let mut before = FileWatch::new(&broker.loaded);
-                let wanted = config::load(request);
+                let wanted = match &mut parent {
+                    Some(parent) => parent.config().map_err(|error| error.to_string()),
+                    None => config::load(request).map_err(|invalid| invalid.to_string()),
+                };
                 let was_valid = wanted.is_ok();
                 if let Ok(wanted) = &wanted {
                     before = before.merge(FileWatch::new(wanted));
@@ -66,19 +73,34 @@ pub async fn run(
             }
             Event::Removed(error) => {
                 shut_down(broker, signals).await;
-                return Err(error.into());
+                // The removal of a failover instance is its regular end.
+                return parent.map_or(Err(error.into()), |_| Ok(()));
             }
         }
     }
 }
 
-/// Waits for the next event. Meanwhile, watches the memory use and publishes the `$SYS` topics, according to the
-/// current configuration. `is_invalid` is set if the last configuration could not be loaded.
-async fn next_event(
-    broker: &mut Broker,
+/// Waits until the configuration must be reloaded. `is_invalid` is set if the last configuration could not be loaded.
+async fn config_changed(
     request: &ConfigRequest,
     watch: &mut FileWatch,
     is_invalid: bool,
+    parent: Option<&mut Parent>,
+) {
+    match parent {
+        Some(parent) => parent.config_changed().await,
+        None => tokio::select! {
+            () = watch.changed() => {}
+            () = until_valid(request), if is_invalid => {}
+        },
+    }
+}
+
+/// Waits for the next event. Meanwhile, watches the memory use and publishes the `$SYS` topics, according to the
+/// current configuration.
+async fn next_event(
+    broker: &mut Broker,
+    config_changed: impl Future<Output = ()>,
     signals: &mut Signals,
 ) -> Event {
     let Admin {
@@ -95,8 +117,7 @@ async fn next_event(
             SignalRequest::Reload => Event::Reload(None),
             SignalRequest::Stop => Event::Stop,
         },
-        () = watch.changed() => Event::Reload(None),
-        () = until_valid(request), if is_invalid => Event::Reload(None),
+        () = config_changed => Event::Reload(None),
         error = cluster.wait_until_removed() => Event::Removed(error),
         () = cluster.wait_for_failback(router), if broker.loaded.is_failover => Event::Stop,
         Some(reply) = broker.reloads.recv() => Event::Reload(Some(reply)),

@@ -3,22 +3,28 @@
 use super::broker::{Broker, READY_STATUS};
 use crate::admin::{Admin, ReloadRequest, Reloaded};
 use crate::bridges;
-use crate::config::{Config, InvalidConfig, LoadedConfig, SettingChange};
+use crate::config::{Config, LoadedConfig, SettingChange};
 
 /// Applies a new configuration, and sends the result to the requester, if there is one. If the configuration is invalid
 /// or cannot be applied, the current one stays in effect. Returns whether the new configuration was accepted.
 pub async fn reload(
     broker: &mut Broker,
-    wanted: Result<LoadedConfig, InvalidConfig>,
+    wanted: Result<LoadedConfig, String>,
     reply: Option<ReloadRequest>,
 ) -> bool {
     broker.supervisor.notify_reloading();
     // Log rotation also sends SIGHUP, and needs the file to be reopened even if the reload fails.
     broker.log.reopen();
+    let failover = broker.failover.as_ref().inspect(|it| it.reopen_logs());
+    let configure_instances = failover.zip(wanted.as_ref().ok());
+    let configure_instances = configure_instances.map(|(it, wanted)| it.stage_config(wanted));
     let outcome = apply(wanted, &broker.loaded, &broker.admin).await;
     let outcome = outcome.map(|(loaded, reloaded)| {
         broker.log.set_level(loaded.config.logging.level);
         report(&loaded, &reloaded);
+        if let Some(configure) = configure_instances {
+            configure();
+        }
         broker.admin.cluster.publish_file_digests(&loaded.config);
         // Log repeated incidents again, so that operators see whether the change fixed them.
         let dispatch = broker.admin.dispatch.borrow();
@@ -46,12 +52,12 @@ pub async fn reload(
 }
 
 async fn apply(
-    new_configuration: Result<LoadedConfig, InvalidConfig>,
+    new_configuration: Result<LoadedConfig, String>,
     current: &LoadedConfig,
     admin: &Admin,
 ) -> Result<(LoadedConfig, Reloaded), String> {
     let (listeners, bridges) = (&admin.listeners, &admin.bridges);
-    let loaded = new_configuration.map_err(|invalid| invalid.to_string())?;
+    let loaded = new_configuration?;
     if loaded.is_blank() && !current.is_blank() {
         return Err(format!(
             "{} is empty, probably because saving it failed; the default settings could grant access to more \

@@ -1,11 +1,14 @@
 //! Shutdown of the broker.
 
+use std::future::pending;
 use std::time::Duration;
 
 use dunlin_codec::ReasonCode;
+use dunlin_router::Router;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::broker::Broker;
+use crate::admin::Admin;
 use crate::clients::drain;
 use crate::process::signals::Signals;
 
@@ -14,12 +17,18 @@ const SHUTDOWN_REASON: &str = "the server is shutting down";
 
 /// Minimum time that the last write to disk gets at shutdown.
 const FINAL_COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum time for all connections to release their sessions before these move to another process.
+const DETACH_TIMEOUT: Duration = Duration::from_secs(2);
+/// Minimum time that clients get to close their connections after their sessions have moved.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Stops the broker: disconnects all clients within `drain_timeout` and writes pending changes. A second signal ends
-/// the process without waiting for clients.
+/// Stops the broker: disconnects all clients within `drain_timeout` and writes pending changes. A node of a cluster
+/// moves its persistent sessions to another process first, if it can. A second signal ends the process without waiting
+/// for clients.
 pub async fn shut_down(mut broker: Broker, signals: &mut Signals) {
     let admin = broker.admin.clone();
-    let drain_timeout = broker.loaded.config.drain_timeout;
+    let config = &broker.loaded.config;
+    let drain_timeout = config.drain_timeout;
     let mut deadline = Instant::now() + drain_timeout;
     let before = admin.admissions.connections();
     tracing::info!(connections = before, ?drain_timeout, "stopping");
@@ -27,34 +36,45 @@ pub async fn shut_down(mut broker: Broker, signals: &mut Signals) {
     admin.is_stopping.set(true);
     admin.listeners.borrow_mut().close_all();
     admin.bridges.borrow_mut().stop();
-    let drained = async {
-        // Stop the bridges first, because they need the broker to complete messages in flight. They get half of the
-        // time, and clients the other half.
-        let _ = timeout(
-            drain_timeout / 2,
-            wait_until(|| admin.bridges.borrow().are_stopped()),
-        )
-        .await;
+    let stopped = async {
+        let prepare = async { broker.failover.as_ref()?.prepare_stop(config).await };
+        let drained = timeout_at(deadline, drain_clean_sessions(&admin, drain_timeout));
+        let (prepared, _) = tokio::join!(prepare, drained);
         let reason = if admin.cluster.has_live_peers() {
-            let mut sessions = admin.router.list_sessions(usize::MAX);
-            sessions.retain(|session| session.is_connected());
-            drain::disconnect_gradually(&sessions, SHUTDOWN_REASON, drain_timeout / 2, || true)
-                .await;
             ReasonCode::UseAnotherServer
         } else {
             ReasonCode::ServerShuttingDown
         };
-        admin.router.shut_down(reason, SHUTDOWN_REASON);
-        wait_until(|| admin.admissions.connections() == 0).await;
+        let mut deadline = deadline;
+        if let (Some(prepared), Some(failover), Some(gate)) =
+            (prepared, &broker.failover, &broker.gate)
+        {
+            gate.set_moving(true);
+            admin.router.shut_down(reason, SHUTDOWN_REASON);
+            // If a connection is slower, its session moves like after a crash, with all acknowledged changes.
+            let _ = timeout(DETACH_TIMEOUT, wait_until_detached(&admin.router)).await;
+            failover.move_sessions(prepared).await;
+            gate.set_moving(false);
+            deadline = deadline.max(Instant::now() + CLOSE_TIMEOUT);
+        } else {
+            admin.router.shut_down(reason, SHUTDOWN_REASON);
+        }
+        let _ = timeout_at(deadline, wait_until(|| admin.admissions.connections() == 0)).await;
+    };
+    let second_signal = async {
+        // A failover instance can get one signal from the service manager, and another one from its node.
+        if broker.loaded.is_failover {
+            pending::<()>().await;
+        }
+        signals.wait_for_stop().await;
     };
     tokio::select! {
-        _ = timeout_at(deadline, drained) => {}
-        () = signals.wait_for_stop() => {
+        () = stopped => {}
+        () = second_signal => {
             tracing::warn!("received another signal while stopping, stopping without waiting for clients");
             deadline = Instant::now();
         }
     }
-    admin.cluster.fail_back(&admin.router).await;
     admin.cluster.stop().await;
     admin.dispatch.borrow().counters().incidents().summarize();
     let remaining = admin.admissions.connections();
@@ -75,7 +95,31 @@ pub async fn shut_down(mut broker: Broker, signals: &mut Signals) {
     }
 }
 
-async fn wait_until(done: impl Fn() -> bool) {
+/// Stops the bridges, and sends clients with clean sessions to other nodes gradually. Clients with persistent sessions
+/// stay, because no other node can serve them yet.
+async fn drain_clean_sessions(admin: &Admin, drain_timeout: Duration) {
+    // Stop the bridges first, because they need the broker to complete messages in flight. They get half of the time,
+    // and clients the other half.
+    let stopped = wait_until(|| admin.bridges.borrow().are_stopped());
+    let _ = timeout(drain_timeout / 2, stopped).await;
+    if admin.cluster.has_live_peers() {
+        let mut sessions = admin.router.list_sessions(usize::MAX);
+        sessions.retain(|session| session.is_connected() && !session.is_persistent());
+        drain::disconnect_gradually(&sessions, SHUTDOWN_REASON, drain_timeout / 2, || true).await;
+    }
+}
+
+/// Waits until no connection is attached to a session.
+async fn wait_until_detached(router: &Router) {
+    let mut sessions = router.list_sessions(usize::MAX);
+    wait_until(|| {
+        sessions.retain(|session| session.is_connected());
+        sessions.is_empty()
+    })
+    .await;
+}
+
+async fn wait_until(mut done: impl FnMut() -> bool) {
     while !done() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }

@@ -7,19 +7,22 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use dunlin_connection::{Admissions, PreAuthenticated, Traces};
+use dunlin_connection::{Admissions, PreAuthenticated, SessionLocator, Traces};
 use dunlin_metrics::{Registry, WorkerCounters};
 use dunlin_net::{AcceptedConnection, ByteStream};
 use dunlin_router::{Dispatch, Router};
+use dunlin_store::Preload;
 use dunlin_time::Clock;
 use tokio::sync::mpsc;
 use tokio::task::spawn_local;
+use tokio::time::timeout;
 
 use super::broker::{Broker, READY_STATUS};
+use super::client_gate::ClientGate;
 use crate::admin::{self, ActiveConfig, Admin, AdminTokens, LiveStats, MqttEndpoint, Startup};
 use crate::bridges::{self, Bridges};
 use crate::clients::bans;
-use crate::cluster::{self, Cluster};
+use crate::cluster::{self, Cluster, Failover};
 use crate::config::{self, Config, ConfigRequest, LoadedConfig};
 use crate::housekeeping::system_topics::SystemTopics;
 use crate::internal_connections::ConnectorFactory;
@@ -39,6 +42,10 @@ use crate::{housekeeping, mosquitto, version, wiring};
 /// Maximum number of reload requests from the API that are queued.
 const MAX_QUEUED_RELOADS: usize = 4;
 
+/// Time for which the clients of a starting node wait for the cluster. Afterwards, they are refused, so that they can try
+/// another node.
+const CLUSTER_WAIT: Duration = Duration::from_secs(4);
+
 /// Parts of the broker that run before it opens bridges and listeners.
 struct Core {
     storage: Storage,
@@ -48,6 +55,7 @@ struct Core {
     clock: Clock,
     router: Arc<Router>,
     cluster: Cluster,
+    gate: Option<Arc<ClientGate>>,
     workers: Workers,
     heartbeats: Vec<Heartbeat>,
     /// Counters of the main thread.
@@ -57,7 +65,7 @@ struct Core {
     traces: Arc<Traces>,
 }
 
-/// Starts a broker with this configuration.
+/// Starts a broker with this configuration. `preload` is the part of the store that was already read.
 ///
 /// # Errors
 /// The configuration cannot be applied, or the system refused a resource. The error message names the cause and the
@@ -68,6 +76,7 @@ pub async fn start(
     log: LogHandle,
     supervisor: Rc<Supervisor>,
     inherited: InheritedSockets,
+    preload: Preload,
 ) -> Result<Broker, String> {
     cluster::prepare_data_dir(&mut loaded.config)?;
     let config = &loaded.config;
@@ -82,12 +91,14 @@ pub async fn start(
         clock,
         router,
         cluster,
+        gate,
         workers,
         heartbeats,
         counters,
         dispatch,
         traces,
-    } = start_core(&loaded, &startup).await?;
+    } = start_core(&loaded, &startup, preload).await?;
+    let failover = Failover::start(&cluster, &router, &loaded);
     let limits = AcceptLimits::from_config(config);
     let admissions = Admissions::new(limits.admission);
     if let Some(path) = bans::restore(config, &admissions) {
@@ -119,16 +130,36 @@ pub async fn start(
     let prepared = bridges::prepare(config, &plugins, listeners.generation() + 1)?;
     let starting = remote_systems.apply(config, &plugins, prepared);
     remote_systems.end_orphaned_sessions(config);
-    cluster.wait_until_ready(&loaded).await?;
-    // Bridges must be subscribed before clients can publish, or they would miss messages.
-    starting.wait_until_subscribed().await;
+    let mut ready = Box::pin(async {
+        cluster.wait_until_ready(&loaded).await?;
+        // Bridges must be subscribed before clients can publish, or they would miss messages.
+        starting.wait_until_subscribed().await;
+        Ok::<_, String>(())
+    });
+    let mut is_ready = timeout(CLUSTER_WAIT, &mut ready)
+        .await
+        .ok()
+        .transpose()?
+        .is_some();
+    // Only a node that still waits for its cluster opens its listeners early, to refuse clients.
+    if !is_ready && cluster.not_ready_reason().is_none() {
+        (&mut ready).await?;
+        is_ready = true;
+    }
     // Write the PID file before the listeners are logged, because scripts wait for these log lines and expect the file
     // to exist.
     let pid_file = config.pid_file.as_deref().and_then(PidFile::write);
     listeners.apply(staged, plugins)?;
     listeners.log_anonymous(config);
+    if !is_ready {
+        (&mut ready).await?;
+    }
+    drop(ready);
+    if let Some(gate) = &gate {
+        gate.open();
+    }
     let listeners = Rc::new(RefCell::new(listeners));
-    let accept = accept_from_nodes(listeners.clone(), startup.clone());
+    let accept = accept_from_nodes(listeners.clone(), startup.clone(), failover.clone());
     cluster.serve_nodes(&router, &dispatch, &node_connectors, config, accept);
     cluster.publish_file_digests(config);
     let (sender, reloads) = mpsc::channel(MAX_QUEUED_RELOADS);
@@ -162,6 +193,8 @@ pub async fn start(
     Ok(Broker {
         admin,
         loaded,
+        failover,
+        gate,
         log,
         clock,
         supervisor,
@@ -174,14 +207,18 @@ pub async fn start(
 }
 
 /// Reads the store, joins the cluster and starts the worker threads.
-async fn start_core(loaded: &LoadedConfig, startup: &Startup) -> Result<Core, String> {
+async fn start_core(
+    loaded: &LoadedConfig,
+    startup: &Startup,
+    preload: Preload,
+) -> Result<Core, String> {
     let metrics = Arc::new(Registry::default());
     let Restored {
         storage,
         clock,
         router,
         duration: recovery_time,
-    } = restore(&loaded.config, &metrics, startup.progress()).await?;
+    } = restore(loaded, &metrics, startup.progress(), preload).await?;
     warn_unused_store(loaded, &router);
     let cannot_write = |error| format!("cannot start the threads that write to data_dir: {error}");
     let mut store_threads = storage.start_writer().map_err(cannot_write)?;
@@ -189,10 +226,11 @@ async fn start_core(loaded: &LoadedConfig, startup: &Startup) -> Result<Core, St
     cluster.start_replication(&storage, loaded)?;
     store_threads.start_compaction().map_err(cannot_write)?;
     let traces = Arc::default();
-    let (workers, heartbeats) =
-        Workers::start(&router, clock, &metrics, cluster.sessions(), &traces)
-            .await
-            .map_err(|error| format!("cannot start the workers: {error}"))?;
+    let gate = cluster.sessions().map(ClientGate::new);
+    let locator = gate.clone().map(|gate| gate as Arc<dyn SessionLocator>);
+    let (workers, heartbeats) = Workers::start(&router, clock, &metrics, locator, &traces)
+        .await
+        .map_err(|error| format!("cannot start the workers: {error}"))?;
     let counters = metrics.register_thread();
     let dispatch = Rc::new(RefCell::new(router.dispatch(None, counters.clone())));
     Ok(Core {
@@ -202,6 +240,7 @@ async fn start_core(loaded: &LoadedConfig, startup: &Startup) -> Result<Core, St
         clock,
         router,
         cluster,
+        gate,
         workers,
         heartbeats,
         counters,
@@ -210,14 +249,19 @@ async fn start_core(loaded: &LoadedConfig, startup: &Startup) -> Result<Core, St
     })
 }
 
-/// Returns a function that serves the API requests and relayed clients of other nodes.
+/// Returns a function that serves the API requests, relayed clients and handovers of other nodes.
 fn accept_from_nodes(
     listeners: Rc<RefCell<Listeners>>,
     startup: Rc<Startup>,
+    failover: Option<Rc<Failover>>,
 ) -> impl Fn(Box<dyn ByteStream>, PreAuthenticated) -> Result<(), String> + 'static {
     move |stream, client| {
         if admin::is_api_request(&client) {
             spawn_local(admin::serve_node(stream, client, startup.clone()));
+            return Ok(());
+        }
+        if let Some(failover) = failover.as_ref().filter(|it| it.is_handover(&client)) {
+            spawn_local(failover.clone().take_over(stream));
             return Ok(());
         }
         let accepted = AcceptedConnection::from_stream(stream);

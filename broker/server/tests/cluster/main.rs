@@ -5,6 +5,7 @@ mod api;
 #[allow(dead_code, reason = "every test binary uses its part of it")]
 mod daemon;
 mod error_messages;
+mod failover;
 mod failures;
 #[path = "../support/families.rs"]
 mod families;

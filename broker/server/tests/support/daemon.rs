@@ -149,6 +149,10 @@ impl Daemon {
 
     fn read_start_line(&mut self) -> String {
         let line = self.next_line("it is ready");
+        // The failover instances of a node write to the same log.
+        if line.contains(" failover_instance=") {
+            return String::new();
+        }
         if let Some(address) = after(&line, "listening address=\"") {
             self.listeners.push(address.parse().expect("an address"));
         }

@@ -41,6 +41,13 @@ pub struct OrphanedStore {
     pub is_owner_removed: bool,
 }
 
+impl OrphanedStore {
+    /// Returns the name of the failover instance that serves this store on the node named `parent`.
+    pub fn instance_name(&self, parent: &str) -> String {
+        format!("{} beside {parent}", self.name)
+    }
+}
+
 impl Node {
     /// Returns session stores whose owner is down or was removed, or whose failover by this node
     /// was interrupted, and whose replica is on this node. `data` is this node's data directory.
@@ -98,7 +105,7 @@ impl Node {
         let own = view.state.member(self.id()).map_err(io::Error::other)?;
         let node = NodeInfo {
             id: new_node_id()?,
-            name: format!("{} beside {}", store_to_serve.name, own.node.name),
+            name: store_to_serve.instance_name(&own.node.name),
             addresses: Vec::new(),
             zone: own.node.zone.clone(),
             versions: Versions::SUPPORTED,

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use dunlin_log::{Directory, Disk, LogReplica};
 use dunlin_meta::StoreId;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
-use tokio::time::sleep;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
 
 use super::frame::{Extent, ReplicationRequest, ReplicationResponse, read_frame, write_frame};
 
@@ -17,12 +18,20 @@ use super::frame::{Extent, ReplicationRequest, ReplicationResponse, read_frame, 
 pub const REPLICATION_LISTENER: &str = "$copy";
 
 /// Returns the directory for the replica of a session store, below the data directory.
-pub(crate) fn replica_directory(data: &Path, store: StoreId) -> PathBuf {
+pub fn replica_directory(data: &Path, store: StoreId) -> PathBuf {
     data.join("copies").join(store.to_string())
 }
 
 /// Maximum time to wait until an earlier replication stream has ended and released its replica.
 const PREVIOUS_STREAM_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Wakes the tasks that write replicas when a replica has become the data directory of a failover instance.
+static REPLICA_MOVED: Notify = Notify::const_new();
+
+/// Makes the task that writes a moved replica release it at once, instead of at its next check.
+pub(crate) fn notify_replica_moved() {
+    REPLICA_MOVED.notify_waiters();
+}
 
 /// Receives another node's log over a stream and writes it to disk, until the stream ends or a
 /// failover instance uses the replica. Blocks on disk access, so run it on its own thread.
@@ -55,7 +64,7 @@ pub async fn receive_replica(
     });
     let taken_over = async {
         while replica.get().is_none_or(|path| path.exists()) {
-            sleep(PREVIOUS_STREAM_TIMEOUT / 20).await;
+            let _ = timeout(PREVIOUS_STREAM_TIMEOUT / 20, REPLICA_MOVED.notified()).await;
         }
     };
     tokio::select! {

@@ -1,0 +1,36 @@
+//! Messages between a node and a failover instance, its child process.
+//!
+//! The standard input of the instance is a unix socket, on which each message is a line of JSON. Both processes run
+//! the same program file, so the format has no version.
+
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+/// First message to a failover instance. A [`ToInstance::Config`] follows.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct InstanceStart {
+    /// Name of the instance in the cluster and in its log lines.
+    pub name: String,
+    /// Number that no other running instance of the node has. It selects the UDP port.
+    pub number: u16,
+    /// Whether another node still serves the sessions. The instance then only reads the replica, until it gets
+    /// [`ToInstance::TakeOver`].
+    pub is_standby: bool,
+}
+
+/// Message from a node to its failover instance.
+#[derive(Debug, Deserialize, Serialize)]
+pub enum ToInstance {
+    /// The node has accepted a configuration. A snapshot of this size follows the line.
+    Config { bytes: usize },
+    /// The log file may have been rotated.
+    ReopenLog,
+    /// Memory use of the node and its other instances, which share `limits.memory` with this instance.
+    OtherMemory { bytes: u64 },
+    /// The instance owns the sessions now, and the replica has become this data directory.
+    TakeOver { data_dir: PathBuf },
+}
+
+/// Byte that a standby instance sends to its node when it has loaded the replica.
+pub const LOADED: u8 = b'L';

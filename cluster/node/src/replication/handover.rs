@@ -1,0 +1,309 @@
+//! Handover of a session store when its owner stops on purpose.
+//!
+//! ```text
+//!  owner                                        follower
+//!  serves clients ────────── Prepare ─────────▶ starts a failover instance, which loads and follows the replica
+//!                 ◀───────── Prepared ─────────
+//!  detaches its clients, is marked as down,
+//!  commits its log ───────── TakeOver ────────▶ proposes `StartFailover`: the instance owns the store
+//!  disconnects clients ◀──── Moved ────────────
+//! ```
+//!
+//! To the metadata log, a handover is a stop followed by an immediate failover. If any step fails, the owner has simply
+//! stopped, and its sessions wait until it returns or `cluster.takeover` has passed.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use dunlin_connection::PreAuthenticated;
+use dunlin_meta::{Incarnation, Member, MemberStatus, NodeId, StoreId, wire_enum};
+use dunlin_peer::LinkStream;
+use dunlin_router::Router;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::time::{sleep, timeout};
+
+use super::failover::{OrphanedStore, failover_directories};
+use super::frame::{read_frame, write_frame};
+use super::receive::{notify_replica_moved, replica_directory};
+use crate::metadata::failover_record::FailoverRecord;
+use crate::metadata::view::ClusterView;
+use crate::node::Node;
+use crate::serving::relay::send_description;
+
+/// Listener name of streams over which a stopping node hands its session store over.
+pub const HANDOVER_LISTENER: &str = "$handover";
+
+/// Cluster version that introduces handovers.
+const HANDOVER_VERSION: u16 = 2;
+/// Maximum time for the last changes of the owner to reach the replica.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum time for the follower to make its failover instance the owner.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Interval at which the owner checks whether it has been marked as down.
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// Frame from the stopping owner of a session store to its follower.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum HandoverRequest {
+    /// Requests a failover instance that loads the replica of the store.
+    Prepare { store: StoreId },
+    /// Reports that the owner is down and that the replica is complete.
+    TakeOver {},
+}
+
+/// Frame from the follower to the stopping owner.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum HandoverResponse {
+    /// The failover instance has loaded the replica.
+    Prepared {},
+    /// The failover instance owns the store, in this incarnation.
+    Moved { incarnation: Incarnation },
+    /// The follower has given up the handover.
+    Refused { reason: String },
+}
+
+wire_enum! {
+    HandoverRequest {
+        1 Prepare { store } since 2
+        2 TakeOver {} since 2
+    }
+    HandoverResponse {
+        1 Prepared {} since 2
+        2 Moved { incarnation } since 2
+        3 Refused { reason } since 2
+    }
+}
+
+/// Reason why a node cannot hand over its session store now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HandoverObstacle {
+    /// The store has no persistent sessions.
+    NoSessions,
+    /// The store has no complete replica. A new one may be complete within moments.
+    NoReplica,
+    /// Too few other nodes are ready, but one is starting.
+    NodeStarting,
+    /// A handover is impossible for this reason.
+    Impossible(&'static str),
+}
+
+/// Returns the session store of the node `me` and the follower that can take the store over. `is_connected` returns
+/// whether there is a link to a node.
+///
+/// # Errors
+/// The handover is unnecessary, or the cluster could not serve and replicate the sessions without this machine.
+pub fn handover_target(
+    view: &ClusterView,
+    me: NodeId,
+    is_connected: impl Fn(NodeId) -> bool,
+) -> Result<(StoreId, NodeId), HandoverObstacle> {
+    use HandoverObstacle::{Impossible, NoReplica, NoSessions, NodeStarting};
+    let state = &view.state;
+    let is_ready = |member: &&Member| member.status == MemberStatus::Ready;
+    let own = state.member(me).ok().filter(is_ready);
+    let own = own.filter(|_| view.is_up);
+    let store = own.ok_or(Impossible("this node is not ready"))?.store;
+    if !state.sessions().any(|(_, session)| session.store == store) {
+        return Err(NoSessions);
+    }
+    if state.version() < HANDOVER_VERSION {
+        return Err(Impossible("not all nodes are updated yet"));
+    }
+    let machine = state.failover_parent(me).unwrap_or(me);
+    let is_other = |node| node != machine && state.failover_parent(node).is_none();
+    let others = state.members();
+    let others = others.filter(|member| is_other(member.node.id) && is_connected(member.node.id));
+    let (ready, starting): (Vec<_>, Vec<_>) = others.partition(is_ready);
+    let are_enough = |members: &[&Member]| {
+        let voters = members
+            .iter()
+            .filter(|it| view.voters.contains(&it.node.id));
+        members.len() >= 2 && 2 * voters.count() > view.voters.len()
+    };
+    if !are_enough(&ready) {
+        return Err(if are_enough(&[ready, starting].concat()) {
+            NodeStarting
+        } else {
+            Impossible("too few other nodes are up")
+        });
+    }
+    let follower = state.store(store).and_then(|store| store.follower);
+    let follower = follower.filter(|follower| ready.iter().any(|it| it.node.id == *follower));
+    Ok((store, follower.ok_or(NoReplica)?))
+}
+
+/// Handover as seen by the stopping owner of the store, after the follower has loaded the replica.
+pub struct OutgoingHandover {
+    store: StoreId,
+    stream: LinkStream,
+}
+
+impl OutgoingHandover {
+    /// Asks the follower to load the replica of this node's store, and waits until it has done so. Dropping the future
+    /// or its result cancels the handover.
+    ///
+    /// # Errors
+    /// The follower refuses, or the link to it fails.
+    pub async fn prepare(node: &Node, store: StoreId, follower: NodeId) -> io::Result<Self> {
+        let client = PreAuthenticated {
+            listener: HANDOVER_LISTENER.into(),
+            ..PreAuthenticated::default()
+        };
+        let stream = send_description(node.open_stream(follower).await?, &client).await?;
+        let mut handover = OutgoingHandover { store, stream };
+        match handover
+            .request(&HandoverRequest::Prepare { store })
+            .await?
+        {
+            HandoverResponse::Prepared {} => Ok(handover),
+            _ => Err(io::ErrorKind::InvalidData.into()),
+        }
+    }
+
+    /// Marks this node as down and moves its store to the follower's failover instance. No client may be attached to
+    /// a session any more. Takes at most five seconds.
+    ///
+    /// # Errors
+    /// The store has not moved, or the result is unknown. This node is stopping in any case.
+    pub async fn complete(mut self, node: &Node, router: &Router) -> io::Result<FailoverRecord> {
+        node.start_shutdown();
+        while node.view().await.is_some() {
+            sleep(POLL_INTERVAL).await;
+        }
+        // Acknowledgements on listeners with a lower durability have not waited for the replica.
+        let committed = router.wait_for_commit(router.last_recorded());
+        let timed_out = |_| io::Error::other("the node with the replica did not respond in time");
+        timeout(COMMIT_TIMEOUT, committed)
+            .await
+            .map_err(timed_out)?;
+        let moved = timeout(MOVE_TIMEOUT, self.request(&HandoverRequest::TakeOver {})).await;
+        match moved.map_err(timed_out)?? {
+            HandoverResponse::Moved { incarnation } => Ok(FailoverRecord {
+                store: self.store,
+                since: incarnation,
+            }),
+            _ => Err(io::ErrorKind::InvalidData.into()),
+        }
+    }
+
+    async fn request(&mut self, request: &HandoverRequest) -> io::Result<HandoverResponse> {
+        write_frame(&mut self.stream, request).await?;
+        self.stream.flush().await?;
+        match read_frame(&mut self.stream).await? {
+            HandoverResponse::Refused { reason } => Err(io::Error::other(reason)),
+            response => Ok(response),
+        }
+    }
+}
+
+/// Handover as seen by the follower. `S` is the stream from the stopping owner.
+pub struct IncomingHandover<S>(pub S);
+
+impl<S: AsyncRead + AsyncWrite + Unpin> IncomingHandover<S> {
+    /// Reads the owner's request, and returns the store to take over.
+    ///
+    /// # Errors
+    /// The stream has ended, or this node is not the follower of the store.
+    pub async fn receive(&mut self, node: &Node) -> io::Result<OrphanedStore> {
+        let HandoverRequest::Prepare { store } = read_frame(&mut self.0).await? else {
+            return Err(io::ErrorKind::InvalidData.into());
+        };
+        let view = node.view().await.ok_or(io::ErrorKind::NotConnected)?;
+        let record = view.state.store(store);
+        let record = record.filter(|record| record.follower == Some(node.id()));
+        let record = record.ok_or_else(|| io::Error::other("this node has no complete replica"))?;
+        let preferred = view.state.preferred_owner(store);
+        Ok(OrphanedStore {
+            store,
+            owner: record.owner,
+            name: preferred.map_or_else(|| store.to_string(), |owner| owner.node.name.clone()),
+            is_owner_removed: false,
+        })
+    }
+
+    /// Awaits `loaded`, reports to the owner that the replica is loaded, and waits until the owner has stopped serving.
+    ///
+    /// # Errors
+    /// Loading has failed, or the owner has cancelled the handover.
+    pub async fn stand_by(
+        &mut self,
+        loaded: impl Future<Output = io::Result<()>>,
+    ) -> io::Result<()> {
+        let cancelled = || io::Error::other("the stopping node has cancelled the handover");
+        tokio::select! {
+            biased;
+            _ = read_frame::<HandoverRequest>(&mut self.0) => return Err(cancelled()),
+            loaded = loaded => loaded?,
+        }
+        self.respond(&HandoverResponse::Prepared {}).await;
+        match read_frame(&mut self.0).await {
+            Ok(HandoverRequest::TakeOver {}) => Ok(()),
+            _ => Err(cancelled()),
+        }
+    }
+
+    /// Tells the owner that its store has moved.
+    pub async fn confirm(&mut self, node: &Node, store: StoreId) {
+        // If another node has proposed the failover, this node may not have applied the entry yet.
+        let moved = async {
+            loop {
+                let state = node.view().await?.state;
+                let record = state.store(store)?;
+                if state.failover_parent(record.owner) == Some(node.id()) {
+                    return Some(record.incarnation);
+                }
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        if let Ok(Some(incarnation)) = timeout(MOVE_TIMEOUT, moved).await {
+            self.respond(&HandoverResponse::Moved { incarnation }).await;
+        }
+    }
+
+    /// Tells the owner why this node gives up the handover.
+    pub async fn refuse(&mut self, reason: String) {
+        self.respond(&HandoverResponse::Refused { reason }).await;
+    }
+
+    async fn respond(&mut self, response: &HandoverResponse) {
+        // If the stream has ended, the owner stops without the response.
+        let _ = write_frame(&mut self.0, response).await;
+        let _ = self.0.flush().await;
+    }
+}
+
+/// Moves the replica of a store to the data directory of its failover instance after [`Node::prepare_failover`], and
+/// returns this directory. `data` is this node's data directory.
+///
+/// # Errors
+/// Returns an error if the disk fails, or if the replica was not prepared.
+pub fn move_replica(data: &Path, store: StoreId) -> io::Result<PathBuf> {
+    let identity = dunlin_peer::Identity::load(&replica_directory(data, store).join("cluster"))?;
+    let name = identity.ok_or(io::ErrorKind::NotFound)?.node().to_string();
+    let mut directories = failover_directories(data)?.into_iter();
+    notify_replica_moved();
+    let moved = directories.find(|directory| directory.ends_with(&name));
+    moved.ok_or(io::ErrorKind::NotFound.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::formats::golden::expect_kinds;
+
+    #[test]
+    fn handover_frames_have_the_bytes_of_version_2() {
+        let store = StoreId::new(2).expect("not 0");
+        expect_kinds(&[
+            (HandoverRequest::Prepare { store }, "01 02"),
+            (HandoverRequest::TakeOver {}, "02"),
+        ]);
+        let (incarnation, reason) = (Incarnation(200), "no".to_owned());
+        expect_kinds(&[
+            (HandoverResponse::Prepared {}, "01"),
+            (HandoverResponse::Moved { incarnation }, "02 c8 01"),
+            (HandoverResponse::Refused { reason }, "03 'no'"),
+        ]);
+    }
+}
