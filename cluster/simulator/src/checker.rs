@@ -171,6 +171,11 @@ impl Checker {
         self.sessions[index].subscriptions.remove(filter);
     }
 
+    /// Records UNSUBACK. Other nodes may have routed messages for the subscription until then.
+    pub fn unsubscribed(&mut self, index: SessionIndex, filter: &'static str) {
+        self.changed(index, filter);
+    }
+
     /// Records a published message and returns its number.
     pub fn publishing(
         &mut self,

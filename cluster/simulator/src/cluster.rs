@@ -1,32 +1,29 @@
 //! The simulated machines with their nodes, and the simulated time.
 
+mod faults;
+mod health;
+mod machine;
+
 use std::collections::BTreeMap;
-use std::io;
 use std::num::NonZeroU64;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-use dunlin_log::{FaultyDisk, MemoryDisk, is_simulated_fault};
-use dunlin_meta::{
-    ClusterState, Command, Member, MemberStatus, NodeId, NodeInfo, TokenHash, UnixTime, Versions,
-};
-use dunlin_node::ProposeError;
+use dunlin_log::{FaultyDisk, MemoryDisk};
+use dunlin_meta::{ClusterState, Command, Member, NodeId, NodeInfo, TokenHash, UnixTime, Versions};
 
 use crate::bug::Bug;
-use crate::incidents::{IncidentKind, Incidents, MachineIndex};
+use crate::incidents::{Incidents, MachineIndex};
 use crate::network::{Network, NetworkConditions};
 use crate::process::{Disks, Process, ProcessOptions};
 use crate::rng::Rng;
 use crate::time::SimTime;
 use crate::violation::{Violation, ViolationKind};
+use machine::{Machine, Membership};
 
 /// Each process that is not suspended runs at least once in this interval, even if it has received nothing.
 const TICK: Duration = Duration::from_millis(100);
-
-/// Free space below which a write to the session store may fail, which ends the process.
-const NEARLY_FULL_BYTES: u64 = 1 << 20;
 
 /// Hash of the join token with which machines join the cluster.
 const TOKEN: TokenHash = TokenHash([7; 32]);
@@ -47,50 +44,6 @@ pub struct Cluster {
     /// Cluster states by index of the Raft log. All nodes must have the same state at the same index.
     history: BTreeMap<u64, ClusterState>,
     pub verbose: bool,
-}
-
-/// A machine that can run a node.
-pub struct Machine {
-    pub info: NodeInfo,
-    disks: Disks,
-    /// Content of the node's session store when its process last started, for [`Bug::StaleStore`].
-    old_store: MemoryDisk,
-    pub process: Option<Process>,
-    /// Whether the process is suspended.
-    pub is_paused: bool,
-    /// Since when the whole machine is suspended, so that its monotonic clock stands still.
-    suspended_since: Option<SimTime>,
-    /// Whether the node was marked as down while its machine was suspended, and has not been marked as up since.
-    pub has_missed_lease_end: bool,
-    /// Whether the node is down according to the newest cluster state on any node.
-    is_marked_down: bool,
-    /// Whether the node has an [`IncidentKind::Fault`].
-    pub has_fault: bool,
-    /// Whether the node has an [`IncidentKind::Outage`].
-    pub has_outage: bool,
-    /// Size of the disk with the node's MQTT sessions while it is full.
-    capacity: Option<u64>,
-    /// Whether the disk with the node's MQTT sessions is stuck, so that no changes are written.
-    pub is_slow: bool,
-    /// Since when the machine has had no fault. `SimTime::MAX` while its disk is stuck or full.
-    pub healthy_since: SimTime,
-    next_tick: SimTime,
-    /// Index of the Raft log at which the node's cluster state was last compared with that of other nodes.
-    compared: u64,
-    /// Whether the machine is a member of the cluster.
-    membership: Membership,
-    /// Members of the cluster when the node joined.
-    members: Vec<NodeInfo>,
-}
-
-enum Membership {
-    NotMember,
-    /// This machine has asked the machine with the given index to add it to the cluster. The future returns the result.
-    Joining(
-        MachineIndex,
-        Pin<Box<dyn Future<Output = Result<(), ProposeError>>>>,
-    ),
-    Member,
 }
 
 impl Cluster {
@@ -270,44 +223,6 @@ impl Cluster {
         }
     }
 
-    /// Kills a node and destroys its MQTT sessions. After a restart, the node continues with the replica on another
-    /// machine, as if that machine had lost power. Returns `false` if the node isn't running or has no replica.
-    pub fn lose_store(&mut self, index: MachineIndex) -> bool {
-        let Some(state) = self.history.values().next_back() else {
-            return false;
-        };
-        let id = self.machines[index].info.id;
-        let store_id = state.member(id).ok().map(|member| member.store);
-        let follower =
-            store_id.and_then(|store_id| Some((store_id, state.store(store_id)?.follower?)));
-        let Some((store_id, follower)) =
-            follower.filter(|_| self.machines[index].process.is_some())
-        else {
-            return false;
-        };
-        let uses_wrong_replica = self.bug == Some(Bug::WrongReplicaUsed);
-        let replicas = self.machines.iter().filter_map(|machine| {
-            let is_match = (machine.info.id == follower) != uses_wrong_replica;
-            let replicas = machine.disks.replicas.lock();
-            Some(
-                replicas
-                    .get(&store_id)
-                    .filter(|_| is_match)?
-                    .after_power_loss(),
-            )
-        });
-        let replica = replicas.collect::<Vec<_>>().pop();
-        self.crash(index, true);
-        self.log(|| {
-            format!("store of node {index} destroyed, continuing with the replica on {follower}")
-        });
-        // If the cluster metadata names a replica that doesn't exist, all sessions are lost, and the checker will
-        // report it.
-        self.machines[index].disks.store =
-            FaultyDisk::with_content(&replica.unwrap_or_default(), self.rng.next());
-        true
-    }
-
     /// Updates the machine's disks and network after its process has ended.
     fn after_exit(&mut self, index: MachineIndex, power_lost: bool) {
         self.resume(index);
@@ -323,117 +238,6 @@ impl Cluster {
         machine.disks.restart(power_lost, || rng.next());
         machine.disks.plant_bug(self.bug);
         self.log(|| format!("node {index} stopped, power lost: {power_lost}"));
-    }
-
-    /// Starts a planned shutdown of the process of a machine.
-    pub fn stop(&mut self, index: MachineIndex) {
-        if let Some(process) = &self.machines[index].process {
-            self.log(|| format!("node {index} shuts down"));
-            process.shut_down();
-            self.machines[index].next_tick = self.now;
-            self.record_fault(index);
-        }
-    }
-
-    /// Suspends the process of a machine. The process neither runs nor receives anything until it is resumed. With
-    /// `stops_clock`, the whole machine is suspended: its monotonic clock stops, and its system clock jumps when it is
-    /// resumed.
-    pub fn pause(&mut self, index: MachineIndex, stops_clock: bool) {
-        let machine = &mut self.machines[index];
-        if machine.is_running() {
-            machine.is_paused = true;
-            self.network.pause(machine.info.id);
-            machine.suspended_since = stops_clock.then_some(self.now);
-            self.record_fault(index);
-            self.log(|| format!("node {index} suspended, clock stopped: {stops_clock}"));
-        }
-    }
-
-    pub fn resume(&mut self, index: MachineIndex) {
-        let machine = &mut self.machines[index];
-        if std::mem::take(&mut machine.is_paused) {
-            machine.update_health(self.now);
-            if let Some(since) = machine.suspended_since.take()
-                && let Some(process) = &mut machine.process
-            {
-                process.skip_time(self.now - since);
-                if self.bug != Some(Bug::SystemClockStops) {
-                    process.step_system_clock(self.now - since);
-                }
-                machine.has_missed_lease_end |= machine.is_marked_down;
-            }
-            self.network.resume(machine.info.id);
-            self.log(|| format!("node {index} resumed"));
-        }
-    }
-
-    /// Sets whether the disk with a node's MQTT sessions is stuck, so that no changes are written.
-    pub fn set_slow(&mut self, index: MachineIndex, is_slow: bool) {
-        let machine = &mut self.machines[index];
-        machine.is_slow = is_slow;
-        machine.update_health(self.now);
-        if is_slow {
-            self.record_fault(index);
-        }
-        self.log(|| format!("disk of node {index} stuck: {is_slow}"));
-    }
-
-    /// Leaves only `free_bytes` on the disk with a node's MQTT sessions, or frees the disk if it is `None`.
-    pub fn set_free_space(&mut self, index: MachineIndex, free_bytes: Option<u64>) {
-        let machine = &mut self.machines[index];
-        machine.capacity = free_bytes.map(|free| machine.disks.store.used_bytes() + free);
-        machine.apply_capacity();
-        machine.update_health(self.now);
-        if free_bytes.is_some() {
-            self.record_fault(index);
-        }
-        self.log(|| format!("free bytes on the disk of node {index}: {free_bytes:?}"));
-    }
-
-    /// Blocks all data that node `from` sends to node `to`, until [`Cluster::heal`] is called.
-    pub fn block(&mut self, from: MachineIndex, to: MachineIndex) {
-        if from != to {
-            self.network
-                .block(self.machines[from].info.id, self.machines[to].info.id);
-            self.connected_since = SimTime::MAX;
-            self.record_fault(from);
-            self.record_fault(to);
-        }
-    }
-
-    pub fn heal(&mut self) {
-        self.log(|| "network repaired".into());
-        self.network.heal();
-        self.connected_since = self.now;
-    }
-
-    /// Breaks the link between two nodes, which then reconnect.
-    pub fn break_link(&mut self, one: MachineIndex, other: MachineIndex) {
-        self.network
-            .break_link(self.machines[one].info.id, self.machines[other].info.id);
-        self.record_fault(one);
-        self.record_fault(other);
-        self.connected_since = self.connected_since.max(self.now);
-    }
-
-    /// Blocks all data that machines on the side `true` send to the other side. Unless the partition `is_one_way`, also
-    /// blocks the opposite direction.
-    pub fn partition(&mut self, sides: &[bool], is_one_way: bool) {
-        self.log(|| {
-            format!("network partitioned: {sides:?}, only from true to false: {is_one_way}")
-        });
-        for from in (0..sides.len()).filter(|from| sides[*from] || !is_one_way) {
-            for to in (0..sides.len()).filter(|to| sides[*to] != sides[from]) {
-                self.block(from, to);
-            }
-        }
-    }
-
-    /// Makes the disk with a node's Raft log fail at one of its next operations, which crashes the process.
-    pub fn crash_at_write(&mut self, index: MachineIndex) {
-        let within = self.rng.below(12);
-        let disk = &self.machines[index].disks.metadata;
-        disk.crash_at(disk.operations() + within);
     }
 
     /// Runs the simulation until `end`.
@@ -469,70 +273,8 @@ impl Cluster {
             }
             self.start_admitted(index)?;
         }
-        for index in 0..self.machines.len() {
-            if self.machines[index].has_fault && self.has_recovered(index) {
-                self.machines[index].has_fault = false;
-                self.incidents.end(index, IncidentKind::Fault, self.now);
-            }
-        }
+        self.end_recovered_faults();
         Ok(true)
-    }
-
-    /// Returns whether no node has a fault or an outage.
-    pub fn is_healthy(&self) -> bool {
-        let mut machines = self.machines.iter();
-        machines.all(|machine| !machine.has_fault && !machine.has_outage)
-    }
-
-    fn record_fault(&mut self, index: MachineIndex) {
-        let machine = &mut self.machines[index];
-        if matches!(machine.membership, Membership::Member) {
-            machine.has_fault = true;
-            self.incidents.begin(index, IncidentKind::Fault, self.now);
-        }
-    }
-
-    /// Returns whether a node serves clients, has a working disk, and has links to all running nodes.
-    fn has_recovered(&self, index: MachineIndex) -> bool {
-        let machine = &self.machines[index];
-        let mut others = self.machines.iter().filter(|it| it.is_running());
-        machine.is_running()
-            && !machine.has_outage
-            && machine.healthy_since != SimTime::MAX
-            && !machine.process.as_ref().is_some_and(Process::is_stopping)
-            && others.all(|other| {
-                let (one, other) = (machine.info.id, other.info.id);
-                one == other || self.network.is_linked(one, other)
-            })
-    }
-
-    /// Records the beginning or end of a node's outage.
-    fn update_outage(&mut self, index: MachineIndex) {
-        let machine = &mut self.machines[index];
-        let may_serve = machine.process.as_ref().is_some_and(Process::may_serve);
-        let has_outage = machine.is_marked_down || !may_serve;
-        if std::mem::replace(&mut machine.has_outage, has_outage) == has_outage {
-            return;
-        }
-        if has_outage {
-            self.incidents.begin(index, IncidentKind::Outage, self.now);
-        } else {
-            self.incidents.end(index, IncidentKind::Outage, self.now);
-        }
-        self.log(|| format!("node {index} has an outage: {has_outage}"));
-    }
-
-    /// Updates which nodes are marked as down, after a node has applied a new entry of the Raft log.
-    fn update_members(&mut self) {
-        for index in 0..self.machines.len() {
-            let machine = &mut self.machines[index];
-            let newest = self.history.values().next_back();
-            if let Some(member) = newest.and_then(|state| state.member(machine.info.id).ok()) {
-                machine.is_marked_down = member.status == MemberStatus::Down;
-                machine.has_missed_lease_end &= machine.is_marked_down;
-                self.update_outage(index);
-            }
-        }
     }
 
     fn run(&mut self, index: MachineIndex) -> Result<(), Violation> {
@@ -617,32 +359,6 @@ impl Drop for Cluster {
         for machine in &self.machines {
             self.network.stop(machine.info.id);
         }
-    }
-}
-
-impl Machine {
-    pub fn is_running(&self) -> bool {
-        self.process.is_some() && !self.is_paused
-    }
-
-    /// Records that a fault of the machine has begun or ended.
-    fn update_health(&mut self, now: SimTime) {
-        let has_disk_fault = self.is_slow || self.capacity.is_some();
-        self.healthy_since = if has_disk_fault { SimTime::MAX } else { now };
-    }
-
-    fn apply_capacity(&self) {
-        self.disks
-            .store
-            .set_capacity(self.capacity.unwrap_or(u64::MAX));
-    }
-
-    /// Returns whether an injected fault explains the error with which the process ends.
-    fn explains(&self, error: &io::Error) -> bool {
-        let free = self
-            .capacity
-            .map(|it| it.saturating_sub(self.disks.store.used_bytes()));
-        is_simulated_fault(error) || free.is_some_and(|free| free < NEARLY_FULL_BYTES)
     }
 }
 

@@ -170,9 +170,8 @@ impl Clients {
                     world.checker.replaced(connection.session);
                 }
             }
-            ClientEvent::Unsubscribed { .. }
-            | ClientEvent::Disconnected(_)
-            | ClientEvent::ProtocolError(_) => {}
+            ClientEvent::Unsubscribed { filter } => world.checker.unsubscribed(session, filter),
+            ClientEvent::Disconnected(_) | ClientEvent::ProtocolError(_) => {}
             ClientEvent::Closed => return Ok(false),
             ClientEvent::Acknowledged { number, accepted } => {
                 if accepted {
@@ -256,6 +255,9 @@ impl Clients {
                 if world.checker.subscribes_to(session, filter) && client.is_idle() {
                     world.checker.unsubscribing(session, filter);
                     client.unsubscribe(now, filter);
+                    world.cluster.log(|| {
+                        format!("session {session} at node {node}: unsubscribing from {filter}")
+                    });
                 }
             }
             4 if is_persistent || world.rng.one_in(4) => {
