@@ -45,6 +45,8 @@ pub struct Checker {
     /// Last time at which at least half of the nodes were down, in a cluster of more than three. Nodes may then serve
     /// clients without having all retained messages.
     many_nodes_down_at: u64,
+    /// Last time at which the disk of a node was full.
+    disk_full_at: u64,
     /// Last time at which a member left the shared subscription. Messages sent to this member may be lost.
     member_left_at: u64,
     /// Members of the shared subscription that have disconnected, while their node still considers them connected.
@@ -152,6 +154,10 @@ impl Checker {
 
     pub fn many_nodes_down(&mut self) {
         self.many_nodes_down_at = self.event_count;
+    }
+
+    pub fn disk_full(&mut self) {
+        self.disk_full_at = self.event_count;
     }
 
     pub fn subscribed(&mut self, index: SessionIndex, filter: &'static str) {
@@ -320,7 +326,12 @@ impl Checker {
             let is_allowed = qos == Qos::ExactlyOnce
                 && changes.any(|(at, filter)| between.contains(at) && matches(filter, topic));
             let newest = *newest;
-            return if is_allowed {
+            // A node with a full disk refuses a message. If the refusal is lost, a persistent session sends the message
+            // again, after newer ones were accepted.
+            let may_be_resent = self.sessions[publisher].is_persistent
+                && self.disk_full_at >= *between.start()
+                && message.acknowledged_at.is_none_or(|at| at > *between.end());
+            return if is_allowed || may_be_resent {
                 Ok(())
             } else {
                 Err(ViolationKind::MessageReordered.because(format!(

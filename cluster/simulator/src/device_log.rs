@@ -95,14 +95,11 @@ impl DeviceLog {
     pub fn taken_over(&self, index: ConnectionIndex) -> Violation {
         let (records, connection) = (&self.0, self.connection(index));
         let mut earlier = records.connections[..index].iter();
-        let abandoned = earlier.rposition(|it| {
-            let is_abandoned = it.end.is_some_and(|end| end.how == Ending::Vanished);
-            it.device == connection.device && !it.is_accepted && is_abandoned
-        });
+        let abandoned = earlier.rposition(|it| it.device == connection.device && !it.is_accepted);
         let description = format!("{} was taken over", records.describe(index));
         match abandoned {
             Some(abandoned) => ViolationKind::AbandonedAttemptTakeover.because(format!(
-                "{description}; the last abandoned attempt is {}",
+                "{description}; the last attempt without CONNACK is {}",
                 records.describe(abandoned)
             )),
             None => ViolationKind::UnexpectedTakeover.because(description),

@@ -17,6 +17,8 @@ pub enum IncidentKind {
     Fault,
     /// The node has no process, has no lease, or is marked as down.
     Outage,
+    /// The disk of the node is full, so the node refuses messages. There is also a fault during this time.
+    FullDisk,
 }
 
 pub struct Incident {

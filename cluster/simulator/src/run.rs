@@ -13,6 +13,7 @@ use crate::checker::Checker;
 use crate::cluster::Cluster;
 use crate::counts::{EventCounts, Trace};
 use crate::device_log::DeviceLog;
+use crate::incidents::IncidentKind;
 use crate::network::NetworkConditions;
 use crate::panics;
 use crate::rng::Rng;
@@ -248,6 +249,15 @@ impl Run {
         // In a cluster of up to three nodes, a single remaining node has no majority and doesn't serve clients.
         if world.max_members > 3 && nodes_down * 2 >= world.max_members {
             world.checker.many_nodes_down();
+        }
+        let now = world.cluster.now;
+        if world
+            .cluster
+            .incidents
+            .during(now, now)
+            .any(|it| it.kind == IncidentKind::FullDisk)
+        {
+            world.checker.disk_full();
         }
         let machines = machines.iter().map(|machine| {
             if machine.is_running() {

@@ -55,9 +55,9 @@ pub enum ViolationKind {
     WillRetainedAfterReconnect,
     /// The will of a connection attempt without CONNACK followed the "online" message of a later connection.
     AbandonedAttemptWill,
-    /// The newest connection of a client was taken over, after the client had abandoned a connection attempt.
+    /// The newest connection of a client was taken over, after an earlier attempt had ended without CONNACK.
     AbandonedAttemptTakeover,
-    /// The newest connection of a client was taken over, although the client had abandoned no connection attempt.
+    /// The newest connection of a client was taken over, although all earlier attempts had received CONNACK.
     UnexpectedTakeover,
 }
 

@@ -1,5 +1,5 @@
-//! Tests that the simulator detects injected bugs: for each bug, there must be a seed that fails with the bug and
-//! passes without it.
+//! Tests that the simulator detects injected bugs: for each bug, there must be a seed that has a violation with
+//! the bug, but not without it.
 //!
 //! ```text
 //! CARGO_PROFILE_DEV_OPT_LEVEL=1 cargo test -p dunlin-simulator --test planted -- --include-ignored --nocapture
@@ -8,7 +8,7 @@
 
 use std::sync::Mutex;
 
-use dunlin_simulator::{Bug, Plan, Violation};
+use dunlin_simulator::{Bug, Plan, Violation, ViolationKind};
 
 /// Maximum number of seeds tried until one detects the injected bug.
 const SEEDS: u64 = 1_000;
@@ -17,13 +17,45 @@ const SEEDS: u64 = 1_000;
 fn find_failing_seed(bug: Bug) -> Option<(u64, Violation)> {
     (0..SEEDS).find_map(|seed| {
         let plan = Plan::new(seed);
-        let bug = Some(bug);
-        let violation = Plan { bug, ..plan }.run().violations.pop()?;
-        plan.run()
-            .violations
-            .is_empty()
+        let with_bug = Plan {
+            bug: Some(bug),
+            ..plan
+        };
+        let mut violations = with_bug.run().violations.into_iter();
+        let violation = violations.find(|it| is_symptom(bug, it.kind))?;
+        let mut without_bug = plan.run().violations.into_iter();
+        without_bug
+            .all(|it| it.kind != violation.kind)
             .then_some((seed, violation))
     })
+}
+
+/// Returns whether a bug is expected to cause this kind of violation. Every bug also changes the timing of a run, which
+/// may reveal an unrelated violation.
+fn is_symptom(bug: Bug, kind: ViolationKind) -> bool {
+    use ViolationKind::*;
+    match bug {
+        Bug::WillBackupCorrupted => kind == WillLost,
+        Bug::WillRemovalLost => kind == WillTwice,
+        Bug::DisconnectKeepsWill => kind == WillAfterDisconnect,
+        Bug::CloseNotNoticed => kind == AbandonedAttemptTakeover,
+        Bug::SystemClockStops => kind == SuspendedNodeServes,
+        _ => matches!(
+            kind,
+            Panic
+                | NodeFailed
+                | StateDiverged
+                | NotRecovered
+                | ProtocolError
+                | TwoOwners
+                | MessageLost
+                | MessageLate
+                | MessageTwice
+                | MessageReordered
+                | SharedDelivery
+                | RetainedWrong
+        ),
+    }
 }
 
 fn assert_detected(bugs: &[Bug]) {
@@ -58,6 +90,7 @@ fn important_bugs_are_detected() {
         Bug::NoBarrier,
         Bug::StaleOwner,
         Bug::ReplicaNotAwaited,
+        Bug::WillBackupCorrupted,
     ]);
 }
 

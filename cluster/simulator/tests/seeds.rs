@@ -24,6 +24,7 @@ const KNOWN_VIOLATIONS: &[&str] = &[
     "abandoned-attempt-will",
     "order-across-connections",
     "suspended-node-serves",
+    "unexpected-takeover",
     "will-after-reconnect",
     "will-lost",
     "will-retained-after-reconnect",

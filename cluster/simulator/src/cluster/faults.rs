@@ -4,7 +4,7 @@ use dunlin_log::FaultyDisk;
 
 use super::Cluster;
 use crate::bug::Bug;
-use crate::incidents::MachineIndex;
+use crate::incidents::{IncidentKind, MachineIndex};
 use crate::time::SimTime;
 
 impl Cluster {
@@ -107,6 +107,10 @@ impl Cluster {
         machine.update_health(self.now);
         if free_bytes.is_some() {
             self.record_fault(index);
+            self.incidents
+                .begin(index, IncidentKind::FullDisk, self.now);
+        } else {
+            self.incidents.end(index, IncidentKind::FullDisk, self.now);
         }
         self.log(|| format!("free bytes on the disk of node {index}: {free_bytes:?}"));
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use dunlin_codec::Qos;
 
 use super::records::{Content, Received, Records};
-use crate::incidents::Incidents;
+use crate::incidents::{IncidentKind, Incidents};
 use crate::violation::{ViolationKind, Violations};
 
 /// Checks the messages that one watcher has received, except wills.
@@ -54,6 +54,14 @@ fn check_order(
             let overtaken_at = received.times[newer][0];
             let is_same_session = connection.is_persistent
                 || records.messages[newer].connection == message.connection;
+            // A node with a full disk refuses a message. If the refusal is lost, a persistent session sends the message
+            // again, after newer ones were accepted.
+            let mut during = incidents.during(message.published_at, overtaken_at);
+            if connection.is_persistent
+                && during.any(|it| it.kind == IncidentKind::FullDisk && it.node == connection.owner)
+            {
+                continue;
+            }
             // Messages that are stored on a node with an outage arrive when the node returns.
             let mut outages = incidents.outages(message.published_at, overtaken_at);
             let kind = if is_same_session {

@@ -75,6 +75,15 @@ impl Clients {
             let connected = &mut self.connected[at];
             has_progress |= world.poll_client(connected.node, &mut connected.client, &mut events);
             let (node, session) = (connected.node, connected.session);
+            let persistent_id = connected.is_persistent.then_some(&*connected.client_id);
+            for event in &events {
+                world.observe(
+                    format_args!("session {session}"),
+                    persistent_id,
+                    node,
+                    event,
+                )?;
+            }
             let mut is_open = true;
             for event in events {
                 is_open &= self.handle_event(world, faults, node, session, event)?;
@@ -157,7 +166,6 @@ impl Clients {
         session: SessionIndex,
         event: ClientEvent,
     ) -> Result<bool, Violation> {
-        world.observe(format_args!("session {session}"), node, &event)?;
         match event {
             ClientEvent::Connected => {
                 let mut connected = self.connected.iter();

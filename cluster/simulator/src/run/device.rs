@@ -44,7 +44,7 @@ pub struct Device {
 enum State {
     Offline,
     /// The device has sent CONNECT, and may have received CONNACK.
-    Open(ConnectionIndex, Client),
+    Open(ConnectionIndex, Box<Client>),
     /// The device has sent DISCONNECT.
     Closing(ConnectionIndex, ClosingConnection),
 }
@@ -146,7 +146,7 @@ impl Device {
         let mut client = Client::connect(client_id, saved, Some(will), process.now(), stream);
         // The operating system accepts the CONNECT packet even if the process doesn't run.
         client.write();
-        self.state = State::Open(index, client);
+        self.state = State::Open(index, Box::new(client));
         (self.deadline, self.last_node) = (now + timeout, Some(node));
     }
 
@@ -222,7 +222,13 @@ impl Device {
                 let node = world.devices.connection(index).node;
                 let has_progress = world.poll_client(node, client, &mut events);
                 for event in events {
-                    world.observe(format_args!("{}", self.client_id), node, &event)?;
+                    let persistent_id = self.is_persistent.then_some(self.client_id.as_str());
+                    world.observe(
+                        format_args!("{}", self.client_id),
+                        persistent_id,
+                        node,
+                        &event,
+                    )?;
                     self.handle_event(world, index, &event);
                 }
                 Ok(has_progress)

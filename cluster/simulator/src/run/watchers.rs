@@ -64,7 +64,8 @@ impl Watchers {
             let mut events = Vec::new();
             has_progress |= world.poll_client(*node, client, &mut events);
             for event in &events {
-                world.observe(format_args!("watcher-{index}"), *node, event)?;
+                let client_id = format!("watcher-{index}");
+                world.observe(format_args!("{client_id}"), Some(&client_id), *node, event)?;
                 match *event {
                     ClientEvent::Connected if !watcher.is_subscribed => {
                         if let Some(process) = &world.cluster.machines[*node].process {

@@ -43,25 +43,32 @@ impl World {
         }
     }
 
-    /// Logs an event of any client of `node`.
+    /// Logs an event of any client of `node`. `persistent_id` is the client ID if the session is persistent.
     ///
     /// # Errors
     /// The node has violated the protocol, or has served the client without a valid lease.
     pub fn observe(
         &mut self,
         client: fmt::Arguments<'_>,
+        persistent_id: Option<&str>,
         node: MachineIndex,
         event: &ClientEvent,
     ) -> Result<(), Violation> {
         let description = format!("{client} at node {node}: {event:?}");
         self.trace.add(description.as_bytes());
         self.cluster.log(|| description.clone());
+        let machine = &self.cluster.machines[node];
+        // A node that relays a connection only passes on what the node with the session has sent.
+        let is_relayed = || {
+            let session = persistent_id.zip(machine.process.as_ref());
+            session.is_some_and(|(client_id, process)| !process.stores(client_id))
+        };
         match event {
             ClientEvent::ProtocolError(_) => Err(ViolationKind::ProtocolError.because(description)),
             ClientEvent::Connected
             | ClientEvent::Acknowledged { accepted: true, .. }
             | ClientEvent::Message { .. }
-                if self.cluster.machines[node].has_missed_lease_end =>
+                if machine.has_missed_lease_end && !is_relayed() =>
             {
                 Err(ViolationKind::SuspendedNodeServes.because(description))
             }
