@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use dunlin_meta::NodeId;
 use parking_lot::Mutex;
@@ -25,6 +25,9 @@ use crate::transport::{Channel, ChannelCounts, PeerStatus};
 const MAX_PREVIOUS_PROCESSES: usize = 64;
 /// Maximum number of connection errors remembered per peer, so that alternating errors are logged only once.
 const MAX_LOGGED_ERRORS: usize = 8;
+/// Time without a link after which connection errors are logged as warnings. Until then, the peer is probably starting
+/// or restarting, or doesn't know this node yet.
+const WARNING_DELAY: Duration = Duration::from_secs(30);
 
 pub(crate) struct Peer {
     pub node: NodeId,
@@ -64,8 +67,9 @@ pub(crate) struct LinkState {
     pub attempts: u64,
     pub links: u64,
     pub last_error: Option<String>,
-    /// Latest connection errors logged since the last link was established, which are not logged again.
-    pub logged_errors: VecDeque<String>,
+    /// Latest connection errors logged since the last link was established, which are not logged again. The flag is set
+    /// for warnings.
+    pub logged_errors: VecDeque<(String, bool)>,
     /// When the last link to the peer ended, or when the peer was added if there was no link yet. `None` while there is
     /// a link.
     pub disconnected_since: Option<Instant>,
@@ -115,11 +119,19 @@ impl Peer {
     /// logged since the last link was established.
     pub fn record_failure(&self, reason: String) {
         let mut progress = self.link_state.lock();
-        if !progress.logged_errors.contains(&reason) {
-            let addresses = &progress.addresses;
-            tracing::warn!(node = %self.node, ?addresses, error = %reason, "cannot establish a connection with node, retrying");
+        let since = progress.disconnected_since;
+        let is_warning = since.is_none_or(|since| since.elapsed() >= WARNING_DELAY);
+        let entry = (reason.clone(), is_warning);
+        // A failover instance has no address until it has started.
+        if !progress.addresses.is_empty() && !progress.logged_errors.contains(&entry) {
+            let (node, addresses) = (self.node, &progress.addresses);
+            if is_warning {
+                tracing::warn!(%node, ?addresses, error = %reason, "cannot establish a connection with node, retrying");
+            } else {
+                tracing::info!(%node, ?addresses, error = %reason, "no connection with node yet, retrying");
+            }
             progress.logged_errors.truncate(MAX_LOGGED_ERRORS - 1);
-            progress.logged_errors.push_front(reason.clone());
+            progress.logged_errors.push_front(entry);
         }
         progress.last_error = Some(reason);
     }
