@@ -1,5 +1,6 @@
 //! Start of a connection: from an accepted socket to an accepted or refused client.
 
+mod abandoned;
 mod attach;
 mod authenticate;
 mod connecting;

@@ -12,6 +12,7 @@ use dunlin_metrics::{Counter, Timing};
 use dunlin_net::{ExpectedProtocol, Peer, detect_wrong_protocol};
 use dunlin_router::{MemoryPressure, NODE_CLIENT_ID_PREFIX};
 use dunlin_session::{Failure, Handshake, Negotiated};
+use tokio::time::Instant;
 
 use crate::ConnectionLimits;
 use crate::admission::bans::BanTarget;
@@ -69,6 +70,7 @@ impl ConnectingClient {
                 Ok((negotiated, connect_request(connect, peer)))
             })
             .await?;
+        let connect_at = Instant::now();
         request.peer.listener = self.listener.name.clone();
         if negotiated.client_id.is_empty() || limits.always_assign_client_id {
             let client_id = random_client_id(&limits.client_id_prefix)
@@ -104,11 +106,11 @@ impl ConnectingClient {
                         .check_connack_size(grant.data.as_deref())
                         .map_err(|failure| Refusal::new(&negotiated, failure))?;
                     self.find_slot(&negotiated).await?;
-                    let location = self.locate_session(&negotiated, &grant).await?;
+                    let location = self.locate_session(&negotiated, &grant, connect_at).await?;
                     let claim = match location {
                         SessionLocation::Local(claim) => claim,
                         SessionLocation::Remote(stream) => {
-                            let relay = self.open_relay(stream, &negotiated).await?;
+                            let relay = self.open_relay(stream, &negotiated, connect_at).await?;
                             return Ok(ConnectOutcome::Remote(relay));
                         }
                     };

@@ -14,7 +14,7 @@ use dunlin_metrics::Counter;
 use dunlin_net::ByteStream;
 use dunlin_session::{Failure, Negotiated};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, split};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::connect::connecting::{ConnectingClient, Refusal};
 use crate::output::socket::close;
@@ -36,12 +36,13 @@ impl ConnectingClient {
     /// # Errors
     /// The session isn't available, for example because its node is unreachable (0x88).
     pub async fn locate_session(
-        &self,
+        &mut self,
         negotiated: &Negotiated,
         grant: &Grant,
+        connect_at: Instant,
     ) -> Result<SessionLocation, Refusal> {
         let is_bridge = self.listener.limits.load().is_bridge;
-        let Some(sessions) = self.worker.session_locator.as_ref().filter(|_| !is_bridge) else {
+        let Some(sessions) = self.worker.session_locator.clone().filter(|_| !is_bridge) else {
             return Ok(SessionLocation::Local(None));
         };
         let pre_authenticated =
@@ -58,7 +59,8 @@ impl ConnectingClient {
                 Failure::new(ReasonCode::ServerUnavailable, message),
             )
         };
-        match sessions.locate(request).await {
+        let located = sessions.locate(request);
+        match self.unless_abandoned(connect_at, located).await? {
             Ok(SessionLocation::Remote(_)) if self.is_relayed => Err(unreachable(
                 "the client's session has moved to another node: try again".into(),
             )),
@@ -75,18 +77,18 @@ impl ConnectingClient {
         &mut self,
         mut remote: Box<dyn ByteStream>,
         negotiated: &Negotiated,
+        connect_at: Instant,
     ) -> Result<Relay, Refusal> {
+        let connect_packet = std::mem::take(&mut self.connect_packet);
         let mut response = Vec::new();
         let exchange = async {
-            remote.write_all(&self.connect_packet).await?;
+            remote.write_all(&connect_packet).await?;
             remote.flush().await?;
             remote.read_buf(&mut response).await
         };
-        match timeout(CONNECT_TIMEOUT, exchange).await {
-            Ok(Ok(1..)) => {
-                self.connect_packet = Vec::new();
-                Ok(Relay { remote, response })
-            }
+        let exchange = timeout(CONNECT_TIMEOUT, exchange);
+        match self.unless_abandoned(connect_at, exchange).await? {
+            Ok(Ok(1..)) => Ok(Relay { remote, response }),
             _ => {
                 let message = "the node with the client's session does not respond";
                 let failure = Failure::new(ReasonCode::ServerUnavailable, message);

@@ -1,0 +1,52 @@
+//! Detection of clients that give up while their CONNECT waits for other nodes.
+//!
+//! Such a client may already be connected to another node, so its earlier CONNECT must not take the session over.
+
+use std::future::pending;
+use std::time::Duration;
+
+use dunlin_codec::ReasonCode;
+use tokio::time::{Instant, sleep_until};
+
+use crate::connect::connecting::{ConnectingClient, Refusal};
+
+/// Time after CONNECT for which a client that has closed its connection is still served if it has sent further packets.
+/// Some clients send CONNECT, PUBLISH and DISCONNECT without waiting for CONNACK.
+const PIPELINING_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Number of bytes behind CONNECT after which the socket is no longer read.
+const MAX_PIPELINED_BYTES: usize = 64 * 1024;
+
+impl ConnectingClient {
+    /// Runs `work`, unless the client has closed its connection or does so in the meantime. `connect_at` is the arrival
+    /// time of CONNECT.
+    pub async fn unless_abandoned<T>(
+        &mut self,
+        connect_at: Instant,
+        work: impl Future<Output = T>,
+    ) -> Result<T, Refusal> {
+        tokio::select! {
+            biased;
+            refusal = self.wait_until_closed(connect_at) => Err(refusal),
+            done = work => Ok(done),
+        }
+    }
+
+    async fn wait_until_closed(&mut self, connect_at: Instant) -> Refusal {
+        while self.input.len() < MAX_PIPELINED_BYTES {
+            match self.read().await {
+                Ok(()) => {}
+                // `read` uses this reason code for the end of the stream and for its errors.
+                Err(closed) if closed.failure.reason == ReasonCode::UnspecifiedError => {
+                    if !self.input.is_empty() {
+                        sleep_until(connect_at + PIPELINING_TIMEOUT).await;
+                    }
+                    let cause = "the client closed the connection before CONNACK";
+                    return Refusal::silent(ReasonCode::UnspecifiedError, cause);
+                }
+                Err(refusal) => return refusal,
+            }
+        }
+        pending().await
+    }
+}
