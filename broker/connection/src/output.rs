@@ -177,15 +177,17 @@ impl Output {
         turn.out.clear();
     }
 
-    /// Called at the end of the connection. Releases the output that the store and other nodes have confirmed, and
-    /// drops the rest. Returns whether CONNACK was sent: otherwise, no other packet may be sent [MQTT-3.2.0-1].
+    /// Called at the end of the connection. Releases the output that the store and other nodes have confirmed, unless
+    /// this node has lost its lease, and drops the rest. Returns whether CONNACK was sent: otherwise, no other packet may be sent [MQTT-3.2.0-1].
     pub fn release_on_close(&mut self, worker: &Worker) -> bool {
         let Some(mut pending) = self.pending.take() else {
             return true;
         };
         let mut out = Vec::new();
         let (router, counters) = (&worker.router, &worker.counters);
-        pending.release(router, counters, Durability::Full, Waker::noop(), &mut out);
+        if router.may_serve(worker.now().monotonic) {
+            pending.release(router, counters, Durability::Full, Waker::noop(), &mut out);
+        }
         self.unsent.push(&out);
         !pending.has_connack()
     }

@@ -44,7 +44,9 @@ impl Connection {
                 return Poll::Pending;
             }
             ServiceState::Expired => {
-                Err(Failure::new(ReasonCode::UseAnotherServer, NODE_ISOLATED).into())
+                // Waiting output is not sent, because other nodes may have continued without this one.
+                let failure = Failure::new(ReasonCode::UseAnotherServer, NODE_ISOLATED);
+                return Poll::Ready(failure.into());
             }
         };
         if matches!(outcome, Ok(1..=MAX_ACK_BYTES)) && turn.out.is_empty() {
