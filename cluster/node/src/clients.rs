@@ -5,6 +5,7 @@ pub(crate) mod claims;
 mod coordinator;
 pub(crate) mod members;
 pub(crate) mod placement;
+pub(crate) mod queued;
 mod report;
 pub(crate) mod requests;
 pub(crate) mod session_directory;

@@ -16,15 +16,15 @@ use dunlin_meta::{Command, NodeId, StoreId};
 use dunlin_peer::exit_notice::ExitSecret;
 use dunlin_peer::{JoinToken, LinkStream, PeerStatus, REMOVED_MESSAGE, Transport};
 use dunlin_router::{NODE_ISOLATED, Router};
-use dunlin_session::Will;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
+use tokio::time::{sleep, timeout};
 
-use crate::clients::attaching::{ClaimGuard, Eviction};
+use crate::clients::attaching::Eviction;
 use crate::clients::claims::Claims;
 use crate::clients::placement::{PlacementError, SessionPlacement, SessionPlacer};
 use crate::clients::session_directory::SessionDirectory;
-use crate::clients::wills::Wills;
+use crate::clients::wills::{WillEvent, Wills};
 use crate::control::service::{NodeState, ReadyError, wait_until_ready};
 use crate::joining::administration::{create_token, replace_authority};
 use crate::joining::authority::{AuthorityError, NodeCredentials};
@@ -54,7 +54,7 @@ pub struct Node {
     // by the task that ends them.
     evictions: Mutex<Option<mpsc::UnboundedReceiver<Eviction>>>,
     // Queue of wills to publish. Taken once by the task that publishes them.
-    due_wills: Mutex<Option<mpsc::UnboundedReceiver<Will>>>,
+    will_events: Mutex<Option<mpsc::UnboundedReceiver<WillEvent>>>,
     // Queue of streams that other nodes have opened, for example to relay clients. Taken once by
     // the task that serves them.
     relay_streams: Mutex<Option<mpsc::UnboundedReceiver<LinkStream>>>,
@@ -66,6 +66,8 @@ pub struct Node {
     thread: Mutex<Option<JoinHandle<()>>>,
     /// Whether the node has stopped and all links to other nodes are closed.
     has_ended: AtomicBool,
+    /// Whether the node is about to stop and sends its clients to other nodes.
+    is_draining: AtomicBool,
 }
 
 /// Membership and state.
@@ -130,6 +132,7 @@ impl Node {
     /// Stops this node: transfers leadership of the metadata log and closes the links to other
     /// nodes. The node remains a member of the cluster.
     pub async fn stop(&self) {
+        self.finish_wills().await;
         self.start_shutdown();
         let thread = self.thread.lock().take();
         if let Some(thread) = thread {
@@ -252,28 +255,57 @@ impl Node {
         self.directory.is_session_local(client_id)
     }
 
-    /// Returns the queue of sessions to end on this node, mostly because their clients have moved
-    /// to other nodes. Confirm the end of each with [`Node::confirm_eviction`]. Returns `None`
-    /// after the first call.
-    pub fn take_evictions(&self) -> Option<mpsc::UnboundedReceiver<Eviction>> {
+    /// Returns the queue of sessions to end on this node, mostly because their clients have moved to other nodes.
+    /// Returns `None` after the first call.
+    pub(crate) fn take_evictions(&self) -> Option<mpsc::UnboundedReceiver<Eviction>> {
         self.evictions.lock().take()
     }
 
-    /// Tells the node that requested the end of a session, if any, that the request is done.
-    pub fn confirm_eviction(&self, eviction: &Eviction) {
-        self.claims.confirm_eviction(eviction);
+    /// Returns the queue of wills that this node must publish. Returns `None` after the first call.
+    pub(crate) fn take_will_events(&self) -> Option<mpsc::UnboundedReceiver<WillEvent>> {
+        self.will_events.lock().take()
     }
 
-    /// Keeps the ownership of a client ID on this node until the returned guard is dropped, even if
-    /// the session ends before.
-    pub(crate) fn hold_client_id(&self, client_id: &Arc<str>) -> ClaimGuard {
-        self.claims.hold_client_id(client_id)
+    pub(crate) fn claims(&self) -> &Claims {
+        &self.claims
     }
 
-    /// Returns the queue of wills that this node must publish, mostly for clients of failed nodes.
-    /// Returns `None` after the first call.
-    pub fn take_wills(&self) -> Option<mpsc::UnboundedReceiver<Will>> {
-        self.due_wills.lock().take()
+    pub(crate) fn wills(&self) -> &Wills {
+        &self.wills
+    }
+
+    /// Gives up a client ID unless the client has a session, an unfinished will or queued messages on this node.
+    pub(crate) fn release_if_unused(&self, client_id: &str) {
+        let router = self.router.upgrade();
+        let has_session = || router.is_some_and(|it| it.session(client_id).is_some());
+        self.claims.release(client_id, has_session);
+    }
+
+    /// Lets clients move to other nodes even if their messages are still queued here, because this node is stopping.
+    pub fn start_draining(&self) {
+        self.is_draining.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_draining(&self) -> bool {
+        self.is_draining.load(Ordering::Relaxed)
+    }
+
+    /// Waits until the wills of closed connections are published and removed from their backup nodes, for a few seconds
+    /// at most. Call it before this node is marked as down, or the backup nodes could publish the wills again.
+    pub async fn finish_wills(&self) {
+        /// Time after which wills are published although other nodes have not responded.
+        const CONTACT_TIMEOUT: Duration = Duration::from_millis(1_500);
+        const PUBLICATION_TIMEOUT: Duration = Duration::from_secs(1);
+        let finished = async || {
+            while self.wills.has_unfinished() {
+                sleep(Duration::from_millis(5)).await;
+            }
+        };
+        if timeout(CONTACT_TIMEOUT, finished()).await.is_err() {
+            // If all nodes are stopping, none would publish the wills later.
+            self.wills.set_stopping();
+            let _ = timeout(PUBLICATION_TIMEOUT, finished()).await;
+        }
     }
 }
 

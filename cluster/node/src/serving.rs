@@ -2,6 +2,8 @@
 
 pub(crate) mod evictions;
 pub(crate) mod exchange;
+mod queued_clients;
 pub(crate) mod queues;
 pub(crate) mod relay;
 pub(crate) mod tasks;
+mod wills;

@@ -91,7 +91,8 @@ const BATCH: u8 = 1;
 const CONFIRMED: u8 = 2;
 const CLAIM: u8 = 16;
 const GRANTED: u8 = 17;
-const WILL_REMOVED: u8 = 25;
+const REMOVE_WILL: u8 = 29;
+const WILL_FORGOTTEN: u8 = 30;
 
 impl Bug {
     pub const ALL: [Bug; 31] = [
@@ -176,8 +177,8 @@ impl Bug {
             (Bug::WillBackupCorrupted, Channel::Messages, kind) if kind != BATCH => {
                 TamperedFrame::Frame(replace(&frame, b"$device/", b"$ignore/"))
             }
-            (Bug::WillRemovalLost, Channel::Messages, WILL_REMOVED) => {
-                TamperedFrame::Frame(replace(&frame, b"device-", b"ignore-"))
+            (Bug::WillRemovalLost, Channel::Messages, REMOVE_WILL) => {
+                TamperedFrame::ReplyOnly(with(WILL_FORGOTTEN, &[], &frame[1..]))
             }
             _ => TamperedFrame::Frame(frame),
         }

@@ -1,13 +1,19 @@
 //! Assignment of a session to an authenticated client, and retransmission of the session's unacknowledged messages.
 
-use std::task::{Context, Waker};
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use dunlin_auth::{Decision, Grant, Principal};
 use dunlin_codec::ReasonCode;
 use dunlin_metrics::{Counter, Incident};
 use dunlin_net::Peer;
-use dunlin_router::{AttachError, AttachRequest, Attached, ClientInfo};
+use dunlin_router::{
+    AttachError, AttachRequest, Attached, ClientInfo, NODE_ISOLATED, Router, ServiceState, Session,
+};
 use dunlin_session::{AcceptOptions, Failure, Negotiated};
+use tokio::time::sleep;
 
 use crate::ConnectionLimits;
 use crate::client::Client;
@@ -48,6 +54,11 @@ impl ConnectingClient {
             will.topic = options.mount_point.add_prefix(&will.topic).into();
         }
         let worker = self.worker.clone();
+        if !wait_for_lease(&worker.router).await {
+            let failure = Failure::new(ReasonCode::ServerUnavailable, NODE_ISOLATED);
+            self.refuse(Refusal::new(&negotiated, failure)).await;
+            return None;
+        }
         let number = self.number;
         let request = AttachRequest {
             client_id: principal.shared_client_id(),
@@ -100,6 +111,7 @@ impl ConnectingClient {
             let message = "the user has lost access";
             session.disconnect(ReasonCode::NotAuthorized, message);
         }
+        wait_for_earlier_wills(&worker.router, session).await;
         Some(self.connection(negotiated, principal, grant, attached, limits))
     }
 
@@ -210,6 +222,39 @@ impl ConnectingClient {
             worker,
         })
     }
+}
+
+/// Returns whether this node may serve clients. Waits while that is unknown because its machine may have been suspended.
+async fn wait_for_lease(router: &Router) -> bool {
+    const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+    loop {
+        match router.service_state(router.now().monotonic) {
+            ServiceState::Paused => sleep(CHECK_INTERVAL).await,
+            state => return state == ServiceState::Serving,
+        }
+    }
+}
+
+/// Waits until the cluster has published the wills of the client's earlier connections, which the packets that follow
+/// CONNECT must not overtake. A control message ends the wait, because the connection may have to close.
+async fn wait_for_earlier_wills(router: &Router, session: &Session) {
+    let cluster = router.cluster();
+    let Some(wills) = cluster.and_then(|it| it.unpublished_wills(&session.client_id)) else {
+        return;
+    };
+    poll_fn(|context| {
+        let has_control = || {
+            session
+                .take(0, 0, &mut VecDeque::new(), context.waker())
+                .has_control
+        };
+        if wills.wake_on_complete(context.waker()) && !has_control() {
+            Poll::Pending
+        } else {
+            Poll::Ready(())
+        }
+    })
+    .await;
 }
 
 /// Retransmits the session's unacknowledged messages, except those that the client may no longer receive.

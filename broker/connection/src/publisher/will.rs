@@ -16,7 +16,7 @@ use crate::worker::turn::Turn;
 impl Publisher {
     /// Saves the will, if the access rules and filter plugins permit it, so that it is published even if this process
     /// fails. The will of a stored session is saved in the store. In a cluster, any other will is saved on another
-    /// node.
+    /// node. CONNACK waits for both.
     pub fn save_will(&self, client: &mut Client, turn: &mut Turn<'_, '_>) {
         let (cluster, is_stored) = (turn.worker.router.cluster(), client.session.is_stored());
         if cluster.is_none() && !is_stored {
@@ -28,7 +28,9 @@ impl Publisher {
         if let Some(cluster) = cluster {
             // `client_connected` is called even without a will, because the cluster may still have the will of the
             // client's previous session.
-            cluster.client_connected(&client.session.client_id, will.take_if(|_| !is_stored));
+            let will = will.take_if(|_| !is_stored);
+            let saved = cluster.client_connected(&client.session.client_id, will);
+            turn.conditions.hold_for_acks(saved);
         }
         if let Some(will) = will {
             let change = Change::SessionResumed {

@@ -50,11 +50,14 @@ impl Router {
             session_expiry,
             will,
         } = request;
-        // If the cluster may have declared this node failed, another node publishes the wills of sessions that aren't
-        // stored: see `ports::Cluster::client_connected`.
-        let will = will.filter(|_| session.is_stored() || self.may_serve(now.monotonic));
+        if will.is_none() {
+            self.withdraw_will(session);
+        }
+        // If the cluster may have declared this node failed, a stored will waits until it is known which node continues
+        // with the session.
+        let may_publish = !session.is_stored() || self.may_serve(now.monotonic);
         let (immediate, delayed) = match will {
-            Some(will) if will.delay.is_zero() => (Some(will), None),
+            Some(will) if will.delay.is_zero() && may_publish => (Some(will), None),
             other => (None, other),
         };
         if let Some(will) = &immediate {
@@ -66,6 +69,13 @@ impl Router {
         }
         let detached = DetachedSession::new(state, session_expiry, delayed, now.wall, now);
         self.release(session, detached.into(), now, dispatch);
+    }
+
+    /// Tells the cluster that the will of a session that isn't stored must not be published.
+    fn withdraw_will(&self, session: &Session) {
+        if let Some(cluster) = self.cluster().filter(|_| !session.is_stored()) {
+            cluster.discard_will(&session.client_id);
+        }
     }
 
     /// Records in the store that a session's connection has ended. Includes the delayed will, because access rules may
@@ -152,7 +162,8 @@ impl Router {
         Ok(pending_acks)
     }
 
-    /// Discards the delayed will of an offline session because the access of its user was revoked.
+    /// Discards the delayed will of an offline session because the access of its user was revoked, or
+    /// because the client has connected to another node.
     pub fn discard_will(&self, session: &Arc<Session>) {
         let mut shard = self.sessions.directory.lock(&session.client_id);
         let Some(entry) = shard.entry() else {
@@ -166,6 +177,8 @@ impl Router {
             return;
         }
         self.sessions.directory.schedule(session, detached);
+        // The lock keeps a new connection from announcing its own will first.
+        self.withdraw_will(session);
         drop(shard);
         self.sessions.memory.set_will(session, None);
         if session.is_stored() {
@@ -178,6 +191,10 @@ impl Router {
     /// Publishes due wills of offline sessions and ends expired sessions. Returns whether more may be due: the caller
     /// should then let other tasks run and call again. One thread calls this periodically.
     pub fn run_due_timers(&self, now: Now, dispatch: &mut Dispatch) -> bool {
+        if !self.may_serve(now.monotonic) {
+            // Another node may have taken over the sessions.
+            return false;
+        }
         for _ in 0..MAX_DUE_PER_CALL {
             let Some(session) = self.sessions.directory.next_due(now.monotonic) else {
                 return false;

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use dunlin_metrics::Counter;
-use dunlin_session::{SessionState, Will};
+use dunlin_session::{SessionId, SessionState, Will};
 
+use crate::ports::Commit;
 use crate::publish::dispatch::Dispatch;
 use crate::publish::publication::Origin;
 use crate::router::Router;
@@ -12,17 +13,46 @@ use crate::sessions::detached::DetachedSession;
 use crate::sessions::session::Session;
 
 impl Dispatch {
-    /// Publishes the will of a session.
+    /// Publishes the will of a session. In a cluster, the will of a session that isn't stored is left to the cluster,
+    /// because another node has a backup of it.
     pub(crate) fn publish_will(&mut self, will: &Will, session: &Session) {
-        let wall = self.router().now().wall;
-        let message = will.to_message(session.id, &will.topic, wall);
+        let router = self.router().clone();
+        if let Some(cluster) = router.cluster().filter(|_| !session.is_stored()) {
+            // Another thread publishes the will, and must not overtake the client's messages.
+            self.flush_mailboxes();
+            return cluster.publish_will(
+                &session.client_id,
+                session.id,
+                will,
+                self.request_all_acks(),
+            );
+        }
         let origin = if session.is_stored() {
             Origin::Will(session.id)
         } else {
             Origin::Untracked
         };
-        self.publish_message(&message, origin);
+        self.publish_will_message(will, session.id, origin);
+    }
+
+    /// Publishes a will that was passed to [`Cluster::publish_will`](crate::ports::Cluster::publish_will). Returns the
+    /// position in the store's log that must be committed before the will is safe.
+    pub fn publish_cluster_will(&mut self, will: &Will, publisher: SessionId) -> Commit {
+        let commit = self.publish_will_message(will, publisher, Origin::Untracked);
+        // Subscribers must get the will before the messages of the client's next connection.
+        self.flush_mailboxes();
+        commit
+    }
+
+    fn publish_will_message(
+        &mut self,
+        will: &Will,
+        publisher: SessionId,
+        origin: Origin,
+    ) -> Commit {
+        let message = will.to_message(publisher, &will.topic, self.router().now().wall);
         self.counters().add(Counter::WillsPublished, 1);
+        self.publish_message(&message, origin).commit
     }
 
     /// Ends a session that was removed from the directory or replaced there, and publishes its delayed will
@@ -64,6 +94,7 @@ impl Dispatch {
 /// persistent session ended and the new one isn't persistent, the end is announced anyway.
 fn announce_end(router: &Router, session: &Session) {
     if let Some(cluster) = router.cluster() {
+        cluster.publisher_ended(&session.client_id, session.id, session.is_stored());
         let next = router.session(&session.client_id);
         let has_stored_session = next.as_ref().is_some_and(|next| next.is_stored());
         if next.is_none() || session.is_stored() && !has_stored_session {

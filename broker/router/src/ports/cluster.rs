@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::task::Waker;
 
 use dunlin_codec::Qos;
-use dunlin_session::Will;
+use dunlin_session::{SessionId, Will};
 use dunlin_topic::SubscriptionBuf;
 
+use super::acks::PendingAcks;
 use super::forwarder::Forwarder;
 
 /// Interface to the other nodes of a cluster.
@@ -26,9 +27,36 @@ pub trait Cluster: Send + Sync + 'static {
     /// by one that isn't.
     fn session_ended(&self, client_id: &Arc<str>, is_persistent: bool);
 
-    /// Announces a connected client to the other nodes, and its will if the session isn't stored: if this node fails,
-    /// another node publishes this will.
-    fn client_connected(&self, client_id: &Arc<str>, will: Option<Will>);
+    /// Reports that a session publishes no more messages, also if the client has a new session on this node.
+    fn publisher_ended(&self, client_id: &Arc<str>, publisher: SessionId, is_persistent: bool);
+
+    /// Reports that a message was added to this node's queue for another node's session store.
+    fn message_queued(&self, store_id: u16, publisher: SessionId);
+
+    /// Announces a connected client, and its will if the session isn't stored: if this node fails, another node
+    /// publishes this will. Returns the confirmations that CONNACK must wait for.
+    fn client_connected(
+        &self,
+        client_id: &Arc<str>,
+        will: Option<Will>,
+    ) -> Option<Arc<PendingAcks>>;
+
+    /// Publishes the will of a session that isn't stored, once it is certain that no other node does.
+    /// `earlier_messages` is complete when all other nodes have the messages that the session has published.
+    fn publish_will(
+        &self,
+        client_id: &Arc<str>,
+        publisher: SessionId,
+        will: &Will,
+        earlier_messages: Option<Arc<PendingAcks>>,
+    );
+
+    /// Withdraws a will that was announced with [`Cluster::client_connected`].
+    fn discard_will(&self, client_id: &Arc<str>);
+
+    /// Returns confirmations that are complete once the wills of a client's earlier connections are published, or `None`
+    /// if no will is waiting.
+    fn unpublished_wills(&self, client_id: &str) -> Option<Arc<PendingAcks>>;
 
     /// Returns the number of nodes in the cluster and how many of them are up, including this one.
     fn node_counts(&self) -> (u64, u64);

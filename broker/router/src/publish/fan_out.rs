@@ -139,7 +139,11 @@ impl FanOut {
                 .sessions
                 .get_or_create_node_queue(destination.store_id);
             let delivery = Some(delivery);
+            let full_before = published.full;
             self.queue(router, &queue, message, delivery, is_from_node, published);
+            if let Some(cluster) = router.cluster().filter(|_| published.full == full_before) {
+                cluster.message_queued(destination.store_id, message.publisher());
+            }
         }
     }
 

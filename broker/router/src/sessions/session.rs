@@ -125,6 +125,12 @@ impl Session {
         self.inbox.lock().queue.len()
     }
 
+    /// Returns the number of queued messages, including those that are added once the store has recorded them.
+    pub fn queued_and_reserved(&self) -> usize {
+        let inbox = self.inbox.lock();
+        inbox.queue.len() + inbox.reserved as usize
+    }
+
     /// Returns the number of queued messages and their bytes.
     pub fn queue_usage(&self) -> (usize, usize) {
         let inbox = self.inbox.lock();

@@ -73,7 +73,21 @@ impl Cluster for OtherNodes {
 
     fn session_ended(&self, _: &Arc<str>, _: bool) {}
 
-    fn client_connected(&self, _: &Arc<str>, _: Option<Will>) {}
+    fn publisher_ended(&self, _: &Arc<str>, _: SessionId, _: bool) {}
+
+    fn message_queued(&self, _: u16, _: SessionId) {}
+
+    fn client_connected(&self, _: &Arc<str>, _: Option<Will>) -> Option<Arc<PendingAcks>> {
+        None
+    }
+
+    fn publish_will(&self, _: &Arc<str>, _: SessionId, _: &Will, _: Option<Arc<PendingAcks>>) {}
+
+    fn discard_will(&self, _: &Arc<str>) {}
+
+    fn unpublished_wills(&self, _: &str) -> Option<Arc<PendingAcks>> {
+        None
+    }
 
     fn node_counts(&self) -> (u64, u64) {
         (2, 2)

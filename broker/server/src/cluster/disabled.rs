@@ -94,6 +94,10 @@ impl Cluster {
 
     pub async fn stop(&self) {}
 
+    pub fn start_draining(&self) {}
+
+    pub async fn finish_wills(&self) {}
+
     pub async fn status(&self) -> Option<Value> {
         None
     }

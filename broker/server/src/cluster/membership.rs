@@ -179,6 +179,18 @@ impl Cluster {
         }
     }
 
+    /// Lets all clients move to other nodes, because this one is stopping.
+    pub fn start_draining(&self) {
+        self.0.iter().for_each(|node| node.start_draining());
+    }
+
+    /// Waits a few seconds at most until the wills of closed connections are published.
+    pub async fn finish_wills(&self) {
+        if let Some(node) = &self.0 {
+            node.finish_wills().await;
+        }
+    }
+
     /// Whether `text` is the ID of the local node.
     pub fn has_id(&self, text: &str) -> bool {
         let node = self.0.as_ref();

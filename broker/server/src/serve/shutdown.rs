@@ -34,6 +34,7 @@ pub async fn shut_down(mut broker: Broker, signals: &mut Signals) {
     tracing::info!(connections = before, ?drain_timeout, "stopping");
     broker.supervisor.notify_stopping();
     admin.is_stopping.set(true);
+    admin.cluster.start_draining();
     admin.listeners.borrow_mut().close_all();
     admin.bridges.borrow_mut().stop();
     let stopped = async {
@@ -49,6 +50,8 @@ pub async fn shut_down(mut broker: Broker, signals: &mut Signals) {
         if let (Some(prepared), Some(failover), Some(gate)) =
             (prepared, &broker.failover, &broker.gate)
         {
+            // Moving the sessions marks this node as down, so other nodes would publish unfinished wills again.
+            admin.cluster.finish_wills().await;
             gate.set_moving(true);
             admin.router.shut_down(reason, SHUTDOWN_REASON);
             // If a connection is slower, its session moves like after a crash, with all acknowledged changes.

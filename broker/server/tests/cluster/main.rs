@@ -20,6 +20,7 @@ mod mixed;
 #[path = "../support/mosquitto_broker.rs"]
 #[allow(dead_code, reason = "every test binary uses its part of it")]
 mod mosquitto_broker;
+mod moving_clients;
 mod networks;
 mod nodes;
 #[path = "../faults/persistent.rs"]
@@ -49,3 +50,4 @@ mod support;
 mod suspended;
 mod trust;
 mod voters;
+mod wills;

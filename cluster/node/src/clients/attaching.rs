@@ -7,8 +7,6 @@ use dunlin_meta::NodeId;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
-use crate::frames::clients::ClaimFrame;
-
 /// Session on this node to be ended, usually because its client has moved to another node.
 pub struct Eviction {
     pub client_id: Arc<str>,
@@ -16,10 +14,18 @@ pub struct Eviction {
     /// belongs to another node according to the metadata log, because the node that claimed the
     /// client ID may not know about the session yet.
     pub is_forced: bool,
-    /// Node that requested the end of the session, and the frame that reports the end to it. The
-    /// request is repeated until the node receives this frame or the client that caused the request
-    /// stops waiting. `None` if this node itself ends the session.
-    pub(crate) reply: Option<(NodeId, ClaimFrame)>,
+    /// Request of another node that caused the eviction, or `None` if this node itself ends the session. The other node
+    /// repeats its request until it gets a response or its client stops waiting.
+    pub(crate) request: Option<EvictionRequest>,
+}
+
+/// Request of a node to end a session on this one.
+#[derive(Clone, Copy)]
+pub(crate) enum EvictionRequest {
+    /// Request of the client ID's coordinator. `number` is shared by all its repetitions.
+    Yield { coordinator: NodeId, number: u64 },
+    /// Request of the node to which the client has connected with a clean start.
+    End { node: NodeId, request: u64 },
 }
 
 /// Delays the end of sessions whose clients have moved to other nodes, until connections that are
@@ -27,12 +33,20 @@ pub struct Eviction {
 pub(crate) struct AttachingClients {
     ids: Mutex<HashMap<Arc<str>, PendingAttach>>,
     evictions: mpsc::UnboundedSender<Eviction>,
+    yields: Mutex<OpenYields>,
+}
+
+/// Client IDs that coordinators have asked this node to give up, each with the number of the request.
+#[derive(Default)]
+struct OpenYields {
+    last: u64,
+    by_client: HashMap<Arc<str>, u64>,
 }
 
 #[derive(Default)]
 struct PendingAttach {
     /// Number of [`ClaimGuard`]s for the client ID: one for each connection that is about to
-    /// attach, and one while the session is being ended.
+    /// attach, one while the session is being ended, and one for each unfinished will.
     connections: u32,
     /// Requests to end the session, delayed until all [`ClaimGuard`]s for the client ID are
     /// dropped.
@@ -53,6 +67,7 @@ impl AttachingClients {
         AttachingClients {
             ids: Mutex::default(),
             evictions,
+            yields: Mutex::default(),
         }
     }
 
@@ -73,6 +88,26 @@ impl AttachingClients {
     /// Returns the client IDs for which there is a [`ClaimGuard`].
     pub fn ids(&self) -> Vec<Arc<str>> {
         self.ids.lock().keys().cloned().collect()
+    }
+
+    /// Records a coordinator's request to give up a client ID, and returns its number.
+    pub fn open_yield(&self, client_id: Arc<str>) -> u64 {
+        let OpenYields { last, by_client } = &mut *self.yields.lock();
+        *last += 1;
+        *by_client.entry(client_id).or_insert(*last)
+    }
+
+    /// Makes all requests to give up a client ID obsolete, because one was answered or the ID was granted again.
+    pub fn close_yield(&self, client_id: &str) {
+        self.yields.lock().by_client.remove(client_id);
+    }
+
+    /// Returns whether an eviction must still be carried out. An obsolete one could end a newer connection.
+    pub fn is_requested(&self, eviction: &Eviction) -> bool {
+        let Some(EvictionRequest::Yield { number, .. }) = eviction.request else {
+            return true;
+        };
+        self.yields.lock().by_client.get(&eviction.client_id) == Some(&number)
     }
 
     /// Requests the end of a session on this node, once all [`ClaimGuard`]s for its client ID are

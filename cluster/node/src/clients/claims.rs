@@ -6,19 +6,25 @@
 //!                             ◀─Granted─             ◀─Yielded─ (its connection has ended)
 //! ```
 //!
+//! A claim that would close another connection is first returned as `Contested`, and only counts if its client still
+//! waits. An owner with queued messages of the client responds with `Kept`, and the client is relayed to it.
+//!
 //! All nodes with the same list of members choose the same coordinator for a client ID, see
 //! `coordinator.rs`.
 
+mod responses;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use dunlin_meta::NodeId;
 use dunlin_peer::{Channel, SendError, Transport};
+use dunlin_session::SessionId;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{sleep, timeout};
@@ -26,8 +32,11 @@ use tokio::time::{sleep, timeout};
 use crate::clients::attaching::{AttachingClients, ClaimGuard, Eviction};
 use crate::clients::coordinator::{ClaimCoordinator, Replies};
 use crate::clients::members::LiveMembers;
+use crate::clients::queued::QueuedClients;
 use crate::clients::report::ClientIdReport;
-use crate::clients::requests::{ClaimError, ClaimRequest, ClaimRequests, RequestGuard};
+use crate::clients::requests::{
+    ClaimError, ClaimOutcome, ClaimRequest, ClaimRequests, RequestGuard,
+};
 use crate::frames::clients::ClaimFrame;
 use crate::frames::encode;
 
@@ -52,7 +61,10 @@ pub(crate) struct Claims {
     coordinator: Mutex<ClaimCoordinator>,
     // Requests of this node about client IDs that wait for a response.
     requests: Mutex<ClaimRequests>,
-    attaching: Arc<AttachingClients>,
+    pub attaching: Arc<AttachingClients>,
+    pub queued: QueuedClients,
+    /// Whether all nodes know the frames `Contested` and `Kept`.
+    is_version_2: AtomicBool,
 }
 
 impl Claims {
@@ -63,7 +75,7 @@ impl Claims {
     ) -> Self {
         let members = LiveMembers {
             nodes: vec![me],
-            id: 0,
+            id: LiveMembers::NO_ID,
         };
         let mut coordinator = ClaimCoordinator::new(members.clone());
         coordinator.handle_holds(me, members.id, Vec::new(), true);
@@ -76,6 +88,24 @@ impl Claims {
             coordinator: Mutex::new(coordinator),
             requests: Mutex::default(),
             attaching: Arc::new(AttachingClients::new(evictions)),
+            queued: QueuedClients::default(),
+            is_version_2: AtomicBool::new(false),
+        }
+    }
+
+    /// Sets the cluster version, which decides what frames other nodes understand.
+    pub fn set_version(&self, version: u16) {
+        self.is_version_2.store(version >= 2, Ordering::Relaxed);
+    }
+
+    fn is_version_2(&self) -> bool {
+        self.is_version_2.load(Ordering::Relaxed)
+    }
+
+    /// Keeps a client ID on this node while messages of one of its sessions wait in the queues for other nodes.
+    pub fn keep_while_queued(&self, client_id: &Arc<str>, publisher: SessionId) {
+        if self.is_version_2() {
+            self.queued.keep(client_id, publisher);
         }
     }
 
@@ -148,6 +178,7 @@ impl Claims {
         // the meantime is in at least one of the lists.
         let mut local_client_ids = self.attaching.ids();
         local_client_ids.extend(connected());
+        local_client_ids.extend(self.queued.client_ids());
         // Sorted, so that simulations are reproducible.
         local_client_ids.sort_unstable();
         local_client_ids
@@ -166,7 +197,7 @@ impl Claims {
     /// # Errors
     /// Returns an error if another connection did not end, if a newer connection claims the same
     /// ID, or if the coordinator does not respond.
-    pub async fn claim(&self, client_id: &str) -> Result<Option<ClaimGuard>, ClaimError> {
+    pub async fn claim(&self, client_id: &str) -> Result<ClaimOutcome, ClaimError> {
         let coordinator = || self.coordinator_of(client_id);
         let claim = |request| ClaimFrame::Claim {
             request,
@@ -184,12 +215,12 @@ impl Claims {
         &self,
         node: NodeId,
         client_id: &str,
-    ) -> Result<(), ClaimError> {
+    ) -> Result<ClaimOutcome, ClaimError> {
         let end = |request| ClaimFrame::End {
             request,
             client_id: client_id.to_owned(),
         };
-        self.request(None, || node, end).await.map(drop)
+        self.request(None, || node, end).await
     }
 
     /// Sends a request about a client ID and waits for the response. Repeats the request
@@ -200,7 +231,7 @@ impl Claims {
         claimed: Option<&str>,
         target: impl Fn() -> NodeId,
         frame: impl Fn(u64) -> ClaimFrame,
-    ) -> Result<Option<ClaimGuard>, ClaimError> {
+    ) -> Result<ClaimOutcome, ClaimError> {
         let (answer, mut outcome) = oneshot::channel();
         let request = ClaimRequest {
             client_id: claimed.map(Arc::from),
@@ -230,15 +261,15 @@ impl Claims {
         }
     }
 
-    /// Reports to the coordinator that this node no longer has a session with this client ID. Does
-    /// nothing if a new connection on this node claims or owns the ID.
-    pub fn release(&self, client_id: &str) {
-        // Pending claims must be checked before attaching connections, so that a claim that is
-        // granted in the meantime is found in at least one of the two lists.
+    /// Reports to the coordinator that this node no longer needs a client ID. Does nothing if a new connection on this
+    /// node claims or owns the ID, or if the client has an unfinished will or queued messages here.
+    pub fn release(&self, client_id: &str, has_session: impl FnOnce() -> bool) {
+        // The checks follow the order in which a new connection passes these stages, so that one of them finds it.
         let last = self.requests.lock().last_unless_claimed(client_id);
-        let Some(last) = last.filter(|_| !self.attaching.has(client_id)) else {
+        let Some(last) = last else { return };
+        if self.attaching.has(client_id) || has_session() || self.queued.contains(client_id) {
             return;
-        };
+        }
         let coordinator = self.coordinator_of(client_id);
         let client_id = client_id.to_owned();
         let _ = self.send(coordinator, ClaimFrame::Released { client_id, last });
@@ -260,77 +291,6 @@ impl Claims {
         }
     }
 
-    pub fn receive(&self, from: NodeId, frame: ClaimFrame) {
-        let coordinator = || self.coordinator.lock();
-        let replies = match frame {
-            ClaimFrame::Claim {
-                request,
-                members_id: members,
-                client_id,
-            } => coordinator().handle_claim(from, members, request, client_id),
-            ClaimFrame::Holds {
-                members_id: members,
-                client_ids,
-                is_all,
-            } => coordinator().handle_holds(from, members, client_ids, is_all),
-            ClaimFrame::Yielded { client_id } => coordinator().handle_yielded(from, &client_id),
-            ClaimFrame::Released { client_id, last } => {
-                coordinator().handle_released(from, &client_id, last)
-            }
-            ClaimFrame::Granted {
-                request,
-                is_takeover,
-            } => return self.granted(request, is_takeover),
-            ClaimFrame::Refused { request } => return drop(self.requests.lock().remove(request)),
-            ClaimFrame::Yield { client_id } => {
-                let yielded = ClaimFrame::Yielded {
-                    client_id: client_id.clone(),
-                };
-                return self.evict(&client_id, Some((from, yielded)), false);
-            }
-            ClaimFrame::End { request, client_id } => {
-                let granted = ClaimFrame::Granted {
-                    request,
-                    is_takeover: false,
-                };
-                return self.evict(&client_id, Some((from, granted)), true);
-            }
-        };
-        self.send_replies(replies);
-    }
-
-    fn granted(&self, request: u64, is_takeover: bool) {
-        let mut requests = self.requests.lock();
-        let asked = requests.get(request);
-        let claim = asked.and_then(|asked| Some((asked.client_id.clone()?, asked.members_id)));
-        let claimed = claim.map(|(client_id, members)| {
-            // The connection must be registered as attaching before the members are compared, so
-            // that a concurrent change of members reports its client ID to the new coordinator.
-            let claimed = self.attaching.begin(client_id, is_takeover);
-            (self.members.load().id == members).then_some(claimed)
-        });
-        // If the members of the cluster have changed, the grant is ignored, and the claim is sent
-        // to the new coordinator.
-        if let Some(None) = claimed {
-            return;
-        }
-        let asked = requests.remove(request);
-        drop(requests);
-        if let Some(ClaimRequest { reply: answer, .. }) = asked {
-            // The caller may have stopped waiting, so errors are ignored.
-            let _ = answer.send(claimed.flatten());
-        }
-    }
-
-    /// Requests the end of a client's session on this node.
-    fn evict(&self, client_id: &str, reply: Option<(NodeId, ClaimFrame)>, is_forced: bool) {
-        self.attaching.evict(Eviction {
-            client_id: client_id.into(),
-            is_forced,
-            reply,
-        });
-    }
-
     /// Keeps the ownership of a client ID on this node until the returned guard is dropped, even if
     /// the session ends before.
     pub fn hold_client_id(&self, client_id: &Arc<str>) -> ClaimGuard {
@@ -339,13 +299,10 @@ impl Claims {
 
     /// Requests the end of a session on this node, even if the session is persistent.
     pub fn end_local_session(&self, client_id: &str) {
-        self.evict(client_id, None, true);
-    }
-
-    /// Reports the end of a session to the node that requested it, if any.
-    pub fn confirm_eviction(&self, eviction: &Eviction) {
-        if let Some((node, frame)) = &eviction.reply {
-            let _ = self.send(*node, frame.clone());
-        }
+        self.attaching.evict(Eviction {
+            client_id: client_id.into(),
+            is_forced: true,
+            request: None,
+        });
     }
 }

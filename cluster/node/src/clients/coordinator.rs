@@ -21,6 +21,8 @@ pub(crate) struct ClaimCoordinator {
     /// Latest report of each node about its client IDs. It may refer to older or newer members than
     /// `members`.
     reports: BTreeMap<NodeId, Report>,
+    /// Number of accepted claims, which orders them.
+    changes: u64,
 }
 
 struct Holder {
@@ -30,6 +32,8 @@ struct Holder {
     /// Node that gets the client ID when the owner's session has ended, and the request number of
     /// its claim.
     next: Option<(NodeId, u64)>,
+    /// Value of [`ClaimCoordinator::changes`] after the last accepted claim of the client ID.
+    claimed_at: u64,
 }
 
 impl Holder {
@@ -53,8 +57,16 @@ struct Report {
     holds: Vec<String>,
     /// Whether the list of client IDs that the node owns is complete.
     is_all: bool,
-    /// Claimed client IDs by request number.
-    claims: BTreeMap<u64, String>,
+    /// Claims by request number.
+    claims: BTreeMap<u64, Claim>,
+}
+
+/// Claim of a client ID.
+pub(crate) struct Claim {
+    pub client_id: String,
+    /// Value of [`ClaimCoordinator::changes`] after which the client is known to have still waited, if any. The claim may
+    /// only displace older ones: a client can give up, and connect to another node while its claim is on the way.
+    pub confirmed_as_of: Option<u64>,
 }
 
 impl ClaimCoordinator {
@@ -63,6 +75,7 @@ impl ClaimCoordinator {
             members,
             holders: HashMap::default(),
             reports: BTreeMap::new(),
+            changes: 0,
         }
     }
 
@@ -101,11 +114,11 @@ impl ClaimCoordinator {
         from: NodeId,
         members: u64,
         request: u64,
-        client_id: String,
+        claim: Claim,
     ) -> Replies {
         let report = self.reports.get_mut(&from);
         if let Some(report) = report.filter(|report| report.members == members) {
-            report.claims.insert(request, client_id);
+            report.claims.insert(request, claim);
         }
         self.grant_claims()
     }
@@ -138,8 +151,8 @@ impl ClaimCoordinator {
             let claims = self
                 .current(node)
                 .map(|report| std::mem::take(&mut report.claims));
-            for (request, client_id) in claims.unwrap_or_default() {
-                self.grant(node, request, client_id, &mut replies);
+            for (request, claim) in claims.unwrap_or_default() {
+                self.grant(node, request, claim, &mut replies);
             }
         }
         replies
@@ -150,6 +163,7 @@ impl ClaimCoordinator {
             node: from,
             request: 0,
             next: None,
+            claimed_at: 0,
         };
         let holder = self.holders.entry(client_id.clone()).or_insert(holder).node;
         if holder != from {
@@ -157,15 +171,18 @@ impl ClaimCoordinator {
         }
     }
 
-    fn grant(&mut self, from: NodeId, request: u64, client_id: String, replies: &mut Replies) {
+    fn grant(&mut self, from: NodeId, request: u64, claim: Claim, replies: &mut Replies) {
+        let client_id = claim.client_id;
         let holder = Holder {
             node: from,
             request,
             next: None,
+            claimed_at: 0,
         };
         let holder = self.holders.entry(client_id.clone()).or_insert(holder);
         if holder.node == from && holder.next.is_none() {
-            holder.request = request;
+            self.changes += 1;
+            (holder.request, holder.claimed_at) = (request, self.changes);
             let is_takeover = false;
             return replies.push((
                 from,
@@ -175,6 +192,18 @@ impl ClaimCoordinator {
                 },
             ));
         }
+        let is_repeated = holder.next == Some((from, request));
+        if !is_repeated && claim.confirmed_as_of < Some(holder.claimed_at) {
+            let contested = ClaimFrame::Contested {
+                request,
+                as_of: self.changes,
+                client_id,
+                ends_session: false,
+            };
+            return replies.push((from, contested));
+        }
+        self.changes += 1;
+        holder.claimed_at = self.changes;
         // The newest claim of a client ID wins. If a claim is repeated, the owner is asked again to
         // end its session, because the first request may have been lost.
         match holder.next.replace((from, request)) {
@@ -201,6 +230,25 @@ impl ClaimCoordinator {
                 is_takeover,
             },
         )]
+    }
+
+    /// Handles that the owner of a client ID keeps it, and sends the claiming node's client to the owner.
+    pub fn handle_kept(&mut self, from: NodeId, client_id: &str) -> Replies {
+        let holder = self.holders.get_mut(client_id);
+        let Some(holder) = holder.filter(|holder| holder.node == from) else {
+            return Replies::new();
+        };
+        match holder.next.take_if(|(node, _)| *node != from) {
+            Some((to, request)) => vec![(
+                to,
+                ClaimFrame::Redirect {
+                    request,
+                    node: from,
+                },
+            )],
+            // The newest claim, if there is one, comes from the owner itself.
+            None => self.handle_yielded(from, client_id),
+        }
     }
 
     /// Handles a node's report that its session with a client ID has ended. Does nothing if the
@@ -245,6 +293,13 @@ mod tests {
         NodeId(id.try_into().expect("not 0"))
     }
 
+    fn claim(client_id: &str) -> Claim {
+        Claim {
+            client_id: client_id.into(),
+            confirmed_as_of: Some(u64::MAX),
+        }
+    }
+
     fn granted(to: NodeId, request: u64, is_takeover: bool) -> Replies {
         vec![(
             to,
@@ -269,19 +324,51 @@ mod tests {
     #[test]
     fn a_delayed_claim_does_not_replace_a_newer_report() {
         let (mut coordinator, peer) = (coordinator(2), node(2));
-        assert_eq!(coordinator.handle_claim(peer, 1, 7, "one".into()), []);
-        let replies = coordinator.handle_claim(peer, 2, 7, "one".into());
+        assert_eq!(coordinator.handle_claim(peer, 1, 7, claim("one")), []);
+        let replies = coordinator.handle_claim(peer, 2, 7, claim("one"));
         assert_eq!(replies, granted(peer, 7, false));
+    }
+
+    #[test]
+    fn a_claim_does_not_displace_one_that_is_newer_than_its_confirmation() {
+        let (mut coordinator, [first, second]) = (coordinator(1), [node(1), node(2)]);
+        let confirmed = |confirmed_as_of| Claim {
+            confirmed_as_of,
+            ..claim("id")
+        };
+        let contested = |as_of| {
+            let (request, client_id, ends_session) = (7, "id".into(), false);
+            vec![(
+                second,
+                ClaimFrame::Contested {
+                    request,
+                    as_of,
+                    client_id,
+                    ends_session,
+                },
+            )]
+        };
+        coordinator.handle_claim(first, 1, 1, confirmed(None));
+        assert_eq!(
+            coordinator.handle_claim(second, 1, 7, confirmed(None)),
+            contested(1)
+        );
+        // The client gives up and connects to the first node again, while the confirmation is on its way.
+        coordinator.handle_claim(first, 1, 2, confirmed(None));
+        assert_eq!(
+            coordinator.handle_claim(second, 1, 7, confirmed(Some(1))),
+            contested(2)
+        );
     }
 
     #[test]
     fn a_client_id_stays_with_its_owner_until_the_session_of_this_owner_has_ended() {
         let (mut coordinator, [first, second]) = (coordinator(1), [node(1), node(2)]);
-        coordinator.handle_claim(first, 1, 1, "id".into());
-        coordinator.handle_claim(second, 1, 1, "id".into());
+        coordinator.handle_claim(first, 1, 1, claim("id"));
+        coordinator.handle_claim(second, 1, 1, claim("id"));
         let moved = coordinator.handle_yielded(first, "id");
         assert_eq!(moved, granted(second, 1, true));
-        coordinator.handle_claim(first, 1, 2, "id".into());
+        coordinator.handle_claim(first, 1, 2, claim("id"));
         // The first node has received the request to end its session twice, so it responds twice.
         assert_eq!(coordinator.handle_yielded(first, "id"), []);
         let moved = coordinator.handle_yielded(second, "id");
@@ -292,13 +379,13 @@ mod tests {
     fn the_end_of_a_session_does_not_release_a_newer_claim_of_the_same_node() {
         let (mut coordinator, [first, second]) = (coordinator(1), [node(1), node(2)]);
         for request in [7, 8] {
-            let replies = coordinator.handle_claim(second, 1, request, "id".into());
+            let replies = coordinator.handle_claim(second, 1, request, claim("id"));
             assert_eq!(replies, granted(second, request, false));
         }
         assert_eq!(coordinator.handle_released(second, "id", 7), []);
         let client_id = "id".to_owned();
         let yields = vec![(second, ClaimFrame::Yield { client_id })];
-        assert_eq!(coordinator.handle_claim(first, 1, 1, "id".into()), yields);
+        assert_eq!(coordinator.handle_claim(first, 1, 1, claim("id")), yields);
         assert_eq!(
             coordinator.handle_released(second, "id", 8),
             granted(first, 1, true)

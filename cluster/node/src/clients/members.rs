@@ -12,6 +12,9 @@ pub(crate) struct LiveMembers {
 }
 
 impl LiveMembers {
+    /// ID that a process uses while it is not up, so that nodes that are up ignore its reports and claims.
+    pub const NO_ID: u64 = 0;
+
     /// Returns the nodes that are up according to the metadata log.
     pub fn from_state(state: &ClusterState) -> Self {
         let mut id = hash(&(state.removed_count() as u64).to_le_bytes());

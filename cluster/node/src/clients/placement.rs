@@ -7,7 +7,7 @@ use dunlin_meta::{ClientHash, Command, Generation, NodeId, PersistentSession};
 
 use crate::clients::attaching::ClaimGuard;
 use crate::clients::claims::Claims;
-use crate::clients::requests::ClaimError;
+use crate::clients::requests::{ClaimError, ClaimOutcome};
 use crate::clients::session_directory::SessionDirectory;
 use crate::metadata::handle::MetadataHandle;
 
@@ -19,6 +19,7 @@ pub enum SessionPlacement {
     /// The session is on this node, or will be created here. Newer connections with the same client
     /// ID on other nodes wait until the guard is dropped.
     Local(Option<ClaimGuard>),
+    /// Another node has the session, or queued messages that the client's new ones must follow.
     Remote(NodeId),
 }
 
@@ -99,8 +100,11 @@ impl SessionPlacer {
                     Some(owner) if !clean_start => return Ok(SessionPlacement::Remote(owner)),
                     None if !clean_start => return Err(PlacementError::OwnerDown),
                     Some(owner) => {
-                        self.claims.end_remote_session(owner, client_id).await?;
+                        let ended = self.claims.end_remote_session(owner, client_id).await?;
                         self.end_session(client, session).await;
+                        if let ClaimOutcome::KeptBy(node) = ended {
+                            return Ok(SessionPlacement::Remote(node));
+                        }
                     }
                     None => {
                         // A node that is down deletes sessions at its restart if they have ended in
@@ -114,7 +118,10 @@ impl SessionPlacer {
                     }
                 }
             }
-            let claimed = self.claims.claim(client_id).await?;
+            let claimed = match self.claims.claim(client_id).await? {
+                ClaimOutcome::Granted(claimed) => claimed,
+                ClaimOutcome::KeptBy(node) => return Ok(SessionPlacement::Remote(node)),
+            };
             if !persistent && claimed.as_ref().is_some_and(|claimed| claimed.is_takeover) {
                 // The previous connection may have created a persistent session in the metadata log
                 // that this node has not applied yet.

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 
+use dunlin_meta::NodeId;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -25,7 +26,15 @@ pub(crate) struct ClaimRequest {
     /// ID of the list of live nodes for which the request was sent, see
     /// [`LiveMembers`](crate::clients::members::LiveMembers).
     pub members_id: u64,
-    pub reply: oneshot::Sender<Option<ClaimGuard>>,
+    pub reply: oneshot::Sender<ClaimOutcome>,
+}
+
+/// Response to a request about a client ID.
+pub(crate) enum ClaimOutcome {
+    /// The request has succeeded. Contains the guard if the request was a claim.
+    Granted(Option<ClaimGuard>),
+    /// Another node keeps the client ID, so the client must be relayed to it.
+    KeptBy(NodeId),
 }
 
 impl ClaimRequests {

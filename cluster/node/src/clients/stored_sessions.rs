@@ -66,6 +66,10 @@ impl StoredSessions {
     fn end(&mut self, client_id: &Arc<str>) {
         self.deadline = self.router.now().monotonic + OUTDATED_SESSION_TIMEOUT;
         self.outdated.insert(client_id.clone());
+        // The client has connected to another node, so the will would follow the messages of its new connection.
+        if let Some(session) = self.router.session(client_id) {
+            self.router.discard_will(&session);
+        }
         self.claims.end_local_session(client_id);
     }
 

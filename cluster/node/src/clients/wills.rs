@@ -1,289 +1,250 @@
-//! Wills of connected clients, kept on a backup node that publishes them if the client's node
-//! fails.
+//! Wills of clients without a persistent session, which are published once even if the client's node fails.
 //!
-//! This covers clients without a persistent session. Wills of persistent sessions are in the
-//! session store, whose owner publishes them.
+//! ```text
+//!  CONNECT ─▶ stored on backup nodes ─▶ CONNACK
+//!  connection ends ─▶ contact to the cluster confirmed ─▶ published ─▶ removed from backup nodes ─▶ client ID released
+//!  node marked as down ─▶ first backup node adopts the will and the client ID, and continues as above
+//! ```
+//!
+//! Wills of persistent sessions are in the session store, whose owner publishes them. Decision 028 explains the design.
 
+mod backup_nodes;
+mod backups;
+mod own;
 #[cfg(test)]
 mod tests;
+mod version_1;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
-use arc_swap::ArcSwap;
-use dashmap::{DashMap, Entry};
-use dunlin_codec::Qos;
 use dunlin_meta::{Epoch, NodeId};
-use dunlin_peer::{Channel, SendError, Transport};
-use dunlin_session::Will;
-use foldhash::fast::RandomState;
+use dunlin_peer::Transport;
+use dunlin_router::ports::PendingAcks;
+use dunlin_session::{SessionId, Will};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
-use crate::clients::members::rendezvous_node;
-use crate::frames::clients::WillFrame;
-use crate::frames::encode;
+use crate::clients::attaching::AttachingClients;
+use crate::clients::wills::backup_nodes::BackupNodes;
+use crate::clients::wills::backups::Backups;
+pub(crate) use crate::clients::wills::own::{DueWill, WillEvent};
+use crate::clients::wills::own::{Milestone, OwnWills};
+use crate::clients::wills::version_1::UnconfirmedBackups;
+use crate::frames::clients::{NodeEpoch, WillFrame, WillId};
+
+/// Cluster version from which backup nodes confirm wills.
+const CONFIRMED_SINCE_VERSION: u16 = 2;
 
 pub(crate) struct Wills {
-    me: NodeId,
-    transport: Arc<dyn Transport>,
-    /// Epoch of this node (the period since it came up), or 0 while it is down.
-    epoch: AtomicU64,
-    /// Nodes that are up.
-    members: ArcSwap<Vec<NodeId>>,
-    /// Wills of clients on this node.
-    local: DashMap<Arc<str>, Will, RandomState>,
-    /// Wills of clients on other nodes, each with the epoch in which the node sent it. A will can
-    /// arrive before or after the metadata log entry that starts the epoch.
-    remote: DashMap<(NodeId, String), (Epoch, Will), RandomState>,
-    /// Clients whose wills, or the removal of these wills, must still be sent to a node. `None`
-    /// sorts first and stands for a [`WillFrame::Reset`] followed by all wills for that node.
-    unsent: Mutex<BTreeMap<NodeId, BTreeSet<Option<Arc<str>>>>>,
-    /// Channel to the task that publishes wills.
-    to_publish: mpsc::UnboundedSender<Will>,
+    state: Mutex<WillState>,
+    version_1: UnconfirmedBackups,
 }
 
+struct WillState {
+    own: OwnWills,
+    backups: Backups,
+    /// Whether the node stops, so that due wills can't wait for other nodes any longer.
+    is_stopping: bool,
+}
+
+/// Events of this node's clients.
 impl Wills {
     pub fn new(
         me: NodeId,
         transport: Arc<dyn Transport>,
-        to_publish: mpsc::UnboundedSender<Will>,
+        attaching: Arc<AttachingClients>,
+        events: mpsc::UnboundedSender<WillEvent>,
     ) -> Self {
+        let nodes = BackupNodes::new(me, transport.clone());
         Wills {
-            me,
-            transport,
-            epoch: AtomicU64::new(0),
-            members: ArcSwap::default(),
-            local: DashMap::default(),
-            remote: DashMap::default(),
-            unsent: Mutex::default(),
-            to_publish,
+            state: Mutex::new(WillState {
+                own: OwnWills::new(nodes, attaching, events),
+                backups: Backups::default(),
+                is_stopping: false,
+            }),
+            version_1: UnconfirmedBackups::new(me, transport),
         }
     }
 
-    /// Sets this node's epoch after the metadata log has marked the node as up.
-    pub fn set_epoch(&self, epoch: Epoch) {
-        self.epoch.store(epoch.0, Ordering::Relaxed);
+    /// Sets the will of a client that has connected. Returns the confirmations that CONNACK waits for.
+    pub fn connected(&self, client_id: &Arc<str>, will: Option<Will>) -> Option<Arc<PendingAcks>> {
+        let own = &mut self.state.lock().own;
+        if !own.nodes.are_confirming {
+            self.version_1.set(client_id, will.clone());
+        }
+        own.discard(client_id);
+        if let Some(will) = will {
+            own.add(client_id, will);
+        }
+        own.wait_for(client_id, Milestone::Accepted)
     }
 
-    fn epoch(&self) -> Epoch {
-        Epoch(self.epoch.load(Ordering::Relaxed))
+    /// Starts the publication of a client's will. `earlier_messages` completes when all other nodes have confirmed the
+    /// messages that the client has published.
+    pub fn due(
+        &self,
+        client_id: &Arc<str>,
+        publisher: SessionId,
+        will: &Will,
+        earlier_messages: Option<Arc<PendingAcks>>,
+    ) {
+        let own = &mut self.state.lock().own;
+        own.set_due(client_id, publisher, will, earlier_messages);
     }
 
-    /// Sets or removes the will of a client on this node.
-    pub fn set(&self, client_id: &Arc<str>, will: Option<Will>) {
-        match will {
-            Some(will) => {
-                // The map entry stays locked until the will is sent to its backup node. So a concurrent transfer of
-                // all wills either comes first or includes this will.
-                let will = self.local.entry(client_id.clone()).insert(will);
-                if let Some(backup) = Self::backup_node(&self.members.load(), self.me, client_id) {
-                    self.notify(backup, client_id, Some(&will));
-                }
+    /// Removes the will of a client without publishing it. Does nothing if the will is already due.
+    pub fn discard(&self, client_id: &Arc<str>) {
+        let own = &mut self.state.lock().own;
+        if own.discard(client_id) {
+            self.version_1.set(client_id, None);
+        }
+    }
+
+    /// Returns confirmations that are complete once the client's due wills are published, or `None` if it has none.
+    pub fn wait_until_published(&self, client_id: &str) -> Option<Arc<PendingAcks>> {
+        let own = &mut self.state.lock().own;
+        own.wait_for(client_id, Milestone::Published)
+    }
+
+    /// Returns confirmations that are complete once no node can publish a will of the client's ended connections any
+    /// more, or `None` if this is already the case.
+    pub fn wait_until_removed(&self, client_id: &str) -> Option<Arc<PendingAcks>> {
+        let own = &mut self.state.lock().own;
+        own.wait_for(client_id, Milestone::Removed)
+    }
+}
+
+/// Publication of due wills.
+impl Wills {
+    /// Returns whether this node must still publish a will. It must not if it was marked as down in the meantime.
+    pub fn is_due(&self, id: WillId) -> bool {
+        self.state.lock().own.is_due(id)
+    }
+
+    /// Asks the backup nodes of a will to confirm it again, to find out whether they are reachable.
+    pub fn reconfirm(&self, id: WillId) {
+        self.state.lock().own.reconfirm(id);
+    }
+
+    /// Returns whether all backup nodes of a will have confirmed it.
+    pub fn is_confirmed(&self, id: WillId) -> bool {
+        self.state.lock().own.is_confirmed(id)
+    }
+
+    /// Records that a will is published and durable, and removes it from its backup nodes.
+    pub fn published(&self, id: WillId, client_id: &Arc<str>) {
+        let own = &mut self.state.lock().own;
+        own.start_removal(id);
+        if !own.has_connected(client_id) {
+            self.version_1.set(client_id, None);
+        }
+    }
+
+    /// Returns whether wills of ended connections are still being published or removed from their backup nodes.
+    pub fn has_unfinished(&self) -> bool {
+        self.state.lock().own.has_unfinished()
+    }
+
+    /// Lets due wills be published without confirmations of other nodes, because this node is about to exit.
+    pub fn set_stopping(&self) {
+        self.state.lock().is_stopping = true;
+    }
+
+    pub fn is_stopping(&self) -> bool {
+        self.state.lock().is_stopping
+    }
+}
+
+/// Events of the cluster.
+impl Wills {
+    /// Handles that the metadata log has marked this process as up.
+    pub fn set_up(&self, epoch: Epoch) {
+        self.state.lock().own.nodes.set_own_epoch(Some(epoch));
+        self.version_1.set_epoch(epoch);
+    }
+
+    /// Forgets all wills, because the metadata log has marked this process as down. Other nodes publish them.
+    pub fn set_down(&self) {
+        let mut state = self.state.lock();
+        state.own.clear();
+        state.backups = Backups::default();
+        self.version_1.clear();
+    }
+
+    /// Handles that another node is up. `is_independent` is `false` if it shares its machine with a node.
+    pub fn node_up(&self, node: NodeEpoch, is_independent: bool) {
+        let own = &mut self.state.lock().own;
+        own.nodes.insert(node, is_independent);
+        own.update_backups();
+        // A node that comes up has missed changes of wills while it was down.
+        self.version_1.peer_connected(node.node);
+    }
+
+    /// Handles the end of another node's epoch, and adopts the wills that this node must now publish. `members` are the
+    /// nodes that remain up, or none if this process is not up.
+    pub fn node_down(&self, node: NodeEpoch, members: &[NodeId]) {
+        self.node_removed(node.node);
+        let own = &mut self.state.lock().own;
+        for (client_id, will) in self.version_1.node_down(node.node, node.epoch, members) {
+            if let Some(id) = own.next_id() {
+                own.adopt(id, client_id.into(), will, Vec::new());
             }
-            None if self.local.remove(client_id).is_some() => self.send_removed(client_id),
-            None => {}
         }
     }
 
-    /// Returns the node that publishes the will of a client if the client's `node` fails.
-    fn backup_node(members: &[NodeId], node: NodeId, client_id: &str) -> Option<NodeId> {
-        let peers = members.iter().copied().filter(|other| *other != node);
-        rendezvous_node(peers, client_id)
-    }
-
-    /// Tells all other nodes that are up to remove a client's will, because former backup nodes may
-    /// still have it and may become backup nodes again.
-    fn send_removed(&self, client_id: &Arc<str>) {
-        let members = self.members.load();
-        let peers = members.iter().filter(|node| **node != self.me);
-        peers.for_each(|node| self.notify(*node, client_id, None));
-    }
-
-    fn notify(&self, node: NodeId, client_id: &Arc<str>, will: Option<&Will>) {
-        if self.send(node, &self.frame_for(client_id, will)) == Err(SendError::Full) {
-            let mut unsent = self.unsent.lock();
-            let clients = unsent.entry(node).or_default();
-            clients.insert(Some(client_id.clone()));
+    /// Stops using another node for backups, and adopts the wills with confirmed backups that it was responsible for.
+    pub fn node_removed(&self, node: NodeId) {
+        let WillState { own, backups, .. } = &mut *self.state.lock();
+        own.nodes.remove(node);
+        own.update_backups();
+        for (id, client_id, will) in backups.node_down(node) {
+            // This node doesn't know which backup nodes come after it.
+            own.adopt(id, client_id, will, own.nodes.all());
         }
     }
 
-    /// Returns the frame that sends a client's current will, or its removal if `will` is `None`.
-    fn frame_for(&self, client_id: &str, will: Option<&Will>) -> WillFrame {
-        let client_id = client_id.into();
-        match will {
-            Some(will) => WillFrame::Will {
-                epoch: self.epoch(),
-                client_id,
-                flags: will.qos as u8 | (u8::from(will.retain) << 2),
-                expiry: will.expiry.map_or(0, |seconds| u64::from(seconds) + 1),
-                topic: will.topic.to_string(),
-                forwarded: will.forwarded.to_vec(),
-                payload: will.payload.to_vec(),
-            },
-            None => WillFrame::Removed { client_id },
+    /// Updates the list of nodes that are up, after [`Wills::node_up`] or [`Wills::node_down`].
+    pub fn set_members(&self, members: Vec<NodeId>) {
+        self.version_1.set_members(members);
+    }
+
+    /// Switches to confirmed backups once the cluster version allows them.
+    pub fn set_version(&self, version: u16) {
+        let own = &mut self.state.lock().own;
+        if version >= CONFIRMED_SINCE_VERSION && !own.nodes.are_confirming {
+            own.nodes.are_confirming = true;
+            own.update_backups();
+            self.version_1.remove_all();
         }
     }
 
-    fn send(&self, to: NodeId, frame: &WillFrame) -> Result<(), SendError> {
-        // If there is no link to the node, all wills are sent once a link is up.
-        self.transport.send(to, Channel::Messages, 1, encode(frame))
+    /// Handles that the link to a node has come up.
+    pub fn peer_connected(&self, node: NodeId) {
+        let own = &mut self.state.lock().own;
+        own.nodes.set_connected(node);
+        self.version_1.peer_connected(node);
+    }
+
+    /// Repeats requests that backup nodes have not confirmed. Call it at each tick of the metadata thread.
+    pub fn retry(&self) {
+        self.state.lock().own.retry();
+        self.version_1.retry_unsent();
     }
 
     pub fn receive(&self, from: NodeId, frame: WillFrame) {
-        match frame {
-            WillFrame::Will {
-                epoch,
-                client_id,
-                flags,
-                expiry,
-                topic,
-                forwarded,
-                payload,
-            } => {
-                let will = Will {
-                    delay: Default::default(),
-                    expiry: expiry
-                        .checked_sub(1)
-                        .map(|it| it.min(u32::MAX.into()) as u32),
-                    qos: Qos::from_u8(flags & 3).unwrap_or(Qos::AtMostOnce),
-                    retain: flags & 4 != 0,
-                    topic: topic.into(),
-                    forwarded: forwarded.into(),
-                    payload: payload.into(),
-                };
-                self.remote.insert((from, client_id), (epoch, will));
+        let WillState { own, backups, .. } = &mut *self.state.lock();
+        let response = match frame {
+            WillFrame::Store { request } => backups.store(request, &own.nodes),
+            WillFrame::Remove { id } => backups.remove(from, id, &own.nodes),
+            WillFrame::Stored { id, epoch } => {
+                return own.stored(id, NodeEpoch { node: from, epoch });
             }
-            WillFrame::Removed { client_id } => drop(self.remote.remove(&(from, client_id))),
-            // Wills from earlier epochs of the sender stay until the metadata log contains the end
-            // of those epochs.
-            WillFrame::Reset { epoch } => self
-                .remote
-                .retain(|(of, _), (epoch_of_will, _)| *of != from || *epoch_of_will != epoch),
-        }
-    }
-
-    /// Updates the list of nodes that are up. Sends the wills of local clients to their new backup
-    /// nodes.
-    pub fn set_members(&self, members: Vec<NodeId>) {
-        let before = self.members.swap(Arc::new(members.clone()));
-        let backup =
-            |members: &[NodeId], client_id: &str| Self::backup_node(members, self.me, client_id);
-        let is_new = |client_id: &str| backup(&members, client_id) != backup(&before, client_id);
-        for client_id in self.local_clients(is_new) {
-            if let Some(backup) = backup(&members, &client_id) {
-                let mut unsent = self.unsent.lock();
-                unsent.entry(backup).or_default().insert(Some(client_id));
-            }
-        }
-        self.retry_unsent();
-    }
-
-    /// Sends a node all wills for which it is the backup node, because it may have missed some
-    /// while it was disconnected or down.
-    pub fn peer_connected(&self, node: NodeId) {
-        // While this node is down according to the metadata log, it has no wills to send.
-        if self.epoch() != Epoch::default() {
-            self.unsent.lock().insert(node, [None].into());
-            self.retry_unsent();
-        }
-    }
-
-    /// Sends wills to other nodes that could not be sent before because links were full.
-    pub fn retry_unsent(&self) {
-        // Takes the list, so that its lock is released before wills are locked. A thread that has
-        // locked a will may be waiting for the list.
-        let unsent = std::mem::take(&mut *self.unsent.lock());
-        for (node, mut clients) in unsent {
-            self.send_to(node, &mut clients);
-            if !clients.is_empty() {
-                let mut unsent = self.unsent.lock();
-                unsent.entry(node).or_default().append(&mut clients);
-            }
-        }
-    }
-
-    /// Sends the wills of the given clients to a node until the link to it is full. Clients whose
-    /// wills did not fit remain in the set.
-    fn send_to(&self, node: NodeId, clients: &mut BTreeSet<Option<Arc<str>>>) {
-        let members = self.members.load();
-        let is_backup =
-            |client_id: &str| Self::backup_node(&members, self.me, client_id) == Some(node);
-        let begin = WillFrame::Reset {
-            epoch: self.epoch(),
+            WillFrame::Forgotten { id } => return own.forgotten(id, from),
+            frame => return self.version_1.receive(from, frame),
         };
-        while let Some(client_id) = clients.first().cloned() {
-            let sent = match &client_id {
-                None => self.send(node, &begin),
-                Some(client_id) => {
-                    // The will stays locked while it is sent, so that later changes of the will are
-                    // sent after it.
-                    let local = self.local.entry(client_id.clone());
-                    let will = match &local {
-                        Entry::Occupied(local) if is_backup(client_id) => Some(local.get()),
-                        _ => None,
-                    };
-                    self.send(node, &self.frame_for(client_id, will))
-                }
-            };
-            if sent == Err(SendError::Full) {
-                return;
-            }
-            clients.pop_first();
-            if client_id.is_none() {
-                clients.extend(self.local_clients(is_backup).into_iter().map(Some));
-            }
-        }
-    }
-
-    /// Returns the clients on this node that have a will and for which `matches` returns true,
-    /// sorted so that simulations are reproducible.
-    fn local_clients(&self, matches: impl Fn(&str) -> bool) -> Vec<Arc<str>> {
-        let local = self.local.iter().filter(|will| matches(will.key()));
-        let mut clients: Vec<_> = local.map(|will| will.key().clone()).collect();
-        clients.sort_unstable();
-        clients
-    }
-
-    /// Handles the failure of another node, which ended this epoch of the node. Publishes the wills
-    /// of its clients for which the local node is the backup node. Wills from earlier epochs
-    /// arrived too late and are dropped.
-    pub fn node_down(&self, node: NodeId, epoch: Epoch, members: &[NodeId]) {
-        let mut to_publish = Vec::new();
-        self.remote
-            .retain(|(of, client_id), (epoch_of_will, will)| {
-                let has_ended = *of == node && *epoch_of_will <= epoch;
-                let is_backup = *epoch_of_will == epoch
-                    && Self::backup_node(members, node, client_id) == Some(self.me);
-                if has_ended && is_backup {
-                    to_publish.push((client_id.clone(), will.clone()));
-                }
-                !has_ended
-            });
-        to_publish.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
-        for (_, will) in to_publish {
-            // Sending fails only during shutdown.
-            let _ = self.to_publish.send(will);
-        }
-    }
-
-    /// Forgets all wills when the cluster has marked this node as down. Other nodes have published
-    /// the wills of its clients.
-    pub fn clear(&self) {
-        self.epoch.store(0, Ordering::Relaxed);
-        self.local.clear();
-        self.remote.clear();
-    }
-
-    /// Publishes the wills of clients that disconnected while this node was cut off from the
-    /// cluster, if the cluster has not marked the node as down in the meantime.
-    pub fn publish_orphaned(&self, has_session: impl Fn(&str) -> bool) {
-        for client_id in self.local_clients(|client_id| !has_session(client_id)) {
-            if let Some((_, will)) = self.local.remove(&client_id) {
-                self.send_removed(&client_id);
-                let _ = self.to_publish.send(will);
-            }
+        if let Some(response) = response {
+            // If the response is lost, the other node repeats its request.
+            own.nodes.send(from, &response);
         }
     }
 }

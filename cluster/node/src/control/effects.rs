@@ -9,6 +9,7 @@ use crate::clients::members::LiveMembers;
 use crate::clients::session_directory::SessionDirectory;
 use crate::clients::stored_sessions::StoredSessions;
 use crate::clients::wills::Wills;
+use crate::frames::clients::NodeEpoch;
 use crate::messages::interests::InterestTable;
 use crate::messages::peers::Peers;
 use crate::messages::routing_table::RoutingTable;
@@ -33,17 +34,36 @@ pub(crate) struct Effects {
 }
 
 impl Effects {
-    /// Performs the effects of a change. `state` is the cluster state after the log entry that
-    /// contains the change.
-    pub fn perform(&mut self, change: Change, state: &ClusterState, proposals: &mut Proposals) {
-        let members_change = matches!(
-            change,
-            Change::Up { .. }
-                | Change::Ready { .. }
-                | Change::Down { .. }
-                | Change::Removed { .. }
-                | Change::StoreAssigned { .. }
-        );
+    /// Performs the effects of the changes of a log entry or a snapshot. `state` is the cluster state after all of them.
+    pub fn perform(
+        &mut self,
+        changes: Vec<Change>,
+        state: &ClusterState,
+        proposals: &mut Proposals,
+    ) {
+        let changes_members = |change: &Change| {
+            matches!(
+                change,
+                Change::Up { .. }
+                    | Change::Ready { .. }
+                    | Change::Down { .. }
+                    | Change::Removed { .. }
+                    | Change::StoreAssigned { .. }
+            )
+        };
+        let have_members_changed = changes.iter().any(changes_members);
+        for change in changes {
+            self.perform_one(change, state, proposals);
+        }
+        // Client IDs are reported last, so that the report includes those of all adopted wills.
+        if have_members_changed {
+            self.update_members(state, proposals.is_up);
+        }
+        self.claims.set_version(state.version());
+        self.wills.set_version(state.version());
+    }
+
+    fn perform_one(&mut self, change: Change, state: &ClusterState, proposals: &mut Proposals) {
         match change {
             Change::Joined { node, store } => {
                 if let Some(cluster) = state.cluster() {
@@ -63,8 +83,10 @@ impl Effects {
             }
             Change::Up { node, epoch } => {
                 self.peers.set_up(node, epoch, state);
-                // A node that comes up has missed changes of wills while it was down.
-                self.wills.peer_connected(node);
+                let is_independent = state.failover_parent(node).is_none()
+                    && state.failover_parent(self.me) != Some(node);
+                self.wills
+                    .node_up(NodeEpoch { node, epoch }, is_independent);
             }
             Change::Ready { node } if node == self.me => {
                 if proposals.is_up {
@@ -77,7 +99,8 @@ impl Effects {
                 // If the entry marks an earlier process of this node as down, this process keeps
                 // the wills that it has received.
                 if proposals.is_up {
-                    self.wills.clear();
+                    self.wills.set_down();
+                    self.claims.queued.clear();
                 }
                 proposals.down();
             }
@@ -90,10 +113,15 @@ impl Effects {
                 } else {
                     Vec::new()
                 };
-                self.wills.node_down(node, epoch, &backup_nodes);
+                self.wills
+                    .node_down(NodeEpoch { node, epoch }, &backup_nodes);
                 self.peers.set_down(node, state);
             }
-            Change::Removed { node } if node != self.me => self.peers.remove(node, state),
+            Change::Removed { node } if node != self.me => {
+                // A snapshot reports the removal of a node without the end of its epoch.
+                self.wills.node_removed(node);
+                self.peers.remove(node, state);
+            }
             Change::Route {
                 store,
                 filter,
@@ -126,9 +154,6 @@ impl Effects {
             }
             _ => {}
         }
-        if members_change {
-            self.update_members(state);
-        }
     }
 
     /// Handles that this process or an earlier one of this node was marked as up.
@@ -141,7 +166,7 @@ impl Effects {
         self.routing.links.set_own_epoch(Epoch(own_epoch));
         if proposals.is_up {
             self.sessions.end_outdated(state);
-            self.wills.set_epoch(epoch);
+            self.wills.set_up(epoch);
             // Subscriptions and sessions are logged even if all other nodes are down, because those
             // nodes do not request them when they return.
             if !self.peers.is_alone() {
@@ -159,10 +184,15 @@ impl Effects {
         }
     }
 
-    fn update_members(&self, state: &ClusterState) {
+    fn update_members(&self, state: &ClusterState, is_up: bool) {
         self.directory.update_members(state);
-        let members = LiveMembers::from_state(state);
+        let mut members = LiveMembers::from_state(state);
         self.wills.set_members(members.nodes.clone());
+        if !is_up {
+            // The log may still list an earlier process of this node as up. This process must not report or grant client
+            // IDs in its name, or clients could connect before the wills of that process are published.
+            members.id = LiveMembers::NO_ID;
+        }
         self.claims
             .set_members(members, || self.sessions.connected_clients());
     }
@@ -180,7 +210,7 @@ impl Effects {
     pub fn retry(&self) {
         self.peers.retry();
         self.claims.retry();
-        self.wills.retry_unsent();
+        self.wills.retry();
         self.peers.queue_for_silent();
     }
 }

@@ -123,16 +123,16 @@ impl LocalMember {
 
     fn perform(&mut self, changes: Vec<Change>) {
         let state = self.state_machine.state();
-        for change in changes {
-            match change {
+        for change in &changes {
+            match *change {
                 Change::Down { node, .. } => self.reports.remove(node),
                 Change::Removed { node } if node == self.proposals.node_id() => {
                     self.service.remove();
                 }
                 _ => {}
             }
-            self.effects.perform(change, state, &mut self.proposals);
         }
+        self.effects.perform(changes, state, &mut self.proposals);
     }
 
     /// Proposes the next batch for the metadata log if none is in flight: waiting commands, and
@@ -232,9 +232,8 @@ impl LocalMember {
         self.router.serve_until(until);
         self.router.pause_at(end.pause_at_ms);
         let now = self.now();
-        let has_pause_ended = self.pauses.update(LeaseEnd { until, ..end }, now);
-        let change = self.service.update(until > now.monotonic);
-        match change {
+        self.pauses.update(LeaseEnd { until, ..end }, now);
+        match self.service.update(until > now.monotonic) {
             Some(ServiceChange::Interrupted) => {
                 if !self.proposals.is_partitioned {
                     let state = self.state_machine.state();
@@ -248,10 +247,6 @@ impl LocalMember {
                 tracing::info!("reconnected to the majority of the cluster");
             }
             None => {}
-        }
-        if has_pause_ended || change == Some(ServiceChange::Resumed) {
-            let has_session = |client_id: &str| self.router.session(client_id).is_some();
-            self.effects.wills.publish_orphaned(has_session);
         }
     }
 

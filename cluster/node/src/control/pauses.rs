@@ -21,9 +21,8 @@ pub(crate) struct Pauses {
 }
 
 impl Pauses {
-    /// Checks the clocks, and logs the start and the end of a pause. Returns `true` if a pause has
-    /// ended because the lease was renewed.
-    pub fn update(&mut self, end: LeaseEnd, now: ClockSample) -> bool {
+    /// Checks the clocks, and logs the start and the end of a pause.
+    pub fn update(&mut self, end: LeaseEnd, now: ClockSample) {
         let last_ms = self.last_update_ms.replace(now.boot_ms);
         let has_stalled = last_ms.is_some_and(|last| now.boot_ms.saturating_sub(last) > STALL_MS);
         let remaining = end.until - now.monotonic;
@@ -47,7 +46,6 @@ impl Pauses {
         } else if has_ended {
             tracing::info!("lease renewed, serving clients again");
         }
-        has_ended
     }
 
     /// Logs why this node disconnects its clients. `missing` describes the members to which it has

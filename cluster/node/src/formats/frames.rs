@@ -2,7 +2,7 @@ use dunlin_meta::Epoch;
 
 use super::golden::expect_kinds;
 use super::id;
-use crate::frames::clients::{ClaimFrame, WillFrame};
+use crate::frames::clients::{ClaimFrame, NodeEpoch, StoreWill, WillContent, WillFrame, WillId};
 use crate::frames::control::{BulkFrame, ControlFrame};
 
 #[test]
@@ -79,7 +79,7 @@ fn bulk_frames_have_the_bytes_of_version_1() {
 }
 
 #[test]
-fn frames_about_client_ids_have_the_bytes_of_version_1() {
+fn frames_about_client_ids_have_the_bytes_of_their_versions() {
     let (request, members_id, client_id) = (300, 5, "c".to_owned());
     expect_kinds(&[
         (
@@ -124,30 +124,93 @@ fn frames_about_client_ids_have_the_bytes_of_version_1() {
             },
             "15 05 02 'c' 'd' 01",
         ),
+        (
+            ClaimFrame::Contested {
+                as_of: 9,
+                request,
+                client_id: client_id.clone(),
+                ends_session: true,
+            },
+            "20 ac 02 09 'c' 01",
+        ),
+        (
+            ClaimFrame::Insist {
+                as_of: 9,
+                request,
+                members_id,
+                client_id: client_id.clone(),
+                ends_session: false,
+            },
+            "21 ac 02 09 05 'c' 00",
+        ),
+        (
+            ClaimFrame::Kept {
+                client_id: client_id.clone(),
+            },
+            "22 'c'",
+        ),
+        (
+            ClaimFrame::Redirect {
+                request,
+                node: id(2),
+            },
+            "23 ac 02 02",
+        ),
         (ClaimFrame::End { request, client_id }, "16 ac 02 'c'"),
         (ClaimFrame::Refused { request }, "17 ac 02"),
     ]);
 }
 
 #[test]
-fn frames_about_wills_have_the_bytes_of_version_1() {
+fn frames_about_wills_have_the_bytes_of_their_versions() {
     let (epoch, client_id) = (Epoch(300), "c".to_owned());
+    let will = WillContent {
+        // QoS 1, retained.
+        flags: 5,
+        // Expires after 9 seconds, encoded as the number of seconds plus 1.
+        expiry: 10,
+        topic: "w".into(),
+        forwarded: vec![1, 1],
+        payload: b"gone".to_vec(),
+    };
+    let node = |number| NodeEpoch {
+        node: id(number),
+        epoch,
+    };
+    let id = WillId {
+        owner: node(2),
+        number: 7,
+    };
+    let request = StoreWill {
+        id,
+        receiver_epoch: Epoch(4),
+        earlier_backups: vec![node(3)],
+        client_id: client_id.clone(),
+        will: will.clone(),
+    };
     expect_kinds(&[
         (
             WillFrame::Will {
                 epoch,
                 client_id: client_id.clone(),
-                // QoS 1, retained.
-                flags: 5,
-                // Expires after 9 seconds, encoded as the number of seconds plus 1.
-                expiry: 10,
-                topic: "w".into(),
-                forwarded: vec![1, 1],
-                payload: b"gone".to_vec(),
+                will,
             },
             "18 ac 02 'c' 05 0a 'w' 02 01 01 'gone'",
         ),
         (WillFrame::Removed { client_id }, "19 'c'"),
         (WillFrame::Reset { epoch }, "1a ac 02"),
+        (
+            WillFrame::Store { request },
+            "1b 02 ac 02 07 04 01 03 ac 02 'c' 05 0a 'w' 02 01 01 'gone'",
+        ),
+        (
+            WillFrame::Stored {
+                id,
+                epoch: Epoch(4),
+            },
+            "1c 02 ac 02 07 04",
+        ),
+        (WillFrame::Remove { id }, "1d 02 ac 02 07"),
+        (WillFrame::Forgotten { id }, "1e 02 ac 02 07"),
     ]);
 }

@@ -126,9 +126,8 @@ fn batches_and_their_answers_have_the_bytes_of_version_1() {
     else {
         panic!("a shared subscription without a free member");
     };
-    // Numbers of all frame types on the channel for messages. `frames.rs` tests the encoding of 16
-    // to 26.
-    let kinds = [1, 2, 3].into_iter().chain(16..=26);
+    // Numbers of all frame types on the channel for messages. `frames.rs` tests the encoding of those from 16.
+    let kinds = [1, 2, 3].into_iter().chain(16..=30).chain(32..=35);
     expect_numbers(kinds.collect(), |kind| {
         read_message_frame(&[kind]).map(drop)
     });

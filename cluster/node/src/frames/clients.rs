@@ -1,6 +1,8 @@
 //! Frames about client IDs and wills, sent over the channel for client messages.
 
-use dunlin_meta::{Epoch, wire_enum};
+use dunlin_codec::Qos;
+use dunlin_meta::{Epoch, NodeId, wire_enum, wire_struct};
+use dunlin_session::Will;
 
 /// Frame between nodes about the ownership of client IDs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,6 +38,27 @@ pub(crate) enum ClaimFrame {
         client_ids: Vec<String>,
         is_all: bool,
     },
+    /// Response to a `Claim` or, with `ends_session`, to an `End` that would close another connection. Asks whether the
+    /// client still waits, because the request may have been delayed. `as_of` is the number of changes of
+    /// owners that the coordinator has seen, or 0 with `ends_session`.
+    Contested {
+        request: u64,
+        as_of: u64,
+        client_id: String,
+        ends_session: bool,
+    },
+    /// Response to `Contested`: repeats the request, whose client still waits.
+    Insist {
+        request: u64,
+        as_of: u64,
+        members_id: u64,
+        client_id: String,
+        ends_session: bool,
+    },
+    /// Response to `Yield`: the sender keeps the client ID, because messages of the client wait in its queues.
+    Kept { client_id: String },
+    /// Response to a `Claim` or an `End`: the client must be relayed to `node`, which keeps its client ID.
+    Redirect { request: u64, node: NodeId },
 }
 
 wire_enum! {
@@ -48,38 +71,124 @@ wire_enum! {
         21 Holds { members_id client_ids is_all }
         22 End { request client_id }
         23 Refused { request }
+        32 Contested { request as_of client_id ends_session } since 2
+        33 Insist { request as_of members_id client_id ends_session } since 2
+        34 Kept { client_id } since 2
+        35 Redirect { request node } since 2
     }
 }
 
 /// Frame between nodes about the wills of their clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum WillFrame {
-    /// Sets the will of a client on the sender. `epoch` identifies the period since the sender came
-    /// up. `flags` is the QoS, plus 4 for a retained will. `expiry` is the message expiry in
-    /// seconds plus 1, or 0 for none.
+    /// Sets the will of a client on the sender, in a cluster of version 1. `epoch` identifies the period since the
+    /// sender came up.
     Will {
         epoch: Epoch,
         client_id: String,
-        flags: u8,
-        expiry: u64,
-        topic: String,
-        forwarded: Vec<u8>,
-        payload: Vec<u8>,
+        will: WillContent,
     },
-    /// Removes the will of a client on the sender.
+    /// Removes a will that was set by `Will`.
     Removed { client_id: String },
-    /// Removes all wills that the sender has sent in this epoch. The sender then sends the current
-    /// wills for which the receiver is the backup node.
+    /// Removes all wills that the sender has set by `Will` in this epoch. The sender then sends the current wills for
+    /// which the receiver is the backup node.
     Reset { epoch: Epoch },
+    /// Requests that the receiver keep a backup of a will.
+    Store { request: StoreWill },
+    /// Response to `Store`, with the epoch of the node that has the backup.
+    Stored { id: WillId, epoch: Epoch },
+    /// Requests that the receiver delete its backup of a will, if it has one.
+    Remove { id: WillId },
+    /// Response to `Remove`.
+    Forgotten { id: WillId },
+}
+
+/// Node with one of its epochs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct NodeEpoch {
+    pub node: NodeId,
+    pub epoch: Epoch,
+}
+
+/// Cluster-wide ID of the will of one connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct WillId {
+    /// Node that has accepted the connection.
+    pub owner: NodeEpoch,
+    pub number: u64,
+}
+
+/// Backup of a will for another node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct StoreWill {
+    pub id: WillId,
+    /// Epoch of the receiver, as far as the sender knows.
+    pub receiver_epoch: Epoch,
+    /// Nodes that already have a backup. The receiver publishes the will only if they and the sender are down.
+    pub earlier_backups: Vec<NodeEpoch>,
+    pub client_id: String,
+    pub will: WillContent,
+}
+
+/// Will without its delay, which ends when the client's node fails.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct WillContent {
+    /// QoS, plus [`RETAIN`] for a retained will.
+    pub flags: u8,
+    /// Message expiry in seconds plus 1, or 0 for none.
+    pub expiry: u64,
+    pub topic: String,
+    pub forwarded: Vec<u8>,
+    pub payload: Vec<u8>,
+}
+
+const RETAIN: u8 = 4;
+
+impl From<&Will> for WillContent {
+    fn from(will: &Will) -> Self {
+        WillContent {
+            flags: will.qos as u8 | (u8::from(will.retain) * RETAIN),
+            expiry: will.expiry.map_or(0, |seconds| u64::from(seconds) + 1),
+            topic: will.topic.to_string(),
+            forwarded: will.forwarded.to_vec(),
+            payload: will.payload.to_vec(),
+        }
+    }
+}
+
+impl From<WillContent> for Will {
+    fn from(content: WillContent) -> Self {
+        let expiry = content.expiry.checked_sub(1);
+        Will {
+            delay: Default::default(),
+            expiry: expiry.map(|seconds| u32::try_from(seconds).unwrap_or(u32::MAX)),
+            qos: Qos::from_u8(content.flags & 3).unwrap_or(Qos::AtMostOnce),
+            retain: content.flags & RETAIN != 0,
+            topic: content.topic.into(),
+            forwarded: content.forwarded.into(),
+            payload: content.payload.into(),
+        }
+    }
 }
 
 wire_enum! {
     WillFrame {
-        24 Will { epoch client_id flags expiry topic forwarded payload }
+        24 Will { epoch client_id will }
         25 Removed { client_id }
         26 Reset { epoch }
+        27 Store { request } since 2
+        28 Stored { id epoch } since 2
+        29 Remove { id } since 2
+        30 Forgotten { id } since 2
     }
 }
 
+wire_struct! {
+    NodeEpoch { node epoch }
+    WillId { owner number }
+    StoreWill { id receiver_epoch earlier_backups client_id will }
+    WillContent { flags expiry topic forwarded payload }
+}
+
 /// Variant numbers in the encoding of [`WillFrame`].
-pub(crate) const WILL_KINDS: std::ops::RangeInclusive<u8> = 24..=26;
+pub(crate) const WILL_KINDS: std::ops::RangeInclusive<u8> = 24..=30;

@@ -208,7 +208,7 @@ mod tests {
             let (mut node, previous_epoch) = (known.node.clone(), known.epoch);
             node.versions = Versions {
                 oldest: 1,
-                newest: 2,
+                newest: Versions::SUPPORTED.newest + 1,
             };
             let process = 0;
             let up = Proposal::Up {
@@ -226,6 +226,9 @@ mod tests {
         let proposal = member.proposals.next_to_send(Instant::now());
         let proposal = Proposal::decode(&proposal.expect("a batch"));
         write(member, &proposal.expect("this version encoded it"));
-        assert_eq!(member.state_machine.state().version(), 2);
+        assert_eq!(
+            member.state_machine.state().version(),
+            Versions::SUPPORTED.newest + 1
+        );
     }
 }

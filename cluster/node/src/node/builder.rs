@@ -92,10 +92,11 @@ impl NodeBuilder {
     /// Returns an error if the disk fails.
     pub fn build(self, inbox: TransportInbox, log: SavedLog) -> io::Result<NodeParts> {
         let (me, router, transport) = (self.info.id, self.router, self.transport);
-        let (to_publish, due_wills) = unbounded_channel();
-        let wills = Arc::new(Wills::new(me, transport.clone(), to_publish));
         let (to_evict, evictions) = unbounded_channel();
         let claims = Arc::new(Claims::new(me, transport.clone(), to_evict));
+        let (to_publish, will_events) = unbounded_channel();
+        let attaching = claims.attaching.clone();
+        let wills = Arc::new(Wills::new(me, transport.clone(), attaching, to_publish));
         let directory = Arc::new(SessionDirectory::default());
         let interests = Arc::new(InterestTable::new());
         interests.restore(&router);
@@ -179,13 +180,14 @@ impl NodeBuilder {
             wills,
             placer,
             evictions: Mutex::new(Some(evictions)),
-            due_wills: Mutex::new(Some(due_wills)),
+            will_events: Mutex::new(Some(will_events)),
             relay_streams: Mutex::new(Some(inbox.streams)),
             threads: self.threads,
             forwarders: AtomicU16::new(0),
             process_secret: OnceLock::new(),
             thread: Mutex::default(),
             has_ended: AtomicBool::new(false),
+            is_draining: AtomicBool::new(false),
         });
         router.join_cluster(node.clone());
         let metadata = Metadata::new(consensus, member, transport, self.credentials, inbox.events);

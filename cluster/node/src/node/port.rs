@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering;
 use std::task::Waker;
 
 use dunlin_meta::Command;
-use dunlin_router::ports::{Barrier, LocalInterest, RemoteMembers};
+use dunlin_router::ports::{Barrier, LocalInterest, PendingAcks, RemoteMembers};
 use dunlin_router::{NODE_CLIENT_ID_PREFIX, ports};
-use dunlin_session::Will;
+use dunlin_session::{SessionId, Will};
 use dunlin_topic::SubscriptionBuf;
 
 use super::Node;
@@ -37,19 +37,23 @@ impl ports::Cluster for Node {
         }
     }
 
+    fn publisher_ended(&self, client_id: &Arc<str>, publisher: SessionId, is_persistent: bool) {
+        // This node may not own the client ID of an offline persistent session, unless a new connection ends the session.
+        if !is_persistent || self.claims.attaching.has(client_id) {
+            self.claims.keep_while_queued(client_id, publisher);
+        }
+    }
+
+    fn message_queued(&self, store_id: u16, publisher: SessionId) {
+        self.claims.queued.message_queued(store_id, publisher);
+    }
+
     fn session_ended(&self, client_id: &Arc<str>, is_persistent: bool) {
         if client_id.starts_with(NODE_CLIENT_ID_PREFIX) {
             return;
         }
-        self.claims.release(client_id);
-        // If other nodes may have marked this node as down, the router has not published the
-        // client's will, and it is kept here. Either the other nodes publish it, or this node does
-        // after it has reconnected.
-        let now = self.routing.clock.now().monotonic;
-        let router = self.router.upgrade();
-        if !is_persistent && router.is_some_and(|router| router.may_serve(now)) {
-            self.wills.set(client_id, None);
-        }
+        // The client may have a new session, if its persistent session was replaced by a clean one.
+        self.release_if_unused(client_id);
         let sessions = &self.directory;
         if is_persistent
             && let Some(client) = sessions.client_hash(client_id)
@@ -66,8 +70,30 @@ impl ports::Cluster for Node {
         }
     }
 
-    fn client_connected(&self, client_id: &Arc<str>, will: Option<Will>) {
-        self.wills.set(client_id, will);
+    fn client_connected(
+        &self,
+        client_id: &Arc<str>,
+        will: Option<Will>,
+    ) -> Option<Arc<PendingAcks>> {
+        self.wills.connected(client_id, will)
+    }
+
+    fn publish_will(
+        &self,
+        client_id: &Arc<str>,
+        publisher: SessionId,
+        will: &Will,
+        earlier_messages: Option<Arc<PendingAcks>>,
+    ) {
+        self.wills.due(client_id, publisher, will, earlier_messages);
+    }
+
+    fn discard_will(&self, client_id: &Arc<str>) {
+        self.wills.discard(client_id);
+    }
+
+    fn unpublished_wills(&self, client_id: &str) -> Option<Arc<PendingAcks>> {
+        self.wills.wait_until_published(client_id)
     }
 
     fn node_counts(&self) -> (u64, u64) {

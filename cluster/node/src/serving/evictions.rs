@@ -22,6 +22,13 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(1);
 /// node repeats the request.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
+/// Time for which a client that moves to another node waits for the delivery of its queued messages. Afterwards, it is
+/// relayed to this node.
+const QUEUED_MESSAGES_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// Interval between checks whether the queued messages of a client are delivered.
+const QUEUED_MESSAGES_INTERVAL: Duration = Duration::from_millis(10);
+
 /// Ends the sessions in the queue of [`Node::take_evictions`] while the node is running, mostly
 /// because their clients have moved to other nodes. Only the first call has an effect. A node that
 /// was down becomes ready for clients only after its outdated sessions have ended, or after a
@@ -42,6 +49,9 @@ async fn evict(
     router: &Arc<Router>,
     dispatch: &Rc<RefCell<Dispatch>>,
 ) {
+    if !node.claims().attaching.is_requested(&eviction) {
+        return;
+    }
     while let Err(error) = end_session(&eviction, node, router, dispatch).await {
         let client_id = &eviction.client_id;
         tracing::debug!(
@@ -49,7 +59,7 @@ async fn evict(
             error,
             "cannot end session whose client moved to another node, retrying"
         );
-        if eviction.reply.is_some() {
+        if eviction.request.is_some() {
             return;
         }
         sleep(RETRY_INTERVAL).await;
@@ -58,7 +68,8 @@ async fn evict(
             return;
         }
     }
-    node.confirm_eviction(&eviction);
+    node.claims()
+        .confirm_eviction(&eviction, !node.is_draining());
 }
 
 /// Ends a session permanently. Unless the eviction is forced, a persistent session remains if it
@@ -75,14 +86,24 @@ async fn end_session(
     if is_persistent && !eviction.is_forced && node.is_session_local(client_id) != Some(false) {
         return Ok(());
     }
-    // Keeps the ownership of the client ID until other nodes have received the session's will or
-    // the timeout has passed.
-    let _guard = node.hold_client_id(client_id);
+    // Keeps the ownership of the client ID until other nodes have received the session's will and messages.
+    let _guard = node.claims().hold_client_id(client_id);
     let evicted = router.evict(client_id, dispatch).await;
     if let Some(acks) = evicted.map_err(|error| error.to_string())? {
         // A node that does not confirm the will in time must not block the client's new connection.
         let _ = timeout(CONFIRMATION_TIMEOUT, acks.wait()).await;
     }
+    if let Some(removed) = node.wills().wait_until_removed(client_id) {
+        // No timeout: a backup node could otherwise publish the will after the client has connected again.
+        removed.wait().await;
+    }
+    let delivered = async {
+        while eviction.request.is_some() && node.claims().queued.contains(client_id) {
+            sleep(QUEUED_MESSAGES_INTERVAL).await;
+        }
+    };
+    // If messages remain, the response to the other node says so.
+    let _ = timeout(QUEUED_MESSAGES_TIMEOUT, delivered).await;
     if is_persistent || eviction.is_forced {
         // The end of the session must be on disk. Otherwise, the session could reappear after a
         // crash.

@@ -1,5 +1,4 @@
-//! Tasks on behalf of other nodes: relayed clients, evictions, and wills of clients of failed
-//! nodes.
+//! Tasks on behalf of other nodes: relayed clients, evictions, wills, and clients with queued messages.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -7,14 +6,15 @@ use std::sync::Arc;
 
 use dunlin_connection::PreAuthenticated;
 use dunlin_net::ByteStream;
-use dunlin_router::{Dispatch, Origin, Router};
-use dunlin_session::SessionId;
+use dunlin_router::{Dispatch, Router};
 use tokio::io::{join, split};
 use tokio::task::spawn_local;
 
 use crate::node::Node;
 use crate::serving::evictions::run_evictions;
+use crate::serving::queued_clients::release_delivered_clients;
 use crate::serving::relay::read_description;
+use crate::serving::wills::publish_wills;
 
 /// Starts tasks on this thread that serve other nodes while the node is running. `accept` receives
 /// each stream that another node has opened, with the description of its client. A stream can carry
@@ -26,7 +26,12 @@ pub fn serve_peers(
     accept: impl Fn(Box<dyn ByteStream>, PreAuthenticated) -> Result<(), String> + 'static,
 ) {
     spawn_local(accept_relayed_clients(node.clone(), Rc::new(accept)));
-    spawn_local(wills(node.clone(), router.clone(), dispatch.clone()));
+    spawn_local(publish_wills(
+        node.clone(),
+        router.clone(),
+        dispatch.clone(),
+    ));
+    spawn_local(release_delivered_clients(node.clone(), router.clone()));
     spawn_local(run_evictions(
         node.clone(),
         router.clone(),
@@ -55,19 +60,5 @@ pub async fn accept_relayed_clients(
                 );
             }
         });
-    }
-}
-
-async fn wills(node: Arc<Node>, router: Arc<Router>, dispatch: Rc<RefCell<Dispatch>>) {
-    let Some(mut wills) = node.take_wills() else {
-        return;
-    };
-    while let Some(will) = wills.recv().await {
-        let message = will.to_message(SessionId::SERVER, &will.topic, router.now().wall);
-        let mut dispatch = dispatch.borrow_mut();
-        dispatch.publish_message(&message, Origin::Untracked);
-        // No publisher waits for acknowledgements of a will.
-        drop(dispatch.take_pending_acks());
-        dispatch.flush();
     }
 }

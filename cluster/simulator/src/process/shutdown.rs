@@ -18,6 +18,7 @@ const REASON: &str = "the server is shutting down";
 
 /// Disconnects all clients one by one, waits until their connections are closed, and stops the node.
 pub async fn shut_down(node: Arc<Node>, router: Arc<Router>, admissions: Arc<ListenerAdmissions>) {
+    node.start_draining();
     let drained = async {
         let reason = if node.has_live_peers() {
             let mut sessions = router.list_sessions(usize::MAX);
@@ -39,5 +40,6 @@ pub async fn shut_down(node: Arc<Node>, router: Arc<Router>, admissions: Arc<Lis
     };
     // The server also stops if connections are still open after the timeout.
     let _ = timeout(DRAIN_TIMEOUT, drained).await;
+    node.finish_wills().await;
     node.start_shutdown();
 }

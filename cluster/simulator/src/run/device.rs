@@ -243,7 +243,13 @@ impl Device {
                 let mut machines = world.cluster.machines.iter();
                 let owner = machines.position(|machine| {
                     let process = machine.process.as_ref();
-                    self.is_persistent && process.is_some_and(|it| it.stores(&self.client_id))
+                    process.is_some_and(|it| {
+                        if self.is_persistent {
+                            it.stores(&self.client_id)
+                        } else {
+                            it.serves(&self.client_id)
+                        }
+                    })
                 });
                 let owner = owner.unwrap_or(world.devices.connection(index).node);
                 world.devices.accepted(index, owner);

@@ -35,6 +35,7 @@ async fn a_client_id_has_one_owner_with_any_coordinator() {
         .map(|me| {
             let transport = Arc::new(MockTransport::default());
             let claims = Claims::new(*me, transport.clone(), evictions.clone());
+            claims.set_version(2);
             claims.set_members(members.clone(), Vec::new);
             (claims, transport)
         })
@@ -54,11 +55,11 @@ async fn a_client_id_has_one_owner_with_any_coordinator() {
             let ends = async {
                 let eviction: Eviction = evicted.recv().await.unwrap();
                 assert_eq!(&*eviction.client_id, client_id);
-                nodes[0].0.confirm_eviction(&eviction);
+                nodes[0].0.confirm_eviction(&eviction, true);
             };
             let (claimed, ()) = tokio::join!(nodes[1].0.claim(&client_id), ends);
             claimed.unwrap();
-            nodes[1].0.release(&client_id);
+            nodes[1].0.release(&client_id, || false);
             tokio::time::sleep(Duration::from_millis(5)).await;
             nodes[2].0.claim(&client_id).await.unwrap();
         }
@@ -146,5 +147,92 @@ async fn a_claim_is_repeated_after_members_change() {
             is_takeover,
         },
     );
-    assert!(claim.await.unwrap().is_some());
+    assert!(matches!(claim.await, Ok(ClaimOutcome::Granted(Some(_)))));
+}
+
+/// Returns three nodes of cluster version 2, a client ID whose coordinator is the third one, and the nodes' evictions.
+fn three_nodes() -> (
+    Vec<(Claims, Arc<MockTransport>)>,
+    String,
+    mpsc::UnboundedReceiver<Eviction>,
+) {
+    let members = LiveMembers {
+        nodes: (1..4).map(node).collect(),
+        id: 1,
+    };
+    let (evictions, evicted) = mpsc::unbounded_channel();
+    let start = |me: &NodeId| {
+        let transport = Arc::new(MockTransport::default());
+        let claims = Claims::new(*me, transport.clone(), evictions.clone());
+        claims.set_version(2);
+        claims.set_members(members.clone(), Vec::new);
+        (claims, transport)
+    };
+    let nodes: Vec<_> = members.nodes.iter().map(start).collect();
+    deliver(&nodes);
+    let mut client_ids = (0..).map(|number| format!("client {number}"));
+    let client_id = client_ids.find(|it| members.coordinator(it) == Some(node(3)));
+    (nodes, client_id.expect("one of three IDs"), evicted)
+}
+
+/// Runs `work` while frames are delivered between the nodes.
+async fn with_network<T>(
+    nodes: &[(Claims, Arc<MockTransport>)],
+    work: impl Future<Output = T>,
+) -> T {
+    let network = async {
+        loop {
+            deliver(nodes);
+            sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::select! {
+        done = work => done,
+        never = network => never,
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn delayed_requests_of_a_client_that_gave_up_do_not_end_its_newer_connection() {
+    let (nodes, client_id, mut evicted) = three_nodes();
+    let (first, second) = (&nodes[0].0, &nodes[1].0);
+    let soon = Duration::from_millis(10);
+    assert!(timeout(soon, first.claim(&client_id)).await.is_err());
+    let end = first.end_remote_session(node(2), &client_id);
+    assert!(timeout(soon, end).await.is_err());
+    let delayed = nodes[0].1.take();
+    assert_eq!(delayed.len(), 2);
+
+    with_network(&nodes, second.claim(&client_id))
+        .await
+        .unwrap();
+    for (to, frame) in delayed {
+        let (receiver, _) = nodes.iter().find(|(it, _)| it.me == to).unwrap();
+        receiver.receive(node(1), decode(&frame).unwrap());
+    }
+    deliver(&nodes);
+    assert!(evicted.try_recv().is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_is_sent_to_the_node_that_has_its_queued_messages() {
+    let (nodes, client_id, mut evicted) = three_nodes();
+    let (first, second) = (&nodes[0].0, &nodes[1].0);
+    with_network(&nodes, first.claim(&client_id)).await.unwrap();
+    let publisher = SessionId::new(1, 1);
+    first.queued.message_queued(3, publisher);
+    first.keep_while_queued(&client_id.as_str().into(), publisher);
+    first.release(&client_id, || false);
+
+    let mut move_to_second = async |may_keep| {
+        let ends = async { first.confirm_eviction(&evicted.recv().await.unwrap(), may_keep) };
+        let both = async { tokio::join!(second.claim(&client_id), ends) };
+        with_network(&nodes, both).await.0.unwrap()
+    };
+    assert!(matches!(move_to_second(true).await, ClaimOutcome::KeptBy(by) if by == node(1)));
+    // A node that is stopping lets the client go.
+    assert!(matches!(
+        move_to_second(false).await,
+        ClaimOutcome::Granted(_)
+    ));
 }

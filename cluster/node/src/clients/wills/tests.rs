@@ -1,183 +1,231 @@
+use dunlin_codec::Qos;
+
 use super::*;
 use crate::frames::decode;
-use crate::testing::MockTransport;
+use crate::testing::{MockTransport, id};
 
-fn node(number: u64) -> NodeId {
-    NodeId(number.try_into().expect("not 0"))
+const EPOCH: Epoch = Epoch(1);
+
+struct TestNode {
+    wills: Wills,
+    attaching: Arc<AttachingClients>,
+    transport: Arc<MockTransport>,
+    events: mpsc::UnboundedReceiver<WillEvent>,
+    is_up: bool,
 }
 
-fn will(topic: &str) -> Will {
+/// Nodes that are all up. The client `meter` connects to the first one.
+struct Cluster(Vec<TestNode>);
+
+fn node(index: usize) -> NodeEpoch {
+    NodeEpoch {
+        node: id(index as u64 + 1),
+        epoch: EPOCH,
+    }
+}
+
+fn meter() -> Arc<str> {
+    "meter".into()
+}
+
+fn will() -> Will {
     Will {
         delay: Default::default(),
         expiry: None,
         qos: Qos::AtLeastOnce,
         retain: false,
-        topic: topic.into(),
+        topic: "gone".into(),
         forwarded: [].into(),
         payload: [].into(),
     }
 }
 
-/// Two nodes: node 1 has clients with wills, and node 2 is the backup node for these wills.
-struct NodePair {
-    members: Vec<NodeId>,
-    transport: Arc<MockTransport>,
-    local: Wills,
-    backup: Wills,
-    published: mpsc::UnboundedReceiver<Will>,
-}
-
-impl NodePair {
-    fn new() -> Self {
-        let members = vec![node(1), node(2)];
-        let transport = Arc::new(MockTransport::default());
-        let (to_publish, published) = mpsc::unbounded_channel();
-        let [local, backup] =
-            [1, 2].map(|number| Wills::new(node(number), transport.clone(), to_publish.clone()));
-        let mut pair = NodePair {
-            members,
-            transport,
-            local,
-            backup,
-            published,
-        };
-        pair.start(1);
-        pair
-    }
-
-    /// Restarts node 1, which starts a new epoch of the node.
-    fn start(&mut self, epoch: u64) {
-        let to_publish = self.local.to_publish.clone();
-        self.local = Wills::new(node(1), self.transport.clone(), to_publish);
-        self.local.set_members(self.members.clone());
-        self.local.peer_connected(node(2));
-        self.deliver();
-        self.local.set_epoch(Epoch(epoch));
-        self.local.peer_connected(node(2));
-        self.deliver();
-    }
-
-    fn deliver(&self) {
-        for (_, frame) in self.transport.take() {
-            let frame = decode(&frame).expect("a frame about a will");
-            self.backup.receive(node(1), frame);
-        }
-    }
-
-    /// Marks node 1 as down, which ends this epoch of the node. Returns the topics of the wills
-    /// that the backup node then publishes.
-    fn published(&mut self, epoch: u64) -> Vec<String> {
-        self.backup
-            .node_down(node(1), Epoch(epoch), &self.members[1..]);
-        let published = std::iter::from_fn(|| self.published.try_recv().ok());
-        published.map(|will| will.topic.to_string()).collect()
-    }
-}
-
-#[test]
-fn wills_of_two_epochs_are_kept_apart() {
-    let mut pair = NodePair::new();
-    pair.local.set(&"client".into(), Some(will("first")));
-    pair.deliver();
-    pair.start(2);
-    pair.local.set(&"other".into(), Some(will("second")));
-    pair.deliver();
-    assert_eq!(pair.published(1), ["first"]);
-    assert_eq!(pair.published(2), ["second"]);
-}
-
-#[test]
-fn wills_sent_after_the_end_of_the_epoch_are_not_published() {
-    let mut pair = NodePair::new();
-    pair.local.set(&"client".into(), Some(will("gone")));
-    pair.deliver();
-    assert_eq!(pair.published(1), ["gone"]);
-    // Node 1 is disconnected and does not know yet that it was marked as down, so it sends its
-    // wills again.
-    pair.local.peer_connected(node(2));
-    pair.deliver();
-    pair.local.clear();
-    pair.local.set_epoch(Epoch(2));
-    pair.local.peer_connected(node(2));
-    pair.deliver();
-    assert_eq!(pair.published(2), [""; 0]);
-}
-
-#[test]
-fn wills_are_sent_later_if_the_link_is_full() {
-    // Expected frames: one for each of two changed wills, or a reset and the three remaining wills
-    // after the link has come up again.
-    for (link_begins, frames) in [(false, 2), (true, 4)] {
-        let mut pair = NodePair::new();
-        let clients = ["a", "b", "c", "d"].map(Arc::from);
-        for client in &clients {
-            pair.local.set(client, Some(will(client)));
-        }
-        pair.deliver();
-        let room = |room| *pair.transport.capacity.lock() = Some(room);
-        room(0);
-        pair.local.set(&clients[0], None);
-        pair.local.set(&clients[1], Some(will("new")));
-        if link_begins {
-            pair.local.peer_connected(node(2));
-        }
-        for _ in 0..frames {
-            room(1);
-            pair.local.retry_unsent();
-            pair.deliver();
-        }
-        assert_eq!(pair.published(1), ["new", "c", "d"]);
-    }
-}
-
-#[test]
-fn each_will_has_one_backup_node() {
-    let members: Vec<_> = (1..5).map(node).collect();
-    for client in 0..100 {
-        let client_id = format!("client {client}");
-        let backup = Wills::backup_node(&members, node(2), &client_id);
-        // The backup node stays the same after the failed node was removed from the list of
-        // members.
-        let left = [node(1), node(3), node(4)];
-        assert_eq!(backup, Wills::backup_node(&left, node(2), &client_id));
-        assert!(backup.is_some_and(|backup| backup != node(2)));
-    }
-    assert_eq!(Wills::backup_node(&[node(2)], node(2), "alone"), None);
-}
-
-#[test]
-fn the_will_of_a_disconnected_client_is_not_published() {
-    let client_id: Arc<str> = "client".into();
-    let all: Vec<_> = (1..5).map(node).collect();
-    let backup = Wills::backup_node(&all, node(1), &client_id).expect("three others");
-    let few: Vec<_> = all.iter().copied().filter(|it| *it != backup).collect();
-    let former = Wills::backup_node(&few, node(1), &client_id).expect("two others");
-    for hears in [true, false] {
-        let transport = Arc::new(MockTransport::default());
-        let (to_publish, mut wills) = mpsc::unbounded_channel();
-        let local = Wills::new(node(1), transport.clone(), to_publish.clone());
-        let former_backup = Wills::new(former, transport.clone(), to_publish);
-        let deliver = || {
-            for (to, frame) in transport.take() {
-                if to == former {
-                    former_backup.receive(node(1), decode(&frame).expect("a frame about a will"));
-                }
+impl Cluster {
+    fn new(size: usize, version: u16) -> Self {
+        let start = |index| {
+            let transport = Arc::new(MockTransport::default());
+            let attaching = Arc::new(AttachingClients::new(mpsc::unbounded_channel().0));
+            let (sender, events) = mpsc::unbounded_channel();
+            let wills = Wills::new(
+                node(index).node,
+                transport.clone(),
+                attaching.clone(),
+                sender,
+            );
+            wills.set_version(version);
+            wills.set_up(EPOCH);
+            let others = (0..size).filter(|other| *other != index);
+            others.for_each(|other| wills.node_up(node(other), true));
+            wills.set_members((0..size).map(|index| node(index).node).collect());
+            TestNode {
+                wills,
+                attaching,
+                transport,
+                events,
+                is_up: true,
             }
         };
-        local.set_epoch(Epoch(1));
-        local.set_members(few.clone());
-        local.set(&client_id, Some(will("gone")));
-        deliver();
-        assert_eq!(former_backup.remote.len(), 1);
-        local.set_members(all.clone());
-        local.set(&client_id, None);
-        if !hears {
-            // The link to the former backup node breaks and comes up again.
-            transport.take();
-            local.peer_connected(former);
+        Cluster((0..size).map(start).collect())
+    }
+
+    fn first(&self) -> &Wills {
+        &self.0[0].wills
+    }
+
+    /// Lets enough time pass for retries, and delivers frames between nodes that are up until none are left.
+    fn settle(&self) {
+        for _ in 0..10 {
+            for (from, sender) in self.0.iter().enumerate() {
+                sender.wills.retry();
+                for (to, frame) in sender.transport.take() {
+                    let receiver = &self.0[to.0.get() as usize - 1];
+                    if sender.is_up && receiver.is_up {
+                        let frame = decode(&frame).expect("a frame about a will");
+                        receiver.wills.receive(node(from).node, frame);
+                    }
+                }
+            }
         }
-        deliver();
-        former_backup.node_down(node(1), Epoch(1), &few);
-        assert!(wills.try_recv().is_err());
+    }
+
+    fn mark_down(&mut self, index: usize) {
+        self.0[index].is_up = false;
+        self.0[index].wills.set_down();
+        let up = || (0..self.0.len()).filter(|it| self.0[*it].is_up);
+        let members: Vec<_> = up().map(|it| node(it).node).collect();
+        up().for_each(|it| self.0[it].wills.node_down(node(index), &members));
+    }
+
+    /// Returns the wills that have become due, each with the node that must publish it.
+    fn take_due(&mut self) -> Vec<(usize, WillId)> {
+        let mut due = Vec::new();
+        for (index, node) in self.0.iter_mut().enumerate() {
+            while let Ok(event) = node.events.try_recv() {
+                if let WillEvent::Due(will) = event {
+                    due.push((index, will.id));
+                }
+            }
+        }
+        due
+    }
+
+    /// Returns the only will that has become due.
+    fn take_one_due(&mut self) -> (usize, WillId) {
+        let due = self.take_due();
+        assert_eq!(due.len(), 1, "{due:?}");
+        due[0]
+    }
+
+    /// Marks one node after the other as down, and checks that no will becomes due.
+    fn expect_no_backups(mut self) {
+        for index in 0..self.0.len() {
+            self.mark_down(index);
+            assert_eq!(self.take_due(), []);
+        }
+    }
+}
+
+#[test]
+fn connack_waits_for_the_backup_even_if_frames_are_lost() {
+    let cluster = Cluster::new(3, 2);
+    assert!(cluster.first().connected(&"no will".into(), None).is_none());
+    let saved = cluster.first().connected(&meter(), Some(will()));
+    let saved = saved.expect("a confirmation is missing");
+    cluster.0[0].transport.take();
+    assert!(!saved.is_complete());
+    cluster.settle();
+    assert!(saved.is_complete());
+}
+
+#[test]
+fn the_client_id_is_held_until_a_published_will_has_left_its_backup_nodes() {
+    let mut cluster = Cluster::new(5, 2);
+    cluster.first().connected(&meter(), Some(will()));
+    cluster.settle();
+    cluster
+        .first()
+        .due(&meter(), SessionId::SERVER, &will(), None);
+    let next_connack = cluster
+        .first()
+        .connected(&meter(), None)
+        .expect("the will comes first");
+    let (_, id) = cluster.take_one_due();
+    cluster.first().published(id, &meter());
+    assert!(next_connack.is_complete());
+    assert!(cluster.0[0].attaching.has("meter"));
+    cluster.settle();
+    assert!(!cluster.0[0].attaching.has("meter"));
+    cluster.expect_no_backups();
+}
+
+#[test]
+fn a_discarded_will_is_not_published() {
+    let cluster = Cluster::new(5, 2);
+    cluster.first().connected(&meter(), Some(will()));
+    cluster.settle();
+    cluster.first().discard(&meter());
+    cluster.settle();
+    assert!(!cluster.first().has_unfinished());
+    cluster.expect_no_backups();
+}
+
+#[test]
+fn a_node_that_is_marked_as_down_leaves_its_wills_to_one_other_node() {
+    let mut cluster = Cluster::new(5, 2);
+    cluster.first().connected(&meter(), Some(will()));
+    cluster.settle();
+    cluster.mark_down(0);
+    cluster
+        .first()
+        .due(&meter(), SessionId::SERVER, &will(), None);
+    let (backup, id) = cluster.take_one_due();
+    assert_ne!(backup, 0);
+    assert!(cluster.0[backup].attaching.has("meter"));
+    cluster.0[backup].wills.published(id, &meter());
+    cluster.settle();
+    cluster.expect_no_backups();
+}
+
+#[test]
+fn a_will_survives_two_of_five_nodes_in_either_order() {
+    for other in 1..5 {
+        for order in [[0, other], [other, 0]] {
+            let mut cluster = Cluster::new(5, 2);
+            cluster.first().connected(&meter(), Some(will()));
+            cluster.settle();
+            order.into_iter().for_each(|index| cluster.mark_down(index));
+            let mut due = cluster.take_due();
+            due.retain(|(index, id)| cluster.0[*index].wills.is_due(*id));
+            assert_eq!(due.len(), 1, "{order:?}");
+        }
+    }
+}
+
+#[test]
+fn a_backup_node_that_is_down_is_replaced() {
+    for other in 1..3 {
+        let mut cluster = Cluster::new(3, 2);
+        cluster.first().connected(&meter(), Some(will()));
+        cluster.settle();
+        cluster.mark_down(other);
+        cluster.settle();
+        cluster.mark_down(0);
+        assert_eq!(cluster.take_one_due().0, 3 - other);
+    }
+}
+
+#[test]
+fn wills_have_one_backup_before_and_after_an_update_of_the_cluster() {
+    for version in [1, 2] {
+        let mut cluster = Cluster::new(3, 1);
+        assert!(cluster.first().connected(&meter(), Some(will())).is_none());
+        cluster.settle();
+        cluster
+            .0
+            .iter()
+            .for_each(|it| it.wills.set_version(version));
+        cluster.settle();
+        cluster.mark_down(0);
+        cluster.take_one_due();
     }
 }

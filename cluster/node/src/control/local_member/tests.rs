@@ -17,7 +17,7 @@ use crate::clients::session_directory::SessionDirectory;
 use crate::clients::stored_sessions::StoredSessions;
 use crate::clients::wills::Wills;
 use crate::control::service::NodeState;
-use crate::frames::clients::WillFrame;
+use crate::frames::clients::{WillContent, WillFrame};
 use crate::messages::interests::InterestTable;
 use crate::messages::peers::Peers;
 use crate::messages::routing_table::RoutingTable;
@@ -45,13 +45,19 @@ fn bootstrap(store: Arc<dyn Store>) -> LocalMember {
     let claims = Claims::new(id(1), transport.clone(), unbounded_channel().0);
     let (claims, directory) = (Arc::new(claims), Arc::new(SessionDirectory::default()));
     let routing = Arc::new(RoutingTable::new(clock));
+    let attaching = claims.attaching.clone();
     let effects = Effects {
         me: id(1),
         peers: Peers::new(id(1), router.clone(), routing.clone(), transport.clone(), 1),
         sessions: StoredSessions::new(router.clone(), claims.clone(), directory.clone()),
         directory,
         claims,
-        wills: Arc::new(Wills::new(id(1), transport.clone(), unbounded_channel().0)),
+        wills: Arc::new(Wills::new(
+            id(1),
+            transport.clone(),
+            attaching,
+            unbounded_channel().0,
+        )),
         interests: Arc::new(InterestTable::new()),
         routing,
         is_ready: false,
@@ -369,7 +375,9 @@ fn wills_of_nodes_that_failed_earlier_are_not_published() {
             write(member, &earlier);
         }
         let (due, mut published) = unbounded_channel();
-        let wills = Wills::new(id(1), member.transport.clone(), due);
+        let attaching = member.effects.claims.attaching.clone();
+        let wills = Wills::new(id(1), member.transport.clone(), attaching, due);
+        wills.set_up(member.proposals.epoch);
         let (node, epoch) = (
             id(2),
             member
@@ -383,11 +391,13 @@ fn wills_of_nodes_that_failed_earlier_are_not_published() {
             let will = WillFrame::Will {
                 epoch,
                 client_id: client.to_string(),
-                flags: 0,
-                expiry: 0,
-                topic: "gone".into(),
-                forwarded: Vec::new(),
-                payload: Vec::new(),
+                will: WillContent {
+                    flags: 0,
+                    expiry: 0,
+                    topic: "gone".into(),
+                    forwarded: Vec::new(),
+                    payload: Vec::new(),
+                },
             };
             wills.receive(node, will);
         }

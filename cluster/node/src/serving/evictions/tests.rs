@@ -2,7 +2,7 @@ use std::path::PathBuf;
 use std::time::SystemTime;
 
 use dunlin_log::{MemoryDisk, Options};
-use dunlin_meta::{ClusterIdentity, NodeId, NodeInfo, Versions};
+use dunlin_meta::{ClusterIdentity, NodeInfo, Versions};
 use dunlin_metrics::Registry;
 use dunlin_peer::{Authority, ClusterId, Identity};
 use dunlin_router::{AttachRequest, DetachRequest, Session};
@@ -12,7 +12,7 @@ use dunlin_time::Clock;
 use tokio::join;
 
 use super::*;
-use crate::frames::clients::ClaimFrame;
+use crate::clients::attaching::EvictionRequest;
 use crate::joining::authority::NodeCredentials;
 use crate::node::builder::{NodeBuilder, SavedLog};
 use crate::node::inbox::TransportInbox;
@@ -97,11 +97,11 @@ impl Broker {
         self.router.detach(session, departure, now, &mut dispatch);
     }
 
-    async fn evict(&self, client_id: &Arc<str>, reply: Option<(NodeId, ClaimFrame)>) {
+    async fn evict(&self, client_id: &Arc<str>, request: Option<EvictionRequest>) {
         let eviction = Eviction {
             client_id: client_id.clone(),
             is_forced: true,
-            reply,
+            request,
         };
         evict(eviction, &self.node, &self.router, &self.dispatch).await;
     }
@@ -112,25 +112,21 @@ async fn the_end_of_a_session_is_reported_once_it_is_durable() {
     let broker = Broker::start();
     let client_id = "client".into();
     let session = broker.connect(&client_id).await;
-    let (request, is_takeover) = (1, false);
-    let reply = Some((
-        node(2),
-        ClaimFrame::Granted {
-            request,
-            is_takeover,
-        },
-    ));
-    broker.evict(&client_id, reply.clone()).await;
+    let request = Some(EvictionRequest::End {
+        node: node(2),
+        request: 1,
+    });
+    broker.evict(&client_id, request).await;
     assert!(broker.router.session(&client_id).is_some());
     assert_eq!(broker.transport.take(), []);
 
     broker.disconnect(&session);
     // The session ends, but the disk does not record its end in time.
-    broker.evict(&client_id, reply.clone()).await;
+    broker.evict(&client_id, request).await;
     assert!(broker.router.session(&client_id).is_none());
     assert_eq!(broker.transport.take(), []);
     let commit = async { broker.store.commit().expect("there is room") };
-    join!(broker.evict(&client_id, reply), commit);
+    join!(broker.evict(&client_id, request), commit);
     assert_eq!(broker.transport.take().len(), 1);
 }
 

@@ -1,0 +1,206 @@
+//! Handling of frames about client IDs from other nodes.
+
+use dunlin_meta::NodeId;
+
+use super::Claims;
+use crate::clients::attaching::{Eviction, EvictionRequest};
+use crate::clients::coordinator::{Claim, Replies};
+use crate::clients::members::LiveMembers;
+use crate::clients::requests::{ClaimOutcome, ClaimRequest};
+use crate::frames::clients::ClaimFrame;
+
+impl Claims {
+    pub fn receive(&self, from: NodeId, frame: ClaimFrame) {
+        let coordinator = || self.coordinator.lock();
+        let claim = |members_id, request, client_id, confirmed_as_of| {
+            let claim = Claim {
+                client_id,
+                confirmed_as_of,
+            };
+            coordinator().handle_claim(from, members_id, request, claim)
+        };
+        let replies = match frame {
+            ClaimFrame::Claim {
+                request,
+                members_id,
+                client_id,
+            } => {
+                // Nodes of cluster version 1 cannot confirm their claims.
+                let confirmed_as_of = (!self.is_version_2()).then_some(u64::MAX);
+                claim(members_id, request, client_id, confirmed_as_of)
+            }
+            ClaimFrame::Insist {
+                request,
+                as_of,
+                members_id,
+                client_id,
+                ends_session: false,
+            } => claim(members_id, request, client_id, Some(as_of)),
+            ClaimFrame::Holds {
+                members_id,
+                client_ids,
+                is_all,
+            } => coordinator().handle_holds(from, members_id, client_ids, is_all),
+            ClaimFrame::Yielded { client_id } => coordinator().handle_yielded(from, &client_id),
+            ClaimFrame::Kept { client_id } => coordinator().handle_kept(from, &client_id),
+            ClaimFrame::Released { client_id, last } => {
+                coordinator().handle_released(from, &client_id, last)
+            }
+            ClaimFrame::Contested {
+                request,
+                as_of,
+                client_id,
+                ends_session,
+            } => self.insist(from, request, as_of, client_id, ends_session),
+            ClaimFrame::End { request, client_id } if self.is_version_2() => {
+                let ends_session = true;
+                vec![(
+                    from,
+                    ClaimFrame::Contested {
+                        request,
+                        as_of: 0,
+                        client_id,
+                        ends_session,
+                    },
+                )]
+            }
+            ClaimFrame::End { request, client_id }
+            | ClaimFrame::Insist {
+                request, client_id, ..
+            } => {
+                return self.evict(
+                    &client_id,
+                    EvictionRequest::End {
+                        node: from,
+                        request,
+                    },
+                );
+            }
+            // The request is meant for an earlier process of this node, whose wills other nodes have yet to publish.
+            ClaimFrame::Yield { .. } if self.members.load().id == LiveMembers::NO_ID => return,
+            ClaimFrame::Yield { client_id } => {
+                let number = self.attaching.open_yield(client_id.as_str().into());
+                return self.evict(
+                    &client_id,
+                    EvictionRequest::Yield {
+                        coordinator: from,
+                        number,
+                    },
+                );
+            }
+            ClaimFrame::Granted {
+                request,
+                is_takeover,
+            } => return self.granted(request, is_takeover),
+            ClaimFrame::Redirect { request, node } => {
+                let request = self.requests.lock().remove(request);
+                return respond(request, ClaimOutcome::KeptBy(node));
+            }
+            ClaimFrame::Refused { request } => return drop(self.requests.lock().remove(request)),
+        };
+        self.send_replies(replies);
+    }
+
+    /// Repeats a contested request, unless its client has stopped waiting.
+    fn insist(
+        &self,
+        to: NodeId,
+        request: u64,
+        as_of: u64,
+        client_id: String,
+        ends_session: bool,
+    ) -> Replies {
+        let requests = self.requests.lock();
+        // The request number may stem from an earlier process of this node.
+        let claimed = (!ends_session).then_some(&*client_id);
+        let pending = requests
+            .get(request)
+            .filter(|it| it.client_id.as_deref() == claimed);
+        let insist = pending.map(|pending| ClaimFrame::Insist {
+            request,
+            as_of,
+            members_id: pending.members_id,
+            client_id,
+            ends_session,
+        });
+        insist.map(|frame| (to, frame)).into_iter().collect()
+    }
+
+    fn granted(&self, request: u64, is_takeover: bool) {
+        let mut requests = self.requests.lock();
+        let asked = requests.get(request);
+        let claim = asked.and_then(|asked| Some((asked.client_id.clone()?, asked.members_id)));
+        let mut guard = None;
+        if let Some((client_id, members_id)) = claim {
+            // The connection must be registered as attaching before the members are compared, so that a concurrent
+            // change of members reports its client ID to the new coordinator.
+            guard = Some(self.attaching.begin(client_id.clone(), is_takeover));
+            // If the members have changed, the grant is ignored, and the claim is sent to the new coordinator.
+            if self.members.load().id != members_id {
+                return;
+            }
+            self.attaching.close_yield(&client_id);
+        }
+        let asked = requests.remove(request);
+        drop(requests);
+        respond(asked, ClaimOutcome::Granted(guard));
+    }
+
+    /// Requests the end of a client's session on this node for another node.
+    fn evict(&self, client_id: &str, request: EvictionRequest) {
+        self.attaching.evict(Eviction {
+            client_id: client_id.into(),
+            is_forced: matches!(request, EvictionRequest::End { .. }),
+            request: Some(request),
+        });
+    }
+
+    /// Reports the end of a session to the node that requested it, if any. With `may_keep`, this node keeps the client
+    /// ID if messages of the client wait in its queues.
+    pub fn confirm_eviction(&self, eviction: &Eviction, may_keep: bool) {
+        if !self.attaching.is_requested(eviction) {
+            return;
+        }
+        let client_id = eviction.client_id.to_string();
+        let keeps = may_keep && eviction.request.is_some() && self.queued.contains(&client_id);
+        if !keeps {
+            self.queued.remove(&client_id);
+        }
+        let reply = match eviction.request {
+            None => return,
+            Some(EvictionRequest::End { node, request }) if keeps => (
+                node,
+                ClaimFrame::Redirect {
+                    request,
+                    node: self.me,
+                },
+            ),
+            Some(EvictionRequest::End { node, request }) => {
+                let is_takeover = false;
+                (
+                    node,
+                    ClaimFrame::Granted {
+                        request,
+                        is_takeover,
+                    },
+                )
+            }
+            Some(EvictionRequest::Yield { coordinator, .. }) => {
+                self.attaching.close_yield(&client_id);
+                if keeps {
+                    (coordinator, ClaimFrame::Kept { client_id })
+                } else {
+                    (coordinator, ClaimFrame::Yielded { client_id })
+                }
+            }
+        };
+        self.send_replies(vec![reply]);
+    }
+}
+
+fn respond(request: Option<ClaimRequest>, outcome: ClaimOutcome) {
+    if let Some(request) = request {
+        // The caller may have stopped waiting, so errors are ignored.
+        let _ = request.reply.send(outcome);
+    }
+}

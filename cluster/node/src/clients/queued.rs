@@ -1,0 +1,126 @@
+//! Clients whose acknowledged messages still wait in this node's queues for other nodes.
+//!
+//! Such a client keeps its client ID on this node after its session has ended. If it connects to another node, that
+//! node relays it to this one, so that its new messages are queued behind the earlier ones.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use dunlin_session::SessionId;
+use foldhash::fast::RandomState;
+use parking_lot::Mutex;
+
+/// Each entry stands for at least one queued message, so the limits of the queues bound the entries.
+#[derive(Default)]
+pub(crate) struct QueuedClients {
+    /// Queues by the ID of the session store that they are for.
+    // Locked briefly for each message that is queued for another node, never for messages that are sent directly.
+    queues: Mutex<BTreeMap<u16, QueuePositions>>,
+}
+
+/// Positions in one queue. The first message that this process adds to the queue has position 1.
+#[derive(Default)]
+struct QueuePositions {
+    added: u64,
+    delivered: u64,
+    /// Position of the last undelivered message of each publisher, by the number of its session.
+    sessions: HashMap<u64, u64, RandomState>,
+    /// Position of the last undelivered message of each client whose session has ended.
+    clients: HashMap<Arc<str>, u64, RandomState>,
+}
+
+impl QueuedClients {
+    /// Records that a message was added to the queue for a session store.
+    pub fn message_queued(&self, store: u16, publisher: SessionId) {
+        let mut queues = self.queues.lock();
+        let queue = queues.entry(store).or_default();
+        queue.added += 1;
+        queue.sessions.insert(publisher.number(), queue.added);
+    }
+
+    /// Keeps a client on this node until the messages that a session has published so far are delivered.
+    pub fn keep(&self, client_id: &Arc<str>, publisher: SessionId) {
+        for queue in self.queues.lock().values_mut() {
+            if let Some(&position) = queue.sessions.get(&publisher.number()) {
+                let last = queue.clients.entry(client_id.clone()).or_default();
+                *last = position.max(*last);
+            }
+        }
+    }
+
+    pub fn contains(&self, client_id: &str) -> bool {
+        let queues = self.queues.lock();
+        queues.values().any(|it| it.clients.contains_key(client_id))
+    }
+
+    pub fn client_ids(&self) -> Vec<Arc<str>> {
+        let queues = self.queues.lock();
+        let client_ids = queues.values().flat_map(|it| it.clients.keys());
+        client_ids.cloned().collect()
+    }
+
+    /// Lets a client move to another node although its messages are not delivered.
+    pub fn remove(&self, client_id: &str) {
+        for queue in self.queues.lock().values_mut() {
+            queue.clients.remove(client_id);
+        }
+    }
+
+    /// Lets all clients move to other nodes, because this node was marked as down and has lost their client IDs.
+    pub fn clear(&self) {
+        let mut queues = self.queues.lock();
+        queues.values_mut().for_each(|it| it.clients.clear());
+    }
+
+    /// Returns the session stores with undelivered messages, each with the position of its last message.
+    pub fn undelivered(&self) -> Vec<(u16, u64)> {
+        let queues = self.queues.lock();
+        let undelivered = queues.iter().filter(|(_, it)| it.delivered < it.added);
+        undelivered.map(|(store, it)| (*store, it.added)).collect()
+    }
+
+    /// Records that a session store has all messages up to a position. Returns the clients that no longer have messages
+    /// in its queue.
+    pub fn set_delivered(&self, store: u16, position: u64) -> Vec<Arc<str>> {
+        let mut queues = self.queues.lock();
+        let Some(queue) = queues.get_mut(&store).filter(|it| it.delivered < position) else {
+            return Vec::new();
+        };
+        debug_assert!(
+            position <= queue.added,
+            "only queued messages are delivered"
+        );
+        queue.delivered = position;
+        queue.sessions.retain(|_, last| *last > position);
+        let done = queue.clients.extract_if(|_, last| *last <= position);
+        let mut done: Vec<_> = done.map(|(client_id, _)| client_id).collect();
+        // Sorted, so that simulations are reproducible.
+        done.sort_unstable();
+        done
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_is_kept_until_its_last_message_is_delivered_to_every_store() {
+        let queued = QueuedClients::default();
+        let [switch, other, silent] = [1, 2, 3].map(|number| SessionId::new(1, number));
+        for (store, publisher) in [(7, switch), (7, switch), (7, other), (8, switch)] {
+            queued.message_queued(store, publisher);
+        }
+        queued.keep(&"switch".into(), switch);
+        queued.keep(&"silent".into(), silent);
+        assert!(!queued.contains("silent"));
+        assert_eq!(queued.undelivered(), [(7, 3), (8, 1)]);
+
+        assert_eq!(queued.set_delivered(7, 1), []);
+        assert_eq!(queued.set_delivered(7, 2), ["switch".into()]);
+        assert!(queued.contains("switch"), "store 8 lacks a message");
+        queued.set_delivered(8, 1);
+        assert!(!queued.contains("switch"));
+        assert_eq!(queued.undelivered(), [(7, 3)]);
+    }
+}

@@ -1,0 +1,118 @@
+//! Nodes that can keep backups of wills, and the choice among them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use dunlin_meta::{Epoch, NodeId};
+use dunlin_peer::{Channel, SendError, Transport};
+
+use crate::clients::members::rendezvous_node;
+use crate::frames::clients::{NodeEpoch, WillFrame};
+use crate::frames::encode;
+
+/// Number of other nodes from which a will has two backups. In such a cluster, two nodes can be cut off together while
+/// the others continue.
+const TWO_BACKUPS_FROM: usize = 3;
+
+/// Nodes that are up, as far as this node has applied the metadata log.
+pub(super) struct BackupNodes {
+    me: NodeId,
+    transport: Arc<dyn Transport>,
+    /// Epoch of this process, or `None` while it is not up.
+    own_epoch: Option<Epoch>,
+    peers: BTreeMap<NodeId, Candidate>,
+    /// Whether all nodes can confirm backups. Until then, no backup nodes are chosen here.
+    pub are_confirming: bool,
+}
+
+struct Candidate {
+    epoch: Epoch,
+    /// Whether the node is unlikely to fail together with this one or with another backup node.
+    is_independent: bool,
+    is_connected: bool,
+}
+
+impl BackupNodes {
+    pub fn new(me: NodeId, transport: Arc<dyn Transport>) -> Self {
+        BackupNodes {
+            me,
+            transport,
+            own_epoch: None,
+            peers: BTreeMap::new(),
+            are_confirming: false,
+        }
+    }
+
+    /// Returns this node with its epoch, or `None` while it is not up.
+    pub fn me(&self) -> Option<NodeEpoch> {
+        let node = self.me;
+        self.own_epoch.map(|epoch| NodeEpoch { node, epoch })
+    }
+
+    pub fn set_own_epoch(&mut self, epoch: Option<Epoch>) {
+        self.own_epoch = epoch;
+    }
+
+    pub fn insert(&mut self, NodeEpoch { node, epoch }: NodeEpoch, is_independent: bool) {
+        let candidate = Candidate {
+            epoch,
+            is_independent,
+            is_connected: true,
+        };
+        self.peers.insert(node, candidate);
+    }
+
+    pub fn remove(&mut self, node: NodeId) {
+        self.peers.remove(&node);
+    }
+
+    pub fn set_connected(&mut self, node: NodeId) {
+        if let Some(peer) = self.peers.get_mut(&node) {
+            peer.is_connected = true;
+        }
+    }
+
+    /// Returns whether another node is up in this epoch.
+    pub fn is_up(&self, NodeEpoch { node, epoch }: NodeEpoch) -> bool {
+        self.peers.get(&node).is_some_and(|it| it.epoch == epoch)
+    }
+
+    /// Returns all other nodes that are up.
+    pub fn all(&self) -> Vec<NodeEpoch> {
+        let peers = self.peers.iter();
+        peers.map(|(node, peer)| peer.id(*node)).collect()
+    }
+
+    /// Returns a further backup node for a client's will, or `None` if the will needs no more than those `chosen`.
+    /// Prefers nodes with a link, and among them independent ones.
+    pub fn choose(&self, client_id: &str, chosen: &[NodeEpoch]) -> Option<NodeEpoch> {
+        let independent = self.peers.values().filter(|it| it.is_independent).count();
+        let wanted = if independent < TWO_BACKUPS_FROM { 1 } else { 2 };
+        if !self.are_confirming || chosen.len() >= wanted {
+            return None;
+        }
+        let unused = self.peers.iter();
+        let unused = unused.filter(|(node, _)| chosen.iter().all(|it| it.node != **node));
+        let rank = |peer: &Candidate| (peer.is_connected, peer.is_independent);
+        let best_rank = unused.clone().map(|(_, peer)| rank(peer)).max()?;
+        let best = unused.filter(|(_, peer)| rank(peer) == best_rank);
+        let node = rendezvous_node(best.map(|(node, _)| *node), client_id)?;
+        self.peers.get(&node).map(|peer| peer.id(node))
+    }
+
+    /// Sends a frame to a node. Returns whether the link has accepted it.
+    pub fn send(&mut self, to: NodeId, frame: &WillFrame) -> bool {
+        let sent = self.transport.send(to, Channel::Messages, 1, encode(frame));
+        if let Some(peer) = self.peers.get_mut(&to) {
+            peer.is_connected = sent != Err(SendError::NotConnected);
+        }
+        sent.is_ok()
+    }
+}
+
+impl Candidate {
+    fn id(&self, node: NodeId) -> NodeEpoch {
+        let epoch = self.epoch;
+        NodeEpoch { node, epoch }
+    }
+}

@@ -1,0 +1,61 @@
+//! Backups that this node keeps of the wills of other nodes' clients.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use dunlin_meta::NodeId;
+use dunlin_session::Will;
+
+use crate::clients::wills::backup_nodes::BackupNodes;
+use crate::frames::clients::{StoreWill, WillFrame, WillId};
+
+/// Wills of other nodes. Each of these nodes limits the number and size of its clients' wills.
+#[derive(Default)]
+pub(super) struct Backups(BTreeMap<WillId, Backup>);
+
+struct Backup {
+    client_id: Arc<str>,
+    will: Will,
+    /// Nodes that are up and would publish the will before this one: the client's node and earlier backup nodes.
+    predecessors: Vec<NodeId>,
+}
+
+impl Backups {
+    /// Stores a will and returns the confirmation. Ignores the request if the sender has applied other changes of
+    /// members than this node: the sender repeats it, and one of the two will have caught up by then.
+    pub fn store(&mut self, request: StoreWill, nodes: &BackupNodes) -> Option<WillFrame> {
+        let (id, epoch) = (request.id, nodes.me()?.epoch);
+        let predecessors = [id.owner].into_iter().chain(request.earlier_backups);
+        if request.receiver_epoch != epoch || !predecessors.clone().all(|it| nodes.is_up(it)) {
+            return None;
+        }
+        let backup = Backup {
+            client_id: request.client_id.into(),
+            will: request.will.into(),
+            predecessors: predecessors.map(|it| it.node).collect(),
+        };
+        self.0.insert(id, backup);
+        Some(WillFrame::Stored { id, epoch })
+    }
+
+    /// Removes a will and returns the confirmation. A request of the node that has adopted the will is ignored until
+    /// this node knows that the client's node is down, because a delayed frame could still store the will again.
+    pub fn remove(&mut self, from: NodeId, id: WillId, nodes: &BackupNodes) -> Option<WillFrame> {
+        if from != id.owner.node && nodes.is_up(id.owner) {
+            return None;
+        }
+        self.0.remove(&id);
+        Some(WillFrame::Forgotten { id })
+    }
+
+    /// Handles that a node is down. Removes and returns the wills that no other node would publish any more.
+    pub fn node_down(&mut self, node: NodeId) -> Vec<(WillId, Arc<str>, Will)> {
+        let orphaned = self.0.extract_if(.., |_, backup| {
+            backup.predecessors.retain(|other| *other != node);
+            backup.predecessors.is_empty()
+        });
+        orphaned
+            .map(|(id, backup)| (id, backup.client_id, backup.will))
+            .collect()
+    }
+}

@@ -1,0 +1,295 @@
+//! Wills that this node is responsible for: those of its clients, and those that it has adopted from a failed node.
+//!
+//! A will is stored on its backup nodes one after the other, and removed from them in reverse order. So a backup node
+//! can rely on the earlier ones to have each will that it has itself.
+
+mod entry;
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use dunlin_meta::NodeId;
+use dunlin_router::ports::PendingAcks;
+use dunlin_session::{SessionId, Will};
+use tokio::sync::mpsc;
+
+use crate::clients::attaching::AttachingClients;
+use crate::clients::wills::backup_nodes::BackupNodes;
+pub(super) use crate::clients::wills::own::entry::Milestone;
+use crate::clients::wills::own::entry::{OwnWill, Stage};
+use crate::frames::clients::{NodeEpoch, WillId};
+
+/// Calls of [`OwnWills::retry`] (10 per second) after which an unconfirmed request is repeated.
+const TICKS_BEFORE_RETRY: u64 = 3;
+
+/// Maximum number of requests that one call of [`OwnWills::retry`] sends.
+const MAX_RETRIES_PER_TICK: usize = 4_096;
+
+/// Work for the task that publishes wills.
+pub(crate) enum WillEvent {
+    Due(DueWill),
+    /// No node has a will of this client's ended connections any more, so its client ID can be released.
+    Finished(Arc<str>),
+}
+
+/// Will that this node must publish once it has confirmed its contact to the cluster.
+pub(crate) struct DueWill {
+    pub id: WillId,
+    pub client_id: Arc<str>,
+    pub publisher: SessionId,
+    pub will: Will,
+    /// Confirmations of all other nodes, requested when the connection ended. `None` for an adopted will.
+    pub earlier_messages: Option<Arc<PendingAcks>>,
+}
+
+pub(super) struct OwnWills {
+    pub nodes: BackupNodes,
+    attaching: Arc<AttachingClients>,
+    events: mpsc::UnboundedSender<WillEvent>,
+    wills: BTreeMap<WillId, OwnWill>,
+    /// Wills that are not due yet, by client ID. `None` if this node was marked as down since the client connected.
+    connected: HashMap<Arc<str>, Option<WillId>>,
+    /// Wills that are being published or removed, by client ID. A client usually has at most one.
+    unfinished: HashMap<Arc<str>, Vec<WillId>>,
+    /// Wills with a request that a backup node has not confirmed, and the tick at which it is sent again.
+    unconfirmed: BTreeMap<WillId, u64>,
+    last_number: u64,
+    tick: u64,
+}
+
+impl OwnWills {
+    pub fn new(
+        nodes: BackupNodes,
+        attaching: Arc<AttachingClients>,
+        events: mpsc::UnboundedSender<WillEvent>,
+    ) -> Self {
+        OwnWills {
+            nodes,
+            attaching,
+            events,
+            wills: BTreeMap::new(),
+            connected: HashMap::new(),
+            unfinished: HashMap::new(),
+            unconfirmed: BTreeMap::new(),
+            last_number: 0,
+            tick: 0,
+        }
+    }
+
+    /// Adds the will of a client that has connected, and sends it to its first backup node.
+    pub fn add(&mut self, client_id: &Arc<str>, will: Will) {
+        let id = self.next_id();
+        let earlier = self.connected.insert(client_id.clone(), id);
+        debug_assert!(earlier.is_none(), "a client has one will at a time");
+        if let Some(id) = id {
+            let mut will = OwnWill::new(client_id.clone(), will, Stage::Connected);
+            will.update_backups(&self.nodes);
+            self.wills.insert(id, will);
+            self.advance(id);
+        }
+    }
+
+    /// Returns the ID for a new will, or `None` while this node is not up.
+    pub fn next_id(&mut self) -> Option<WillId> {
+        self.last_number += 1;
+        let (owner, number) = (self.nodes.me()?, self.last_number);
+        Some(WillId { owner, number })
+    }
+
+    /// Returns whether a client has a will that is not due yet.
+    pub fn has_connected(&self, client_id: &str) -> bool {
+        self.connected.contains_key(client_id)
+    }
+
+    /// Starts to remove a client's will that is not due yet. Returns whether the client had one.
+    pub fn discard(&mut self, client_id: &Arc<str>) -> bool {
+        let removed = self.connected.remove(client_id);
+        if let Some(Some(id)) = removed {
+            self.hold_client_id(id);
+            self.start_removal(id);
+        }
+        removed.is_some()
+    }
+
+    /// Passes a client's will to the task that publishes it, unless a backup node has become responsible for it.
+    pub fn set_due(
+        &mut self,
+        client_id: &Arc<str>,
+        publisher: SessionId,
+        will: &Will,
+        earlier_messages: Option<Arc<PendingAcks>>,
+    ) {
+        if !self.has_connected(client_id) {
+            // The access rules denied the will at CONNECT, but allow it now.
+            self.add(client_id, will.clone());
+        }
+        let Some(Some(id)) = self.connected.remove(client_id) else {
+            return;
+        };
+        self.hold_client_id(id);
+        if let Some(entry) = self.wills.get_mut(&id) {
+            entry.stage = Stage::Due;
+        }
+        self.send_event(WillEvent::Due(DueWill {
+            id,
+            client_id: client_id.clone(),
+            publisher,
+            will: will.clone(),
+            earlier_messages,
+        }));
+    }
+
+    /// Makes this node responsible for the will of a failed node's client. `backups` are the nodes that may also have it.
+    pub fn adopt(&mut self, id: WillId, client_id: Arc<str>, will: Will, backups: Vec<NodeEpoch>) {
+        let mut entry = OwnWill::new(client_id.clone(), will.clone(), Stage::Adopted);
+        entry.backups = backups;
+        self.wills.insert(id, entry);
+        self.hold_client_id(id);
+        self.send_event(WillEvent::Due(DueWill {
+            id,
+            client_id,
+            publisher: SessionId::SERVER,
+            will,
+            earlier_messages: None,
+        }));
+    }
+
+    /// Keeps the client ID of a will on this node until the will is finished.
+    fn hold_client_id(&mut self, id: WillId) {
+        if let Some(will) = self.wills.get_mut(&id) {
+            let client_id = will.client_id.clone();
+            will.claim = Some(self.attaching.begin(client_id.clone(), false));
+            self.unfinished.entry(client_id).or_default().push(id);
+        }
+    }
+
+    fn send_event(&self, event: WillEvent) {
+        // Sending fails only during shutdown.
+        let _ = self.events.send(event);
+    }
+
+    /// Returns confirmations that are complete once all wills of a client have reached a milestone, or `None` if they
+    /// have reached it.
+    pub fn wait_for(&mut self, client_id: &str, milestone: Milestone) -> Option<Arc<PendingAcks>> {
+        let connected = self.connected.get(client_id).copied();
+        if connected == Some(None) && milestone == Milestone::Accepted {
+            // This node is down, so no node would publish the will. The connection is closed without CONNACK.
+            let never = Arc::<PendingAcks>::default();
+            never.add();
+            return Some(never);
+        }
+        let unfinished = self.unfinished.get(client_id).into_iter().flatten();
+        let mut acks = None;
+        for id in unfinished.copied().chain(connected.flatten()) {
+            let will = self.wills.get_mut(&id);
+            if let Some(will) = will.filter(|will| !will.has_reached(milestone)) {
+                will.add_waiter(milestone, acks.get_or_insert_default());
+            }
+        }
+        acks
+    }
+
+    pub fn is_due(&self, id: WillId) -> bool {
+        self.wills.get(&id).is_some_and(OwnWill::is_due)
+    }
+
+    pub fn has_unfinished(&self) -> bool {
+        !self.unfinished.is_empty()
+    }
+
+    /// Forgets all wills, because this node was marked as down.
+    pub fn clear(&mut self) {
+        self.nodes.set_own_epoch(None);
+        self.connected.values_mut().for_each(|id| *id = None);
+        self.unfinished.clear();
+        self.unconfirmed.clear();
+        let wills = std::mem::take(&mut self.wills);
+        wills.into_values().for_each(OwnWill::finish);
+    }
+}
+
+/// Requests to backup nodes.
+impl OwnWills {
+    /// Replaces backup nodes that are down, and adds missing ones.
+    pub fn update_backups(&mut self) {
+        for (id, will) in &mut self.wills {
+            if will.update_backups(&self.nodes) {
+                // `retry` sends the requests, in portions.
+                self.unconfirmed.insert(*id, self.tick);
+            }
+        }
+    }
+
+    pub fn reconfirm(&mut self, id: WillId) {
+        if let Some(will) = self.wills.get_mut(&id) {
+            will.confirmed = 0;
+            self.advance(id);
+        }
+    }
+
+    pub fn is_confirmed(&self, id: WillId) -> bool {
+        self.wills.get(&id).is_some_and(OwnWill::is_confirmed)
+    }
+
+    pub fn start_removal(&mut self, id: WillId) {
+        if let Some(will) = self.wills.get_mut(&id) {
+            will.stage = Stage::Removing;
+            self.advance(id);
+        }
+    }
+
+    /// Handles a backup node's confirmation that it has stored a will.
+    pub fn stored(&mut self, id: WillId, by: NodeEpoch) {
+        if self.wills.get_mut(&id).is_some_and(|it| it.stored(by)) {
+            self.advance(id);
+        }
+    }
+
+    /// Handles a backup node's confirmation that it no longer has a will.
+    pub fn forgotten(&mut self, id: WillId, by: NodeId) {
+        if self.wills.get_mut(&id).is_some_and(|it| it.forgotten(by)) {
+            self.advance(id);
+        }
+    }
+
+    /// Repeats requests that were lost or ignored, or that did not fit into a link.
+    pub fn retry(&mut self) {
+        self.tick += 1;
+        let due = self.unconfirmed.iter().filter(|(_, at)| **at <= self.tick);
+        let mut due: Vec<_> = due.map(|(id, at)| (*at, *id)).collect();
+        due.sort_unstable();
+        for (_, id) in due.into_iter().take(MAX_RETRIES_PER_TICK) {
+            self.advance(id);
+        }
+    }
+
+    /// Sends the next request about a will, wakes tasks that wait for the will, and forgets it if it is finished.
+    fn advance(&mut self, id: WillId) {
+        self.unconfirmed.remove(&id);
+        let Some(will) = self.wills.get_mut(&id) else {
+            return;
+        };
+        will.wake_waiters();
+        if let Some((node, request)) = will.next_request(id) {
+            let is_sent = self.nodes.send(node, &request);
+            let delay = if is_sent { TICKS_BEFORE_RETRY } else { 1 };
+            self.unconfirmed.insert(id, self.tick + delay);
+        } else if will.stage == Stage::Removing {
+            self.finish(id);
+        }
+    }
+
+    fn finish(&mut self, id: WillId) {
+        let Some(will) = self.wills.remove(&id) else {
+            return;
+        };
+        let client_id = will.client_id.clone();
+        will.finish();
+        let unfinished = self.unfinished.entry(client_id.clone()).or_default();
+        unfinished.retain(|other| *other != id);
+        if unfinished.is_empty() {
+            self.unfinished.remove(&client_id);
+            self.send_event(WillEvent::Finished(client_id));
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! State of one will that this node is responsible for.
+
+use std::sync::Arc;
+
+use dunlin_meta::NodeId;
+use dunlin_router::ports::PendingAcks;
+use dunlin_session::Will;
+
+use crate::clients::attaching::ClaimGuard;
+use crate::clients::wills::backup_nodes::BackupNodes;
+use crate::frames::clients::{NodeEpoch, StoreWill, WillFrame, WillId};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// The client is connected, or its will delay has not passed.
+    Connected,
+    /// The will of this node's client is being published.
+    Due,
+    /// The will of a failed node's client is being published.
+    Adopted,
+    /// The will was published or discarded, and is being removed from its backup nodes.
+    Removing,
+}
+
+/// Condition of a client's wills that a task can wait for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::clients::wills) enum Milestone {
+    /// Wills of ended connections are published or discarded.
+    Published,
+    /// In addition to `Published`, the will of the current connection is on its backup nodes.
+    Accepted,
+    /// No node has a will of an ended connection.
+    Removed,
+}
+
+pub(super) struct OwnWill {
+    pub client_id: Arc<str>,
+    will: Will,
+    pub stage: Stage,
+    /// Nodes that may have a backup, in the order in which they would adopt the will.
+    pub backups: Vec<NodeEpoch>,
+    /// Number of nodes at the start of `backups` that have confirmed the backup.
+    pub confirmed: usize,
+    /// Keeps the client from connecting to another node until this will is finished.
+    pub claim: Option<ClaimGuard>,
+    /// Waiting tasks, at most a few for each connection of the client.
+    waiters: Vec<(Milestone, Arc<PendingAcks>)>,
+}
+
+impl OwnWill {
+    pub fn new(client_id: Arc<str>, will: Will, stage: Stage) -> Self {
+        OwnWill {
+            client_id,
+            will,
+            stage,
+            backups: Vec::new(),
+            confirmed: 0,
+            claim: None,
+            waiters: Vec::new(),
+        }
+    }
+
+    pub fn is_due(&self) -> bool {
+        matches!(self.stage, Stage::Due | Stage::Adopted)
+    }
+
+    /// Returns whether all backup nodes have confirmed the will. An adopted will is not confirmed again.
+    pub fn is_confirmed(&self) -> bool {
+        self.confirmed == self.backups.len()
+    }
+
+    /// Drops backup nodes that are down, and adds missing ones if the will still needs them. Returns whether the list
+    /// has changed.
+    pub fn update_backups(&mut self, nodes: &BackupNodes) -> bool {
+        let confirmed = self.backups.iter().take(self.confirmed);
+        self.confirmed = confirmed.filter(|node| nodes.is_up(**node)).count();
+        let before = self.backups.len();
+        self.backups.retain(|node| nodes.is_up(*node));
+        let mut has_changed = self.backups.len() < before;
+        while matches!(self.stage, Stage::Connected | Stage::Due)
+            && let Some(node) = nodes.choose(&self.client_id, &self.backups)
+        {
+            self.backups.reserve_exact(1);
+            self.backups.push(node);
+            has_changed = true;
+        }
+        has_changed
+    }
+
+    /// Returns the request that a backup node must confirm next, if any.
+    pub fn next_request(&self, id: WillId) -> Option<(NodeId, WillFrame)> {
+        match self.stage {
+            Stage::Connected | Stage::Due => {
+                let receiver = self.backups.get(self.confirmed)?;
+                let request = StoreWill {
+                    id,
+                    receiver_epoch: receiver.epoch,
+                    earlier_backups: self.backups[..self.confirmed].to_vec(),
+                    client_id: self.client_id.to_string(),
+                    will: (&self.will).into(),
+                };
+                Some((receiver.node, WillFrame::Store { request }))
+            }
+            Stage::Adopted => None,
+            Stage::Removing => Some((self.backups.last()?.node, WillFrame::Remove { id })),
+        }
+    }
+
+    /// Records that a node has stored the will. Returns whether this was the awaited confirmation.
+    pub fn stored(&mut self, by: NodeEpoch) -> bool {
+        let is_awaited = matches!(self.stage, Stage::Connected | Stage::Due)
+            && self.backups.get(self.confirmed) == Some(&by);
+        self.confirmed += usize::from(is_awaited);
+        is_awaited
+    }
+
+    /// Records that a node no longer has the will. Returns whether this was the awaited confirmation.
+    pub fn forgotten(&mut self, by: NodeId) -> bool {
+        self.stage == Stage::Removing && self.backups.pop_if(|last| last.node == by).is_some()
+    }
+
+    pub fn has_reached(&self, milestone: Milestone) -> bool {
+        match (self.stage, milestone) {
+            (Stage::Connected, Milestone::Accepted) => self.is_confirmed(),
+            (Stage::Connected, _) => true,
+            (Stage::Due | Stage::Adopted, _) => false,
+            (Stage::Removing, _) => milestone != Milestone::Removed,
+        }
+    }
+
+    pub fn add_waiter(&mut self, milestone: Milestone, acks: &Arc<PendingAcks>) {
+        // Forgets tasks that have stopped waiting.
+        self.waiters.retain(|(_, it)| Arc::strong_count(it) > 1);
+        acks.add();
+        self.waiters.push((milestone, acks.clone()));
+    }
+
+    pub fn wake_waiters(&mut self) {
+        for (milestone, acks) in std::mem::take(&mut self.waiters) {
+            if self.has_reached(milestone) {
+                acks.confirm(1);
+            } else {
+                self.waiters.push((milestone, acks));
+            }
+        }
+    }
+
+    /// Releases the client ID and all waiting tasks, except a connection whose own will never reached its backup nodes.
+    pub fn finish(self) {
+        if self.stage != Stage::Connected {
+            self.waiters.iter().for_each(|(_, acks)| acks.confirm(1));
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! Release of client IDs once the queued messages of their clients have reached other nodes, see `clients/queued.rs`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dunlin_router::Router;
+use tokio::time::{sleep, timeout};
+
+use crate::node::Node;
+
+/// Interval between checks how many queued messages other nodes have acknowledged.
+const TICK: Duration = Duration::from_millis(50);
+
+/// Follows the progress of the queues for other nodes. Never returns.
+pub(super) async fn release_delivered_clients(node: Arc<Node>, router: Arc<Router>) {
+    let queued = &node.claims().queued;
+    loop {
+        sleep(TICK).await;
+        for (store, added) in queued.undelivered() {
+            // Messages that are added in the meantime only make the position too low.
+            let Ok(Some(waiting)) = timeout(TICK, count_waiting(&router, store)).await else {
+                continue;
+            };
+            for client_id in queued.set_delivered(store, added.saturating_sub(waiting as u64)) {
+                node.release_if_unused(&client_id);
+            }
+        }
+    }
+}
+
+/// Returns the number of messages in the queue for a session store that its node has not acknowledged, or `None` while
+/// the node is not connected to the queue.
+async fn count_waiting(router: &Router, store: u16) -> Option<usize> {
+    let Some(queue) = router.node_queue(store) else {
+        return Some(0);
+    };
+    // The queue is read twice, because a message may be between queue and connection during one of the reads.
+    let before = queue.queued_and_reserved();
+    let inflight = queue.details().await?.inflight;
+    Some(inflight + before.max(queue.queued_and_reserved()))
+}

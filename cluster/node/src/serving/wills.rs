@@ -1,0 +1,137 @@
+//! Publication of the wills of clients without a persistent session, see `clients/wills.rs`.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dunlin_router::ports::{Commit, PendingAcks};
+use dunlin_router::{Dispatch, Router};
+use tokio::task::{spawn_local, yield_now};
+use tokio::time::{sleep, timeout};
+
+use crate::clients::wills::{DueWill, WillEvent};
+use crate::metadata::lease::LEASE_DURATION;
+use crate::node::Node;
+
+/// Maximum number of wills that are published together.
+const MAX_BATCH: usize = 256;
+
+/// Time for which a will waits for a response of all nodes. Afterwards, its backup nodes and a majority are enough.
+const ALL_NODES_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Interval between checks whether the backup nodes of a will and a majority have responded.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Time for other nodes to confirm a published will. By then, it is in the queues for those that don't respond.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Clone)]
+struct WillPublisher {
+    node: Arc<Node>,
+    router: Arc<Router>,
+    dispatch: Rc<RefCell<Dispatch>>,
+}
+
+/// Publishes due wills while the node is running. Only the first call has an effect.
+pub(super) async fn publish_wills(
+    node: Arc<Node>,
+    router: Arc<Router>,
+    dispatch: Rc<RefCell<Dispatch>>,
+) {
+    let Some(mut queue) = node.take_will_events() else {
+        return;
+    };
+    let publisher = WillPublisher {
+        node,
+        router,
+        dispatch,
+    };
+    let mut events = Vec::new();
+    while queue.recv_many(&mut events, MAX_BATCH).await > 0 {
+        let mut due = Vec::new();
+        for event in events.drain(..) {
+            match event {
+                WillEvent::Due(will) => due.push(will),
+                WillEvent::Finished(client_id) => publisher.node.release_if_unused(&client_id),
+            }
+        }
+        if !due.is_empty() {
+            spawn_local(publisher.clone().publish_when_connected(due));
+        }
+        yield_now().await;
+    }
+}
+
+impl WillPublisher {
+    /// Publishes each will once this node knows that it was in contact with the cluster after the will became due. A
+    /// node that is cut off leaves its wills to their backup nodes, which could not learn that they were published.
+    async fn publish_when_connected(self, mut waiting: Vec<DueWill>) {
+        let wills = self.node.wills();
+        let since = self.router.now().monotonic;
+        self.request_responses(&mut waiting);
+        let responses = waiting.iter().flat_map(|it| &it.earlier_messages);
+        if timeout(ALL_NODES_TIMEOUT, wait_for_all(responses))
+            .await
+            .is_err()
+        {
+            waiting.iter().for_each(|will| wills.reconfirm(will.id));
+        }
+        loop {
+            waiting.retain(|will| wills.is_due(will.id));
+            let may_serve = self.router.may_serve(self.router.now().monotonic);
+            // A lease that lasts so long was requested after the wills became due.
+            let has_majority = self.router.may_serve(since + LEASE_DURATION);
+            let is_connected = |will: &mut DueWill| {
+                will.earlier_messages.iter().all(|it| it.is_complete())
+                    || has_majority && wills.is_confirmed(will.id)
+                    || wills.is_stopping()
+            };
+            let ready = waiting.extract_if(.., |will| may_serve && is_connected(will));
+            self.publish(ready.collect());
+            if waiting.is_empty() {
+                return;
+            }
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Requests a response of all other nodes for adopted wills. For other wills, their connections have done this.
+    fn request_responses(&self, wills: &mut [DueWill]) {
+        let mut responses = None;
+        for will in wills.iter_mut().filter(|it| it.earlier_messages.is_none()) {
+            let request = || self.dispatch.borrow_mut().request_all_acks();
+            will.earlier_messages = responses.get_or_insert_with(request).clone();
+        }
+    }
+
+    fn publish(&self, wills: Vec<DueWill>) {
+        if wills.is_empty() {
+            return;
+        }
+        let mut dispatch = self.dispatch.borrow_mut();
+        let publish = |it: &DueWill| dispatch.publish_cluster_will(&it.will, it.publisher);
+        let commit = wills.iter().map(publish).max().unwrap_or_default();
+        let acks = dispatch.request_all_acks();
+        dispatch.flush();
+        spawn_local(self.clone().finish(wills, commit, acks));
+    }
+
+    /// Removes published wills from their backup nodes, once they would survive a failure of this node.
+    async fn finish(self, wills: Vec<DueWill>, commit: Commit, acks: Option<Arc<PendingAcks>>) {
+        let confirmed = timeout(CONFIRMATION_TIMEOUT, wait_for_all(&acks)).await;
+        let commit = confirmed.map_or_else(|_| self.router.last_recorded(), |()| commit);
+        self.router.wait_for_commit(commit).await;
+        for will in wills.iter().filter(|it| self.node.wills().is_due(it.id)) {
+            let claims = self.node.claims();
+            claims.keep_while_queued(&will.client_id, will.publisher);
+            self.node.wills().published(will.id, &will.client_id);
+        }
+    }
+}
+
+async fn wait_for_all(all: impl IntoIterator<Item = &Arc<PendingAcks>>) {
+    for acks in all {
+        acks.wait().await;
+    }
+}
