@@ -33,7 +33,7 @@ spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
       # Time for preStop, for the drain, and for the handover of sessions and the last write to disk.
-      terminationGracePeriodSeconds: {{ add 5 .Values.drainSeconds 15 }}
+      terminationGracePeriodSeconds: {{ add 5 .Values.drainSeconds 20 }}
       securityContext:
         {{- include "dunlin.nobody" . | nindent 8 }}
       {{- $spread := dict "maxSkew" 1 "whenUnsatisfiable" "ScheduleAnyway" "labelSelector" (dict "matchLabels" (include "dunlin.selector" . | fromYaml)) }}
