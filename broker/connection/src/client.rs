@@ -16,12 +16,13 @@ use dunlin_auth::PrincipalDetails;
 use dunlin_codec::{Publish, ReasonCode};
 use dunlin_metrics::Counter;
 use dunlin_net::Protocol;
-use dunlin_router::Session;
+use dunlin_router::{CheckScope, Session};
 use dunlin_session::{Failure, Server};
 use dunlin_time::Monotonic;
 use dunlin_topic::TopicName;
 
 use crate::listener::{ClientKind, ListenerContext};
+use crate::read_access::ReadPermissions;
 use crate::worker::turn::Turn;
 use filters::MessageChanges;
 use permissions::Permissions;
@@ -59,6 +60,7 @@ impl Client {
             return;
         }
         self.permissions.access = current.clone();
+        self.permissions.recheck_deliveries();
         let limits = self.listener.limits.load();
         self.rates.update(limits.messages, limits.bytes, now);
         if self.permissions.access.wants_details() && self.permissions.principal.details().is_none()
@@ -70,6 +72,15 @@ impl Client {
             };
             self.permissions.set_details(details);
         }
+    }
+
+    /// Lets the router check the client's read permissions before it queues the messages in `scope`.
+    pub fn install_read_permissions(&self, scope: CheckScope) {
+        let (principal, mount_point) = (
+            &self.permissions.principal,
+            &self.mqtt.options().mount_point,
+        );
+        ReadPermissions::install(&self.session, principal, &self.listener, mount_point, scope);
     }
 
     /// Decides whether a message from the client is accepted: see [`Permissions::check_publish`].

@@ -21,6 +21,7 @@
 //!  publisher · subscriber       messages from the client · messages to the client
 //!  reauthentication             expiry and renewal of a client's authentication
 //!  client · output              identity, permissions, protocol state · bytes that wait for the store or the socket
+//!  read_access                  read permissions of a session, which the router checks before it queues a message
 //!  session_locator · worker     what all connections of a thread share, and the context of a turn
 //!  rate · listener · admission  rate limits · settings of a listener · connection limits and bans
 //!  close_reason                 reasons for the end of a connection
@@ -38,6 +39,7 @@ mod listener;
 mod output;
 mod publisher;
 mod rate;
+mod read_access;
 mod reauthentication;
 mod session_locator;
 mod subscriber;
@@ -52,6 +54,8 @@ pub use listener::{
     BRIDGE_CLIENT_ID_PREFIX, ConnectionLimits, ListenerContext, is_reserved_client_id,
 };
 pub use rate::RateLimit;
+pub use read_access::listeners::apply_read_permissions;
+pub use read_access::session_principal;
 pub use session_locator::{PreAuthenticated, SessionLocation, SessionLocator, SessionRequest};
 pub use worker::trace::{Trace, TraceFilter, TracedPacket, Traces};
 pub use worker::{Worker, WorkerSettings};

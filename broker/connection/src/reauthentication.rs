@@ -10,11 +10,13 @@ use dunlin_auth::{
     PrincipalDetails,
 };
 use dunlin_codec::ReasonCode;
+use dunlin_router::ports::Urgency;
 use dunlin_session::Failure;
 use dunlin_time::Monotonic;
 
 use crate::client::Client;
 use crate::client::permissions::wants_details;
+use crate::read_access::identity;
 use crate::worker::turn::Turn;
 
 /// Expiry and renewal of a client's authentication. Boxed, because few clients use either.
@@ -130,7 +132,7 @@ impl State {
                 let now = turn.now.monotonic;
                 self.expires_at = grant.expires_in.map(|expires| now + expires);
                 let data = grant.data.clone().unwrap_or_default();
-                apply_grant(client, grant);
+                apply_grant(client, grant, turn);
                 client.mqtt.accept_reauthentication(&data, turn.out)
             }
             AuthOutcome::Denied(denial) => Err(Failure::new(
@@ -142,7 +144,7 @@ impl State {
 }
 
 /// Applies the permissions granted by a re-authentication.
-fn apply_grant(client: &mut Client, grant: Grant) {
+fn apply_grant(client: &mut Client, grant: Grant, turn: &mut Turn<'_, '_>) {
     let details = PrincipalDetails {
         attributes: grant.attributes,
         rules: grant.rules,
@@ -152,12 +154,12 @@ fn apply_grant(client: &mut Client, grant: Grant) {
     let permissions = &mut client.permissions;
     let had_rules = permissions.principal.granted_rules().is_some();
     if had_rules || wants_details(&permissions.access, &details) {
-        let has_rules = details.rules.is_some();
         permissions.set_details(details);
-        if had_rules || has_rules {
-            // The client's subscriptions were checked against its old rules, so each message must be checked before
-            // delivery.
-            permissions.recheck_deliveries();
+        // The client's subscriptions and queued messages were checked against its old rules and attributes.
+        permissions.recheck_deliveries();
+        let change = identity::to_change(&client.session, &permissions.principal, &client.listener);
+        if let Some(change) = change {
+            turn.record(change, Urgency::Now);
         }
     }
 }

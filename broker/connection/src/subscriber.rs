@@ -4,12 +4,13 @@ pub(crate) mod node_refusals;
 pub(crate) mod subscribe;
 
 use std::collections::VecDeque;
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 use dunlin_auth::Decision;
 use dunlin_codec::Qos;
 use dunlin_metrics::{Counter, Timing};
-use dunlin_router::ScanOutcome;
+use dunlin_router::{CheckScope, ScanOutcome};
 use dunlin_session::{Delivery, SendOutcome};
 use dunlin_time::Monotonic;
 
@@ -23,6 +24,9 @@ use node_refusals::{NodeRefusals, report_dropped};
 const MAX_BATCH: usize = 128;
 /// Time until a plugin is asked again that couldn't decide whether a client may receive a message.
 const ACCESS_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Minimum number of seconds after a change of the access rules during which all messages are checked on delivery.
+/// Messages that other threads have allowed just before the change may not be in the session's queue yet.
+const RECHECK_SECONDS: u32 = 10;
 
 /// Client as a subscriber, which receives the messages in its session's queue.
 pub(crate) struct Subscriber {
@@ -35,6 +39,9 @@ pub(crate) struct Subscriber {
     pub refusals: NodeRefusals,
     /// Number of messages sent to the client on this connection.
     pub messages: u64,
+    /// Whole seconds of [`Monotonic`] time after which an empty queue ends the checks of all messages that follow a
+    /// change of the access rules. `None` if only messages that are marked as unchecked need a check.
+    recheck_until: Option<NonZeroU32>,
     /// Whether there may be new subscriptions whose retained messages haven't been queued yet.
     may_have_retained: bool,
     /// Whether messages wait until `access_retry_at`, because a plugin couldn't decide about one of them. A separate
@@ -60,6 +67,7 @@ impl Subscriber {
             access_retry_at: Monotonic(0),
             refusals: NodeRefusals::default(),
             messages: 0,
+            recheck_until: None,
             // The session's previous connection may have ended before all retained messages for its subscriptions were
             // queued.
             may_have_retained: true,
@@ -85,7 +93,12 @@ impl Subscriber {
     ) -> DeliverOutcome {
         let worker = turn.worker;
         let mut batch = worker.batch.borrow_mut();
-        let check_all = client.permissions.needs_recheck();
+        if client.permissions.take_rules_changed() {
+            client.install_read_permissions(CheckScope::All);
+            let until = whole_seconds(turn.now.monotonic).saturating_add(RECHECK_SECONDS);
+            self.recheck_until = NonZeroU32::new(until);
+        }
+        let check_all = self.recheck_until.is_some();
         let waits_for_node =
             output.accepts_messages() && self.refusals.must_wait(client, output, turn);
         loop {
@@ -108,6 +121,10 @@ impl Subscriber {
             }
             let sent = batch.len();
             self.send_batch(client, output, turn, &mut batch, check_all);
+            if check_all && sent == 0 && !taken.has_deliveries {
+                let now = whole_seconds(turn.now.monotonic);
+                self.recheck_until.take_if(|until| until.get() < now);
+            }
             if sent > 0 && self.may_have_retained {
                 // After these messages were sent, the queue has space for more retained messages.
                 turn.schedule_next();
@@ -153,7 +170,12 @@ impl Subscriber {
                     let counters = &turn.worker.counters;
                     counters.add(Counter::DeliveriesDenied, 1);
                     client.report_undelivered(counters, delivery.message.topic());
-                    client.record_dropped(turn, &delivery);
+                    if delivery.group.is_some() && decision == Decision::Deny {
+                        let mut dispatch = turn.worker.dispatch.borrow_mut();
+                        dispatch.pass_on_denied(&client.session, &delivery);
+                    } else {
+                        client.record_dropped(turn, &delivery);
+                    }
                 }
             }
         }
@@ -250,6 +272,10 @@ impl Subscriber {
             ScanOutcome::StoreBusy => {}
         }
     }
+}
+
+fn whole_seconds(time: Monotonic) -> u32 {
+    u32::try_from(time.0 / 1000).unwrap_or(u32::MAX)
 }
 
 /// Withholds the turn's output to this subscriber until the store has committed the packet ID that a publisher used for

@@ -20,7 +20,7 @@ use std::time::SystemTime;
 use arc_swap::ArcSwap;
 use dunlin_auth::{AccessPolicy, Principal};
 use dunlin_codec::ReasonCode;
-use dunlin_connection::{ListenerContext, PreAuthenticated};
+use dunlin_connection::{ListenerContext, PreAuthenticated, apply_read_permissions};
 use dunlin_net::{AcceptedConnection, ListenerSettings};
 use dunlin_topic::TopicName;
 use tokio::task::JoinHandle;
@@ -144,7 +144,9 @@ impl Listeners {
     }
 
     /// Checks the listeners of a new configuration, and binds new sockets unless a running listener uses their port.
-    /// Reads all files again, even if the configuration is unchanged. The running listeners are not affected.
+    /// Reads all files again, even if the configuration is unchanged. The running listeners are not affected. At
+    /// startup, restored sessions get their read permissions, because bridges and other nodes publish to them before
+    /// the listeners are open.
     ///
     /// # Errors
     /// A file is invalid, or a socket cannot be bound.
@@ -167,10 +169,14 @@ impl Listeners {
                 .map(StagedListener::Bound)
         };
         let next = config.listeners.iter().zip(&kept).map(stage);
-        Ok(StagedListeners {
+        let staged = StagedListeners {
             next: next.collect::<Result<_, String>>()?,
             limits: AcceptLimits::from_config(config),
-        })
+        };
+        if self.generation == 0 {
+            apply_read_permissions(&self.shared.router, &staged.contexts());
+        }
+        Ok(staged)
     }
 
     /// Closes the running listeners whose ports the new configuration in `staged` needs for other listeners. Wait for
@@ -189,7 +195,11 @@ impl Listeners {
     /// # Errors
     /// A listener could not be bound to a released port. The previous listeners are then reopened, if possible.
     pub fn apply(&mut self, staged: StagedListeners, plugins: Plugins) -> Result<(), String> {
+        let (contexts, is_reload) = (staged.contexts(), self.generation > 0);
         let opened = self.replace_running(staged)?;
+        if is_reload {
+            apply_read_permissions(&self.shared.router, &contexts);
+        }
         self.plugins = plugins;
         self.withhold_unauthorized();
         opened.iter().for_each(OpenListener::log);

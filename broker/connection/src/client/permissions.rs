@@ -22,8 +22,7 @@ pub(crate) struct Permissions {
     /// Identity of the client.
     pub principal: Principal,
     memo: DecisionCache,
-    /// Version of the access rules under which the client's subscriptions were checked. If the rules have changed
-    /// since, each message is checked before delivery.
+    /// Version of the access rules at the last call of [`Permissions::take_rules_changed`].
     checked_epoch: u64,
 }
 
@@ -37,13 +36,14 @@ impl Permissions {
         }
     }
 
-    /// Returns whether each delivery must be checked because the access rules have changed since the client subscribed.
-    pub fn needs_recheck(&self) -> bool {
-        self.access.epoch() != self.checked_epoch
+    /// Returns whether the access rules have changed since the last call, so that subscriptions and queued messages may
+    /// have been checked under other rules.
+    pub fn take_rules_changed(&mut self) -> bool {
+        let epoch = self.access.epoch();
+        std::mem::replace(&mut self.checked_epoch, epoch) != epoch
     }
 
-    /// From now on, each message must be checked before delivery, because the client may have subscribed under other
-    /// access rules.
+    /// Makes the next call of [`Permissions::take_rules_changed`] return `true`.
     pub fn recheck_deliveries(&mut self) {
         self.checked_epoch = !self.access.epoch();
     }

@@ -10,7 +10,8 @@ use dunlin_codec::ReasonCode;
 use dunlin_metrics::{Counter, Incident};
 use dunlin_net::Peer;
 use dunlin_router::{
-    AttachError, AttachRequest, Attached, ClientInfo, NODE_ISOLATED, Router, ServiceState, Session,
+    AttachError, AttachRequest, Attached, CheckScope, ClientInfo, NODE_ISOLATED, Router,
+    ServiceState, Session,
 };
 use dunlin_session::{AcceptOptions, Failure, Negotiated};
 use tokio::time::sleep;
@@ -27,6 +28,7 @@ use crate::listener::{ListenerContext, is_reserved_client_id};
 use crate::output::Output;
 use crate::output::socket::Socket;
 use crate::publisher::Publisher;
+use crate::read_access::record_identity;
 use crate::reauthentication::Reauthentication;
 use crate::subscriber::Subscriber;
 use crate::worker::timer::ConnectionTimer;
@@ -70,7 +72,7 @@ impl ConnectingClient {
         };
         let previous = worker.router.session(&negotiated.client_id);
         let previous = previous.map(|session| session.client_info());
-        let attached = match worker.router.attach(request, &worker.dispatch).await {
+        let mut attached = match worker.router.attach(request, &worker.dispatch).await {
             Ok(attached) => attached,
             Err(error) => {
                 match error {
@@ -92,6 +94,7 @@ impl ConnectingClient {
             self.report_takeover(&previous, &principal);
         }
         let client_info = self.client_info(&negotiated, &principal);
+        record_identity(&worker.router, &mut attached, &principal, &self.listener);
         let session = &attached.session;
         session.set_client_info(client_info);
         // A shutdown tells only established connections to close, so a new connection must check for a shutdown itself.
@@ -117,7 +120,7 @@ impl ConnectingClient {
 
     /// Logs a session takeover if the previous client with this client ID had another user name.
     fn report_takeover(&self, previous: &ClientInfo, principal: &Principal) {
-        // The previous user is unknown if the session was restored from the store after a restart.
+        // The previous user is unknown if the session was restored from a store without identities.
         let is_known = previous.listener.is_some();
         let client_id = principal.client_id();
         let (previous_user, user) = (previous.user.as_deref(), principal.username());
@@ -200,7 +203,10 @@ impl ConnectingClient {
         counters.add(Counter::ConnectionsOpened, u64::from(!client.is_node()));
         worker.count_connection(1);
         if resumes {
+            client.install_read_permissions(CheckScope::All);
             resume(&mut client, turn);
+        } else {
+            client.install_read_permissions(CheckScope::Marked);
         }
         let publisher = Publisher::new(will);
         publisher.save_will(&mut client, turn);

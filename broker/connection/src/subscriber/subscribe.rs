@@ -134,7 +134,7 @@ impl Subscriber {
             );
             if share.is_some() {
                 // Refused, because the client may not receive any of these messages. As a member of the shared
-                // subscription, it would drop messages that other members could receive.
+                // subscription, it would only cause permission checks and attract messages from other nodes.
                 counters.add(Counter::SubscribesDenied, 1);
                 return Ok(ReasonCode::NotAuthorized);
             }

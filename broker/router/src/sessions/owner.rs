@@ -1,5 +1,7 @@
 //! Messages to the connection that owns a session, and the handover of the session to the next one.
 
+use std::task::Waker;
+
 use dunlin_codec::{Qos, ReasonCode};
 use tokio::sync::oneshot;
 
@@ -17,6 +19,12 @@ impl Session {
             drop(inbox);
             waker.wake();
         }
+    }
+
+    /// Wakes the session's connection, so that it applies a new configuration even if its client is idle or slow.
+    pub fn wake(&self) {
+        let waker = self.inbox.lock().waker.take();
+        waker.into_iter().for_each(Waker::wake);
     }
 
     /// Closes the connection of the session. Returns `false` if no client is connected.

@@ -49,6 +49,11 @@ pub struct BoundListener {
 }
 
 impl BoundListener {
+    /// Returns the settings that the connections of the listener will share.
+    pub fn context(&self) -> Option<Arc<ListenerContext>> {
+        Some(self.sockets.first()?.1.clone())
+    }
+
     /// Binds the sockets of a listener. If its host name has several addresses, one of them is enough.
     ///
     /// # Errors

@@ -1,5 +1,9 @@
 //! Listeners of a new configuration before they replace the running ones.
 
+use std::sync::Arc;
+
+use dunlin_connection::ListenerContext;
+
 use super::acceptor::AcceptLimits;
 use super::inherited::InheritedSockets;
 use super::running::{BoundListener, RunningListener, SocketPlan};
@@ -24,6 +28,17 @@ pub enum StagedListener {
 }
 
 impl StagedListeners {
+    /// Returns the settings that the connections of each listener will share.
+    pub fn contexts(&self) -> Vec<Arc<ListenerContext>> {
+        let context = |next: &StagedListener| match next {
+            StagedListener::Keep(_, _, plans) | StagedListener::Deferred(_, plans) => {
+                Some(plans.first()?.1.clone())
+            }
+            StagedListener::Bound(bound) => bound.context(),
+        };
+        self.next.iter().filter_map(context).collect()
+    }
+
     /// Whether the running listener with this index will be closed, and another listener of the new configuration needs
     /// its port.
     pub fn must_release_port(&self, index: usize, running: &RunningListener) -> bool {

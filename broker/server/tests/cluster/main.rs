@@ -1,5 +1,6 @@
 //! Tests clusters of several `dunlin` processes.
 
+mod access;
 mod api;
 #[path = "../support/daemon.rs"]
 #[allow(dead_code, reason = "every test binary uses its part of it")]

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_auth::Principal;
-use dunlin_connection::ListenerContext;
+use dunlin_connection::{ListenerContext, session_principal};
 use dunlin_metrics::Incident;
 use dunlin_router::Session;
 use tokio::time::timeout;
@@ -64,12 +64,13 @@ pub async fn find(admin: &Admin, client_id: &str) -> Result<(Client, Step), Step
         (false, Some(_)) => format!("Offline. Last connected {from}{as_whom}."),
         (false, None) => "Offline since this broker started.".to_owned(),
     };
-    // The client's groups and attributes come from authentication. Only its connection knows them.
+    // The client's groups and attributes come from authentication. Its session keeps them while it is offline.
     let details = timeout(DETAILS_TIMEOUT, session.details())
         .await
         .ok()
         .flatten();
     let principal = details.and_then(|details| details.principal?.downcast_ref().cloned());
+    let principal = principal.or_else(|| session_principal(&session));
     let user = info.user.clone();
     let principal = principal.unwrap_or_else(|| Principal::new(session.client_id.clone(), user));
     let client = Client {

@@ -1,0 +1,70 @@
+//! Read permissions of subscribers for messages from other nodes, also after a failover.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use dunlin_codec::{Connect, Qos, ReasonCode, Version};
+use tempfile::NamedTempFile;
+
+use crate::daemon::Daemon;
+use crate::nodes::three_nodes_with;
+use crate::replication::expect_replicas;
+use crate::support::Client;
+
+/// Value of `limits.queued_messages`.
+const LIMIT: usize = 5;
+
+fn cluster(rules: &str) -> ([Daemon; 3], NamedTempFile) {
+    let acl = NamedTempFile::new().expect("a file");
+    std::fs::write(&acl, format!("user writer\ntopic write #\n{rules}")).expect("it is written");
+    let nodes = three_nodes_with(&format!(
+        "cluster.takeover = \"2s\"\nlimits.queued_messages = {LIMIT}\naccess.acl_file = {:?}\n",
+        acl.path()
+    ));
+    (nodes, acl)
+}
+
+/// Connects a client with a persistent session, retrying until a node serves the session.
+fn connect(at: &Daemon, user: &str) -> Client {
+    let start = Instant::now();
+    loop {
+        let (client, reason) = at.ask(&Connect {
+            version: Version::Mqtt311,
+            client_id: user,
+            username: Some(user),
+            ..Connect::default()
+        });
+        if reason == ReasonCode::Success {
+            return client;
+        }
+        assert!(start.elapsed() < Duration::from_secs(60), "{reason:?}");
+        sleep(Duration::from_millis(100));
+    }
+}
+
+#[test]
+fn denied_messages_from_other_nodes_do_not_fill_a_queue() {
+    let (mut nodes, _acl) = cluster("user eve\ntopic read office/#\n");
+    expect_replicas(&nodes[0], 3);
+    let mut eve = connect(&nodes[1], "eve");
+    eve.subscribe("#", Qos::AtLeastOnce);
+    eve.disconnect();
+    connect(&nodes[1], "neighbour").disconnect();
+    let flood = |at: &Daemon, topic: &str| {
+        let mut writer = connect(at, "writer");
+        writer.set_timeout(Duration::from_secs(60));
+        for _ in 0..3 * LIMIT {
+            writer.publish("plant/1", b"", Qos::AtLeastOnce);
+        }
+        writer.publish(topic, b"", Qos::AtLeastOnce);
+    };
+    flood(&nodes[0], "office/1");
+    nodes[1].expect_metric("deliveries_denied_total", 3 * LIMIT as u64);
+    nodes[1].crash();
+    // The failover instance serves the sessions of the failed node once this client is accepted.
+    connect(&nodes[2], "neighbour").disconnect();
+    flood(&nodes[0], "office/2");
+    let mut eve = connect(&nodes[2], "eve");
+    eve.expect_message("office/1", b"");
+    eve.expect_message("office/2", b"");
+}
