@@ -56,7 +56,8 @@ impl ConnectingClient {
             will.topic = options.mount_point.add_prefix(&will.topic).into();
         }
         let worker = self.worker.clone();
-        if !wait_for_lease(&worker.router).await {
+        // Bridges and other nodes retry by themselves, so their refusal would only fill the log.
+        if !limits.is_bridge && !wait_for_lease(&worker.router).await {
             let failure = Failure::new(ReasonCode::ServerUnavailable, NODE_ISOLATED);
             self.refuse(Refusal::new(&negotiated, failure)).await;
             return None;

@@ -100,7 +100,6 @@ impl Effects {
                 // the wills that it has received.
                 if proposals.is_up {
                     self.wills.set_down();
-                    self.claims.queued.clear();
                 }
                 proposals.down();
             }
@@ -167,6 +166,8 @@ impl Effects {
         if proposals.is_up {
             self.sessions.end_outdated(state);
             self.wills.set_up(epoch);
+            // Clients have been free to connect to other nodes while this one was down.
+            self.claims.queued.clear();
             // Subscriptions and sessions are logged even if all other nodes are down, because those
             // nodes do not request them when they return.
             if !self.peers.is_alone() {

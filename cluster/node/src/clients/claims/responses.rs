@@ -76,8 +76,7 @@ impl Claims {
                     },
                 );
             }
-            // The request is meant for an earlier process of this node, whose wills other nodes have yet to publish.
-            ClaimFrame::Yield { .. } if self.members.load().id == LiveMembers::NO_ID => return,
+            ClaimFrame::Yield { client_id } if !self.obeys(from, &client_id) => return,
             ClaimFrame::Yield { client_id } => {
                 let number = self.attaching.open_yield(client_id.as_str().into());
                 return self.evict(
@@ -99,6 +98,13 @@ impl Claims {
             ClaimFrame::Refused { request } => return drop(self.requests.lock().remove(request)),
         };
         self.send_replies(replies);
+    }
+
+    /// Returns whether a node may ask this process to give up a client ID. A former coordinator may have sent its request
+    /// long ago. Until this process is up, requests are meant for an earlier one, whose wills are not published yet.
+    fn obeys(&self, node: NodeId, client_id: &str) -> bool {
+        let members = self.members.load();
+        members.id != LiveMembers::NO_ID && members.coordinator(client_id) == Some(node)
     }
 
     /// Repeats a contested request, unless its client has stopped waiting.
