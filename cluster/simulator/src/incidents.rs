@@ -17,6 +17,8 @@ pub enum IncidentKind {
     Fault,
     /// The node has no process, has no lease, or is marked as down.
     Outage,
+    /// The node sends its clients to other nodes for a planned stop. An outage follows.
+    Stopping,
     /// The disk of the node is full, so the node refuses messages. There is also a fault during this time.
     FullDisk,
 }
@@ -60,6 +62,13 @@ impl Incidents {
     pub fn outages(&self, from: SimTime, to: SimTime) -> impl Iterator<Item = &Incident> + Clone {
         let incidents = self.during(from, to);
         incidents.filter(|it| it.kind == IncidentKind::Outage)
+    }
+
+    /// Returns the outages and planned stops that overlap the time from `from` to `to`. During both, clients move to other
+    /// nodes although their messages are still queued.
+    pub fn absences(&self, from: SimTime, to: SimTime) -> impl Iterator<Item = &Incident> {
+        let incidents = self.during(from, to);
+        incidents.filter(|it| matches!(it.kind, IncidentKind::Outage | IncidentKind::Stopping))
     }
 
     /// Returns the end of the first [`GRACE_TIME`] without incidents from `from` on. All nodes must know by then what

@@ -18,19 +18,6 @@ use std::sync::Mutex;
 
 use dunlin_simulator::{Bug, Plan};
 
-/// Kinds of violations that the cluster is known to have. They are listed, but don't fail the test.
-const KNOWN_VIOLATIONS: &[&str] = &[
-    "abandoned-attempt-takeover",
-    "abandoned-attempt-will",
-    "order-across-connections",
-    "suspended-node-serves",
-    "unexpected-takeover",
-    "will-after-reconnect",
-    "will-lost",
-    "will-retained-after-reconnect",
-    "will-twice",
-];
-
 /// Number of seeds that are run by default, or with `DUNLIN_TEST_SCALE=1`.
 const SEEDS: u64 = 100;
 
@@ -64,10 +51,7 @@ fn delivery_guarantees_hold() {
     let summary = run_in_child_processes(&seeds);
     println!("seeds {seeds:?}");
     summary.print();
-    let kinds = summary.violations.keys();
-    let kinds: Vec<_> = kinds
-        .filter(|kind| !KNOWN_VIOLATIONS.contains(&kind.as_str()))
-        .collect();
+    let kinds: Vec<_> = summary.violations.keys().collect();
     assert!(
         kinds.is_empty(),
         "violations: {kinds:?}; to print all events of a seed, set DUNLIN_SIMULATOR_SEED"

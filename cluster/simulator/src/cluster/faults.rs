@@ -51,6 +51,8 @@ impl Cluster {
         if let Some(process) = &self.machines[index].process {
             self.log(|| format!("node {index} shuts down"));
             process.shut_down();
+            self.incidents
+                .begin(index, IncidentKind::Stopping, self.now);
             self.machines[index].next_tick = self.now;
             self.record_fault(index);
         }

@@ -45,6 +45,7 @@ impl Cluster {
         if std::mem::replace(&mut machine.has_outage, has_outage) == has_outage {
             return;
         }
+        self.incidents.end(index, IncidentKind::Stopping, self.now);
         if has_outage {
             self.incidents.begin(index, IncidentKind::Outage, self.now);
         } else {

@@ -1,6 +1,7 @@
 //! The recorded connections and messages of devices.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use dunlin_codec::Qos;
 
@@ -30,6 +31,8 @@ pub struct Connection {
     /// Whether the device has received CONNACK.
     pub is_accepted: bool,
     pub end: Option<End>,
+    /// Whether the device has vanished without closing its stream, so that its node notices nothing.
+    pub is_left_open: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -87,7 +90,17 @@ impl Connection {
             opened_at: now,
             is_accepted: false,
             end: None,
+            is_left_open: false,
         }
+    }
+
+    /// Returns whether this is an attempt whose relayed CONNECT may reach the session's node after the device's next
+    /// one, and before the end of its stream: the device gave up sooner than a frame travels between nodes.
+    pub fn may_be_overtaken(&self) -> bool {
+        /// Longest time that a frame needs in the slowest simulated network.
+        const MAX_LATENCY: Duration = Duration::from_millis(400);
+        let is_short = |end: End| end.at - self.opened_at < MAX_LATENCY;
+        self.is_persistent && !self.is_accepted && self.end.is_some_and(is_short)
     }
 }
 

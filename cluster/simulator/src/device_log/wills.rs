@@ -35,7 +35,9 @@ pub fn check(
         };
         match (end.how, times.is_empty()) {
             (Ending::Vanished | Ending::Closed, true)
-                if connection.is_accepted && !will.may_be_lost() =>
+                if connection.is_accepted
+                    && !will.may_be_lost()
+                    && !will.may_be_lost_unconfirmed(message.qos) =>
             {
                 report(ViolationKind::WillLost, "");
             }
@@ -44,13 +46,14 @@ pub fn check(
             }
             _ => {}
         }
-        if let [first, .., last] = times[..]
+        if let [first, _, ..] = times[..]
             && !will.may_be_published_twice(first)
-            && !will.may_be_resent(message.qos, last)
+            && message.qos == Qos::ExactlyOnce
         {
             report(ViolationKind::WillTwice, "");
         }
         if let Some(online) = earlier_online(records, received, number)
+            && !connection.may_be_overtaken()
             && !will.may_be_late(received.times[online][0])
         {
             let kind = if connection.is_accepted {
@@ -71,7 +74,9 @@ pub fn check_retained(
     number: usize,
 ) -> Result<(), Violation> {
     let message = records.messages.get(number);
-    if message.is_none_or(|message| message.content != Content::Will) {
+    if message.is_none_or(|message| message.content != Content::Will)
+        || records.connection_of(number).may_be_overtaken()
+    {
         return Ok(());
     }
     let mut later = number..records.messages.len();
@@ -115,7 +120,11 @@ impl EndedConnection<'_> {
     /// which may have the backup, has an outage at about the same time.
     fn may_be_lost(&self) -> bool {
         let (owner, incidents) = (self.connection.owner, self.incidents);
-        let safe_at = incidents.settled_after(self.end.at);
+        let safe_at = if self.connection.is_left_open {
+            SimTime::MAX
+        } else {
+            incidents.settled_after(self.end.at)
+        };
         let mut outages = incidents.outages(self.connection.opened_at, safe_at);
         let has_second_outage = outages.any(|outage| {
             // A node that is cut off cannot replace a backup, although it still has a lease.
@@ -127,6 +136,18 @@ impl EndedConnection<'_> {
             outage.node == owner && others.any(|other| other.node != owner)
         });
         !self.connection.is_persistent && has_second_outage
+    }
+
+    /// The QoS 1 will of a persistent session leaves the store when it is sent. It is lost if its node has an outage before
+    /// the subscriber's node has received it.
+    fn may_be_lost_unconfirmed(&self, qos: Qos) -> bool {
+        let safe_at = self.incidents.settled_after(self.end.at);
+        let mut outages = self.incidents.outages(self.end.at, safe_at);
+        self.connection.is_persistent
+            && qos == Qos::AtLeastOnce
+            && outages.any(|it| {
+                it.node == self.connection.owner && self.end.may_have_published_by(it.start)
+            })
     }
 
     /// A DISCONNECT may have no effect if the client's node has an incident before it can tell the other nodes.
@@ -149,20 +170,13 @@ impl EndedConnection<'_> {
         })
     }
 
-    /// Like every QoS 1 message, a will may be sent again if there is an incident while it is on its way, or just
-    /// before.
-    fn may_be_resent(&self, qos: Qos, last_delivery: SimTime) -> bool {
-        let since = self.end.at.saturating_sub(GRACE_TIME);
-        let mut incidents = self.incidents.during(since, last_delivery);
-        qos == Qos::AtLeastOnce && incidents.next().is_some()
-    }
-
     /// A will may arrive late if the node that has published it has an outage before it can deliver it.
     fn may_be_late(&self, online_delivery: SimTime) -> bool {
-        let mut outages = self.incidents.outages(self.end.at, online_delivery);
+        let mut outages = self.incidents.absences(self.end.at, online_delivery);
         outages.any(|outage| {
             if outage.node == self.connection.owner {
-                self.end.may_have_published_by(outage.start)
+                outage.kind == IncidentKind::Stopping
+                    || self.end.may_have_published_by(outage.start)
             } else {
                 self.has_lost_owner_by(online_delivery)
             }

@@ -16,19 +16,21 @@ const STEP_INTERVAL: Duration = Duration::from_millis(100);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const REASON: &str = "the server is shutting down";
 
-/// Disconnects all clients one by one, waits until their connections are closed, and stops the node.
+/// Disconnects clients with clean sessions one by one and then all others, and stops the node. The sessions are not
+/// handed over, because the simulator starts no failover instances.
 pub async fn shut_down(node: Arc<Node>, router: Arc<Router>, admissions: Arc<ListenerAdmissions>) {
     node.start_draining();
     let drained = async {
         let reason = if node.has_live_peers() {
             let mut sessions = router.list_sessions(usize::MAX);
-            sessions.retain(|session| session.is_connected());
+            sessions.retain(|session| session.is_connected() && !session.is_persistent());
             // Sorted, so that simulations are reproducible.
             sessions.sort_unstable_by_key(|session| session.id);
             for session in sessions {
                 session.disconnect(ReasonCode::UseAnotherServer, REASON);
                 sleep(STEP_INTERVAL).await;
             }
+            node.finish_wills().await;
             ReasonCode::UseAnotherServer
         } else {
             ReasonCode::ServerShuttingDown

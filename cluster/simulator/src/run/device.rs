@@ -67,7 +67,9 @@ impl Device {
 
     /// Sometimes publishes or ends the connection. Then does what is due.
     pub fn random_action(&mut self, world: &mut World) {
-        if matches!(&self.state, State::Open(_, client) if client.is_connected()) {
+        if let State::Open(index, client) = &self.state
+            && client.is_connected()
+        {
             match world.rng.below(48) {
                 0..8 => {
                     let qos = world.rng.pick(&QOS);
@@ -75,6 +77,7 @@ impl Device {
                 }
                 8 | 9 => drop(self.end(world, Ending::Vanished)),
                 10 => {
+                    world.devices.left_open(*index);
                     let stream = self.end(world, Ending::Vanished);
                     self.unclosed.extend(stream);
                 }
@@ -260,7 +263,9 @@ impl Device {
                 accepted: true,
             } => world.devices.acknowledged(number),
             ClientEvent::Disconnected(ReasonCode::SessionTakenOver) => {
-                world.violations.add(world.devices.taken_over(index));
+                if let Some(violation) = world.devices.taken_over(index) {
+                    world.violations.add(violation);
+                }
             }
             ClientEvent::Closed => drop(self.end(world, Ending::Closed)),
             _ => {}
