@@ -158,8 +158,8 @@ impl NetworkState {
         if !from.is_up {
             return Err(SendError::NotConnected);
         }
-        // The channel for MQTT messages has two connections, all other channels have one.
-        let connection = (channel as u8, stream % 2);
+        // Each stream has its own connection. Only the channel for MQTT messages has more than one.
+        let connection = (channel as u8, stream);
         let (last, in_flight) = from.connections.entry(connection).or_default();
         if *in_flight >= capacity && channel != Channel::Control {
             return Err(SendError::Full);

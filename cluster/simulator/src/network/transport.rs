@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dunlin_meta::NodeId;
-use dunlin_peer::{BoxFuture, Channel, LinkStream, PeerStatus, SendError, Transport};
+use dunlin_peer::{BoxFuture, Channel, LinkStream, MessagePath, PeerStatus, SendError, Transport};
 use parking_lot::Mutex;
 
 use crate::bug::{Bug, TamperedFrame};
@@ -72,6 +72,15 @@ impl Transport for SimulatedTransport {
             Some(reply) => state.send((to, self.node), channel, 1, reply),
             None => Ok(()),
         }
+    }
+
+    fn send_on_path(&self, to: NodeId, path: MessagePath, frame: Bytes) -> Result<(), SendError> {
+        // Streams 0 and 1 are the shared connections.
+        let stream = match path {
+            MessagePath::Large => 2,
+            MessagePath::Worker(number) => 3 + number as u8,
+        };
+        self.send(to, Channel::Messages, stream, frame)
     }
 
     fn open(&self, to: NodeId) -> BoxFuture<io::Result<LinkStream>> {
