@@ -109,7 +109,7 @@ impl Router {
     ) {
         // Messages that the client has published, and its will, must be delivered before its next connection can
         // publish.
-        dispatch.flush_mailboxes();
+        dispatch.connection_ended(session);
         let mut shard = self.sessions.directory.lock(&session.client_id);
         let Some(mut detached) = session.hand_over(detached) else {
             return;

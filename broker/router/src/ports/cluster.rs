@@ -1,5 +1,7 @@
 //! Interface to the cluster: announcements of subscriptions and sessions.
 
+use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Waker;
 
@@ -10,10 +12,20 @@ use dunlin_topic::SubscriptionBuf;
 use super::acks::PendingAcks;
 use super::forwarder::Forwarder;
 
+/// Future that runs a worker's connections to other nodes, and completes when this node has closed its links.
+pub type WorkerLinks = Pin<Box<dyn Future<Output = ()> + Send>>;
+
 /// Interface to the other nodes of a cluster.
 pub trait Cluster: Send + Sync + 'static {
-    /// Creates the [`Forwarder`] with which one thread sends messages to the other nodes.
-    fn forwarder(&self) -> Box<dyn Forwarder>;
+    /// Creates the [`Forwarder`] with which one thread sends messages to the other nodes. `worker` is the thread's
+    /// number if it is a worker.
+    fn forwarder(&self, worker: Option<u16>) -> Box<dyn Forwarder>;
+
+    /// Makes the current thread, which is the worker with this number, run its own connections to the other nodes.
+    ///
+    /// # Errors
+    /// The sockets for the connections cannot be created.
+    fn attach_worker(&self, worker: u16) -> io::Result<WorkerLinks>;
 
     /// Announces a local subscription to the other nodes. The client may get SUBACK once all nodes have applied the
     /// announcements up to the returned barrier: from then on they forward matching messages to this node.
@@ -54,8 +66,8 @@ pub trait Cluster: Send + Sync + 'static {
     /// Withdraws a will that was announced with [`Cluster::client_connected`].
     fn discard_will(&self, client_id: &Arc<str>);
 
-    /// Returns confirmations that are complete once the wills of a client's earlier connections are published, or `None`
-    /// if no will is waiting.
+    /// Returns confirmations that are complete once the wills of a client's earlier connections are published, and other
+    /// nodes have the messages of these connections. `None` if nothing is waiting.
     fn unpublished_wills(&self, client_id: &str) -> Option<Arc<PendingAcks>>;
 
     /// Returns the number of nodes in the cluster and how many of them are up, including this one.

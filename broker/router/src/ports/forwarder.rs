@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dunlin_session::MessageParts;
+use dunlin_session::{MessageParts, SessionId};
 
 use super::acks::PendingAcks;
 use super::remote_plan::{OfflineDestination, PlanRequest, RemotePlan};
@@ -25,6 +25,10 @@ pub trait Forwarder: Send {
 
     /// Requests acknowledgements from all reachable nodes for everything forwarded so far, at any QoS.
     fn request_all_acks(&mut self);
+
+    /// Reports that the connection of a client that published on this thread has ended, and requests acknowledgements
+    /// for its messages.
+    fn connection_ended(&mut self, client_id: &Arc<str>, publisher: SessionId);
 
     /// Returns the acknowledgements that other nodes still owe for messages above QoS 0 forwarded since the last call,
     /// and those requested by [`Forwarder::request_all_acks`]. `None` if there are none.

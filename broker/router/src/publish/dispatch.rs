@@ -12,7 +12,7 @@ use super::fan_out::FanOut;
 use super::plan::Plan;
 use super::publication::{Origin, Publication, Published};
 use super::routing_plan::RoutingPlan;
-use crate::ports::{Commit, OfflineDestination, PendingAcks};
+use crate::ports::{Commit, OfflineDestination, PendingAcks, WorkerLinks};
 use crate::retained::scan::{ScanOutcome, ScanTurn};
 use crate::router::Router;
 use crate::sessions::session::Session;
@@ -42,9 +42,19 @@ impl Router {
         counters: Arc<WorkerCounters>,
     ) -> Dispatch {
         let thread = worker.unwrap_or(self.settings().workers);
-        let forwarder = self.cluster().map(|cluster| cluster.forwarder());
+        let forwarder = self.cluster().map(|cluster| cluster.forwarder(worker));
         let plugin_time = self.queues.capacity.plugin_time();
         Dispatch::new(self, FanOut::new(thread, counters, forwarder, plugin_time))
+    }
+
+    /// Makes the current thread, which is the worker with this number, run its own connections to other nodes. Returns
+    /// `None` outside a cluster.
+    ///
+    /// # Errors
+    /// The sockets for the connections cannot be created.
+    pub fn attach_worker(&self, worker: u16) -> std::io::Result<Option<WorkerLinks>> {
+        let attached = self.cluster().map(|cluster| cluster.attach_worker(worker));
+        attached.transpose()
     }
 
     /// Creates a [`Dispatch`] that delivers messages from other nodes, to local sessions only.
@@ -248,6 +258,15 @@ impl Dispatch {
     /// Returns the counter of acknowledgements that other nodes still owe for messages published since the last call.
     pub fn take_pending_acks(&mut self) -> Option<Arc<PendingAcks>> {
         self.fan_out.forwarder.as_mut()?.take_pending_acks()
+    }
+
+    /// Sends on the messages that a session's connection has published on this thread, so that they are delivered before
+    /// those of the client's next connection.
+    pub(crate) fn connection_ended(&mut self, session: &Session) {
+        self.flush_mailboxes();
+        if let Some(forwarder) = &mut self.fan_out.forwarder {
+            forwarder.connection_ended(&session.client_id, session.id);
+        }
     }
 
     /// Redistributes the queue of a session that has ended; see [`FanOut::redistribute`].

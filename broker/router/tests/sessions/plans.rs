@@ -61,8 +61,12 @@ struct OtherNodes {
 }
 
 impl Cluster for OtherNodes {
-    fn forwarder(&self) -> Box<dyn Forwarder> {
+    fn forwarder(&self, _: Option<u16>) -> Box<dyn Forwarder> {
         Box::new(self.clone())
+    }
+
+    fn attach_worker(&self, _: u16) -> std::io::Result<dunlin_router::ports::WorkerLinks> {
+        Ok(Box::pin(async {}))
     }
 
     fn subscribed(&self, _: &SubscriptionBuf, _: LocalInterest) -> Barrier {
@@ -137,6 +141,8 @@ impl Forwarder for OtherNodes {
     }
 
     fn request_all_acks(&mut self) {}
+
+    fn connection_ended(&mut self, _: &Arc<str>, _: dunlin_session::SessionId) {}
 
     fn take_pending_acks(&mut self) -> Option<Arc<PendingAcks>> {
         None

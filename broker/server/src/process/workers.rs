@@ -1,4 +1,5 @@
-//! Worker threads, each with its own tokio runtime. A worker owns the connections assigned to it.
+//! Worker threads, each with its own tokio runtime. A worker owns the connections assigned to it, and in a
+//! cluster its own connections to the other nodes.
 
 use std::io;
 use std::rc::Rc;
@@ -45,7 +46,8 @@ impl Heartbeat {
 }
 
 impl Workers {
-    /// Starts the worker threads. They stop when all clones of the result are dropped and all connections are closed.
+    /// Starts the worker threads. They stop when all clones of the result are dropped and all connections are closed,
+    /// including those to other nodes.
     ///
     /// # Errors
     /// A thread or its runtime cannot be started.
@@ -123,8 +125,12 @@ fn run(
         .event_interval(POLLS_BETWEEN_EVENTS)
         .global_queue_interval(POLLS_BETWEEN_EVENTS)
         .build_local(LocalOptions::default());
-    let runtime = match runtime {
-        Ok(runtime) => runtime,
+    let started = runtime.and_then(|runtime| {
+        let links = runtime.block_on(async { settings.router.attach_worker(settings.number) })?;
+        Ok((runtime, links))
+    });
+    let (runtime, links) = match started {
+        Ok(started) => started,
         Err(error) => {
             let _ = ready.send(Err(error));
             return;
@@ -135,7 +141,12 @@ fn run(
     let worker = Worker::new(settings);
     runtime.block_on(async {
         tokio::task::spawn_local(clean_up(worker.clone(), router, heartbeat));
+        let links = links.map(tokio::task::spawn_local);
         receive(worker, new_connections).await;
+        // The last messages of the clients may still be on their way to other nodes.
+        if let Some(links) = links {
+            let _ = links.await;
+        }
     });
 }
 

@@ -34,6 +34,42 @@ fn a_message_reaches_subscribers_at_every_node() {
 }
 
 #[test]
+fn large_and_small_messages_of_a_publisher_arrive_once_and_in_order() {
+    let nodes = three_nodes();
+    let mut subscriber = nodes[1].client("subscriber");
+    subscriber.subscribe("t", Qos::AtMostOnce);
+    let mut publisher = nodes[0].client("publisher");
+    for qos in [Qos::AtMostOnce, Qos::AtLeastOnce] {
+        let sizes = [1, 900_000, 2, 3, 300_000, 4, 5, 600_000, 6];
+        let payloads = sizes.map(|size| vec![qos as u8; size]);
+        // The subscription has QoS 0, so the publisher doesn't wait for the other node.
+        for payload in &payloads {
+            publisher.publish("t", payload, qos);
+        }
+        for payload in &payloads {
+            subscriber.expect_message("t", payload);
+        }
+    }
+}
+
+#[test]
+fn messages_stay_in_order_when_a_publisher_reconnects_to_another_worker() {
+    let nodes = three_nodes();
+    let mut subscriber = nodes[1].client("subscriber");
+    subscriber.subscribe("t", Qos::AtMostOnce);
+    // Connections are assigned to the workers in turn. The small messages would overtake the large ones.
+    let payloads = [900_000, 1, 900_001, 2].map(|size| vec![7; size]);
+    for payload in &payloads {
+        let mut publisher = nodes[0].client("publisher");
+        publisher.publish("t", payload, Qos::AtLeastOnce);
+        publisher.disconnect();
+    }
+    for payload in &payloads {
+        subscriber.expect_message("t", payload);
+    }
+}
+
+#[test]
 fn no_local_does_not_affect_messages_from_other_nodes() {
     let nodes = three_nodes();
     // Subscribe with No Local, like a bridge. Messages from other nodes must still arrive, although sessions of

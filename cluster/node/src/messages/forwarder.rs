@@ -10,12 +10,12 @@ use dunlin_router::ports::{
     self, Forwarded, GroupDestination, PendingAcks, PlanRequest, RemotePlan, ShareOutcome,
     StoreAction,
 };
-use dunlin_session::MessageParts;
+use dunlin_session::{MessageParts, SessionId};
 use dunlin_topic::{CacheLimits, MatchCache};
 
 use crate::frames::messages::{BatchHeader, Envelope, put_message};
 use crate::messages::groups::RemoteGroup;
-use crate::messages::link::{DeliveryClass, Link};
+use crate::messages::link::{DeliveryClass, LaneKey, Link};
 use crate::messages::planning::{self, offline_destination};
 use crate::messages::routes::Route;
 use crate::messages::routing_table::RoutingTable;
@@ -88,7 +88,11 @@ impl Forwarder {
             None => Default::default(),
         };
         let put = |out: &mut Vec<u8>| put_message(message, envelope, now, out);
-        let is_accepted = link.add(header, class, acks, put);
+        let key = LaneKey {
+            publisher: message.publisher,
+            payload_bytes: message.payload.len(),
+        };
+        let is_accepted = link.add(header, class, Some(key), acks, put);
         if !is_accepted && message.retain && envelope.shared.is_none() {
             match envelope.recipients {
                 // Subscribers on the node get a QoS 1 message later from the queue, but the node's
@@ -278,10 +282,20 @@ impl ports::Forwarder for Forwarder {
             // The other node confirms an empty batch only after all earlier batches of the same
             // lane, which is an ordered sequence.
             for class in [DeliveryClass::Queued, DeliveryClass::Awaited] {
-                link.add(header, class, Some(acks), |_| ());
+                link.add(header, class, None, Some(acks), |_| ());
             }
+            link.wait_for_all_threads(acks);
             link.flush(self.thread);
         }
+    }
+
+    fn connection_ended(&mut self, client_id: &Arc<str>, publisher: SessionId) {
+        let links = &self.routing.links;
+        links.reconnects.connection_ended(client_id, |acks| {
+            for link in links.load().values().filter(|link| link.is_responsive()) {
+                link.wait_for_publisher(self.thread, publisher, acks);
+            }
+        });
     }
 
     fn take_pending_acks(&mut self) -> Option<Arc<PendingAcks>> {

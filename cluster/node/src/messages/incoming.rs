@@ -7,7 +7,7 @@ use std::time::Duration;
 use dunlin_meta::wire::{DecodeError, Reader};
 use dunlin_meta::{Epoch, NodeId};
 use dunlin_metrics::Counter;
-use dunlin_peer::{Channel, Transport};
+use dunlin_peer::{Channel, ReturnPath, Transport};
 use dunlin_router::ports::{Commit, Forwarder as _, PendingAcks, ShareOutcome};
 use dunlin_router::{Dispatch, Origin, Publication, Router};
 use dunlin_session::{Message, MessageParts};
@@ -21,8 +21,10 @@ use crate::messages::forwarder::Forwarder;
 use crate::messages::link::PEER_THREAD;
 use crate::messages::routing_table::RoutingTable;
 
-/// Delivers batches of messages from other nodes.
+/// Delivers batches of messages from other nodes. Each thread that runs message paths has its own
+/// instance, and one more handles the batches on the shared connections.
 pub(crate) struct Incoming {
+    router: Arc<Router>,
     routing: Arc<RoutingTable>,
     transport: Arc<dyn Transport>,
     // Locked while a batch of messages is delivered. Frames from one node arrive on one thread, so
@@ -50,6 +52,8 @@ struct DeliveryState {
 struct PendingConfirmation {
     commit: Commit,
     acks: Option<Arc<PendingAcks>>,
+    /// Message path on which the batch arrived, if any.
+    reply: Option<Arc<dyn ReturnPath>>,
     to: NodeId,
     epoch: Epoch,
     thread: u16,
@@ -76,7 +80,10 @@ impl Incoming {
         let (forwarded_confirmations, pending_forwarded) = unbounded_channel();
         let counters = router.metrics().register_thread();
         let incoming = Incoming {
+            router: router.clone(),
             state: Mutex::new(DeliveryState {
+                // Workers use the mailboxes of the threads without connections too. With one mailbox
+                // for each session, a confirmed message stays ahead of later ones on other paths.
                 dispatch: router.dispatch_for_peers(counters),
                 last: HashMap::new(),
                 scratch: Vec::new(),
@@ -95,12 +102,21 @@ impl Incoming {
         (incoming, both)
     }
 
-    /// Delivers a batch of messages from another node.
+    /// Creates another instance, for a thread that runs message paths. See [`Incoming::new`].
+    pub fn for_other_thread(&self) -> (Self, impl Future<Output = ()> + Send + 'static) {
+        let forwarder = Forwarder::new(self.routing.clone(), PEER_THREAD);
+        let (router, routing) = (self.router.clone(), self.routing.clone());
+        Self::new(router, routing, self.transport.clone(), forwarder)
+    }
+
+    /// Delivers a batch of messages from another node. `reply` is the message path on which the
+    /// batch arrived, if any.
     pub fn receive(
         &self,
         from: NodeId,
         header: BatchHeader,
         mut messages: Reader<'_>,
+        reply: Option<&Arc<dyn ReturnPath>>,
     ) -> Result<(), DecodeError> {
         // The batch was sent before this node was last marked as down. The sender has queued
         // unconfirmed messages for persistent sessions, so accepting them here would cause
@@ -117,7 +133,10 @@ impl Incoming {
         let mut commit = Commit::default();
         if is_new {
             let (now, us) = self.routing.clock.now_us();
-            let latency = state.latencies.of(from, now.monotonic, &*self.transport);
+            let latency = match reply {
+                Some(path) => path.round_trip().as_micros() as u64 / 2,
+                None => state.latencies.of(from, now.monotonic, &*self.transport),
+            };
             let now = now.wall;
             state
                 .dispatch
@@ -147,6 +166,7 @@ impl Incoming {
             let _ = self.confirmations[usize::from(was_forwarded)].send(PendingConfirmation {
                 commit,
                 acks: acks.filter(|_| !was_forwarded),
+                reply: reply.cloned(),
                 to: from,
                 epoch: header.epoch,
                 thread: header.thread,
@@ -270,13 +290,17 @@ async fn confirm(
             epoch,
             thread,
             number,
+            reply,
             ..
         } in durable.drain(..)
         {
             let frame = encode_confirmed(epoch, thread, number);
             // If the confirmation is lost, the sender repeats the batch or its header later, and
             // the batch is confirmed again.
-            let _ = transport.send(to, Channel::Messages, 1, frame.into());
+            let _ = match reply {
+                Some(path) => path.send(frame.into()),
+                None => transport.send(to, Channel::Messages, 1, frame.into()),
+            };
         }
     };
     let (mut batches, mut durable) = (Vec::new(), Vec::<PendingConfirmation>::new());

@@ -15,7 +15,9 @@ use crate::frames::messages::BatchHeader;
 /// the limit, because the publisher's receive maximum limits them.
 pub(super) const MAX_UNCONFIRMED_BYTES: usize = 16 << 20;
 /// Size at which a batch of messages is sent without waiting for more messages.
-const MAX_BATCH_BYTES: usize = 256 << 10;
+pub(super) const MAX_BATCH_BYTES: usize = 256 << 10;
+/// Space for the header in front of the messages of a batch, so that a large batch needs no copy.
+const HEADER_SPACE: usize = 40;
 
 /// Calls of [`Lane::missing_confirmation`] (10 per second) after which a missing confirmation is
 /// requested again.
@@ -52,7 +54,7 @@ pub(crate) enum LinkMode {
 
 #[derive(Default)]
 pub(super) struct Lane {
-    /// Encoded messages for the next batch.
+    /// Encoded messages for the next batch, after [`HEADER_SPACE`] unused bytes.
     pending_messages: Vec<u8>,
     /// Header of the next batch.
     header: BatchHeader,
@@ -60,6 +62,13 @@ pub(super) struct Lane {
     waiters: AckWaiters,
     /// Publishers that wait until the node itself has stored the next batch.
     node_waiters: AckWaiters,
+    /// Whether the next batch needs a confirmation even if no publisher waits for it.
+    is_next_numbered: bool,
+    /// Whether a batch without a number was sent after the last batch with a number.
+    has_unnumbered: bool,
+    /// Number that must be [released](Lane::release) before the next batch is sent.
+    held_until: u64,
+    released: u64,
     /// Number of the last batch that needs a confirmation.
     last: u64,
     unconfirmed: VecDeque<Batch>,
@@ -78,6 +87,7 @@ struct Batch {
     frame: Bytes,
     /// Whether the batch was sent over this connection or an earlier one.
     was_sent: bool,
+    held_until: u64,
     waiters: AckWaiters,
     node_waiters: AckWaiters,
 }
@@ -86,6 +96,63 @@ impl Lane {
     /// Returns whether too much is waiting for a message that no publisher waits for.
     pub fn is_full(&self) -> bool {
         self.unconfirmed_bytes > MAX_UNCONFIRMED_BYTES
+    }
+
+    /// Returns whether too much is waiting behind the oldest batch, which may exceed the limit by itself.
+    pub fn is_full_behind_first(&self) -> bool {
+        let first = self.unconfirmed.front().map_or(0, |it| it.frame.len());
+        self.unconfirmed_bytes - first > MAX_UNCONFIRMED_BYTES
+    }
+
+    pub fn unconfirmed_bytes(&self) -> usize {
+        self.unconfirmed_bytes
+    }
+
+    /// Returns the number up to which no batch waits for a confirmation.
+    pub fn last_confirmed(&self) -> u64 {
+        self.last - self.unconfirmed.len() as u64
+    }
+
+    /// Requests a confirmation for the next batch, even if it is empty. Returns its number.
+    pub fn number_next_batch(&mut self) -> u64 {
+        self.is_next_numbered = true;
+        self.last + 1
+    }
+
+    /// Returns the number of a batch whose confirmation covers all messages that were added so far.
+    pub fn number_all_batches(&mut self) -> u64 {
+        if self.has_unnumbered || self.has_pending_messages() {
+            self.number_next_batch()
+        } else {
+            self.last
+        }
+    }
+
+    fn has_pending_messages(&self) -> bool {
+        self.pending_messages.len() > HEADER_SPACE
+    }
+
+    /// Holds back the next batch and all later ones until `number` is released.
+    pub fn hold_until(&mut self, number: u64) {
+        self.held_until = number;
+    }
+
+    /// Allows the batches that are held until `number` or a lower number to be sent.
+    pub fn release(&mut self, number: u64) {
+        self.released = number;
+    }
+
+    /// Makes `acks` wait for the confirmation of all messages that were added so far, if any is missing.
+    pub fn wait_for_all(&mut self, acks: &Arc<PendingAcks>, awaited: Awaited) {
+        if self.number_all_batches() > self.last {
+            self.add_waiter(acks, awaited);
+        } else if let Some(last) = self.unconfirmed.back_mut() {
+            acks.add();
+            match awaited {
+                Awaited::Queue => last.waiters.push((acks.clone(), 1)),
+                Awaited::Node => last.node_waiters.push((acks.clone(), 1)),
+            }
+        }
     }
 
     /// Makes a publisher wait for the confirmation of the next batch.
@@ -105,6 +172,9 @@ impl Lane {
     /// that it must be sent now.
     #[inline]
     pub fn add(&mut self, header: BatchHeader, put: impl FnOnce(&mut Vec<u8>)) -> bool {
+        if self.pending_messages.is_empty() {
+            self.pending_messages.resize(HEADER_SPACE, 0);
+        }
         put(&mut self.pending_messages);
         self.header = header;
         self.pending_messages.len() > MAX_BATCH_BYTES
@@ -117,20 +187,19 @@ impl Lane {
         receiver_epoch: Epoch,
         send: impl Fn(u16, Bytes) -> Result<(), SendError>,
     ) {
-        let is_confirmed = !(self.waiters.is_empty() && self.node_waiters.is_empty());
-        if !is_confirmed && self.pending_messages.is_empty() {
+        let is_confirmed = std::mem::take(&mut self.is_next_numbered)
+            || !(self.waiters.is_empty() && self.node_waiters.is_empty());
+        if !is_confirmed && !self.has_pending_messages() {
             return;
         }
+        self.has_unnumbered = !is_confirmed;
         let number = if is_confirmed { self.last + 1 } else { 0 };
         let header = BatchHeader {
             number,
             receiver_epoch,
             ..self.header
         };
-        let mut frame = Vec::with_capacity(self.pending_messages.len() + 32);
-        header.put(&mut frame);
-        frame.append(&mut self.pending_messages);
-        let frame = Bytes::from(frame);
+        let frame = self.take_frame(header);
         if is_confirmed {
             self.keep(header, frame);
             self.send_unsent(send);
@@ -139,6 +208,23 @@ impl Lane {
             // batches have been sent.
             let _ = send(header.thread, frame);
         }
+    }
+
+    /// Encodes the next batch and removes its messages.
+    fn take_frame(&mut self, header: BatchHeader) -> Bytes {
+        let is_large = self.pending_messages.len() > 2 * MAX_BATCH_BYTES;
+        let messages = self.pending_messages.get(HEADER_SPACE..);
+        let copied = messages.filter(|_| !is_large).unwrap_or_default();
+        let mut frame = Vec::with_capacity(HEADER_SPACE + copied.len());
+        header.put(&mut frame);
+        if is_large {
+            let start = HEADER_SPACE - frame.len();
+            self.pending_messages[start..HEADER_SPACE].copy_from_slice(&frame);
+            return Bytes::from(std::mem::take(&mut self.pending_messages)).slice(start..);
+        }
+        frame.extend_from_slice(copied);
+        self.pending_messages.clear();
+        frame.into()
     }
 
     fn keep(&mut self, header: BatchHeader, frame: Bytes) {
@@ -154,6 +240,7 @@ impl Lane {
             header,
             frame,
             was_sent: false,
+            held_until: self.held_until,
             waiters: std::mem::take(&mut self.waiters),
             node_waiters: std::mem::take(&mut self.node_waiters),
         });
@@ -164,6 +251,7 @@ impl Lane {
     pub fn send_unsent(&mut self, send: impl Fn(u16, Bytes) -> Result<(), SendError>) {
         while self.mode != LinkMode::Draining
             && let Some(batch) = self.unconfirmed.get_mut(self.sent)
+            && batch.held_until <= self.released
             && send(batch.header.thread, batch.frame.clone()).is_ok()
         {
             batch.was_sent = true;
@@ -234,14 +322,16 @@ impl Lane {
         Some((last.header.thread, frame.into()))
     }
 
-    /// Returns whether the node has not confirmed messages for too long.
-    pub fn is_unresponsive(&self) -> bool {
-        self.calls_without_confirmation >= CALLS_BEFORE_UNRESPONSIVE
+    /// Returns whether the node has not confirmed messages for too long. It gets `extra_calls`
+    /// of [`Lane::missing_confirmation`] more than usual.
+    pub fn is_unresponsive(&self, extra_calls: usize) -> bool {
+        self.calls_without_confirmation as usize >= CALLS_BEFORE_UNRESPONSIVE as usize + extra_calls
     }
 
     /// Makes the node count as unresponsive until it confirms a batch.
     pub fn set_unresponsive(&mut self) {
-        self.calls_without_confirmation = CALLS_BEFORE_UNRESPONSIVE;
+        // Exceeds any extra time, and leaves room to count further calls.
+        self.calls_without_confirmation = 1_000_000_000;
     }
 
     /// Removes all unconfirmed batches and passes them to `keep`. Adds the publishers that wait for
@@ -258,6 +348,7 @@ impl Lane {
             node_waiters.append(&mut batch.node_waiters);
         }
         self.unconfirmed_bytes = 0;
+        self.has_unnumbered = false;
         self.sent = 0;
         self.calls_without_confirmation = 0;
     }

@@ -18,20 +18,25 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use dunlin_meta::{Epoch, NodeId, StoreId};
-use dunlin_peer::{Channel, SendError, Transport};
+use dunlin_peer::{Channel, MessagePath, SendError, Transport};
 use dunlin_router::ports::PendingAcks;
+use dunlin_session::SessionId;
 use parking_lot::Mutex;
 
 use crate::frames::control::BulkFrame;
 use crate::frames::encode;
 use crate::frames::messages::BatchHeader;
-use crate::messages::lane::{Awaited, Lane};
+use crate::messages::lane::Awaited;
+use crate::messages::split_lane::{LARGE_LANE, SplitLane};
 
 pub(crate) use crate::messages::lane::{AckWaiters, LinkMode};
+pub(crate) use crate::messages::split_lane::LaneKey;
 
 /// Thread number for messages that were already sent to a node and are forwarded again. The next
 /// node confirms them without waiting for further nodes, so that no two nodes wait for each other.
 pub(crate) const PEER_THREAD: u16 = 0;
+/// Thread number of the first worker. The other workers follow, and then all other threads.
+pub(crate) const FIRST_WORKER_THREAD: u16 = 1;
 
 /// Handling of a message if the receiving node does not respond.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,7 +70,7 @@ pub(crate) struct Link {
     mode: AtomicU8,
     /// Two lanes (ordered sequences of messages) for each sending thread: one for
     /// [`DeliveryClass::Queued`] and [`DeliveryClass::Retained`], and one for other messages.
-    lanes: Vec<Mutex<Lane>>,
+    lanes: Vec<Mutex<SplitLane>>,
 }
 
 impl Link {
@@ -105,21 +110,36 @@ impl Link {
 
     /// Adds a message to the next batch of a thread. `put` encodes the message. Returns `false` if
     /// the node is down, the message must be queued, or too much is waiting and no publisher waits
-    /// for this message.
+    /// for this message. `key` is `None` if `put` adds no message.
     pub fn add(
         &self,
         header: BatchHeader,
         class: DeliveryClass,
+        key: Option<LaneKey>,
         acks: Option<&Arc<PendingAcks>>,
         put: impl FnOnce(&mut Vec<u8>),
     ) -> bool {
         let is_other = matches!(class, DeliveryClass::Awaited | DeliveryClass::AtMostOnce);
         let number = 2 * header.thread + u16::from(is_other);
-        let mut lane = self.lanes[usize::from(number)].lock();
+        let mut lanes = self.lanes[usize::from(number)].lock();
+        // The node recognises messages that are forwarded again by the number of their lane, so they have only one.
+        let large = key.filter(|key| header.thread != PEER_THREAD && lanes.is_for_large_lane(key));
+        let is_full = match large {
+            Some(_) => lanes.is_large_lane_full(),
+            None => lanes.small.is_full(),
+        };
         let is_awaited = acks.is_some() && class != DeliveryClass::AtMostOnce;
-        if !is_awaited && lane.is_full() || lane.mode == LinkMode::Queued || !self.is_up() {
+        if !is_awaited && is_full || lanes.mode() == LinkMode::Queued || !self.is_up() {
             return false;
         }
+        let header = BatchHeader {
+            thread: number,
+            ..header
+        };
+        let (lane, header) = match large {
+            Some(key) => lanes.large_lane_for(key.publisher, header),
+            None => (&mut lanes.small, header),
+        };
         if let Some(acks) = acks {
             let awaited = match class {
                 DeliveryClass::Queued => Awaited::Queue,
@@ -127,14 +147,37 @@ impl Link {
             };
             lane.add_waiter(acks, awaited);
         }
-        let header = BatchHeader {
-            thread: number,
-            ..header
-        };
         if lane.add(header, put) {
-            self.flush_lane(&mut lane);
+            self.flush_lane(&mut lanes);
         }
         true
+    }
+
+    /// Makes `acks` wait until the node has confirmed all messages that any thread has published so far, at any QoS.
+    /// Threads have separate connections, so the confirmation of one lane says nothing about the others.
+    pub fn wait_for_all_threads(&self, acks: &Arc<PendingAcks>) {
+        let lanes = &self.lanes[2 * usize::from(FIRST_WORKER_THREAD)..];
+        self.add_waiters(lanes, |lane, awaited| lane.wait_for_all(acks, awaited));
+    }
+
+    /// Makes `acks` wait until the node has confirmed the messages that `publisher` has published on a thread.
+    pub fn wait_for_publisher(&self, thread: u16, publisher: SessionId, acks: &Arc<PendingAcks>) {
+        let lanes = &self.lanes[2 * usize::from(thread)..][..2];
+        self.add_waiters(lanes, |lane, awaited| {
+            lane.wait_for_publisher(publisher, acks, awaited)
+        });
+    }
+
+    /// Calls `add` for those of `lanes` whose messages are sent to the node, and flushes them.
+    fn add_waiters(&self, lanes: &[Mutex<SplitLane>], add: impl Fn(&mut SplitLane, Awaited)) {
+        let awaited = [Awaited::Queue, Awaited::Node].into_iter().cycle();
+        for (lane, awaited) in lanes.iter().zip(awaited) {
+            let mut lane = lane.lock();
+            if lane.mode() != LinkMode::Queued && self.is_up() {
+                add(&mut lane, awaited);
+                self.flush_lane(&mut lane);
+            }
+        }
     }
 
     /// Sends the messages that a thread has collected for the node.
@@ -146,32 +189,36 @@ impl Link {
             .for_each(|lane| self.flush_lane(&mut lane.lock()));
     }
 
-    fn flush_lane(&self, lane: &mut Lane) {
+    fn flush_lane(&self, lane: &mut SplitLane) {
         let receiver_epoch = Epoch(self.epoch.load(Ordering::Relaxed));
         lane.flush(receiver_epoch, |thread, frame| {
             self.send_frame(thread, frame)
         });
     }
 
-    fn send_unsent(&self, lane: &mut Lane) {
+    fn send_unsent(&self, lane: &mut SplitLane) {
         lane.send_unsent(|thread, frame| self.send_frame(thread, frame));
     }
 
-    fn send_frame(&self, thread: u16, frame: Bytes) -> Result<(), SendError> {
-        // Messages use streams with even numbers, so that they do not delay confirmations.
-        let stream = (thread as u8).wrapping_mul(2);
-        self.transport
-            .send(self.node, Channel::Messages, stream, frame)
+    fn send_frame(&self, lane: u16, frame: Bytes) -> Result<(), SendError> {
+        let path = match (lane / 2).checked_sub(FIRST_WORKER_THREAD) {
+            _ if lane & LARGE_LANE != 0 => MessagePath::Large,
+            // The transport uses stream 0 for threads after the last worker.
+            Some(worker) => MessagePath::Worker(worker),
+            // Messages use stream 0, so that they do not delay the confirmations on stream 1.
+            None => return self.transport.send(self.node, Channel::Messages, 0, frame),
+        };
+        self.transport.send_on_path(self.node, path, frame)
     }
 
     /// Handles the node's confirmation of all batches up to `number` in a lane. `epoch` is the
     /// local node's epoch in which it sent them.
     pub fn confirmed(&self, epoch: Epoch, thread: u16, number: u64) {
-        let Some(lane) = self.lanes.get(usize::from(thread)) else {
+        let Some(lane) = self.lanes.get(usize::from(thread & !LARGE_LANE)) else {
             return;
         };
         let mut lane = lane.lock();
-        let waiters = lane.confirm(epoch, number);
+        let waiters = lane.confirm(thread, epoch, number);
         self.send_unsent(&mut lane);
         drop(lane);
         waiters
@@ -211,11 +258,8 @@ impl Link {
         }
         for lane in &self.lanes {
             let mut lane = lane.lock();
-            self.send_unsent(&mut lane);
-            if let Some((thread, frame)) = lane.missing_confirmation() {
-                // If there is no connection, all batches are sent again later.
-                let _ = self.send_frame(thread, frame);
-            }
+            let receiver_epoch = Epoch(self.epoch.load(Ordering::Relaxed));
+            lane.retry(receiver_epoch, |lane, frame| self.send_frame(lane, frame));
         }
     }
 }
@@ -241,7 +285,7 @@ impl Link {
             // The lane's own mode is not read for this thread, because the caller may hold the lock
             // of the lane.
             mode if thread == PEER_THREAD => mode == LinkMode::Queued,
-            _ => self.lanes[2 * usize::from(thread)].lock().mode == LinkMode::Queued,
+            _ => self.lanes[2 * usize::from(thread)].lock().mode() == LinkMode::Queued,
         }
     }
 
@@ -253,7 +297,8 @@ impl Link {
     /// Returns whether the node has not confirmed messages for too long.
     pub fn is_unresponsive(&self) -> bool {
         let mut lanes = self.lanes.iter();
-        lanes.any(|lane| lane.lock().is_unresponsive())
+        let large_bytes = lanes.clone().map(|lane| lane.lock().large_bytes()).sum();
+        lanes.any(|lane| lane.lock().is_unresponsive(large_bytes))
     }
 
     /// Starts queueing QoS 1 messages for the node. Passes their unconfirmed batches to `keep`.
@@ -268,7 +313,7 @@ impl Link {
             lane.take(&mut keep, &mut waiters, &mut node_waiters);
             // The lock has blocked the sending thread until now, so its next messages are queued
             // after the earlier ones.
-            lane.mode = LinkMode::Queued;
+            lane.set_mode(LinkMode::Queued);
         }
         (waiters, node_waiters)
     }
@@ -303,11 +348,11 @@ impl Link {
             thread: number,
             ..header
         };
-        lane.add_waiter(&sent, Awaited::Node);
-        lane.add(header, |messages| messages.extend(values));
+        lane.small.add_waiter(&sent, Awaited::Node);
+        lane.small.add(header, |messages| messages.extend(values));
         self.flush_lane(&mut lane);
         if is_unresponsive {
-            lane.set_unresponsive();
+            lane.small.set_unresponsive();
         }
         sent
     }
@@ -315,7 +360,7 @@ impl Link {
     /// Holds back new QoS 1 messages until the node has received those in its queue.
     pub fn start_draining(&self) {
         for lane in self.lanes.iter().step_by(2) {
-            lane.lock().mode = LinkMode::Draining;
+            lane.lock().set_mode(LinkMode::Draining);
         }
         self.set_mode(LinkMode::Draining);
     }
@@ -325,7 +370,7 @@ impl Link {
         self.set_mode(LinkMode::Direct);
         for lane in self.lanes.iter().step_by(2) {
             let mut lane = lane.lock();
-            lane.mode = LinkMode::Direct;
+            lane.set_mode(LinkMode::Direct);
             self.send_unsent(&mut lane);
         }
     }

@@ -8,6 +8,7 @@ use arc_swap::{ArcSwap, Guard};
 use dunlin_meta::{Epoch, NodeId};
 
 use crate::messages::link::Link;
+use crate::messages::reconnects::Reconnects;
 
 /// Links to other nodes, read by all threads that forward messages.
 #[derive(Default)]
@@ -16,6 +17,7 @@ pub(crate) struct Links {
     /// than any earlier epoch if the metadata log has only marked earlier processes as up.
     own_epoch: AtomicU64,
     by_node: ArcSwap<BTreeMap<NodeId, Arc<Link>>>,
+    pub reconnects: Reconnects,
 }
 
 impl Links {

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use dunlin_meta::{DecodeError, NodeId};
 use dunlin_peer::exit_notice::ExitSecret;
-use dunlin_peer::{Channel, LinkHandler, LinkStream};
+use dunlin_peer::{Channel, LinkHandler, LinkStream, PathHandler, PathHandlers, ReturnPath};
 use sha2::{Digest, Sha256};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
@@ -47,6 +47,20 @@ impl TransportInbox {
     pub fn receiver(&self) -> Arc<dyn LinkHandler> {
         self.receiver.clone()
     }
+
+    /// Returns the handlers for frames on message paths.
+    pub(super) fn path_handlers(&self, workers: u16) -> PathHandlers {
+        let handler = || -> Arc<dyn PathHandler> {
+            Arc::new(PathReceiver {
+                receiver: self.receiver.clone(),
+                incoming: OnceLock::new(),
+            })
+        };
+        PathHandlers {
+            workers: (0..workers).map(|_| handler()).collect(),
+            large: handler(),
+        }
+    }
 }
 
 pub(super) struct TransportReceiver {
@@ -65,10 +79,25 @@ pub(super) struct MessageHandler {
 }
 
 impl MessageHandler {
-    fn receive(&self, from: NodeId, frame: &[u8]) -> Result<(), DecodeError> {
+    /// Handles a frame. `path` is the thread's own [`Incoming`] and the connection for replies, if the frame arrived
+    /// on a message path.
+    fn receive(&self, from: NodeId, frame: &[u8], path: Option<OnPath<'_>>) {
+        if let Err(error) = self.try_receive(from, frame, path) {
+            tracing::warn!(node = %from, %error, "dropping client messages from another node that cannot be decoded: update the older of the two nodes");
+        }
+    }
+
+    fn try_receive(
+        &self,
+        from: NodeId,
+        frame: &[u8],
+        path: Option<OnPath<'_>>,
+    ) -> Result<(), DecodeError> {
         match read_message_frame(frame)? {
             MessageFrame::Batch(header, messages) => {
-                return self.incoming.receive(from, header, messages);
+                let (incoming, reply) = path.unzip();
+                let incoming = incoming.unwrap_or(&self.incoming);
+                return incoming.receive(from, header, messages, reply);
             }
             MessageFrame::Confirmed {
                 epoch,
@@ -86,6 +115,28 @@ impl MessageHandler {
             MessageFrame::Will(frame) => self.wills.receive(from, frame),
         }
         Ok(())
+    }
+}
+
+type OnPath<'a> = (&'a Incoming, &'a Arc<dyn ReturnPath>);
+
+/// Receiving end of the message paths of one thread.
+struct PathReceiver {
+    receiver: Arc<TransportReceiver>,
+    /// Created with the first frame, so that its confirmations are sent by the same thread.
+    incoming: OnceLock<Incoming>,
+}
+
+impl PathHandler for PathReceiver {
+    fn frame_received(&self, from: NodeId, frame: Bytes, reply: &Arc<dyn ReturnPath>) {
+        // Workers never wait here, because they start after the node is built.
+        let messages = self.receiver.messages.wait();
+        let incoming = self.incoming.get_or_init(|| {
+            let (incoming, confirmations) = messages.incoming.for_other_thread();
+            tokio::spawn(confirmations);
+            incoming
+        });
+        messages.receive(from, &frame, Some((incoming, reply)));
     }
 }
 
@@ -108,9 +159,7 @@ impl LinkHandler for TransportReceiver {
         match channel {
             Channel::Messages => {
                 // Links can be up a moment before the handler is set, so this call waits for it.
-                if let Err(error) = self.messages.wait().receive(from, &frame) {
-                    tracing::warn!(node = %from, %error, "dropping client messages from another node that cannot be decoded: update the older of the two nodes");
-                }
+                self.messages.wait().receive(from, &frame, None);
             }
             _ => drop(self.events.send(MetadataEvent::Frame(from, channel, frame))),
         }

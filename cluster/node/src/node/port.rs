@@ -1,5 +1,6 @@
 //! Implementation of the router's interface to the cluster.
 
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Waker;
@@ -12,14 +13,22 @@ use dunlin_topic::SubscriptionBuf;
 
 use super::Node;
 use crate::messages::forwarder::Forwarder;
-use crate::messages::link::PEER_THREAD;
+use crate::messages::link::FIRST_WORKER_THREAD;
 use crate::metadata::handle::MetadataEvent;
 
 impl ports::Cluster for Node {
-    fn forwarder(&self) -> Box<dyn ports::Forwarder> {
-        let number = self.forwarders.fetch_add(1, Ordering::Relaxed);
-        let thread = PEER_THREAD + 1 + number % self.threads;
+    fn forwarder(&self, worker: Option<u16>) -> Box<dyn ports::Forwarder> {
+        let number = worker.unwrap_or_else(|| {
+            let workers = self.router.upgrade().map_or(0, |it| it.settings().workers);
+            let others = self.threads.saturating_sub(workers).max(1);
+            workers + self.forwarders.fetch_add(1, Ordering::Relaxed) % others
+        });
+        let thread = FIRST_WORKER_THREAD + number % self.threads;
         Box::new(Forwarder::new(self.routing.clone(), thread))
+    }
+
+    fn attach_worker(&self, worker: u16) -> io::Result<ports::WorkerLinks> {
+        self.transport.attach_worker(worker)
     }
 
     fn subscribed(&self, subscription: &SubscriptionBuf, interest: LocalInterest) -> Barrier {
@@ -93,7 +102,14 @@ impl ports::Cluster for Node {
     }
 
     fn unpublished_wills(&self, client_id: &str) -> Option<Arc<PendingAcks>> {
-        self.wills.wait_until_published(client_id)
+        // A will is only published after the earlier messages of its client.
+        let wills = self.wills.wait_until_published(client_id);
+        wills.or_else(|| {
+            self.routing
+                .links
+                .reconnects
+                .wait_for_earlier_messages(client_id)
+        })
     }
 
     fn node_counts(&self) -> (u64, u64) {

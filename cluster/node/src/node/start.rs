@@ -55,10 +55,11 @@ impl Node {
             .flatten();
         let credentials = Arc::new(credentials);
         let registrar = AdmissionRegistrar::new(credentials.clone(), requests.clone());
-        let quic = QuicTransport::start(
+        let quic = QuicTransport::start_with_paths(
             settings.listen,
             identity.clone(),
             inbox.receiver(),
+            Some(inbox.path_handlers(settings.threads)),
             Arc::new(registrar),
             settings.software.clone(),
         )?;

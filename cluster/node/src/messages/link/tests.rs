@@ -6,7 +6,7 @@ use crate::testing::MockTransport;
 fn link(transport: &Arc<MockTransport>) -> Link {
     let node = NodeId(2.try_into().expect("not 0"));
     let store = StoreId::new(2).expect("not 0");
-    let link = Link::new(node, store, transport.clone(), 1);
+    let link = Link::new(node, store, transport.clone(), 3);
     link.set_up(Epoch(1), 1);
     link
 }
@@ -17,7 +17,7 @@ fn send(link: &Link, acks: Option<&Arc<PendingAcks>>, bytes: usize) -> bool {
         epoch: Epoch(1),
         ..BatchHeader::default()
     };
-    let taken = link.add(header, DeliveryClass::Queued, acks, |out| {
+    let taken = link.add(header, DeliveryClass::Queued, None, acks, |out| {
         out.resize(out.len() + bytes, 0);
     });
     link.flush(0);
@@ -66,4 +66,121 @@ fn a_batch_that_was_never_sent_cannot_be_confirmed() {
     link.retry();
     link.confirmed(Epoch(1), 0, 2);
     assert!(acks.is_complete());
+}
+
+const LARGE_BYTES: usize = 50 << 20;
+/// Lanes of the first worker for QoS 1 and QoS 0.
+const QOS_1: u16 = 2;
+const QOS_0: u16 = 3;
+
+/// Publishes a message on the first worker. It has QoS 1 if there are `acks`, and QoS 0 otherwise.
+fn publish(link: &Link, publisher: u64, acks: Option<&Arc<PendingAcks>>, payload_bytes: usize) {
+    let header = BatchHeader {
+        epoch: Epoch(1),
+        thread: FIRST_WORKER_THREAD,
+        ..BatchHeader::default()
+    };
+    let class = acks.map_or(DeliveryClass::AtMostOnce, |_| DeliveryClass::Queued);
+    let key = LaneKey {
+        publisher: SessionId::from_u64(publisher),
+        payload_bytes,
+    };
+    let put = |out: &mut Vec<u8>| out.extend_from_slice(&vec![0; payload_bytes]);
+    assert!(link.add(header, class, Some(key), acks, put));
+    link.flush(FIRST_WORKER_THREAD);
+}
+
+/// Returns the lane, the number and the size of the messages of each batch that was sent since the last call.
+fn batches(transport: &MockTransport) -> Vec<(u16, u64, usize)> {
+    let describe = |(_, frame): (_, Bytes)| match read_message_frame(&frame) {
+        Ok(MessageFrame::Batch(header, rest)) => (header.thread, header.number, rest.0.len()),
+        _ => panic!("not a batch"),
+    };
+    transport.take().into_iter().map(describe).collect()
+}
+
+#[test]
+fn only_its_own_publisher_waits_for_a_large_message() {
+    let transport = Arc::new(MockTransport::default());
+    let (link, large) = (link(&transport), QOS_0 | LARGE_LANE);
+    publish(&link, 1, None, 10);
+    publish(&link, 1, None, LARGE_BYTES);
+    publish(&link, 1, None, 11);
+    publish(&link, 2, None, 20);
+    // The large message waits until an empty batch confirms the publisher's first message.
+    let sent = [(QOS_0, 0, 10), (QOS_0, 1, 0), (QOS_0, 0, 20)];
+    assert_eq!(batches(&transport), sent);
+    link.confirmed(Epoch(1), QOS_0, 1);
+    let sent = [(large, 1, LARGE_BYTES), (large, 2, 11)];
+    assert_eq!(batches(&transport), sent);
+    link.confirmed(Epoch(1), large, 1);
+    publish(&link, 1, None, 12);
+    assert_eq!(batches(&transport), [(large, 3, 12)]);
+    link.confirmed(Epoch(1), large, 3);
+    publish(&link, 1, None, 13);
+    assert_eq!(batches(&transport), [(QOS_0, 0, 13)]);
+    assert_eq!(large, 0x8003, "the number is sent to other nodes");
+}
+
+#[test]
+fn a_slow_large_message_is_not_queued_while_the_node_responds() {
+    let transport = Arc::new(MockTransport::default());
+    let (link, acks) = (link(&transport), Arc::default());
+    publish(&link, 1, Some(&acks), LARGE_BYTES);
+    for number in 1..600 {
+        link.retry();
+        assert!(!link.is_unresponsive());
+        link.confirmed(Epoch(1), QOS_1, number);
+    }
+    let with_messages = batches(&transport).into_iter().filter(|it| it.2 > 0);
+    assert_eq!(with_messages.count(), 1);
+    assert!(!acks.is_complete());
+    (0..70).for_each(|_| link.retry());
+    assert!(link.is_unresponsive());
+}
+
+#[test]
+fn messages_around_a_large_one_are_queued_in_order() {
+    let (link, acks) = (link(&Arc::default()), Arc::default());
+    for megabytes in [0, 2, 1] {
+        publish(&link, 1, Some(&acks), (megabytes << 20) + 1);
+    }
+    let mut queued = Vec::new();
+    link.start_queueing(|batch| queued.push(batch.len() >> 20));
+    assert_eq!(queued, [0, 2, 1]);
+}
+
+#[test]
+fn waiting_for_all_threads_covers_messages_without_a_confirmation() {
+    let transport = Arc::new(MockTransport::default());
+    let (link, all) = (link(&transport), Arc::default());
+    link.wait_for_all_threads(&all);
+    assert!(all.is_complete());
+    publish(&link, 1, None, 10);
+    publish(&link, 1, Some(&Arc::default()), 11);
+    link.wait_for_all_threads(&all);
+    let sent = [(QOS_0, 0, 10), (QOS_1, 1, 11), (QOS_0, 1, 0)];
+    assert_eq!(batches(&transport), sent);
+    for lane in [QOS_0, QOS_1] {
+        assert!(!all.is_complete());
+        link.confirmed(Epoch(1), lane, 1);
+    }
+    assert!(all.is_complete());
+}
+
+#[test]
+fn a_reconnecting_client_only_waits_for_its_own_large_messages() {
+    let link = link(&Arc::default());
+    publish(&link, 1, None, 1 << 20);
+    publish(&link, 2, None, 10);
+    let [first, second] = [1, 2].map(|publisher| {
+        let acks = Arc::default();
+        link.wait_for_publisher(FIRST_WORKER_THREAD, SessionId::from_u64(publisher), &acks);
+        acks
+    });
+    assert!(!second.is_complete());
+    link.confirmed(Epoch(1), QOS_0, 1);
+    assert!(second.is_complete() && !first.is_complete());
+    link.confirmed(Epoch(1), QOS_0 | LARGE_LANE, 1);
+    assert!(first.is_complete());
 }

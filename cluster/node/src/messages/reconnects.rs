@@ -1,0 +1,99 @@
+//! Keeps the messages of a client in order when it reconnects to this node.
+//!
+//! The client's next connection may belong to another worker, which has its own connections to other nodes. It
+//! therefore waits until other nodes have confirmed the messages of the previous connection.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dunlin_router::ports::PendingAcks;
+use parking_lot::Mutex;
+
+/// Maximum time for which a new connection waits. An unresponsive node must not block it.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Number of clients below which completed entries are not searched for.
+const MIN_SWEPT_CLIENTS: usize = 64;
+
+/// Missing confirmations for the messages of clients whose connections have ended.
+#[derive(Default)]
+pub(crate) struct Reconnects(Mutex<WaitingClients>);
+
+#[derive(Default)]
+struct WaitingClients {
+    /// Has at most twice as many entries as were incomplete after the last sweep. Entries complete
+    /// at the latest when the other node is marked as down.
+    acks: HashMap<Arc<str>, Arc<PendingAcks>>,
+    len_after_sweep: usize,
+}
+
+impl Reconnects {
+    /// Returns a counter that completes when a client's new connection may publish, or `None` if it
+    /// needn't wait. Requires a tokio runtime with time enabled.
+    pub fn wait_for_earlier_messages(&self, client_id: &str) -> Option<Arc<PendingAcks>> {
+        let missing = self.missing(client_id)?;
+        let done = Arc::<PendingAcks>::default();
+        done.add();
+        let confirmed = done.clone();
+        tokio::spawn(async move {
+            let _ = tokio::time::timeout(CONFIRMATION_TIMEOUT, missing.wait()).await;
+            confirmed.confirm(1);
+        });
+        Some(done)
+    }
+
+    /// Returns the confirmations that are missing for a client's earlier connections, if any.
+    fn missing(&self, client_id: &str) -> Option<Arc<PendingAcks>> {
+        let clients = self.0.lock();
+        let acks = clients.acks.get(client_id);
+        acks.filter(|acks| !acks.is_complete()).cloned()
+    }
+
+    /// Records that a client's connection has ended. `request` adds the missing confirmations.
+    pub fn connection_ended(&self, client_id: &Arc<str>, request: impl FnOnce(&Arc<PendingAcks>)) {
+        let acks = self.missing(client_id).unwrap_or_default();
+        request(&acks);
+        if acks.is_complete() {
+            return;
+        }
+        let mut clients = self.0.lock();
+        if clients.acks.len() >= MIN_SWEPT_CLIENTS.max(2 * clients.len_after_sweep) {
+            clients.acks.retain(|_, acks| !acks.is_complete());
+            clients.acks.shrink_to_fit();
+            clients.len_after_sweep = clients.acks.len();
+        }
+        clients.acks.insert(client_id.clone(), acks);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_waits_for_all_its_earlier_connections() {
+        let (reconnects, client) = (Reconnects::default(), Arc::from("client"));
+        reconnects.connection_ended(&client, |_| ());
+        assert!(reconnects.missing(&client).is_none());
+        for _ in 0..2 {
+            reconnects.connection_ended(&client, |acks| acks.add());
+        }
+        assert!(reconnects.missing("other").is_none());
+        for _ in 0..2 {
+            reconnects.missing(&client).expect("missing").confirm(1);
+        }
+        assert!(reconnects.missing(&client).is_none());
+    }
+
+    #[test]
+    fn confirmed_clients_are_forgotten() {
+        let reconnects = Reconnects::default();
+        for number in 0..1_000 {
+            let client = Arc::from(number.to_string());
+            reconnects.connection_ended(&client, |acks| acks.add());
+            reconnects.missing(&client).expect("missing").confirm(1);
+        }
+        assert!(reconnects.0.lock().acks.len() <= MIN_SWEPT_CLIENTS);
+    }
+}

@@ -1,0 +1,186 @@
+//! Pair of lanes that keeps large messages from delaying small ones of other publishers.
+//!
+//! A large message is sent in a second lane, which has its own connection. Its publisher's messages stay in order:
+//!
+//! - The large message is only sent after the node has confirmed all earlier batches of the small lane.
+//! - Later messages of the publisher follow in the large lane, until the node has confirmed all of them.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dunlin_meta::Epoch;
+use dunlin_peer::SendError;
+use dunlin_router::ports::PendingAcks;
+use dunlin_session::SessionId;
+
+use crate::frames::messages::BatchHeader;
+use crate::messages::lane::{AckWaiters, Awaited, Lane, LinkMode, MAX_BATCH_BYTES};
+
+/// Bit in the number of a lane for large messages. The other bits are the number of the small lane.
+pub(super) const LARGE_LANE: u16 = 1 << 15;
+
+/// Bytes of unconfirmed large messages that give the node 100 ms more to confirm small messages, which may have to wait
+/// for the same disk.
+const BYTES_PER_EXTRA_CALL: usize = 1 << 20;
+/// Maximum extra time for small messages, in calls of [`Lane::missing_confirmation`].
+const MAX_EXTRA_CALLS: usize = 50;
+/// Bytes of unconfirmed large messages that give a responding node 100 ms more to confirm them.
+const MIN_LARGE_BYTES_PER_CALL: usize = 10_000;
+
+/// Properties of a message that select its lane.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LaneKey {
+    pub publisher: SessionId,
+    pub payload_bytes: usize,
+}
+
+#[derive(Default)]
+pub(super) struct SplitLane {
+    pub small: Lane,
+    large: Lane,
+    /// Publishers with unconfirmed messages in the large lane, each with the number of its last batch.
+    large_publishers: HashMap<SessionId, u64>,
+}
+
+impl SplitLane {
+    /// Returns whether a message must be sent in the large lane.
+    #[inline]
+    pub fn is_for_large_lane(&self, key: &LaneKey) -> bool {
+        key.payload_bytes > MAX_BATCH_BYTES
+            || !self.large_publishers.is_empty()
+                && self.large_publishers.contains_key(&key.publisher)
+    }
+
+    /// Returns whether too much is waiting in the large lane for a message that no publisher waits for.
+    pub fn is_large_lane_full(&self) -> bool {
+        self.large.is_full_behind_first()
+    }
+
+    /// Returns the large lane, prepared for a message of `publisher`, and the header for this lane. `header` belongs to
+    /// the small lane.
+    pub fn large_lane_for(
+        &mut self,
+        publisher: SessionId,
+        header: BatchHeader,
+    ) -> (&mut Lane, BatchHeader) {
+        let number = self.large.number_next_batch();
+        if self.large_publishers.insert(publisher, number).is_none() {
+            self.small.add(header, |_| ());
+            self.large.hold_until(self.small.number_all_batches());
+        }
+        let thread = header.thread | LARGE_LANE;
+        (&mut self.large, BatchHeader { thread, ..header })
+    }
+
+    /// Makes `acks` wait for the confirmation of everything in both lanes. Flush afterwards.
+    pub fn wait_for_all(&mut self, acks: &Arc<PendingAcks>, awaited: Awaited) {
+        self.small.wait_for_all(acks, awaited);
+        self.large.wait_for_all(acks, awaited);
+    }
+
+    /// Makes `acks` wait for the confirmation of the messages of `publisher`, without waiting for large messages of
+    /// others. Flush afterwards.
+    pub fn wait_for_publisher(
+        &mut self,
+        publisher: SessionId,
+        acks: &Arc<PendingAcks>,
+        awaited: Awaited,
+    ) {
+        self.small.wait_for_all(acks, awaited);
+        if self.large_publishers.contains_key(&publisher) {
+            self.large.wait_for_all(acks, awaited);
+        }
+    }
+
+    pub fn mode(&self) -> LinkMode {
+        self.small.mode
+    }
+
+    pub fn set_mode(&mut self, mode: LinkMode) {
+        (self.small.mode, self.large.mode) = (mode, mode);
+    }
+
+    /// Completes and sends the next batches of both lanes, see [`Lane::flush`].
+    pub fn flush(
+        &mut self,
+        receiver_epoch: Epoch,
+        send: impl Fn(u16, Bytes) -> Result<(), SendError>,
+    ) {
+        self.small.flush(receiver_epoch, &send);
+        self.large.release(self.small.last_confirmed());
+        self.large.flush(receiver_epoch, &send);
+    }
+
+    /// Sends the waiting batches of both lanes, see [`Lane::send_unsent`].
+    pub fn send_unsent(&mut self, send: impl Fn(u16, Bytes) -> Result<(), SendError>) {
+        self.small.send_unsent(&send);
+        self.large.release(self.small.last_confirmed());
+        self.large.send_unsent(&send);
+    }
+
+    /// Sends waiting batches, and requests missing confirmations. Call this 10 times per second.
+    pub fn retry(
+        &mut self,
+        receiver_epoch: Epoch,
+        send: impl Fn(u16, Bytes) -> Result<(), SendError>,
+    ) {
+        // A large message can take long. Empty batches in the small lane show whether the node still responds.
+        if self.large.unconfirmed_bytes() > 0 && self.small.unconfirmed_bytes() == 0 {
+            self.small.number_next_batch();
+            self.flush(receiver_epoch, &send);
+        }
+        self.send_unsent(&send);
+        for lane in [&mut self.small, &mut self.large] {
+            if let Some((number, frame)) = lane.missing_confirmation() {
+                // If there is no connection, all batches are sent again later.
+                let _ = send(number, frame);
+            }
+        }
+    }
+
+    /// Marks all unconfirmed batches as unsent after the connection has broken.
+    pub fn disconnected(&mut self) {
+        self.small.disconnected();
+        self.large.disconnected();
+    }
+
+    /// Handles a confirmation for the lane with the number `lane`, see [`Lane::confirm`].
+    pub fn confirm(&mut self, lane: u16, epoch: Epoch, number: u64) -> AckWaiters {
+        if lane & LARGE_LANE == 0 {
+            return self.small.confirm(epoch, number);
+        }
+        let waiters = self.large.confirm(epoch, number);
+        let confirmed = self.large.last_confirmed();
+        self.large_publishers.retain(|_, last| *last > confirmed);
+        waiters
+    }
+
+    /// Returns the size of the unconfirmed batches in the large lane.
+    pub fn large_bytes(&self) -> usize {
+        self.large.unconfirmed_bytes()
+    }
+
+    /// Returns whether the node has not confirmed messages for too long. `large_bytes` is the size of all large
+    /// messages that it has not confirmed.
+    pub fn is_unresponsive(&self, large_bytes: usize) -> bool {
+        let extra_calls = (large_bytes / BYTES_PER_EXTRA_CALL).min(MAX_EXTRA_CALLS);
+        self.small.is_unresponsive(extra_calls)
+            || self
+                .large
+                .is_unresponsive(large_bytes / MIN_LARGE_BYTES_PER_CALL)
+    }
+
+    /// Removes all unconfirmed batches, see [`Lane::take`]. A publisher's messages in the small lane are older than
+    /// those in the large lane, so `keep` gets them in order.
+    pub fn take(
+        &mut self,
+        keep: &mut impl FnMut(&[u8]),
+        waiters: &mut AckWaiters,
+        node_waiters: &mut AckWaiters,
+    ) {
+        self.small.take(keep, waiters, node_waiters);
+        self.large.take(keep, waiters, node_waiters);
+        self.large_publishers.clear();
+    }
+}
