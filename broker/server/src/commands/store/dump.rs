@@ -1,6 +1,7 @@
 //! Output of `dunlin store dump`: one JSON object per line, readable and suitable for `jq`.
 //!
-//! - `session`: client, subscriptions and queue. Queue entries refer to messages by number.
+//! - `session`: client, subscriptions and queue. Queue entries refer to messages by number. `user` and `listener` are
+//!   missing if the client's identity isn't stored.
 //! - `retained`: topic and number of its message.
 //! - `message`: each message once, regardless of the number of references.
 //!
@@ -43,11 +44,9 @@ fn session(state: &StoreState, session: &SessionRecord, payloads: bool) -> Value
     let subscriptions = session.subscriptions.iter();
     let queue = session.queue.iter();
     let identity = session.identity.as_deref().and_then(ClientIdentity::decode);
-    json!({
+    let mut value = json!({
         "kind": "session",
         "client_id": session.client_id,
-        "user": identity.as_ref().and_then(|it| it.user.as_ref()),
-        "listener": identity.as_ref().map(|it| &it.listener),
         "expiry_seconds": expiry,
         "left_ms": session.disconnected_at.map(|at| at.0),
         "will": session.will.as_deref().map(|one| will(one, payloads)),
@@ -55,7 +54,12 @@ fn session(state: &StoreState, session: &SessionRecord, payloads: bool) -> Value
         "received": session.received.iter().map(|id| id.get()).collect::<Vec<_>>(),
         "queue_length": session.queue.len(),
         "queue": queue.map(|one| entry(state, one)).collect::<Vec<_>>(),
-    })
+    });
+    if let Some(identity) = identity {
+        value["user"] = identity.user.into();
+        value["listener"] = identity.listener.into();
+    }
+    value
 }
 
 fn will(will: &Will, payloads: bool) -> Value {
