@@ -44,16 +44,14 @@ impl MemberChoice<'_> {
         let first = group.next_member();
         let others = std::iter::once_with(|| group.fallback_members(may_wait())).flatten();
         for member in first.into_iter().chain(others) {
-            match self.check(&member) {
-                Some((ReadDecision::Denied | ReadDecision::Undecided, _)) => {
-                    return self.search(may_wait(), None);
-                }
-                Some((_, delivery)) => {
-                    if self.queue(&member, delivery) {
-                        return Choice::Accepted;
-                    }
-                }
-                None => {}
+            let Some((decision, delivery)) = self.check(&member) else {
+                continue;
+            };
+            if matches!(decision, ReadDecision::Denied | ReadDecision::Undecided) {
+                return self.search(may_wait(), None);
+            }
+            if self.queue(&member, delivery) {
+                return Choice::Accepted;
             }
         }
         Choice::Full
