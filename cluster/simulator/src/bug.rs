@@ -65,6 +65,14 @@ pub enum Bug {
     WillBackupCorrupted,
     /// Nodes don't learn that they can remove the backup of a will, so they publish it when the client's node fails.
     WillRemovalLost,
+    /// CONNACK doesn't wait for the backup of a will, so the will is lost if the client's node is cut off.
+    WillBackupNotAwaited,
+    /// A node that adopts a will doesn't report its client ID, so the client can connect before the will is published.
+    WillNotAwaited,
+    /// A client moves to another node although its messages are still queued on the previous one.
+    QueuedMessagesIgnored,
+    /// A claim of a client ID closes another connection even if its own client has given up.
+    ClaimNotConfirmed,
     /// A normal DISCONNECT reaches the node as one that asks for the will to be published.
     DisconnectKeepsWill,
     /// Nodes don't notice that a client has closed its connection before CONNACK.
@@ -91,11 +99,17 @@ const BATCH: u8 = 1;
 const CONFIRMED: u8 = 2;
 const CLAIM: u8 = 16;
 const GRANTED: u8 = 17;
+const YIELDED: u8 = 19;
+const HOLDS: u8 = 21;
+const STORE_WILL: u8 = 27;
+const WILL_STORED: u8 = 28;
 const REMOVE_WILL: u8 = 29;
 const WILL_FORGOTTEN: u8 = 30;
+const INSIST: u8 = 33;
+const KEPT: u8 = 34;
 
 impl Bug {
-    pub const ALL: [Bug; 31] = [
+    pub const ALL: [Bug; 35] = [
         Bug::VotesNotSynced,
         Bug::MessagesNotSynced,
         Bug::DirectoryNotSynced,
@@ -124,6 +138,10 @@ impl Bug {
         Bug::FramesReordered,
         Bug::WillBackupCorrupted,
         Bug::WillRemovalLost,
+        Bug::WillBackupNotAwaited,
+        Bug::WillNotAwaited,
+        Bug::QueuedMessagesIgnored,
+        Bug::ClaimNotConfirmed,
         Bug::DisconnectKeepsWill,
         Bug::CloseNotNoticed,
         Bug::SystemClockStops,
@@ -179,6 +197,21 @@ impl Bug {
             }
             (Bug::WillRemovalLost, Channel::Messages, REMOVE_WILL) => {
                 TamperedFrame::ReplyOnly(with(WILL_FORGOTTEN, &[], &frame[1..]))
+            }
+            (Bug::WillBackupNotAwaited, Channel::Messages, STORE_WILL) => {
+                let stored = with(WILL_STORED, &[(); 4].map(|()| number()), &[]);
+                TamperedFrame::WithReply(frame, stored)
+            }
+            (Bug::WillNotAwaited, Channel::Messages, HOLDS) => {
+                TamperedFrame::Frame(replace(&frame, b"device-", b"ignore-"))
+            }
+            (Bug::QueuedMessagesIgnored, Channel::Messages, KEPT) => {
+                TamperedFrame::Frame(with(YIELDED, &[], &frame[1..]))
+            }
+            (Bug::ClaimNotConfirmed, Channel::Messages, CLAIM) => {
+                let (request, ends_session) = (number(), 0);
+                let rest = [fields.0, &[ends_session]].concat();
+                TamperedFrame::Frame(with(INSIST, &[request, u64::MAX], &rest))
             }
             _ => TamperedFrame::Frame(frame),
         }

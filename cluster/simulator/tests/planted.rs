@@ -35,10 +35,12 @@ fn find_failing_seed(bug: Bug) -> Option<(u64, Violation)> {
 fn is_symptom(bug: Bug, kind: ViolationKind) -> bool {
     use ViolationKind::*;
     match bug {
-        Bug::WillBackupCorrupted => kind == WillLost,
+        Bug::WillBackupCorrupted | Bug::WillBackupNotAwaited => kind == WillLost,
+        Bug::WillNotAwaited => kind == WillAfterReconnect,
+        Bug::QueuedMessagesIgnored => kind == OrderAcrossConnections,
         Bug::WillRemovalLost => kind == WillTwice,
         Bug::DisconnectKeepsWill => kind == WillAfterDisconnect,
-        Bug::CloseNotNoticed => kind == AbandonedAttemptTakeover,
+        Bug::CloseNotNoticed | Bug::ClaimNotConfirmed => kind == AbandonedAttemptTakeover,
         Bug::SystemClockStops => kind == SuspendedNodeServes,
         _ => matches!(
             kind,
