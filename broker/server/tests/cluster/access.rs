@@ -68,3 +68,37 @@ fn denied_messages_from_other_nodes_do_not_fill_a_queue() {
     eve.expect_message("office/1", b"");
     eve.expect_message("office/2", b"");
 }
+
+#[test]
+fn a_shared_message_reaches_the_node_whose_member_may_read_it() {
+    let (nodes, _acl) = cluster("pattern read jobs/%u\n");
+    let mut members = [0, 1, 2].map(|at| {
+        let mut member = connect(&nodes[at], &format!("u{at}"));
+        member.subscribe("$share/g/jobs/+", Qos::ExactlyOnce);
+        member
+    });
+    let mut writer = connect(&nodes[0], "writer");
+    for qos in [Qos::AtLeastOnce, Qos::ExactlyOnce] {
+        for round in 0..12 {
+            // No member may read this message. It must not circulate between the nodes.
+            writer.publish("jobs/unknown", b"", qos);
+            let (at, payload) = (round % 3, [round as u8]);
+            writer.publish(&format!("jobs/u{at}"), &payload, qos);
+            members[at].expect_message(&format!("jobs/u{at}"), &payload);
+        }
+    }
+    // Nodes prefer each other to a node without a connected member.
+    let [_first, _second, third] = members;
+    third.disconnect();
+    for _ in 0..LIMIT {
+        writer.publish("jobs/u2", b"", Qos::AtLeastOnce);
+    }
+    nodes[2].expect_metric("queued_messages", LIMIT as u64);
+    let denied = |node: &Daemon| node.metric("deliveries_denied_total");
+    let dropped = || nodes.iter().map(denied).sum::<u64>();
+    let start = Instant::now();
+    while dropped() != 24 {
+        assert!(start.elapsed() < Duration::from_secs(30), "{}", dropped());
+        sleep(Duration::from_millis(100));
+    }
+}

@@ -139,9 +139,6 @@ impl Forwarder {
         group: &RemoteGroup,
         tries: u8,
     ) -> ShareOutcome {
-        if tries == MAX_TRIES {
-            return ShareOutcome::NoMembers;
-        }
         let routing = self.routing.clone();
         let turn = group.next_turn();
         match routing.groups.choose(group, turn, message.qos) {
@@ -150,6 +147,29 @@ impl Forwarder {
             }
             GroupDestination::Queue(destination) => ShareOutcome::Queue(destination),
             GroupDestination::Unavailable => ShareOutcome::NoMembers,
+        }
+    }
+
+    /// Sends a message for a shared subscription to another node, because no member on the node
+    /// `me` has accepted it. After `MAX_TRIES` nodes, the message visits all nodes with members
+    /// once, because the only member that may read it can be on any of them.
+    pub fn pass_on(
+        &mut self,
+        message: &MessageParts<'_>,
+        group: &RemoteGroup,
+        me: NodeId,
+        tries: u8,
+    ) -> ShareOutcome {
+        let Some(visited) = tries.checked_sub(MAX_TRIES) else {
+            return self.send_to_group(message, group, tries);
+        };
+        let has_unvisited = usize::from(visited) < group.store_count() && tries < u8::MAX;
+        match self.routing.groups.next_node(group, me) {
+            Some((node, qos)) if has_unvisited => {
+                let destination = (node.0, qos.min(message.qos));
+                self.add_for_group(message, &group.subscription, destination, tries)
+            }
+            _ => ShareOutcome::NoMembers,
         }
     }
 
@@ -178,7 +198,7 @@ impl Forwarder {
     }
 }
 
-/// Maximum number of nodes to which a message is sent until one has an available member of the
+/// Number of preferred nodes to which a message is sent until one has an available member of the
 /// shared subscription.
 const MAX_TRIES: u8 = 4;
 

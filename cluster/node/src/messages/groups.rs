@@ -98,6 +98,11 @@ impl RemoteGroup {
         group_identifier(&self.subscription)
     }
 
+    /// Returns the number of session stores on other nodes that have members.
+    pub fn store_count(&self) -> usize {
+        self.stores.load().len()
+    }
+
     /// Returns the turn of the next message. Session stores with the same preference take turns.
     pub fn next_turn(&self) -> usize {
         self.next.fetch_add(1, Ordering::Relaxed)
@@ -211,6 +216,15 @@ impl RemoteGroups {
                 qos,
             },
         }
+    }
+
+    /// Returns the responsive node with members that follows `me` in the order of node IDs, and the
+    /// highest QoS of its members. A message that all nodes pass on in this way visits each of them.
+    pub fn next_node(&self, group: &RemoteGroup, me: NodeId) -> Option<(NodeId, Qos)> {
+        let stores = group.stores.load();
+        let responsive = stores.iter().filter(|store| store.link.is_responsive());
+        let next = responsive.min_by_key(|store| (store.link.node <= me, store.link.node))?;
+        Some((next.link.node, next.qos()))
     }
 
     /// Chooses the node queue for a message to a shared subscription. Returns `None` if there is no

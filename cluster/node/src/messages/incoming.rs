@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use dunlin_meta::wire::{DecodeError, Reader};
 use dunlin_meta::{Epoch, NodeId};
-use dunlin_metrics::Counter;
 use dunlin_peer::{Channel, ReturnPath, Transport};
 use dunlin_router::ports::{Commit, Forwarder as _, PendingAcks, ShareOutcome};
 use dunlin_router::{Dispatch, Origin, Publication, Router};
@@ -24,6 +23,7 @@ use crate::messages::routing_table::RoutingTable;
 /// Delivers batches of messages from other nodes. Each thread that runs message paths has its own
 /// instance, and one more handles the batches on the shared connections.
 pub(crate) struct Incoming {
+    me: NodeId,
     router: Arc<Router>,
     routing: Arc<RoutingTable>,
     transport: Arc<dyn Transport>,
@@ -71,6 +71,7 @@ impl Incoming {
     /// Returns the handler, and a future that sends confirmations to other nodes until the handler
     /// is dropped.
     pub fn new(
+        me: NodeId,
         router: Arc<Router>,
         routing: Arc<RoutingTable>,
         transport: Arc<dyn Transport>,
@@ -80,6 +81,7 @@ impl Incoming {
         let (forwarded_confirmations, pending_forwarded) = unbounded_channel();
         let counters = router.metrics().register_thread();
         let incoming = Incoming {
+            me,
             router: router.clone(),
             state: Mutex::new(DeliveryState {
                 // Workers use the mailboxes of the threads without connections too. With one mailbox
@@ -106,7 +108,7 @@ impl Incoming {
     pub fn for_other_thread(&self) -> (Self, impl Future<Output = ()> + Send + 'static) {
         let forwarder = Forwarder::new(self.routing.clone(), PEER_THREAD);
         let (router, routing) = (self.router.clone(), self.routing.clone());
-        Self::new(router, routing, self.transport.clone(), forwarder)
+        Self::new(self.me, router, routing, self.transport.clone(), forwarder)
     }
 
     /// Delivers a batch of messages from another node. `reply` is the message path on which the
@@ -199,15 +201,17 @@ impl Incoming {
             return published.commit;
         }
         let group = self.routing.groups.get(subscription);
-        let share = group.map(|group| state.forwarder.send_to_group(&message, &group, tries + 1));
+        let tries = tries.saturating_add(1);
+        let share = group.map(|group| state.forwarder.pass_on(&message, &group, self.me, tries));
         match share {
             Some(ShareOutcome::Sent) => Commit::default(),
             Some(ShareOutcome::Queue(destination)) => {
                 state.dispatch.queue_for_node(&message_copy, destination)
             }
             Some(ShareOutcome::NoMembers) | None => {
-                let counters = state.dispatch.counters();
-                counters.add(Counter::DroppedQueueFull, 1);
+                state
+                    .dispatch
+                    .report_unaccepted(&message_copy, subscription);
                 Commit::default()
             }
         }

@@ -102,6 +102,7 @@ impl NodeBuilder {
         interests.restore(&router);
         let routing = Arc::new(RoutingTable::new(self.clock));
         let (incoming, confirmations) = Incoming::new(
+            me,
             router.clone(),
             routing.clone(),
             transport.clone(),
