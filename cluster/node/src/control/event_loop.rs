@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use dunlin_meta::{ClusterState, Command, NodeId};
+use dunlin_meta::{ClusterState, Command, Member, MemberStatus, NodeId};
 use dunlin_peer::{Channel, Transport};
 
 use crate::control::channel::ControlChannel;
@@ -146,6 +146,12 @@ impl Metadata {
                 self.reachability.reset();
             }
         }
+        // Clients may be waiting for a node that is starting, so its first lease doesn't wait for ticks.
+        let is_starting = |member: &Member| member.status == MemberStatus::Starting;
+        if self.state().members().any(is_starting) {
+            self.request_lease();
+            self.consensus.run(&mut self.member)?;
+        }
         self.member.sync_retained(now);
         self.member.announce();
         if let Some(proposal) = self.member.proposals.next_to_send(now) {
@@ -178,6 +184,10 @@ impl Metadata {
         let (voters, _) = self.consensus.voters_and_learners();
         let state = self.member.state_machine.state();
         self.peer_info.tick(&voters, state, now);
+        if !self.member.proposals.is_up {
+            let addresses = self.member.proposals.addresses();
+            self.peer_info.repeat_addresses(addresses, now);
+        }
         self.member.effects.retry();
     }
 
@@ -197,6 +207,7 @@ impl Metadata {
             }
             MetadataEvent::Connected(node) => {
                 self.reachability.connected(node);
+                self.consensus.send_heartbeats();
                 self.member.effects.connected(node);
                 let addresses = self.member.proposals.addresses();
                 let state = self.member.state_machine.state();

@@ -16,6 +16,9 @@ use crate::joining::authority::NodeCredentials;
 /// Interval for sending the system time to other nodes.
 const CLOCK_INTERVAL: Duration = Duration::from_secs(10);
 
+/// Interval at which a node that is not up repeats its addresses.
+const ADDRESS_INTERVAL: Duration = Duration::from_secs(2);
+
 pub(crate) struct PeerInfo {
     me: NodeId,
     channel: ControlChannel,
@@ -24,6 +27,8 @@ pub(crate) struct PeerInfo {
     clock: Clock,
     /// Time when the system time was last sent to other nodes.
     clock_sent: Option<Instant>,
+    /// Time when this node last repeated its addresses.
+    addresses_sent: Option<Instant>,
     /// Difference between the clock of each other node and this node's clock, in milliseconds.
     pub clock_offsets_ms: HashMap<NodeId, i64>,
     /// System time that each other member has reported last, and when the report arrived. Kept while
@@ -47,6 +52,7 @@ impl PeerInfo {
             credentials,
             clock,
             clock_sent: None,
+            addresses_sent: None,
             clock_offsets_ms: HashMap::new(),
             reported_times: HashMap::new(),
             reported_members: BTreeSet::new(),
@@ -97,6 +103,19 @@ impl PeerInfo {
         {
             self.clock_sent = Some(now);
             self.channel.send_to_all(state, &self.system_time());
+        }
+    }
+
+    /// Repeats the addresses of this node from time to time. Call it while the node is not up: the leader may only know
+    /// its earlier addresses, and other nodes can only pass on the new ones once they know this node.
+    pub fn repeat_addresses(&mut self, addresses: Vec<String>, now: Instant) {
+        if now - *self.addresses_sent.get_or_insert(now) >= ADDRESS_INTERVAL {
+            self.addresses_sent = Some(now);
+            // The metadata log of a new node has no members yet.
+            let peers = self.transport.status().into_iter().map(|peer| peer.node);
+            let node = self.me;
+            self.channel
+                .send_to_each(peers, &ControlFrame::Address { node, addresses });
         }
     }
 

@@ -199,6 +199,11 @@ impl Consensus {
         Ok(pending.filter(|pending| *pending == index))
     }
 
+    /// Sends heartbeats at once if this node is the leader, so that a node that has just connected gets the log.
+    pub fn send_heartbeats(&mut self) {
+        self.raw.ping();
+    }
+
     pub fn report_unreachable(&mut self, node: NodeId) {
         self.raw.report_unreachable(node.0.get());
     }
