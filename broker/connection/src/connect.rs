@@ -165,7 +165,7 @@ async fn establish(worker: Rc<Worker>, connection: NewConnection) -> Option<Box<
     let worker = connecting.worker.clone();
     let authenticated = tokio::select! {
         biased;
-        authenticated = timeout_at(deadline, connecting.authenticate(&limits)) => authenticated,
+        authenticated = timeout_at(deadline, connecting.authenticate(&limits, deadline)) => authenticated,
         () = worker.router.wait_for_shutdown() => return None,
     };
     let refusal = match authenticated {

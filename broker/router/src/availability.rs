@@ -25,6 +25,10 @@ pub(crate) struct Availability {
     shutting_down: AtomicBool,
     /// Notified when `shutting_down` is set.
     shutdown_started: Notify,
+    /// Whether the sessions of this node are moving to another process.
+    is_moving: AtomicBool,
+    /// Notified when `is_moving` changes.
+    move_changed: Notify,
     /// End of the period in which this cluster node may serve clients, in milliseconds of [`Monotonic`].
     serve_until: AtomicU64,
     /// Time of the system clock from which the node pauses, in milliseconds since 1970. `u64::MAX` without a lease.
@@ -36,6 +40,8 @@ impl Availability {
         Availability {
             shutting_down: AtomicBool::new(false),
             shutdown_started: Notify::new(),
+            is_moving: AtomicBool::new(false),
+            move_changed: Notify::new(),
             serve_until: AtomicU64::new(u64::MAX),
             pause_at: AtomicU64::new(u64::MAX),
         }
@@ -54,6 +60,22 @@ impl Availability {
         let started = self.shutdown_started.notified();
         if !self.is_shutting_down() {
             started.await;
+        }
+    }
+
+    pub fn set_moving(&self, is_moving: bool) {
+        self.is_moving.store(is_moving, Ordering::Release);
+        self.move_changed.notify_waiters();
+    }
+
+    pub fn is_moving(&self) -> bool {
+        self.is_moving.load(Ordering::Acquire)
+    }
+
+    pub async fn wait_until_moved(&self) {
+        let changed = self.move_changed.notified();
+        if self.is_moving() {
+            changed.await;
         }
     }
 

@@ -296,6 +296,22 @@ impl Router {
         self.availability.wait_for_shutdown().await;
     }
 
+    /// Sets whether the sessions of this node are moving to another process. A connection that ends meanwhile releases
+    /// its session, but keeps its socket open until the move is over.
+    pub fn set_moving(&self, is_moving: bool) {
+        self.availability.set_moving(is_moving);
+    }
+
+    /// Returns whether the sessions of this node are moving to another process.
+    pub fn is_moving(&self) -> bool {
+        self.availability.is_moving()
+    }
+
+    /// Waits until the sessions of this node are not moving.
+    pub async fn wait_until_moved(&self) {
+        self.availability.wait_until_moved().await;
+    }
+
     /// Closes all connections, including those that are still being established, and refuses new ones.
     pub fn shut_down(&self, reason: ReasonCode, message: &'static str) {
         self.availability.shut_down();

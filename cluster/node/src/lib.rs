@@ -105,6 +105,7 @@ pub use replication::receive::{
 pub use replication::replicator::replicate;
 pub use serving::evictions::run_evictions;
 pub use serving::exchange::{NODE_LISTENER, exchange_queues};
+pub use serving::holding::HoldingSessionLocator;
 pub use serving::queues::PEER_RECEIVE_MAXIMUM;
 pub use serving::relay::{ClusterSessionLocator, open_relay};
 pub use serving::tasks::{accept_relayed_clients, serve_peers};

@@ -266,6 +266,10 @@ impl Node {
         self.will_events.lock().take()
     }
 
+    pub(crate) fn directory(&self) -> &SessionDirectory {
+        &self.directory
+    }
+
     pub(crate) fn claims(&self) -> &Claims {
         &self.claims
     }

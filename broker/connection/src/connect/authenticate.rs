@@ -18,9 +18,8 @@ use crate::ConnectionLimits;
 use crate::admission::bans::BanTarget;
 use crate::client::permissions::wants_details;
 use crate::connect::connecting::{ConnectingClient, Refusal};
-use crate::connect::relay::Relay;
+use crate::connect::relay::{ReachedSession, Relay};
 use crate::listener::{BRIDGE_CLIENT_ID_PREFIX, is_reserved_client_id};
-use crate::session_locator::SessionLocation;
 
 /// Location of the session of a client that was authenticated.
 pub(crate) enum ConnectOutcome {
@@ -40,9 +39,11 @@ pub(crate) struct Authenticated {
 }
 
 impl ConnectingClient {
+    /// Reads CONNECT, authenticates the client and finds its session. `deadline` is the end of `limits.connect_timeout`.
     pub async fn authenticate(
         &mut self,
         limits: &ConnectionLimits,
+        deadline: Instant,
     ) -> Result<ConnectOutcome, Refusal> {
         let options = self.listener.options.load_full();
         self.read().await?;
@@ -106,15 +107,11 @@ impl ConnectingClient {
                         .check_connack_size(grant.data.as_deref())
                         .map_err(|failure| Refusal::new(&negotiated, failure))?;
                     self.find_slot(&negotiated).await?;
-                    let location = self.locate_session(&negotiated, &grant, connect_at).await?;
-                    let claim = match location {
-                        SessionLocation::Local(claim) => claim,
-                        SessionLocation::Remote(stream) => {
-                            let relay = self.open_relay(stream, &negotiated, connect_at).await?;
-                            return Ok(ConnectOutcome::Remote(relay));
-                        }
+                    let reached = self.reach_session(&negotiated, &grant, connect_at, deadline);
+                    let claim = match reached.await? {
+                        ReachedSession::Local(claim) => claim,
+                        ReachedSession::Remote(relay) => return Ok(ConnectOutcome::Remote(relay)),
                     };
-                    self.connect_packet = Vec::new();
                     let mut principal = Principal::new(&*negotiated.client_id, username);
                     let details = PrincipalDetails {
                         attributes: std::mem::take(&mut grant.attributes),

@@ -14,11 +14,11 @@ use dunlin_metrics::Counter;
 use dunlin_net::ByteStream;
 use dunlin_session::{Failure, Negotiated};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, split};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::connect::connecting::{ConnectingClient, Refusal};
 use crate::output::socket::close;
-use crate::session_locator::{PreAuthenticated, SessionLocation, SessionRequest};
+use crate::session_locator::{PreAuthenticated, SessionLocation, SessionLocator, SessionRequest};
 
 /// Stream to the node that has the client's session, and the first bytes of that node's response.
 pub struct Relay {
@@ -26,25 +26,44 @@ pub struct Relay {
     response: Vec<u8>,
 }
 
+/// Result of the search for a client's session.
+pub enum ReachedSession {
+    /// The session is on this node. Contains the claim for the client ID, see [`SessionLocation::Local`].
+    Local(Option<Box<dyn Send>>),
+    /// Another node has the session, and has responded to the client's CONNECT.
+    Remote(Relay),
+}
+
 /// Maximum time for the node that has a client's session to respond to the relayed CONNECT.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Pause before CONNECT is relayed again after the other node has closed the stream. Doubles with each attempt.
+const MIN_RETRY_INTERVAL: Duration = Duration::from_millis(50);
+const MAX_RETRY_INTERVAL: Duration = Duration::from_millis(400);
+/// Maximum time before the end of `limits.connect_timeout` at which a waiting client is refused.
+const REFUSAL_MARGIN: Duration = Duration::from_millis(500);
 
 impl ConnectingClient {
-    /// Returns the location of the client's session. Sessions of bridges are always local, because each node has its
-    /// own bridges.
+    /// Finds the client's session, and forwards CONNECT if another node has it. Waits for a session that is about to
+    /// become available, until shortly before `deadline`. Sessions of bridges are always local, because each node has
+    /// its own bridges.
     ///
     /// # Errors
     /// The session isn't available, for example because its node is unreachable (0x88).
-    pub async fn locate_session(
+    pub async fn reach_session(
         &mut self,
         negotiated: &Negotiated,
         grant: &Grant,
         connect_at: Instant,
-    ) -> Result<SessionLocation, Refusal> {
+        deadline: Instant,
+    ) -> Result<ReachedSession, Refusal> {
         let is_bridge = self.listener.limits.load().is_bridge;
         let Some(sessions) = self.worker.session_locator.clone().filter(|_| !is_bridge) else {
-            return Ok(SessionLocation::Local(None));
+            return Ok(ReachedSession::Local(None));
         };
+        // A node that is shutting down closes the connection without a refusal, so that a relaying node tries again.
+        if self.worker.router.is_shutting_down() {
+            return pending().await;
+        }
         let pre_authenticated =
             PreAuthenticated::new(&self.peer, grant.clone(), self.listener.key.clone());
         let request = SessionRequest {
@@ -53,48 +72,17 @@ impl ConnectingClient {
             is_persistent: negotiated.session_expiry > 0,
             client: &pre_authenticated,
         };
-        let unreachable = |message: String| {
-            Refusal::new(
-                negotiated,
-                Failure::new(ReasonCode::ServerUnavailable, message),
-            )
-        };
-        let located = sessions.locate(request);
-        match self.unless_abandoned(connect_at, located).await? {
-            Ok(SessionLocation::Remote(_)) if self.is_relayed => Err(unreachable(
-                "the client's session has moved to another node: try again".into(),
-            )),
-            found => found.map_err(unreachable),
-        }
-    }
-
-    /// Forwards CONNECT to the node that has the client's session, and waits for its first response, which shows that
-    /// the other node works.
-    ///
-    /// # Errors
-    /// The node that has the session doesn't respond (0x88).
-    pub async fn open_relay(
-        &mut self,
-        mut remote: Box<dyn ByteStream>,
-        negotiated: &Negotiated,
-        connect_at: Instant,
-    ) -> Result<Relay, Refusal> {
         let connect_packet = std::mem::take(&mut self.connect_packet);
-        let mut response = Vec::new();
-        let exchange = async {
-            remote.write_all(&connect_packet).await?;
-            remote.flush().await?;
-            remote.read_buf(&mut response).await
-        };
-        let exchange = timeout(CONNECT_TIMEOUT, exchange);
-        match self.unless_abandoned(connect_at, exchange).await? {
-            Ok(Ok(1..)) => Ok(Relay { remote, response }),
-            _ => {
-                let message = "the node with the client's session does not respond";
-                let failure = Failure::new(ReasonCode::ServerUnavailable, message);
-                Err(Refusal::new(negotiated, failure))
-            }
-        }
+        let to_relay = (!self.is_relayed).then_some(&connect_packet[..]);
+        let margin = REFUSAL_MARGIN.min(deadline.saturating_duration_since(connect_at) / 4);
+        let reached = timeout_at(deadline - margin, reach(&*sessions, request, to_relay));
+        let reached = self.unless_abandoned(connect_at, reached).await?;
+        let too_late = "the client's session was not available within limits.connect_timeout";
+        let reached = reached.unwrap_or_else(|_| Err(too_late.into()));
+        reached.map_err(|message| {
+            let failure = Failure::new(ReasonCode::ServerUnavailable, message);
+            Refusal::new(negotiated, failure)
+        })
     }
 
     /// Relays bytes in both directions until the other node closes the connection, a connection fails, the client
@@ -128,6 +116,38 @@ impl ConnectingClient {
         // need up to 15 minutes to notice.
         close(self.stream, &[]).await;
         worker.counters.add(Counter::RelaysClosed, 1);
+    }
+}
+
+/// Finds a client's session. If another node has it, forwards `connect_packet` and waits for the first response, which
+/// shows that the other node works. `connect_packet` is `None` if the client is already relayed.
+async fn reach(
+    sessions: &dyn SessionLocator,
+    request: SessionRequest<'_>,
+    connect_packet: Option<&[u8]>,
+) -> Result<ReachedSession, String> {
+    let mut pause = MIN_RETRY_INTERVAL;
+    loop {
+        let mut remote = match sessions.locate(request).await? {
+            SessionLocation::Local(claim) => return Ok(ReachedSession::Local(claim)),
+            SessionLocation::Remote(remote) => remote,
+        };
+        let moved = "the client's session has moved to another node: try again";
+        let connect_packet = connect_packet.ok_or(moved)?;
+        let mut response = Vec::new();
+        let exchange = async {
+            remote.write_all(connect_packet).await?;
+            remote.flush().await?;
+            remote.read_buf(&mut response).await
+        };
+        match timeout(CONNECT_TIMEOUT, exchange).await {
+            Ok(Ok(1..)) => return Ok(ReachedSession::Remote(Relay { remote, response })),
+            // A node that is stopping closes the stream before other nodes know that it is down.
+            Ok(_) => drop(remote),
+            Err(_) => return Err("the node with the client's session does not respond".into()),
+        }
+        sleep(pause).await;
+        pause = MAX_RETRY_INTERVAL.min(pause * 2);
     }
 }
 

@@ -23,12 +23,15 @@ pub(crate) async fn finish(mut connection: Box<Connection>, reason: CloseReason)
     if connection.output.release_on_close(&worker) {
         connection.send_disconnect(&reason);
     }
+    let is_moving = worker.router.is_moving();
     // Unsent output is written without waiting for the client, because a newer connection may be waiting for the
     // session.
     poll_fn(|context| {
         let Connection { output, socket, .. } = &mut *connection;
-        // A write error can be ignored here: it will occur again when the socket is closed.
-        let _ = output.send_final(&mut socket.stream, context);
+        if !is_moving {
+            // A write error can be ignored here: it will occur again when the socket is closed.
+            let _ = output.send_final(&mut socket.stream, context);
+        }
         connection
             .publisher
             .back_pressure
@@ -56,6 +59,10 @@ pub(crate) async fn finish(mut connection: Box<Connection>, reason: CloseReason)
     detach(&worker, &client.session, request);
     worker.count_connection(-1);
     drop(client.session);
+    // The client reconnects as soon as it is disconnected, so its session must have moved by then.
+    if is_moving {
+        worker.router.wait_until_moved().await;
+    }
     match (reason, &socket.stream) {
         (CloseReason::Closed | CloseReason::Io(_), _) => {}
         // The client has sent DISCONNECT and all output was sent, so the socket can be dropped.

@@ -67,7 +67,8 @@ pub async fn run_failback(node: Arc<Node>, config: &Config, record: FailoverReco
             REPLICATION_LISTENER => {
                 receive_replica(stream, &into, None).map_err(|error| error.to_string())
             }
-            _ => Err("this node is not ready, it is still copying its sessions back".into()),
+            // Other nodes repeat their requests when this node is ready.
+            _ => Ok(()),
         };
     spawn_local(accept_relayed_clients(
         node.clone(),

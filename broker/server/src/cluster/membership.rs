@@ -8,7 +8,7 @@ use std::sync::Arc;
 use dunlin_connection::{PreAuthenticated, SessionLocator};
 use dunlin_journal::FormatVersion;
 use dunlin_net::ByteStream;
-use dunlin_node::{ClusterSessionLocator, Node, run_evictions};
+use dunlin_node::{ClusterSessionLocator, HoldingSessionLocator, Node, run_evictions};
 use dunlin_router::{Dispatch, Router};
 use dunlin_time::Clock;
 use prometheus::proto::MetricFamily;
@@ -146,7 +146,7 @@ impl Cluster {
     /// Returns the service that finds the node with a client's session. `None` if the broker belongs to no cluster.
     pub fn sessions(&self) -> Option<Arc<dyn SessionLocator>> {
         let node = self.0.clone()?;
-        Some(Arc::new(ClusterSessionLocator(node)))
+        Some(Arc::new(HoldingSessionLocator(ClusterSessionLocator(node))))
     }
 
     /// Serves the messages and replicas that other nodes send. Passes other connections to `accept`, with a description

@@ -1,12 +1,10 @@
 //! Parts of a running broker.
 
 use std::rc::Rc;
-use std::sync::Arc;
 
 use dunlin_time::Clock;
 use tokio::sync::mpsc;
 
-use super::client_gate::ClientGate;
 use crate::admin::{Admin, ReloadRequest};
 use crate::cluster::Failover;
 use crate::config::LoadedConfig;
@@ -27,8 +25,6 @@ pub struct Broker {
     pub loaded: LoadedConfig,
     /// `None` if the broker belongs to no cluster.
     pub failover: Option<Rc<Failover>>,
-    /// `None` if the broker belongs to no cluster.
-    pub gate: Option<Arc<ClientGate>>,
     pub log: LogHandle,
     pub clock: Clock,
     pub supervisor: Rc<Supervisor>,

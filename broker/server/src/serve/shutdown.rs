@@ -47,17 +47,16 @@ pub async fn shut_down(mut broker: Broker, signals: &mut Signals) {
             ReasonCode::ServerShuttingDown
         };
         let mut deadline = deadline;
-        if let (Some(prepared), Some(failover), Some(gate)) =
-            (prepared, &broker.failover, &broker.gate)
-        {
+        if let (Some(prepared), Some(failover)) = (prepared, &broker.failover) {
             // Moving the sessions marks this node as down, so other nodes would publish unfinished wills again.
             admin.cluster.finish_wills().await;
-            gate.set_moving(true);
+            // The move closes the links of a failover instance, so its clients must get their DISCONNECT before.
+            admin.router.set_moving(!broker.loaded.is_failover);
             admin.router.shut_down(reason, SHUTDOWN_REASON);
             // If a connection is slower, its session moves like after a crash, with all acknowledged changes.
             let _ = timeout(DETACH_TIMEOUT, wait_until_detached(&admin.router)).await;
             failover.move_sessions(prepared).await;
-            gate.set_moving(false);
+            admin.router.set_moving(false);
             deadline = deadline.max(Instant::now() + CLOSE_TIMEOUT);
         } else {
             admin.router.shut_down(reason, SHUTDOWN_REASON);

@@ -194,7 +194,6 @@ pub async fn start(
         admin,
         loaded,
         failover,
-        gate,
         log,
         clock,
         supervisor,

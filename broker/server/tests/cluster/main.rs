@@ -11,6 +11,7 @@ mod failures;
 #[path = "../support/families.rs"]
 mod families;
 mod full_disk;
+mod handover;
 mod kill;
 mod live;
 mod load;

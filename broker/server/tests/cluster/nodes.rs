@@ -1,5 +1,6 @@
 //! Starts clusters of processes, and runs `dunlin cluster` commands.
 
+use std::net::TcpStream;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -82,6 +83,11 @@ pub fn connect_persistent(node: &Daemon, client_id: &str) -> (Client, bool) {
 
 /// Connects a client with a persistent session. Returns the reason code, and whether the session existed.
 pub fn ask_for_session(node: &Daemon, client_id: &str) -> (Client, ReasonCode, bool) {
+    ask_for_session_over(node.dial(), client_id)
+}
+
+/// Like [`ask_for_session`], over an open connection.
+pub fn ask_for_session_over(stream: TcpStream, client_id: &str) -> (Client, ReasonCode, bool) {
     let expiry = properties(&[Property::SessionExpiryInterval(3600)]);
     let connect = Connect {
         version: Version::Mqtt5,
@@ -89,7 +95,7 @@ pub fn ask_for_session(node: &Daemon, client_id: &str) -> (Client, ReasonCode, b
         properties: expiry.as_properties(),
         ..Connect::default()
     };
-    let (client, connack) = Client::request_over(node.dial(), &connect);
+    let (client, connack) = Client::request_over(stream, &connect);
     let connack = connack.connack();
     (client, connack.reason, connack.session_present)
 }

@@ -3,14 +3,25 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use dashmap::{DashMap, DashSet};
 use dunlin_meta::{
-    ClientHash, ClusterIdentity, ClusterState, MemberStatus, NodeId, PersistentSession, StoreId,
+    ClientHash, ClusterIdentity, ClusterState, Command, Incarnation, MemberStatus, NodeId,
+    PersistentSession, Proposal, StoreId,
 };
 use foldhash::fast::RandomState;
 use sha2::{Digest, Sha256};
+use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
+use tokio::time::Instant;
+
+/// Time for which a session store is expected back after its owner has stopped on purpose, or after the store has begun
+/// to move or to start.
+const EXPECTED_BACK_WITHIN: Duration = Duration::from_secs(30);
+/// Time for which a session store is still expected after it is served again, because the link to its owner may be late.
+const LINK_GRACE: Duration = Duration::from_secs(1);
 
 /// Persistent sessions according to the metadata log, for threads that accept clients.
 #[derive(Default)]
@@ -23,6 +34,10 @@ pub(crate) struct SessionDirectory {
     own_store: AtomicU16,
     /// Node that currently serves each session store. Stores that no node serves are missing.
     owners: DashMap<StoreId, NodeId, RandomState>,
+    /// For session stores that were expected back: the incarnation that has caused the expectation, and the end of the
+    /// expectation.
+    expected: DashMap<StoreId, (Incarnation, Instant), RandomState>,
+    members_changed: Notify,
     /// Node names by the number of their session store.
     node_names: ArcSwap<BTreeMap<u16, String>>,
 }
@@ -79,6 +94,7 @@ impl SessionDirectory {
     pub fn remove_store(&self, store: StoreId) {
         self.sessions.retain(|_, session| session.store != store);
         self.owners.remove(&store);
+        self.expected.remove(&store);
     }
 
     pub fn add_bridge(&self, client: ClientHash) {
@@ -97,6 +113,55 @@ impl SessionDirectory {
         self.owners.get(&store).map(|owner| *owner)
     }
 
+    /// Returns the node that serves a client's persistent session.
+    pub fn owner_of_client(&self, client_id: &str) -> Option<NodeId> {
+        self.owner(self.session(self.client_hash(client_id)?)?.store)
+    }
+
+    /// Returns whether the store with a client's persistent session will probably be served again within moments.
+    pub fn is_expected_back(&self, client_id: &str) -> bool {
+        let session = self.client_hash(client_id).and_then(|it| self.session(it));
+        let expected = session.and_then(|session| self.expected.get(&session.store));
+        expected.is_some_and(|expected| Instant::now() < expected.1)
+    }
+
+    /// Returns a future that completes when the status of a member or the owner of a store changes after this call.
+    pub fn members_changed(&self) -> Notified<'_> {
+        self.members_changed.notified()
+    }
+
+    /// Expects the session store of a node back if the node marks itself as down in this log entry, as it does when it
+    /// stops on purpose. `state` is the cluster state before the entry.
+    pub fn note_planned_stop(&self, proposal: &Proposal, state: &ClusterState) {
+        let Proposal::Batch {
+            node: proposer,
+            commands,
+            ..
+        } = proposal
+        else {
+            return;
+        };
+        let is_own_down =
+            |it: &Command| matches!(it, Command::Down { node, .. } if node == proposer);
+        if commands.iter().any(is_own_down)
+            && let Ok(member) = state.member(*proposer)
+            && let Some(store) = state.store(member.store)
+        {
+            let until = Instant::now() + EXPECTED_BACK_WITHIN;
+            self.expected
+                .insert(member.store, (store.incarnation, until));
+        }
+    }
+
+    /// Expects a session store back, once for each of its incarnations.
+    fn expect_back(&self, store: StoreId, incarnation: Incarnation) {
+        let known = self.expected.get(&store).map(|expected| expected.0);
+        if known != Some(incarnation) {
+            let until = Instant::now() + EXPECTED_BACK_WITHIN;
+            self.expected.insert(store, (incarnation, until));
+        }
+    }
+
     /// Updates the names of the cluster's members and the nodes that serve session stores.
     pub fn update_members(&self, state: &ClusterState) {
         for (store, record) in state.stores() {
@@ -104,8 +169,22 @@ impl SessionDirectory {
             // is only served after a failover.
             let owner = state.member(record.owner).ok();
             match owner.filter(|it| it.status == MemberStatus::Ready && it.store == store) {
-                Some(owner) => drop(self.owners.insert(store, owner.node.id)),
-                None => drop(self.owners.remove(&store)),
+                Some(owner) => {
+                    self.owners.insert(store, owner.node.id);
+                    if let Some(mut expected) = self.expected.get_mut(&store) {
+                        expected.1 = expected.1.min(Instant::now() + LINK_GRACE);
+                    }
+                }
+                None => {
+                    // The store was assigned since its owner last came up, or the owner is starting.
+                    let is_arriving = owner.is_some_and(|it| {
+                        record.incarnation.0 > it.epoch.0 || it.status == MemberStatus::Starting
+                    });
+                    if is_arriving {
+                        self.expect_back(store, record.incarnation);
+                    }
+                    self.owners.remove(&store);
+                }
             }
         }
         let names = state.members().map(|member| {
@@ -113,6 +192,7 @@ impl SessionDirectory {
             (member.store.get(), name)
         });
         self.node_names.store(Arc::new(names.collect()));
+        self.members_changed.notify_waiters();
     }
 
     /// Returns the name of the node that a session store belongs to.

@@ -288,6 +288,8 @@ impl ConsensusHandler for LocalMember {
         let proposal = Proposal::decode(&bytes)
             .map_err(|cause| self.unreadable(format!("entry {index}"), cause))?;
         let admitted = admitted_nodes(&proposal);
+        let directory = &self.effects.directory;
+        directory.note_planned_stop(&proposal, self.state_machine.state());
         let Some(applied) = self.state_machine.apply(index, proposal) else {
             return Ok(());
         };

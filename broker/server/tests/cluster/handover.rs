@@ -1,0 +1,226 @@
+//! Planned stops: persistent sessions move to another node and back, and no client is refused meanwhile.
+
+use std::thread::{scope, sleep};
+use std::time::Duration;
+
+use dunlin_codec::{Qos, ReasonCode};
+use rustix::process::Signal;
+
+use crate::daemon::Daemon;
+use crate::failover::{create_session, eventually, follower, instances, resume};
+use crate::nodes::{
+    ask_for_session, ask_for_session_over, cluster_address, cluster_command, connect_persistent,
+    expect_voters, node, own_status, three_nodes_with,
+};
+use crate::replication::expect_replicas;
+use crate::support::Client;
+
+/// Settings with which only a handover can move sessions, and with enough time for a busy machine.
+const SETTINGS: &str = "cluster.name = \"n{node}\"\ncluster.takeover = \"1h\"\ndrain_timeout = \"25s\"\n\
+                        limits.connect_timeout = \"25s\"\n";
+
+fn three_replicated_nodes(settings: &str) -> [Daemon; 3] {
+    let nodes = three_nodes_with(settings);
+    expect_replicas(&nodes[0], 3);
+    nodes
+}
+
+/// Connects a client once, and checks that it gets its session.
+fn resume_at_once(node: &Daemon, client_id: &str) -> Client {
+    let (client, is_present) = connect_persistent(node, client_id);
+    assert!(is_present, "the session is lost");
+    client
+}
+
+/// Stops a node, and returns its log.
+fn stop(node: &mut Daemon) -> String {
+    node.signal(Signal::TERM);
+    let (code, log) = node.last_words();
+    assert_eq!(code, Some(0), "{log}");
+    log
+}
+
+#[test]
+fn sessions_move_away_and_back_without_a_refusal() {
+    let mut nodes = three_replicated_nodes(SETTINGS);
+    let at = follower(&nodes, 0);
+    create_session(&nodes[0], "offline");
+    let (mut client, _) = connect_persistent(&nodes[0], "online");
+    let [stopping, parent, other] = nodes.get_disjoint_mut([0, at, 3 - at]).expect("three");
+    let mut publisher = other.client("publisher");
+    publisher.publish("t", b"before", Qos::ExactlyOnce);
+
+    stopping.signal(Signal::TERM);
+    client.expect_end(ReasonCode::UseAnotherServer);
+    let moved = parent.file("dunlin-data/stand-ins").read_dir();
+    assert_eq!(moved.expect("the store has moved first").count(), 1);
+    let mut client = resume_at_once(other, "online");
+    let (code, log) = stopping.last_words();
+    assert!(
+        code == Some(0) && log.contains("handed persistent sessions over"),
+        "{log}"
+    );
+    assert!(!log.contains("no listener"), "{log}");
+    parent.expect_log("following it until the handover");
+    publisher.publish("t", b"during", Qos::ExactlyOnce);
+
+    stopping.begin_again();
+    client.expect_end(ReasonCode::UseAnotherServer);
+    resume_at_once(other, "online").ping();
+    stopping.expect_start();
+    publisher.publish("t", b"after", Qos::ExactlyOnce);
+    let mut client = resume_at_once(other, "offline");
+    for payload in ["before", "during", "after"] {
+        assert_eq!(client.receive().publish().payload, payload.as_bytes());
+    }
+    client.ping();
+    eventually("the instance exits", || {
+        instances(parent).is_empty().then_some(())
+    });
+}
+
+#[test]
+fn a_connect_waits_for_a_stopped_node_that_could_not_hand_over() {
+    let mut nodes = three_nodes_with(&format!("{SETTINGS}cluster.copies = 1\n"));
+    create_session(&nodes[0], "patient");
+    stop(&mut nodes[0]);
+    let [stopped, other, _] = &mut nodes;
+    let waiting = other.dial();
+    scope(|scope| {
+        let connack = scope.spawn(|| ask_for_session_over(waiting, "patient"));
+        sleep(Duration::from_millis(500));
+        assert!(!connack.is_finished());
+        stopped.start_again();
+        let (_, reason, is_present) = connack.join().expect("a CONNACK");
+        assert_eq!((reason, is_present), (ReasonCode::Success, true));
+    });
+}
+
+#[test]
+fn a_held_connect_is_refused_within_the_connect_timeout() {
+    let mut nodes = three_nodes_with("cluster.copies = 1\nlimits.connect_timeout = \"4s\"\n");
+    create_session(&nodes[0], "patient");
+    stop(&mut nodes[0]);
+    assert_eq!(
+        ask_for_session(&nodes[1], "patient").1,
+        ReasonCode::ServerUnavailable
+    );
+}
+
+#[test]
+fn a_node_stops_although_its_follower_hangs() {
+    let mut nodes = three_replicated_nodes("cluster.name = \"n{node}\"\ndrain_timeout = \"2s\"\n");
+    create_session(&nodes[0], "patient");
+    let at = follower(&nodes, 0);
+    nodes[at].signal(Signal::STOP);
+    let log = stop(&mut nodes[0]);
+    assert!(
+        log.contains("cannot hand persistent sessions over"),
+        "{log}"
+    );
+    nodes[at].signal(Signal::CONT);
+    nodes[0].start_again();
+    resume(&nodes[at], "patient");
+    eventually("no instance remains", || {
+        instances(&nodes[at]).is_empty().then_some(())
+    });
+}
+
+#[test]
+fn all_nodes_can_stop_together_or_one_after_another() {
+    let mut nodes = three_replicated_nodes(SETTINGS);
+    for (at, node) in nodes.iter().enumerate() {
+        create_session(node, &at.to_string());
+    }
+    for is_together in [true, false] {
+        nodes[0]
+            .client("publisher")
+            .publish("t", b"kept", Qos::ExactlyOnce);
+        if is_together {
+            nodes.iter().for_each(|node| node.signal(Signal::TERM));
+            assert!(nodes.iter_mut().all(|node| node.wait().success()));
+        } else {
+            // The second node stops while it serves the sessions of the first one.
+            let at = follower(&nodes, 0);
+            for at in [0, at, 3 - at] {
+                stop(&mut nodes[at]);
+            }
+        }
+        nodes.iter_mut().for_each(Daemon::begin_again);
+        nodes.iter_mut().for_each(Daemon::expect_start);
+        expect_replicas(&nodes[0], 3);
+        for client_id in ["0", "1", "2"] {
+            let mut client = resume(&nodes[0], client_id);
+            client.expect_message("t", b"kept");
+            client.ping();
+            client.disconnect();
+        }
+    }
+}
+
+#[test]
+fn a_node_passes_on_the_sessions_that_it_serves_for_another_node() {
+    let mut nodes = Vec::from(three_replicated_nodes(SETTINGS));
+    for name in ["3", "4"] {
+        let token = cluster_command(&nodes[0], &["token"]);
+        let (token, seed) = (token.trim(), cluster_address(&nodes[0]));
+        let settings = SETTINGS.replace("{node}", name);
+        let join = format!("{settings}cluster.join = [{seed:?}]\ncluster.token = {token:?}\n");
+        nodes.push(Daemon::start(&node(0, &join)));
+    }
+    expect_voters(&nodes[0], 5);
+    expect_replicas(&nodes[0], 5);
+    let at = follower(&nodes, 0);
+    create_session(&nodes[0], "first");
+    create_session(&nodes[at], "second");
+    nodes[4]
+        .client("publisher")
+        .publish("t", b"kept", Qos::ExactlyOnce);
+    stop(&mut nodes[0]);
+    // A client gets its CONNACK once the instance is ready.
+    drop(ask_for_session(&nodes[4], "first"));
+    eventually("a new replica", || {
+        own_status(&nodes[at])["copy"]
+            .as_str()
+            .filter(|it| *it != "n0")
+            .map(drop)
+    });
+    stop(&mut nodes[at]);
+    let other = (1..5).find(|other| *other != at).expect("three are left");
+    for client_id in ["first", "second"] {
+        resume_at_once(&nodes[other], client_id).expect_message("t", b"kept");
+    }
+}
+
+#[test]
+fn a_node_and_its_instances_share_the_memory_limit() {
+    let mut nodes =
+        three_replicated_nodes(&format!("{SETTINGS}limits.queued_bytes = \"unlimited\"\n"));
+    let at = follower(&nodes, 0);
+    create_session(&nodes[0], "offline");
+    stop(&mut nodes[0]);
+    resume_at_once(&nodes[at], "offline").disconnect();
+    let config = std::fs::read_to_string(nodes[at].file("dunlin.toml")).expect("a file");
+    let [instance] = instances(&nodes[at])[..] else {
+        panic!("not one instance");
+    };
+    let instance_bytes =
+        || memory_bytes(instance.as_raw_nonzero().get().cast_unsigned(), "RssAnon:");
+    // The queue of the offline client makes the instance much larger than its parent.
+    let mut publisher = nodes[3 - at].client("publisher");
+    while instance_bytes() < 96 << 20 {
+        publisher.publish("t", &[7; 500_000], Qos::AtLeastOnce);
+    }
+    nodes[at].write(
+        "dunlin.toml",
+        &format!("limits.memory = \"128MiB\"\n{config}"),
+    );
+    let is_parents = |line: &String| !line.contains("failover_instance=");
+    let mut warnings = std::iter::repeat_with(|| nodes[at].expect_log(" stage="));
+    let warning = warnings.find(is_parents).expect("it repeats");
+    assert!(warning.contains("WARN"), "{warning}");
+}
+
+fn memory_bytes(process: u32, key: &str) -> u64 {
+    dunlin::machine::proc_bytes(&format!("/proc/{process}/status"), key).expect("it runs")
+}

@@ -1,0 +1,47 @@
+//! Holds the CONNECT of a client whose session is about to be served again.
+//!
+//! A session is unavailable for a moment when its node stops on purpose, when its store moves to another process, and
+//! while its node starts. A client that is refused then would pause before its next attempt, often for seconds.
+
+use std::pin::Pin;
+use std::time::Duration;
+
+use dunlin_connection::{SessionLocation, SessionLocator, SessionRequest};
+use tokio::time::timeout;
+
+use crate::serving::relay::ClusterSessionLocator;
+
+/// Pause before a held CONNECT is tried again although no node has changed its status.
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Finds sessions like [`ClusterSessionLocator`], but waits for a session that is expected back instead of failing. The
+/// caller limits the wait to the client's connect timeout.
+pub struct HoldingSessionLocator(pub ClusterSessionLocator);
+
+impl SessionLocator for HoldingSessionLocator {
+    fn locate<'a>(
+        &'a self,
+        request: SessionRequest<'a>,
+    ) -> Pin<Box<dyn Future<Output = Result<SessionLocation, String>> + 'a>> {
+        // A clean start needs no existing session.
+        if request.clean_start {
+            return self.0.locate(request);
+        }
+        Box::pin(async move {
+            let (node, client_id) = (&self.0.0, request.client_id);
+            let directory = node.directory();
+            loop {
+                let change = directory.members_changed();
+                let located = self.0.locate(request).await;
+                let must_hold = located.is_err()
+                    && node.not_ready_reason().is_none()
+                    && directory.owner_of_client(client_id) != Some(node.id())
+                    && directory.is_expected_back(client_id);
+                if !must_hold {
+                    return located;
+                }
+                let _ = timeout(RETRY_INTERVAL, change).await;
+            }
+        })
+    }
+}
