@@ -152,3 +152,38 @@ groups:
           summary: "{{ $labels.pod }} has queued messages for {{ $labels.node }} for {{ $value | humanizeDuration }}"
           description: >-
             These messages are for persistent sessions on an unreachable node. New ones are dropped at limits.queued_messages.
+      - alert: DunlinConfigurationRejected
+        expr: dunlin_configuration_rejected{$pods} == 1
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.pod }} has rejected its configuration"
+          description: >-
+            The node keeps its previous configuration, but may not start again after a restart. `dunlin cluster status`
+            shows the error. Correct the values, or run `helm rollback`.
+      - alert: DunlinVotersLost
+        expr: max(dunlin_cluster_troubles{kind="voters",$pods}) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} voters are unreachable"
+          description: >-
+            The cluster tolerates fewer failures, and refuses clients without a majority of its voters.
+            `dunlin cluster status` names them.
+      - alert: DunlinSessionsUnavailable
+        expr: max(dunlin_cluster_troubles{kind="sessions",$pods}) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "Persistent sessions are unavailable, because neither their node nor a replica is reachable"
+          description: >-
+            Their clients are refused. `dunlin cluster status` names the nodes to start.
+      - alert: DunlinReplicaOnSameMachine
+        expr: max(dunlin_cluster_troubles{kind="machine",$pods}) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} nodes have their replica on their own machine"
+          description: >-
+            Their sessions are lost with this machine. Check `kubectl get pods -o wide`, and delete one of the pods so
+            that it starts on another machine. Disable this alert if Kubernetes has only one machine.

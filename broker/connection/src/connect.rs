@@ -148,6 +148,10 @@ async fn establish(worker: Rc<Worker>, connection: NewConnection) -> Option<Box<
     };
     if let Some(pre_authenticated) = &pre_authenticated {
         (peer.address, peer.is_loopback) = pre_authenticated.origin();
+        // The client has connected to the listener with the same key on the relaying node.
+        peer.protocol = listener
+            .transport
+            .protocol(pre_authenticated.address.is_none());
     }
     let mut connecting = ConnectingClient {
         worker,

@@ -60,6 +60,17 @@ impl Transport {
         self.tls.as_ref()
     }
 
+    /// Returns the protocol of this listener's clients. `is_unix` says whether they use a unix socket.
+    pub fn protocol(&self, is_unix: bool) -> Protocol {
+        match (self.tls.is_some(), self.websocket.is_some()) {
+            (true, true) => Protocol::Wss,
+            (true, false) => Protocol::Tls,
+            (false, true) => Protocol::Ws,
+            (false, false) if is_unix => Protocol::Unix,
+            (false, false) => Protocol::Tcp,
+        }
+    }
+
     fn has_layers(&self) -> bool {
         self.proxy.is_some() || self.tls.is_some() || self.websocket.is_some()
     }

@@ -41,6 +41,7 @@ mod peers;
 mod route;
 mod server;
 
+pub use cluster::condition::exchange_conditions;
 pub use context::{
     ActiveConfig, Admin, AdminTokens, LiveStats, MqttEndpoint, ReloadRequest, Reloaded,
 };

@@ -42,9 +42,10 @@ mod takeover;
 mod view;
 
 pub use bootstrap::{init, prepare_data_dir, recover};
-pub use dunlin_node::MAX_TOKEN_NODES;
+pub use dunlin_node::{MAX_TOKEN_NODES, name_of_node, with_node_names};
 pub use exit_notifier::run as run_exit_notifier;
 pub use failover::Failover;
 pub use identity::node_name;
 pub use members::Member;
 pub use membership::Cluster;
+pub use view::OwnCondition;

@@ -2,6 +2,7 @@
 //! sessions and subscriptions.
 
 mod channel;
+mod conditions;
 pub(crate) mod effects;
 pub(crate) mod event_loop;
 pub(crate) mod local_member;

@@ -26,6 +26,7 @@ use crate::clients::placement::{PlacementError, SessionPlacement, SessionPlacer}
 use crate::clients::session_directory::SessionDirectory;
 use crate::clients::wills::{WillEvent, Wills};
 use crate::control::service::{NodeState, ReadyError, wait_until_ready};
+use crate::frames::control::NodeCondition;
 use crate::joining::administration::{create_token, replace_authority};
 use crate::joining::authority::{AuthorityError, NodeCredentials};
 use crate::messages::interests::InterestTable;
@@ -33,7 +34,8 @@ use crate::messages::link::Link;
 use crate::messages::routing_table::RoutingTable;
 use crate::metadata::handle::{MetadataEvent, MetadataHandle, ProposeError};
 use crate::metadata::view::ClusterView;
-use crate::problems::{self, ClusterProblem};
+use crate::problems;
+use crate::problems::problem::ClusterProblem;
 
 /// This process's node in the cluster.
 pub struct Node {
@@ -331,6 +333,11 @@ impl Node {
     /// Publishes SHA-256 digests, by name, of files that should be the same on all nodes.
     pub fn set_digests(&self, digests: BTreeMap<String, [u8; 32]>) {
         self.metadata.send(MetadataEvent::SetDigests(digests));
+    }
+
+    /// Reports the condition of this node to the other nodes.
+    pub fn set_condition(&self, condition: NodeCondition) {
+        self.metadata.send(MetadataEvent::SetCondition(condition));
     }
 
     /// Creates a join token that admits `nodes` nodes, from 1 to

@@ -1,4 +1,8 @@
-//! Problems of the cluster that an operator should fix although it is working.
+//! Problems of the cluster that an operator should fix.
+
+pub(crate) mod health;
+mod members;
+pub(crate) mod problem;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
@@ -7,6 +11,9 @@ use dunlin_meta::{ClusterState, MemberStatus, NodeId};
 use dunlin_peer::PeerStatus;
 
 use crate::metadata::view::ClusterView;
+use crate::names::with_node_names;
+use crate::problems::health::ClusterHealth;
+use crate::problems::problem::{ClusterProblem, ClusterProblemKind};
 
 /// Difference between the clocks of two nodes above which a problem is reported. Links tolerate
 /// much more, because certificates are valid from one day before they are issued.
@@ -20,62 +27,6 @@ const MIN_PATH_MTU: u16 = 1_300;
 pub const MISSING_FILE_DIGEST: [u8; 32] = [0; 32];
 const DAY: u64 = 24 * 60 * 60;
 
-/// Problem of the cluster for an operator to fix.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClusterProblem {
-    pub kind: ClusterProblemKind,
-    /// Name of the affected node or file, or `authority`.
-    pub subject: String,
-    /// Description for display, with the affected nodes and the solution.
-    pub text: String,
-}
-
-impl ClusterProblem {
-    /// Returns the message that is logged when the problem is solved.
-    pub fn resolved_message(&self) -> String {
-        let subject = &self.subject;
-        match self.kind {
-            ClusterProblemKind::Files => format!("{subject} is the same on all nodes again"),
-            ClusterProblemKind::Clock => {
-                format!("the clock of {subject} matches this node's clock again")
-            }
-            ClusterProblemKind::Path => format!("large UDP packets reach {subject} again"),
-            ClusterProblemKind::Routes => {
-                format!("{subject} and this node have the same subscriptions again")
-            }
-            ClusterProblemKind::Authority => {
-                "the cluster's certificate authority was replaced".into()
-            }
-        }
-    }
-}
-
-/// Category of a cluster problem.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ClusterProblemKind {
-    /// Files that affect clients differ between nodes.
-    Files,
-    /// The clocks of another node and of this node differ by more than a minute.
-    Clock,
-    /// Large UDP packets do not reach a node.
-    Path,
-    /// A node knows other subscriptions than this node after the same log entry.
-    Routes,
-    /// The certificate authority of the cluster expires soon or has expired.
-    Authority,
-}
-
-impl ClusterProblemKind {
-    /// All categories of problems with their names in metrics, sorted by name.
-    pub const ALL: [(ClusterProblemKind, &'static str); 5] = [
-        (ClusterProblemKind::Authority, "authority"),
-        (ClusterProblemKind::Clock, "clock"),
-        (ClusterProblemKind::Files, "files"),
-        (ClusterProblemKind::Path, "path"),
-        (ClusterProblemKind::Routes, "routes"),
-    ];
-}
-
 /// Returns all current problems of the cluster. `authority_expiry` is the expiry of the certificate
 /// authority, if known.
 pub(crate) fn find(
@@ -83,7 +34,8 @@ pub(crate) fn find(
     peers: &[PeerStatus],
     authority_expiry: Option<SystemTime>,
 ) -> Vec<ClusterProblem> {
-    let mut problems = files(&view.state);
+    let mut problems = members::find(ClusterHealth { view, peers });
+    problems.extend(files(&view.state));
     problems.extend(clocks(view));
     problems.extend(paths(&view.state, peers));
     problems.extend(routes(view));
@@ -98,7 +50,7 @@ pub(crate) fn unreachable_members(state: &ClusterState, peers: &[PeerStatus]) ->
         let name = &state.member(peer.node).ok()?.node.name;
         let duration = rounded(peer.disconnected_for?);
         let why = peer.last_error.as_deref().unwrap_or("not connected yet");
-        Some(format!("{name} for {duration}: {why}"))
+        Some(format!("{name} for {duration}: {}", with_node_names(why)))
     });
     unreachable.collect()
 }

@@ -14,7 +14,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::time::sleep;
 
 use crate::Admission;
-use crate::close_reason::limit_counter;
+use crate::close_reason::{PACKET_SIZE_SETTINGS, decode_failure, limit_counter};
 use crate::listener::ListenerContext;
 use crate::output::socket::{close, poll_read};
 use crate::session_locator::PreAuthenticated;
@@ -101,7 +101,13 @@ impl ConnectingClient {
                 Ok(Decoded::Incomplete { .. }) => self.read().await?,
                 Err(error) => {
                     let version = error.connect_version;
-                    let Failure { reason, message } = error.into();
+                    let limit = if maximum == options.maximum_packet_size {
+                        PACKET_SIZE_SETTINGS
+                    } else {
+                        "the fixed limit before authentication"
+                    };
+                    let Failure { reason, message } =
+                        decode_failure(error, &self.input, maximum, limit);
                     return Err(Refusal {
                         version,
                         ..Refusal::silent(reason, message)

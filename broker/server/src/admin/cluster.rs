@@ -1,4 +1,5 @@
 //! API routes for the cluster and its nodes.
 
+pub mod condition;
 pub mod nodes;
 pub mod status;

@@ -4,6 +4,7 @@
 #[path = "view.rs"]
 mod view;
 
+use std::borrow::Cow;
 use std::cell::RefCell;
 use std::io;
 use std::rc::Rc;
@@ -22,6 +23,7 @@ use crate::internal_connections::ConnectorFactory;
 use crate::process::machine;
 use crate::storage::Storage;
 use view::ClusterNodes;
+pub use view::OwnCondition;
 
 const ABSENT: &str =
     "this dunlin was built without clusters; use one built with the default features";
@@ -92,6 +94,12 @@ impl Cluster {
 
     pub fn publish_file_digests(&self, _: &Config) {}
 
+    pub fn report_condition(&self, _: OwnCondition) {}
+
+    pub async fn problem_titles(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     pub async fn stop(&self) {}
 
     pub fn start_draining(&self) {}
@@ -144,6 +152,14 @@ impl Failover {
 
 pub fn prepare_data_dir(_: &mut Config) -> Result<(), String> {
     Ok(())
+}
+
+pub fn name_of_node(_: &str) -> Option<String> {
+    None
+}
+
+pub fn with_node_names(text: &str) -> Cow<'_, str> {
+    text.into()
 }
 
 pub fn node_name(_: &Config) -> String {

@@ -16,7 +16,7 @@ use serde_json::Value;
 use tokio::task::spawn_local;
 
 use super::members::{self, Member};
-use super::view::ClusterNodes;
+use super::view::{ClusterNodes, OwnCondition};
 use super::{
     commands, failback, formats, metrics, nodes, peers, problems, removal, replication, start,
     status,
@@ -169,6 +169,21 @@ impl Cluster {
     pub fn publish_file_digests(&self, config: &Config) {
         if let Some(node) = &self.0 {
             node.set_digests(problems::file_digests(config));
+        }
+    }
+
+    /// Reports the condition of this broker to the other nodes.
+    pub fn report_condition(&self, condition: OwnCondition) {
+        if let Some(node) = &self.0 {
+            problems::report_condition(node, condition);
+        }
+    }
+
+    /// Returns short descriptions of the cluster's current problems.
+    pub async fn problem_titles(&self) -> Vec<String> {
+        match &self.0 {
+            Some(node) => node.problems().await.iter().map(|it| it.title()).collect(),
+            None => Vec::new(),
         }
     }
 

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use dunlin_metrics::Counter;
-use dunlin_node::{ClusterProblem, ClusterProblemKind, ClusterView, MemberStatus, Node, NodeId};
+use dunlin_node::{
+    ClusterHealth, ClusterProblem, ClusterProblemKind, ClusterView, MemberState, MemberStatus,
+    Node, NodeId,
+};
 use dunlin_router::Router;
 use prometheus::proto::{Metric, MetricFamily, MetricType};
 
@@ -34,7 +37,10 @@ pub async fn families(node: &Node, router: &Router) -> Vec<MetricFamily> {
          certificate authority.",
         ends.collect(),
     )];
-    families.extend(log(&view, node.id()));
+    families.extend(log(ClusterHealth {
+        view: &view,
+        peers: &node.peers(),
+    }));
     families.extend(routes(&view, node.id(), router));
     families.extend(queues(&view, node.id(), router));
     families.extend(links(&view, node));
@@ -136,13 +142,12 @@ fn one(kind: MetricType, name: &str, help: &str, value: u64) -> MetricFamily {
 }
 
 /// Returns metrics of the cluster's members and of the metadata log, which is replicated with Raft.
-fn log(view: &ClusterView, own: NodeId) -> Vec<MetricFamily> {
-    let states = ["ready", "starting", "down"];
-    let members = states.map(|state| {
+fn log(health: ClusterHealth<'_>) -> Vec<MetricFamily> {
+    let view = health.view;
+    let members = MemberState::ALL.map(|state| {
         let members = view.state.members();
-        let is_in_it = |status: String| status.eq_ignore_ascii_case(state);
-        let count = members.filter(|member| is_in_it(format!("{:?}", member.status)));
-        labelled_metric(GAUGE, count.count() as f64, &[("state", state)])
+        let count = members.filter(|it| health.state(it) == state).count();
+        labelled_metric(GAUGE, count as f64, &[("state", state.as_str())])
     });
     let index = view.state.last_applied();
     let behind = view.state.members().filter_map(|member| {
@@ -171,13 +176,13 @@ fn log(view: &ClusterView, own: NodeId) -> Vec<MetricFamily> {
             GAUGE,
             "cluster_has_leader",
             "1 if this node knows the cluster's leader.",
-            view.leader.is_some().into(),
+            health.leader().is_some().into(),
         ),
         one(
             GAUGE,
             "cluster_is_leader",
             "1 if this node is the cluster's leader.",
-            (view.leader == Some(own)).into(),
+            (view.leader == Some(view.me)).into(),
         ),
         one(
             GAUGE,
@@ -254,9 +259,9 @@ fn routes(view: &ClusterView, own: NodeId, router: &Router) -> Vec<MetricFamily>
 
 /// Returns metrics of cluster problems that an operator should fix.
 fn troubles(view: &ClusterView, troubles: &[ClusterProblem]) -> Vec<MetricFamily> {
-    let kinds = ClusterProblemKind::ALL.map(|(kind, word)| {
+    let kinds = ClusterProblemKind::ALL.map(|kind| {
         let count = troubles.iter().filter(|trouble| trouble.kind == kind);
-        labelled_metric(GAUGE, count.count() as f64, &[("kind", word)])
+        labelled_metric(GAUGE, count.count() as f64, &[("kind", kind.as_str())])
     });
     let clocks = view.clock_offsets_ms.iter().filter_map(|(node, ahead_ms)| {
         let name = &view.state.member(*node).ok()?.node.name;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dunlin_node::{Node, NodeId};
+use dunlin_node::{ClusterHealth, Node, NodeId, with_node_names};
 use dunlin_router::Router;
 use serde_json::{Map, Value, json};
 
@@ -13,17 +13,21 @@ use crate::version;
 pub async fn describe_nodes(node: &Node, router: &Router) -> Option<ClusterNodes> {
     let view = node.view().await?;
     let peers = node.peers();
+    let health = ClusterHealth {
+        view: &view,
+        peers: &peers,
+    };
     let (mut own, mut others) = (Map::new(), Vec::new());
     let (mut round_trips, mut waiting_for) = (Vec::new(), Vec::new());
     let mut leader = None;
     let role = |id: &NodeId| match view.voters.contains(id) {
-        _ if view.leader == Some(*id) => "leader",
+        _ if health.leader() == Some(*id) => "leader",
         true => "voter",
         false => "learner",
     };
     for member in view.state.members() {
         let (id, name) = (member.node.id, &member.node.name);
-        if view.leader == Some(id) {
+        if health.leader() == Some(id) {
             leader = Some(name.clone());
         }
         let (zone, role) = (&member.node.zone, role(&id));
@@ -55,7 +59,7 @@ pub async fn describe_nodes(node: &Node, router: &Router) -> Option<ClusterNodes
             "applied": view.applied.get(&id),
             "version": software.map(|(number, _)| number),
             "commit": software.and_then(|(_, commit)| commit),
-            "error": peer.and_then(|peer| peer.last_error.as_ref()),
+            "error": health.link_error(member).map(with_node_names),
         }));
     }
     own.insert("round_trips".into(), round_trips.into());

@@ -1,15 +1,17 @@
-//! Logs cluster problems when they appear and when they are solved.
+//! Logs cluster problems when they appear and when they are solved, and gives other nodes the facts to detect them.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_node::{ClusterProblem, MISSING_FILE_DIGEST, Node};
+use dunlin_node::{ClusterProblem, MISSING_FILE_DIGEST, Node, NodeCondition};
 use sha2::{Digest, Sha256};
 use tokio::time::sleep;
 
+use super::view::OwnCondition;
 use crate::config::Config;
+use crate::process::machine;
 
 /// Interval at which the cluster is checked for problems.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -41,6 +43,17 @@ pub async fn log_problems(node: Arc<Node>) {
         });
         known = seen.collect();
     }
+}
+
+/// Reports the condition of this broker to the other nodes.
+pub fn report_condition(node: &Node, own: OwnCondition) {
+    node.set_condition(NodeCondition {
+        machine: own.machine,
+        host: machine::hostname(),
+        unready_reason: own.unready_reason.unwrap_or_default().into(),
+        is_disk_full: own.is_disk_full,
+        configuration_error: own.configuration_error.unwrap_or_default(),
+    });
 }
 
 /// Returns SHA-256 digests of the files that control client access, by the name of their setting or plugin. Files that

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use dunlin_node::Node;
+use dunlin_node::{ClusterHealth, Node, with_node_names};
 use serde_json::{Value, json};
 
 use crate::text::timestamps::unix_seconds;
@@ -13,6 +13,10 @@ use crate::version;
 pub async fn status(node: &Node) -> Option<Value> {
     let view = node.view().await?;
     let peers = node.peers();
+    let health = ClusterHealth {
+        view: &view,
+        peers: &peers,
+    };
     let mut sessions = HashMap::<_, usize>::new();
     for (_, session) in view.state.sessions() {
         *sessions.entry(session.store).or_default() += 1;
@@ -45,16 +49,17 @@ pub async fn status(node: &Node) -> Option<Value> {
             "version": Some(number).filter(|number| !number.is_empty()),
             "commit": commit,
             "addresses": member.node.addresses,
-            "status": format!("{:?}", member.status).to_lowercase(),
+            "status": health.state(member).as_str(),
+            "unready_reason": health.unready_reason(id),
             "role": if view.voters.contains(&id) { "voter" } else { "learner" },
-            "leader": view.leader == Some(id),
+            "leader": health.leader() == Some(id),
             "this": id == node.id(),
             "applied": applied,
             "sessions": sessions.get(&member.store).unwrap_or(&0),
             "filters": store.map(|store| store.interests().count()),
             "copy": follower.map(|member| &member.node.name),
             "round_trip_us": peer.and_then(|peer| peer.round_trip).map(|trip| trip.as_micros()),
-            "error": peer.and_then(|peer| peer.last_error.clone()),
+            "error": health.link_error(member).map(with_node_names),
         })
     });
     // Session stores of removed nodes that another node takes over but does not serve yet.
@@ -64,10 +69,20 @@ pub async fn status(node: &Node) -> Option<Value> {
         let owner = view.state.member(store.owner).ok().filter(|_| !is_served)?;
         Some(json!({ "to": owner.node.name, "sessions": sessions.get(&id).unwrap_or(&0) }))
     });
-    let troubles = node.problems().await.into_iter();
+    let unavailable = health.unavailable_stores().into_iter().map(|it| {
+        json!({ "store": it.store.get(), "owner": it.owner, "replica": it.replica, "sessions": it.sessions })
+    });
+    let problems = node.problems().await;
+    let details = problems.iter().map(|it| {
+        json!({ "kind": it.kind.as_str(), "subject": it.subject, "title": it.title(), "text": it.text })
+    });
     let overlap_ends = node.overlap_ends().map(unix_seconds);
     Some(json!({
-        "troubles": troubles.map(|trouble| trouble.text).collect::<Vec<_>>(),
+        "troubles": problems.iter().map(|problem| &problem.text).collect::<Vec<_>>(),
+        "problems": details.collect::<Vec<_>>(),
+        "unavailable_stores": unavailable.collect::<Vec<_>>(),
+        "on_one_host": health.is_on_one_host(),
+        "cluster_version": view.state.version(),
         "overlap_ends_at": overlap_ends.map(|seconds| seconds as u64),
         "term": view.term,
         "index": view.state.last_applied(),

@@ -8,3 +8,16 @@ pub struct ClusterNodes {
     pub others: Vec<Value>,
     pub cluster: Value,
 }
+
+/// Condition of this broker, which it reports to the other nodes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OwnCondition {
+    /// Value of `cluster.machine`, or else the kernel's boot ID. Empty if neither is known.
+    pub machine: String,
+    /// Reason why `/readyz` fails.
+    pub unready_reason: Option<&'static str>,
+    /// Whether the disk is full or below `limits.disk_reserve`.
+    pub is_disk_full: bool,
+    /// Error of the last reload, if it was refused.
+    pub configuration_error: Option<String>,
+}

@@ -40,6 +40,19 @@ impl ApiClient {
     /// # Errors
     /// The configuration is invalid or disables the HTTP API.
     pub fn new(options: &ApiOptions) -> Result<ApiClient, String> {
+        Self::find(options, false)
+    }
+
+    /// Like [`new`](Self::new), but ignores an invalid configuration file with a warning, because a running broker
+    /// keeps its previous configuration. The defaults may select another broker, so use this only to read the status.
+    ///
+    /// # Errors
+    /// The environment contains invalid settings, or disables the HTTP API.
+    pub fn despite_invalid_config(options: &ApiOptions) -> Result<Self, String> {
+        Self::find(options, true)
+    }
+
+    fn find(options: &ApiOptions, ignores_invalid_file: bool) -> Result<Self, String> {
         let token = options.admin_token.clone();
         let token = token.or_else(|| std::env::var("DUNLIN__ADMIN__TOKEN").ok());
         // Treats an empty environment variable like a missing one.
@@ -63,12 +76,24 @@ impl ApiClient {
             .clone()
             .or_else(named)
             .or_else(installed_config);
-        let request = ConfigRequest {
+        let mut request = ConfigRequest {
             source: source.map_or(ConfigSource::Defaults, ConfigSource::Toml),
             variables: std::env::vars_os().collect(),
             ..ConfigRequest::default()
         };
-        let loaded = config::load_without_file_checks(&request).map_err(|invalid| {
+        let mut loaded = config::load_without_file_checks(&request);
+        if ignores_invalid_file
+            && let ConfigSource::Toml(file) = &request.source
+            && std::fs::File::open(file).is_ok()
+            && let Err(invalid) = &loaded
+        {
+            eprintln!(
+                "{invalid}\nIgnoring this file, and using admin.address from the environment or its default"
+            );
+            request.source = ConfigSource::Defaults;
+            loaded = config::load_without_file_checks(&request);
+        }
+        let loaded = loaded.map_err(|invalid| {
             format!(
                 "{invalid}\nTo connect to a broker anyway, use sudo, or set its admin.address with \
                  --admin"

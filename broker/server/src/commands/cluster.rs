@@ -41,7 +41,7 @@ pub fn cluster(command: ClusterCommand) -> Result<(), String> {
             recover(&config, &start, yes, token_options.nodes)?
         }
         ClusterCommand::Status(api) => {
-            let status = ApiClient::new(&api)?.get("cluster")?;
+            let status = ApiClient::despite_invalid_config(&api)?.get("cluster")?;
             if api.json {
                 format!("{status}\n")
             } else {
@@ -188,6 +188,20 @@ fn describe(status: &Value) -> String {
         let (name, error) = (&node["name"], &node["error"]);
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let _ = writeln!(output, "No link to {}: {}", text(name), text(error));
+    }
+    let nodes = status["nodes"].as_array().into_iter().flatten();
+    for node in nodes.filter(|node| node["status"] == "unready") {
+        let text = |key: &str| node[key].as_str().unwrap_or_default();
+        let _ = writeln!(
+            output,
+            "{} is not ready: {}",
+            text("name"),
+            text("unready_reason")
+        );
+    }
+    if status["on_one_host"] == true {
+        output +=
+            "Note: all nodes run on one machine, so replicas do not protect against its loss\n";
     }
     let problems = status["troubles"].as_array().into_iter().flatten();
     for problem in problems.filter_map(Value::as_str) {

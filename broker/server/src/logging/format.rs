@@ -9,6 +9,7 @@ use serde_json::Value as Json;
 use tracing::Event;
 use tracing::field::{Field, Visit};
 
+use crate::cluster::{name_of_node, with_node_names};
 use crate::config::LogFormat;
 use crate::text::printable::push_printable;
 
@@ -72,6 +73,21 @@ const CLIENT_FIELDS: [&str; 4] = ["client_id", "user", "topic", "value"];
 const MAX_CLIENT_VALUE_BYTES: usize = 256;
 /// Maximum length in bytes of a log message, and of logged values that clients can't choose.
 const MAX_FIELD_BYTES: usize = 8 * 1024;
+
+/// Log fields that contain the ID of a node. The log shows the node's name, and the ID in a field with the suffix `_id`.
+const NODE_FIELDS: [&str; 2] = ["node", "sender"];
+/// Log fields with errors, which may mention nodes by their ID.
+const ERROR_FIELDS: [&str; 2] = ["error", "reason"];
+/// Log fields that contain a list of strings. JSON logs show them as arrays.
+const LIST_FIELDS: [&str; 4] = ["addresses", "missing", "seeds", "waiting_for"];
+
+/// Returns the name and the ID of the node in a field, if the field contains a known node.
+fn named_node(field: &Field, value: &dyn Debug) -> Option<(String, String)> {
+    let id = NODE_FIELDS
+        .contains(&field.name())
+        .then(|| format!("{value:?}"))?;
+    Some((name_of_node(&id)?, id))
+}
 
 fn max_bytes(field: &Field) -> usize {
     if CLIENT_FIELDS.contains(&field.name()) {
@@ -158,13 +174,22 @@ impl Visit for TextVisitor<'_> {
     }
 
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
+        if let Some((name, id)) = named_node(field, value) {
+            self.record_str(field, &name);
+            let _ = write!(self.0, " {}_id={id}", field.name());
+            return;
+        }
         self.name(field);
         let mut out = PrintableWriter {
             line: self.0,
             remaining: Some(max_bytes(field)),
         };
         // `write!` returns an error if the value was truncated.
-        let _ = write!(out, "{value:?}");
+        let _ = if ERROR_FIELDS.contains(&field.name()) {
+            out.write_str(&with_node_names(&format!("{value:?}")))
+        } else {
+            write!(out, "{value:?}")
+        };
     }
 }
 
@@ -221,8 +246,23 @@ impl Visit for JsonVisitor<'_> {
     }
 
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
+        if let Some((name, id)) = named_node(field, value) {
+            self.record_str(field, &name);
+            let _ = write!(self.0, r#","{}_id":"{id}""#, field.name());
+            return;
+        }
         let text = format!("{value:?}");
-        self.field(field, &*truncated(&text, max_bytes(field)));
+        // The debug format of a list of printable strings is valid JSON.
+        if LIST_FIELDS.contains(&field.name())
+            && text.len() <= MAX_FIELD_BYTES
+            && let Ok(list) = serde_json::from_str::<Vec<String>>(&text)
+        {
+            self.field(field, list);
+        } else if ERROR_FIELDS.contains(&field.name()) {
+            self.record_str(field, &with_node_names(&text));
+        } else {
+            self.record_str(field, &text);
+        }
     }
 }
 
@@ -281,6 +321,14 @@ mod tests {
         });
         let expected = r#"{"timestamp":"2026-02-03T04:05:06.000007Z","level":"INFO","message":"here","client_id":"a \"b\"\n","clean":true,"n":7,"at":"Some(1)"}"#;
         assert_eq!(text, format!("{expected}\n"));
+    }
+
+    #[test]
+    fn json_has_arrays_for_lists() {
+        let missing = vec!["a: \"b\"".to_owned(), "c".to_owned()];
+        let text = logged(LogFormat::Json, || tracing::info!(?missing, "here"));
+        let line: Json = serde_json::from_str(&text).unwrap();
+        assert_eq!(line["missing"], Json::from(missing));
     }
 
     #[test]

@@ -23,6 +23,12 @@ pub fn hostname() -> String {
     system.nodename().to_string_lossy().into_owned()
 }
 
+/// Returns the random ID that the kernel has created at boot. All containers on a machine see the same one.
+pub fn boot_id() -> Option<String> {
+    let id = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+    Some(id.trim().to_owned())
+}
+
 fn memory() -> Option<u64> {
     let machine = proc_bytes("/proc/meminfo", "MemTotal:")?;
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();

@@ -7,7 +7,7 @@ use super::file_watch::{FileWatch, until_valid};
 use super::parent::Parent;
 use super::reload::reload;
 use super::shutdown::shut_down;
-use crate::admin::{Admin, ReloadRequest};
+use crate::admin::{Admin, ReloadRequest, exchange_conditions};
 use crate::config::{self, ConfigRequest};
 use crate::housekeeping;
 use crate::process::signals::{SignalRequest, Signals};
@@ -138,6 +138,7 @@ fn spawn_housekeeping(broker: &Broker) {
         router.clone(),
         dispatch.clone(),
     ));
+    spawn_local(exchange_conditions(broker.admin.clone()));
     spawn_local(housekeeping::expire_retained(router.clone()));
     spawn_local(housekeeping::summarize_incidents(dispatch.clone()));
     spawn_local(housekeeping::watch_disk_space(

@@ -32,6 +32,8 @@ pub async fn reload(
         broker.loaded = loaded;
         reloaded
     });
+    let error = outcome.as_ref().err();
+    broker.admin.config.set_rejection(error.map(String::as_str));
     match &outcome {
         Ok(_) => broker.supervisor.notify_ready(READY_STATUS),
         Err(error) => {

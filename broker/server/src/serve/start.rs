@@ -184,6 +184,7 @@ pub async fn start(
         traces,
         live_stats: LiveStats::default(),
         is_stopping: Cell::new(false),
+        cluster_problems: RefCell::default(),
     });
     admin.update_tokens(config);
     startup.finish(admin.clone());

@@ -43,6 +43,7 @@ mod scale;
 mod secret;
 mod sessions;
 mod slow_link;
+mod status;
 mod stored;
 #[path = "../faults/subscriber.rs"]
 #[allow(dead_code, reason = "every test binary uses its part of it")]

@@ -10,6 +10,7 @@ use dunlin_meta::{ClusterState, Command, Member, MemberStatus, NodeId};
 use dunlin_peer::{Channel, Transport};
 
 use crate::control::channel::ControlChannel;
+use crate::control::conditions::Conditions;
 use crate::control::effects::live_peers;
 use crate::control::local_member::LocalMember;
 use crate::control::peer_info::PeerInfo;
@@ -30,6 +31,10 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 /// share one write to disk.
 const MAX_EVENTS_PER_TURN: usize = 256;
 
+/// Time without a Raft message after which the leader is no longer shown to operators. Learners
+/// keep their leader until they hear from another one.
+const MAX_LEADER_SILENCE: Duration = Duration::from_secs(4);
+
 const TICK: Duration = Duration::from_millis(TICK_MS);
 
 /// Metadata log of a node with everything that depends on the log. Driven by a thread, or by a
@@ -42,12 +47,15 @@ pub struct Metadata {
     transport: Arc<dyn Transport>,
     channel: ControlChannel,
     peer_info: PeerInfo,
+    conditions: Conditions,
     leader_tasks: LeaderTasks,
     reachability: Reachability,
     lease: Lease,
     events: Receiver<MetadataEvent>,
     /// Raft leader at the last check, to detect changes.
     leader: Option<NodeId>,
+    /// Time of the last Raft message from the leader.
+    leader_heard_at: Option<Instant>,
     next_tick: Option<Instant>,
     /// Time at which a stopping node exits even if the metadata log has not marked it as down yet.
     shutdown_deadline: Option<Instant>,
@@ -70,6 +78,7 @@ impl Metadata {
             member,
             cached_state: Arc::default(),
             channel: ControlChannel::new(me, transport.clone()),
+            conditions: Conditions::new(me, ControlChannel::new(me, transport.clone())),
             peer_info: PeerInfo::new(me, transport.clone(), credentials, clock),
             transport,
             leader_tasks: LeaderTasks::default(),
@@ -77,6 +86,7 @@ impl Metadata {
             lease: Lease::default(),
             events,
             leader: None,
+            leader_heard_at: None,
             next_tick: None,
             shutdown_deadline: None,
             failed: None,
@@ -184,6 +194,7 @@ impl Metadata {
         let (voters, _) = self.consensus.voters_and_learners();
         let state = self.member.state_machine.state();
         self.peer_info.tick(&voters, state, now);
+        self.conditions.tick(state, now);
         if !self.member.proposals.is_up {
             let addresses = self.member.proposals.addresses();
             self.peer_info.repeat_addresses(addresses, now);
@@ -195,7 +206,7 @@ impl Metadata {
         match event {
             MetadataEvent::Frame(from, Channel::Control, frame) => {
                 self.leader_tasks.record_heard(from, now);
-                if let Err(error) = self.receive_control(from, &frame) {
+                if let Err(error) = self.receive_control(from, &frame, now) {
                     tracing::warn!(node = %from, %error, "ignoring a cluster control message from another node that cannot be decoded: update the older of the two nodes");
                 }
             }
@@ -207,6 +218,7 @@ impl Metadata {
             }
             MetadataEvent::Connected(node) => {
                 self.reachability.connected(node);
+                self.conditions.connected();
                 self.consensus.send_heartbeats();
                 self.member.effects.connected(node);
                 let addresses = self.member.proposals.addresses();
@@ -217,6 +229,7 @@ impl Metadata {
             MetadataEvent::Disconnected(node) => {
                 self.reachability.disconnected(node);
                 self.peer_info.disconnected(node);
+                self.conditions.disconnected(node);
                 self.member.reports.diverged.remove(&node);
                 self.consensus.report_unreachable(node);
                 self.member.snapshots.cancel();
@@ -224,21 +237,22 @@ impl Metadata {
             // Changes of subscriptions are announced after all events are handled.
             MetadataEvent::SubscriptionsChanged => {}
             MetadataEvent::SetDigests(digests) => self.member.digests = digests,
+            MetadataEvent::SetCondition(condition) => {
+                self.conditions.record(self.member.node_id(), condition);
+            }
             MetadataEvent::Command(command, reply) => self.member.proposals.push(command, reply),
             MetadataEvent::CommandBatch(commands, reply) => {
                 self.member.proposals.push_together(commands, reply);
             }
             MetadataEvent::ProcessEnded(node, epoch) => {
-                let member = self.member.state_machine.state().member(node);
-                let name = member.map(|it| &*it.node.name).unwrap_or_default();
-                tracing::warn!(%node, name, "the process of another node exited, marking the node as down");
+                tracing::warn!(%node, "the process of another node exited, marking the node as down");
                 let down = Command::Down { node, epoch };
                 self.member.proposals.push(down, None);
             }
             MetadataEvent::WaitUntilLogged(reply) => self.member.barriers.reply_when_logged(reply),
             MetadataEvent::GetView(reply) => {
                 // The caller may have stopped waiting, so errors are ignored.
-                let _ = reply.send(self.view());
+                let _ = reply.send(self.view(now));
             }
             MetadataEvent::TransferLeadership => self.transfer_leadership(),
             MetadataEvent::AuthorityReplaced => {
@@ -260,12 +274,16 @@ impl Metadata {
         }
     }
 
-    fn view(&mut self) -> ClusterView {
+    fn view(&mut self, now: Instant) -> ClusterView {
         let (state_machine, reports) = (&self.member.state_machine, &self.member.reports);
         if self.cached_state.last_applied() != state_machine.state().last_applied() {
             self.cached_state = Arc::new(state_machine.state().clone());
         }
+        let is_recent = |at: Instant| now.saturating_duration_since(at) < MAX_LEADER_SILENCE;
         ClusterView {
+            me: self.member.node_id(),
+            hears_leader: self.consensus.is_leader() || self.leader_heard_at.is_some_and(is_recent),
+            conditions: self.conditions.by_node.clone(),
             state: self.cached_state.clone(),
             leader: self.consensus.leader(),
             term: self.consensus.term(),

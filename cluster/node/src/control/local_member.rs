@@ -30,6 +30,7 @@ use crate::metadata::proposals::Proposals;
 use crate::metadata::reports::AppliedReports;
 use crate::metadata::snapshots::SnapshotTransfers;
 use crate::metadata::state_machine::StateMachine;
+use crate::names;
 use crate::problems::unreachable_members;
 
 pub(crate) struct LocalMember {
@@ -125,6 +126,11 @@ impl LocalMember {
         let state = self.state_machine.state();
         for change in &changes {
             match *change {
+                Change::Joined { node, .. } | Change::Up { node, .. } => {
+                    if let Ok(member) = state.member(node) {
+                        names::register(&member.node);
+                    }
+                }
                 Change::Down { node, .. } => self.reports.remove(node),
                 Change::Removed { node } if node == self.proposals.node_id() => {
                     self.service.remove();

@@ -3,7 +3,7 @@ use dunlin_meta::Epoch;
 use super::golden::expect_kinds;
 use super::id;
 use crate::frames::clients::{ClaimFrame, NodeEpoch, StoreWill, WillContent, WillFrame, WillId};
-use crate::frames::control::{BulkFrame, ControlFrame};
+use crate::frames::control::{BulkFrame, ControlFrame, NodeCondition};
 
 #[test]
 fn control_frames_have_the_bytes_of_version_1() {
@@ -48,6 +48,19 @@ fn control_frames_have_the_bytes_of_version_1() {
         ),
         (ControlFrame::Clock { unix_ms: 300 }, "0a ac 02"),
         (ControlFrame::Member { node, addresses }, "0b 02 01 'a:1'"),
+        // Since version 2.
+        (
+            ControlFrame::Condition {
+                condition: NodeCondition {
+                    machine: "m".into(),
+                    host: "h".into(),
+                    unready_reason: "full".into(),
+                    is_disk_full: true,
+                    configuration_error: "typo".into(),
+                },
+            },
+            "28 'm' 'h' 'full' 01 'typo'",
+        ),
     ]);
 }
 

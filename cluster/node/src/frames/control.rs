@@ -1,8 +1,24 @@
 //! Frames for the cluster metadata: small ones on the control channel, and large ones on the bulk
 //! channel.
 
-use dunlin_meta::wire_enum;
 use dunlin_meta::{Epoch, NodeId};
+use dunlin_meta::{wire_enum, wire_struct};
+
+/// Information that a node reports to the other nodes about itself, for the status of the cluster
+/// and the placement of replicas.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeCondition {
+    /// Identity of the machine that runs the node. Empty if unknown.
+    pub machine: String,
+    /// Host name. Nodes in different containers on one machine have different host names.
+    pub host: String,
+    /// Reason why the node's readiness check fails. Empty if the node is ready.
+    pub unready_reason: String,
+    /// Whether the node's disk is full or has less free space than its reserve.
+    pub is_disk_full: bool,
+    /// Error with which the node has refused its last reload. Empty if the reload was accepted.
+    pub configuration_error: String,
+}
 
 /// Small frames that must not be delayed, sent over the control channel.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,6 +57,9 @@ pub(crate) enum ControlFrame {
         node: NodeId,
         addresses: Vec<String>,
     },
+    /// Current condition of the sender. It is not in the metadata log, so that it also arrives
+    /// while the cluster has no majority.
+    Condition { condition: NodeCondition },
 }
 
 /// Large frames that can be delayed: snapshots of the metadata, and retained messages.
@@ -74,6 +93,10 @@ pub(crate) enum BulkFrame {
     MissedRetained {},
 }
 
+wire_struct! {
+    NodeCondition { machine host unready_reason is_disk_full configuration_error }
+}
+
 wire_enum! {
     ControlFrame {
         1 Raft { message }
@@ -87,6 +110,7 @@ wire_enum! {
         9 Trust { certificates }
         10 Clock { unix_ms }
         11 Member { node addresses }
+        40 Condition { condition } since 2
     }
     BulkFrame {
         1 SnapshotChunk { chunk }

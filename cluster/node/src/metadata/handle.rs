@@ -9,6 +9,7 @@ use dunlin_meta::{Command, Epoch, NodeId, Refusal};
 use dunlin_peer::Channel;
 use tokio::sync::oneshot;
 
+use crate::frames::control::NodeCondition;
 use crate::metadata::proposals::Reply;
 use crate::metadata::view::ClusterView;
 
@@ -21,6 +22,8 @@ pub(crate) enum MetadataEvent {
     SubscriptionsChanged,
     /// Announces SHA-256 digests, by name, of files that should be the same on all nodes.
     SetDigests(BTreeMap<String, [u8; 32]>),
+    /// Reports the condition of this node to the other nodes.
+    SetCondition(NodeCondition),
     Command(Command, Option<Reply>),
     /// Commands that must be in one log entry. The reply contains the result of the first command.
     CommandBatch(Vec<Command>, Reply),

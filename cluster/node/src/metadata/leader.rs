@@ -152,9 +152,7 @@ impl LeaderTasks {
             })
             .collect();
         for (node, epoch) in unresponsive {
-            let name = state.member(node).map(|it| &*it.node.name);
-            let name = name.unwrap_or_default();
-            tracing::warn!(%node, name, "no contact to node for {DOWN_TIMEOUT:?}, marking it as down");
+            tracing::warn!(%node, "no contact to node for {DOWN_TIMEOUT:?}, marking it as down");
             self.marked_down.insert(node, now);
             proposals.push(Command::Down { node, epoch }, None);
         }

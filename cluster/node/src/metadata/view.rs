@@ -1,17 +1,25 @@
 //! State of the cluster as seen by one node.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use dunlin_meta::{ClusterState, NodeId};
 
+use crate::frames::control::NodeCondition;
 use crate::metadata::failover_record::FailoverRecord;
 
 /// State of the cluster as seen by one node.
 #[derive(Clone, Debug)]
 pub struct ClusterView {
+    /// ID of this node.
+    pub me: NodeId,
     pub state: Arc<ClusterState>,
     pub leader: Option<NodeId>,
+    /// Whether this node is the leader, or has received a Raft message from it in the last seconds.
+    pub hears_leader: bool,
+    /// Last known condition of this node and of other members. Of nodes without a link, only the
+    /// machine is known.
+    pub conditions: BTreeMap<NodeId, NodeCondition>,
     pub term: u64,
     /// Voters in the current Raft configuration.
     pub voters: Vec<NodeId>,
@@ -34,4 +42,16 @@ pub struct ClusterView {
     /// store, or had one when it got the store back. Also `true` if no other node has served the
     /// store.
     pub has_full_replica: bool,
+}
+
+impl ClusterView {
+    /// Returns whether two nodes run on the same machine, or `None` if one has not reported its
+    /// machine.
+    pub fn share_machine(&self, one: NodeId, other: NodeId) -> Option<bool> {
+        let machine = |node| {
+            let machine = &self.conditions.get(&node)?.machine;
+            (!machine.is_empty()).then_some(machine)
+        };
+        Some(machine(one)? == machine(other)?)
+    }
 }

@@ -34,6 +34,7 @@ use crate::messages::routing_table::RoutingTable;
 use crate::metadata::consensus::{Consensus, Restored, restore};
 use crate::metadata::handle::MetadataHandle;
 use crate::metadata::proposals::Proposals;
+use crate::names;
 use crate::node::Node;
 use crate::node::inbox::{MessageHandler, TransportInbox};
 
@@ -91,6 +92,8 @@ impl NodeBuilder {
     /// # Errors
     /// Returns an error if the disk fails.
     pub fn build(self, inbox: TransportInbox, log: SavedLog) -> io::Result<NodeParts> {
+        self.known_members.iter().for_each(names::register);
+        names::register(&self.info);
         let (me, router, transport) = (self.info.id, self.router, self.transport);
         let (to_evict, evictions) = unbounded_channel();
         let claims = Arc::new(Claims::new(me, transport.clone(), to_evict));

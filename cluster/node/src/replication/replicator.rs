@@ -71,7 +71,7 @@ pub async fn replicate(
         if let Some((id, store)) = replicator.own_store(&view) {
             replicator.replication.init_follower(store.follower);
             let follower = store.follower.filter(|_| is_wanted);
-            let next = is_wanted.then(|| replicator.choose(&view.state, id, store));
+            let next = is_wanted.then(|| replicator.choose(&view, id, store));
             let next = next.flatten();
             replicator.chosen.set(next.or(follower));
             let wanted: BTreeSet<_> = follower.into_iter().chain(next).collect();
@@ -107,8 +107,8 @@ impl Replicator {
 
     /// Returns a node that should become the follower for this node's log, in addition to the
     /// current one or because there is none.
-    fn choose(&self, state: &ClusterState, id: StoreId, store: &SessionStore) -> Option<NodeId> {
-        let me = self.node.id();
+    fn choose(&self, view: &ClusterView, id: StoreId, store: &SessionStore) -> Option<NodeId> {
+        let (me, state) = (self.node.id(), &*view.state);
         let now = Instant::now();
         let failed = self.failed.borrow();
         let may_retry = |node| failed.get(&node).is_none_or(|(_, until)| *until < now);
@@ -120,13 +120,23 @@ impl Replicator {
         if let Some(owner) = owner.filter(|it| may_retry(*it) && self.node.is_connected(*it)) {
             return Some(owner);
         }
-        if store.follower.is_some() {
+        let is_local = |node| view.share_machine(me, node);
+        if store
+            .follower
+            .is_some_and(|it| parent.is_some() || is_local(it) != Some(true))
+        {
             return None;
         }
         let active = self.active.borrow();
         let machine = parent.unwrap_or(me);
         let mut candidates = candidates(state, me, machine);
         candidates.retain(|node| may_retry(*node));
+        candidates.sort_by_key(|node| is_local(*node) == Some(true));
+        if store.follower.is_some() {
+            // The replica is on this machine, and moves only to a node on another one.
+            let is_full = |node| view.conditions.get(&node).is_some_and(|it| it.is_disk_full);
+            candidates.retain(|node| is_local(*node) == Some(false) && !is_full(*node));
+        }
         let started = candidates.iter().find(|node| active.contains(node));
         started.or(candidates.first()).copied()
     }

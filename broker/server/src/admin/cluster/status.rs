@@ -58,27 +58,27 @@ async fn status(call: Call) -> Reply {
     let Some(mut status) = call.admin.cluster.status().await else {
         return reply::not_found("this broker is not in a cluster: see `dunlin cluster init`");
     };
-    if let Some(troubles) = status["troubles"].as_array_mut() {
+    // From cluster version 2, nodes report a full disk to each other, and the status already contains it.
+    if status["cluster_version"] == 1
+        && let Some(troubles) = status["troubles"].as_array_mut()
+    {
         let short = short_of_storage(&call).await.into_iter();
         troubles.extend(short.map(|node| full_disk(&node).into()));
     }
     reply::json(&status)
 }
 
-/// Returns the names of nodes whose disk is full or has less free space than `limits.disk_reserve`. Nodes that don't
-/// respond are left out.
+/// Returns the names of other nodes whose disk is full or has less free space than `limits.disk_reserve`. Nodes that
+/// don't respond are left out.
 async fn short_of_storage(call: &Call) -> Vec<String> {
-    let admin = &call.admin;
-    let is_short = admin.router.is_storage_low();
-    let mut short: Vec<_> = is_short.then(|| admin.name.clone()).into_iter().collect();
-    if !call.caller.is_node {
-        let question = NodeRequest::get(&call.caller, "/api/v1/stats".into());
-        let (answers, _) = question.send_to_all(&admin.cluster).await;
-        let others = answers.into_iter();
-        let others = others.filter(|it| it.value["gauges"]["short_of_storage"] == 1);
-        short.extend(others.map(|answer| answer.node));
+    if call.caller.is_node {
+        return Vec::new();
     }
-    short
+    let question = NodeRequest::get(&call.caller, "/api/v1/stats".into());
+    let (answers, _) = question.send_to_all(&call.admin.cluster).await;
+    let answers = answers.into_iter();
+    let short = answers.filter(|it| it.value["gauges"]["short_of_storage"] == 1);
+    short.map(|answer| answer.node).collect()
 }
 
 fn full_disk(node: &str) -> String {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_connection::{Admissions, Traces};
-use dunlin_router::{Dispatch, MemoryPressure, Router};
+use dunlin_router::{Dispatch, MemoryPressure, Router, ServiceState};
 
 use super::{ActiveConfig, AdminTokens, LiveStats, MqttEndpoint};
 use crate::bridges::Bridges;
@@ -50,6 +50,8 @@ pub struct Admin {
     pub live_stats: LiveStats,
     /// Whether the broker is stopping. In that case, `/livez` still succeeds, but `/readyz` fails.
     pub is_stopping: Cell<bool>,
+    /// Short descriptions of the cluster's problems for health checks, updated every second.
+    pub cluster_problems: RefCell<Vec<String>>,
 }
 
 impl Admin {
@@ -90,6 +92,8 @@ impl Admin {
             Some(MemoryPressure::Exhausted.as_str())
         } else if self.router.is_storage_low() {
             Some("the disk of data_dir is full")
+        } else if self.router.service_state(self.router.now().monotonic) == ServiceState::Paused {
+            Some("paused until the lease is renewed")
         } else {
             self.cluster.not_ready_reason()
         }

@@ -10,12 +10,17 @@ use crate::admin::http::reply::{self, Reply};
 use crate::config::effective::RunningConfig;
 use crate::config::{ConfigRequest, LoadedConfig};
 
+/// Maximum length in bytes of the error that describes a rejected configuration in the status.
+const MAX_REJECTION_BYTES: usize = 400;
+
 /// Configuration of the running broker, and a way to reload it.
 pub struct ActiveConfig {
     /// Command-line options that select the configuration.
     pub request: ConfigRequest,
     /// Configuration at startup and after the last reload.
     running: RefCell<Rc<RunningConfig>>,
+    /// Error of the last reload, if it was refused.
+    rejection: RefCell<Option<String>>,
     /// Sends requests to reload the configuration to the main loop.
     reloads: mpsc::Sender<ReloadRequest>,
 }
@@ -47,6 +52,7 @@ impl ActiveConfig {
         ActiveConfig {
             request,
             running: RefCell::new(Rc::new(running)),
+            rejection: RefCell::default(),
             reloads,
         }
     }
@@ -63,6 +69,19 @@ impl ActiveConfig {
             current: loaded.clone(),
         };
         self.running.replace(Rc::new(running));
+    }
+
+    /// Returns the first error of the last reload, if the reload was refused.
+    pub fn rejection(&self) -> Option<String> {
+        self.rejection.borrow().clone()
+    }
+
+    /// Records the errors of a refused reload, one per line, or `None` after an accepted one.
+    pub fn set_rejection(&self, errors: Option<&str>) {
+        self.rejection.replace(errors.map(|errors| {
+            let first = errors.lines().next().unwrap_or("unknown error");
+            first[..first.floor_char_boundary(MAX_REJECTION_BYTES)].to_owned()
+        }));
     }
 
     /// Asks the main loop to reload the configuration, and returns the changed keys.

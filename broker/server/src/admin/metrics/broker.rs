@@ -83,6 +83,11 @@ pub fn gauges(admin: &Admin) -> Vec<MetricSample> {
             "1 while the disk of data_dir is full or below limits.disk_reserve.",
             router.is_storage_low().into(),
         ),
+        MetricSample::new(
+            "configuration_rejected",
+            "1 from a refused reload of the configuration until a reload succeeds.",
+            admin.config.rejection().is_some().into(),
+        ),
         MetricSample::new("uptime_seconds", "Time since the broker started.", uptime),
     ];
     gauges.extend(store::gauges(&admin.storage, admin.recovery_time));

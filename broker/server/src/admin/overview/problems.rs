@@ -60,6 +60,10 @@ impl Problem {
 pub async fn current(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
     let mut problems = resources(admin);
     if let Some(status) = admin.cluster.status().await {
+        // The overview merges the problems of all nodes, so it must say which node has them.
+        for problem in &mut problems {
+            problem.title = format!("{} on {}", problem.title, admin.name);
+        }
         problems.extend(nodes(&status));
     }
     let certificates = admin.listeners.borrow().certificates();
@@ -80,6 +84,12 @@ fn resources(admin: &Admin) -> Vec<Problem> {
         );
         problems.push(Problem::new("Disk full", text, &["settings"]));
     }
+    if let Some(error) = admin.config.rejection() {
+        let text = format!(
+            "{error}. The broker keeps its previous configuration. Correct the error before the broker restarts."
+        );
+        problems.push(Problem::new("Configuration rejected", text, &["settings"]));
+    }
     let pressure = admin.router.memory_pressure();
     if pressure >= MemoryPressure::High {
         let text = format!(
@@ -95,11 +105,18 @@ fn resources(admin: &Admin) -> Vec<Problem> {
 fn nodes(status: &Value) -> Vec<Problem> {
     let index = status["index"].as_u64().unwrap_or_default();
     let nodes = status["nodes"].as_array().into_iter().flatten();
+    let troubles = || status["problems"].as_array().into_iter().flatten();
     let problem = |node: &Value| {
         let name = node["name"].as_str()?;
         if let Some(error) = node["error"].as_str() {
+            let is_voter = troubles().any(|it| it["kind"] == "voters" && it["subject"] == name);
+            let vote = if is_voter {
+                " The cluster lacks its vote."
+            } else {
+                ""
+            };
             let text = format!(
-                "{error}. Other nodes queue messages for its sessions. Restart the node, or remove it \
+                "{error}.{vote} Other nodes queue messages for its sessions. Restart the node, or remove it \
                  permanently: dunlin cluster remove {name}."
             );
             return Some(Problem::new(
@@ -118,8 +135,15 @@ fn nodes(status: &Value) -> Vec<Problem> {
             Problem::new(format!("{name} is lagging"), text, &["cluster"])
         })
     };
-    let troubles = status["troubles"].as_array().into_iter().flatten();
-    let troubles = troubles.filter_map(Value::as_str);
+    // Each node reports its own disk and configuration, and unreachable voters are listed as nodes.
+    let is_listed = |it: &Value| {
+        matches!(
+            it["kind"].as_str(),
+            Some("disk" | "configuration" | "voters")
+        )
+    };
+    let troubles = troubles().filter(|it| !is_listed(it));
+    let troubles = troubles.filter_map(|it| it["text"].as_str());
     let troubles = troubles.map(|text| Problem::new("Cluster problem", text, &["cluster"]));
     nodes.filter_map(problem).chain(troubles).collect()
 }
@@ -229,7 +253,10 @@ mod tests {
             { "name": "a", "applied": 4990, "error": null },
             { "name": "b", "applied": 10, "error": null },
             { "name": "c", "applied": null, "error": "no answer from 10.0.0.3:7883" },
-        ], "troubles": ["the clock of b is 3 hours behind that of this node"] });
+        ], "problems": [
+            { "kind": "clock", "subject": "b", "text": "the clock of b is 3 hours behind that of this node" },
+            { "kind": "voters", "subject": "c", "text": "voter c is unreachable" },
+        ] });
         let titles: Vec<_> = nodes(&status)
             .into_iter()
             .map(|problem| problem.title)

@@ -4,6 +4,7 @@ use dunlin_router::MemoryPressure;
 use hyper::StatusCode;
 
 use super::startup::Startup;
+use crate::admin::context::Admin;
 use crate::admin::http::reply::{self, Reply};
 
 /// Handles a health check; returns `None` for other paths.
@@ -12,7 +13,9 @@ pub fn handle(startup: &Startup, path: &str) -> Option<Reply> {
         "/livez" => None,
         "/startupz" => startup.admin().err(),
         "/readyz" => match startup.admin() {
-            Ok(admin) => admin.unready_reason().map(str::to_owned),
+            Ok(admin) => admin
+                .unready_reason()
+                .map(|reason| reason.to_owned() + &problems(admin)),
             Err(starting) => Some(starting),
         },
         _ => return None,
@@ -23,7 +26,8 @@ pub fn handle(startup: &Startup, path: &str) -> Option<Reply> {
     })
 }
 
-/// Returns the text of a successful health check: `ok`, with warnings about memory pressure and failing plugins.
+/// Returns the text of a successful health check: `ok`, with warnings about memory pressure, failing plugins and
+/// [other problems](problems).
 /// Failing plugins don't make a node unready, because they fail on every node alike. Memory pressure does so only at
 /// its highest level, because offline clients that connect empty their queues and free memory.
 fn ok_text(startup: &Startup) -> String {
@@ -40,5 +44,15 @@ fn ok_text(startup: &Startup) -> String {
             text.push_str(&format!("; plugin {} fails and is paused", plugin.name));
         }
     }
-    text
+    text + &problems(admin)
+}
+
+/// Lists the problems of the cluster and a rejected configuration, each after a semicolon. They don't make this node
+/// unready: it still serves its clients, and the same configuration is usually rejected by all nodes.
+fn problems(admin: &Admin) -> String {
+    let mut titles = admin.cluster_problems.borrow().clone();
+    if admin.cluster.sessions().is_none() && admin.config.rejection().is_some() {
+        titles.push("the configuration was rejected".into());
+    }
+    titles.iter().flat_map(|title| ["; ", title]).collect()
 }

@@ -80,14 +80,14 @@ fn member<'a>(status: &'a Value, name: &str) -> Option<&'a Value> {
     members(status).find(|node| node["name"] == name || node["id"] == name)
 }
 
-/// Checks that most of the other voters are ready, and that removing `node` deletes no sessions
+/// Checks that most of the other voters are up, and that removing `node` deletes no sessions
 /// unless `with_sessions` is set.
 fn check_removal(status: &Value, node: &Value, with_sessions: bool) -> Result<(), String> {
     let name = node["name"].as_str().unwrap_or_default();
     let left = members(status).filter(|other| other["id"] != node["id"]);
     let (up, down): (Vec<_>, Vec<_>) = left
         .filter(|other| other["role"] == "voter")
-        .partition(|other| other["status"] == "ready");
+        .partition(|other| other["status"] == "ready" || other["status"] == "unready");
     if up.len() <= down.len() {
         let names = down.iter().filter_map(|other| other["name"].as_str());
         return Err(if down.is_empty() {

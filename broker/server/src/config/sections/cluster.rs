@@ -24,6 +24,10 @@ section! {
         /// Availability zone, such as a data centre. Replicas are placed in another zone if
         /// possible.
         pub zone: String = String::new(),
+        /// Name of the machine that runs this node. Replicas are placed on another machine if
+        /// possible. Defaults to the kernel's boot ID, which all containers on a machine share. Set
+        /// it if several virtual machines run on the same hardware.
+        pub machine: Option<String> = None,
         /// Number of nodes that store each message and session. With 2, a message is acknowledged
         /// after another node has stored it, and that node takes over the sessions if this one
         /// fails.

@@ -15,10 +15,15 @@ impl Metadata {
         &mut self,
         from: NodeId,
         frame: &[u8],
+        now: Instant,
     ) -> Result<(), DecodeError> {
         match decode(frame)? {
             ControlFrame::Raft { message } => match self.consensus.receive(from, &message) {
-                Ok(Received::Handled) => {}
+                Ok(Received::Handled) => {
+                    if self.consensus.leader() == Some(from) {
+                        self.leader_heard_at = Some(now);
+                    }
+                }
                 Ok(Received::TransferRequest) => self.transfer_leadership(),
                 Err(Rejected::Message(error)) => return Err(error),
                 Err(Rejected::Entries(cause)) => {
@@ -47,6 +52,7 @@ impl Metadata {
                     self.lease.renew(asked_at);
                 }
             }
+            ControlFrame::Condition { condition } => self.conditions.record(from, condition),
             ControlFrame::Clock { unix_ms } => {
                 let missed = self.peer_info.receive_time(from, unix_ms);
                 self.lease

@@ -1,0 +1,71 @@
+//! Exchange of [`NodeCondition`]s between nodes.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use dunlin_meta::wire::Versioned;
+use dunlin_meta::{ClusterState, NodeId};
+
+use crate::control::channel::ControlChannel;
+use crate::frames::control::{ControlFrame, NodeCondition};
+
+/// Interval at which an unchanged condition is sent again, because control frames can be lost.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(5);
+
+pub(crate) struct Conditions {
+    me: NodeId,
+    channel: ControlChannel,
+    /// Last known condition of each member, including this node.
+    pub by_node: BTreeMap<NodeId, NodeCondition>,
+    /// Time when this node's condition was last sent. `None` if another node may not know it.
+    sent_at: Option<Instant>,
+}
+
+impl Conditions {
+    pub fn new(me: NodeId, channel: ControlChannel) -> Self {
+        Conditions {
+            me,
+            channel,
+            by_node: BTreeMap::new(),
+            sent_at: None,
+        }
+    }
+
+    /// Records the condition of this node or of another one.
+    pub fn record(&mut self, node: NodeId, condition: NodeCondition) {
+        if node == self.me && self.by_node.get(&node) != Some(&condition) {
+            self.sent_at = None;
+        }
+        self.by_node.insert(node, condition);
+    }
+
+    /// Causes this node's condition to be sent at the next tick, because there is a new link.
+    pub fn connected(&mut self) {
+        self.sent_at = None;
+    }
+
+    /// Forgets the condition of a node without a link, except for its machine.
+    pub fn disconnected(&mut self, node: NodeId) {
+        if let Some(condition) = self.by_node.get_mut(&node) {
+            let NodeCondition { machine, host, .. } = std::mem::take(condition);
+            (condition.machine, condition.host) = (machine, host);
+        }
+    }
+
+    /// Sends this node's condition if it is due and all members can read it, and forgets nodes that
+    /// are not members.
+    pub fn tick(&mut self, state: &ClusterState, now: Instant) {
+        let me = self.me;
+        self.by_node
+            .retain(|node, _| *node == me || state.member(*node).is_ok());
+        let is_due = self.sent_at.is_none_or(|at| now - at > REPEAT_INTERVAL);
+        let Some(condition) = self.by_node.get(&me).filter(|_| is_due).cloned() else {
+            return;
+        };
+        let frame = ControlFrame::Condition { condition };
+        if frame.introduced_in() <= state.version() {
+            self.channel.send_to_all(state, &frame);
+            self.sent_at = Some(now);
+        }
+    }
+}

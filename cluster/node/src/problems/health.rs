@@ -1,0 +1,151 @@
+//! State of the members as operators see it. The status, metrics, logs and health checks all use
+//! this module, so that they agree.
+
+use dunlin_meta::{Member, MemberStatus, NodeId, StoreId};
+use dunlin_peer::PeerStatus;
+
+use crate::frames::control::NodeCondition;
+use crate::metadata::view::ClusterView;
+
+/// The metadata log together with the state of this node's links. The log alone is outdated while
+/// the cluster has no majority.
+#[derive(Clone, Copy)]
+pub struct ClusterHealth<'a> {
+    pub view: &'a ClusterView,
+    pub peers: &'a [PeerStatus],
+}
+
+/// State of a member for display.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MemberState {
+    /// The node accepts clients.
+    Ready,
+    /// The node is up, but its readiness check fails, for example because its disk is full.
+    Unready,
+    /// The node is catching up with the cluster.
+    Starting,
+    /// The metadata log considers the node up, but this node has no link to it.
+    Unreachable,
+    /// The metadata log has marked the node as down.
+    Down,
+}
+
+impl MemberState {
+    /// All states.
+    pub const ALL: [Self; 5] = [
+        Self::Ready,
+        Self::Unready,
+        Self::Starting,
+        Self::Unreachable,
+        Self::Down,
+    ];
+
+    /// Returns the name of the state in metrics and in the API.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Ready => "ready",
+            Self::Unready => "unready",
+            Self::Starting => "starting",
+            Self::Unreachable => "unreachable",
+            Self::Down => "down",
+        }
+    }
+}
+
+/// Session store of which neither the owner nor a replica is reachable.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnavailableStore {
+    pub store: StoreId,
+    /// Name of the node that serves the store.
+    pub owner: String,
+    /// Name of the node with the replica, if there is one.
+    pub replica: Option<String>,
+    /// Number of persistent sessions in the store.
+    pub sessions: usize,
+}
+
+impl<'a> ClusterHealth<'a> {
+    /// Returns whether `node` is this node or has a link to it.
+    pub fn is_reachable(self, node: NodeId) -> bool {
+        let is_linked = |peer: &PeerStatus| peer.node == node && peer.address.is_some();
+        node == self.view.me || self.peers.iter().any(is_linked)
+    }
+
+    /// Returns the leader, unless this node has lost contact to it.
+    pub fn leader(self) -> Option<NodeId> {
+        let leader = self.view.leader.filter(|_| self.view.hears_leader)?;
+        self.is_reachable(leader).then_some(leader)
+    }
+
+    /// Returns the state of a member.
+    pub fn state(self, member: &Member) -> MemberState {
+        let node = member.node.id;
+        match member.status {
+            MemberStatus::Down => MemberState::Down,
+            _ if !self.is_reachable(node) => MemberState::Unreachable,
+            MemberStatus::Starting => MemberState::Starting,
+            MemberStatus::Ready if self.unready_reason(node).is_some() => MemberState::Unready,
+            MemberStatus::Ready => MemberState::Ready,
+        }
+    }
+
+    /// Returns why the readiness check of a node fails, if the node has reported this.
+    pub fn unready_reason(self, node: NodeId) -> Option<&'a str> {
+        let reason = &self.view.conditions.get(&node)?.unready_reason;
+        (!reason.is_empty()).then_some(reason)
+    }
+
+    /// Returns why this node has no link to another one. A failover instance that is still starting
+    /// has no address, which is no error.
+    pub fn link_error(self, member: &Member) -> Option<&'a str> {
+        let (state, node) = (&self.view.state, member.node.id);
+        let parent = state.failover_parent(node);
+        if parent.is_some_and(|parent| state.is_failover_pending(node, parent)) {
+            return None;
+        }
+        let peer = self.peers.iter().find(|peer| peer.node == node)?;
+        peer.last_error.as_deref()
+    }
+
+    /// Returns the stores with persistent sessions that no reachable node can serve.
+    pub fn unavailable_stores(self) -> Vec<UnavailableStore> {
+        let state = &self.view.state;
+        // The data of a failover instance is on the disk of the node that runs it.
+        let has_data = |node| self.is_reachable(state.failover_parent(node).unwrap_or(node));
+        let name = |node| Some(state.member(node).ok()?.node.name.clone());
+        let stores = state.stores().filter_map(|(id, store)| {
+            if has_data(store.owner) || store.follower.is_some_and(has_data) {
+                return None;
+            }
+            Some(UnavailableStore {
+                store: id,
+                owner: name(store.owner)?,
+                replica: store.follower.and_then(name),
+                sessions: state.sessions().filter(|(_, it)| it.store == id).count(),
+            })
+        });
+        stores.filter(|store| store.sessions > 0).collect()
+    }
+
+    /// Returns whether the cluster has several nodes, and all of them run on one machine with one
+    /// host name. Such a cluster is meant for trying Dunlin out.
+    pub fn is_on_one_host(self) -> bool {
+        let mut conditions = self.conditions().map(|(_, condition)| condition);
+        let Some(first) = conditions.next().filter(|first| !first.machine.is_empty()) else {
+            return false;
+        };
+        let mut others = conditions.peekable();
+        others.peek().is_some()
+            && others.all(|other| other.machine == first.machine && other.host == first.host)
+    }
+
+    /// Returns the members that have reported their condition, without failover instances.
+    pub(crate) fn conditions(self) -> impl Iterator<Item = (&'a Member, &'a NodeCondition)> {
+        let ClusterView {
+            state, conditions, ..
+        } = self.view;
+        let members = state.members();
+        let nodes = members.filter(|member| state.failover_parent(member.node.id).is_none());
+        nodes.filter_map(|member| Some((member, conditions.get(&member.node.id)?)))
+    }
+}

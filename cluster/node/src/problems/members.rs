@@ -1,0 +1,138 @@
+//! Problems of single members, and of the majority.
+
+use dunlin_meta::MemberStatus;
+
+use crate::problems::health::{ClusterHealth, UnavailableStore};
+use crate::problems::problem::{ClusterProblem, ClusterProblemKind};
+
+/// Returns the problems of members, the most urgent first.
+pub(super) fn find(health: ClusterHealth<'_>) -> Vec<ClusterProblem> {
+    let mut problems = majority(health);
+    problems.extend(health.unavailable_stores().into_iter().map(sessions));
+    problems.extend(reported(health));
+    problems.extend(machines(health));
+    problems
+}
+
+fn problem(kind: ClusterProblemKind, subject: &str, text: String) -> ClusterProblem {
+    let subject = subject.into();
+    ClusterProblem {
+        kind,
+        subject,
+        text,
+    }
+}
+
+/// Reports a missing leader, and each voter to which this node has no link.
+fn majority(health: ClusterHealth<'_>) -> Vec<ClusterProblem> {
+    let (state, voters) = (&health.view.state, &health.view.voters);
+    let lost = voters.iter().filter(|voter| !health.is_reachable(**voter));
+    let lost = lost.filter_map(|voter| Some(state.member(*voter).ok()?.node.name.as_str()));
+    let mut lost: Vec<_> = lost.collect();
+    lost.sort_unstable();
+    let all = voters.len();
+    let (left, needed) = (all - lost.len(), all / 2 + 1);
+    let mut problems = Vec::new();
+    if health.leader().is_none() {
+        let text = if left < needed {
+            format!(
+                "the cluster has no leader, because this node reaches only {left} of {all} voters, and nodes without a \
+                 leader refuse clients after 10 seconds. Start {}, or check the network. If they are lost for good, use \
+                 `dunlin cluster recover`",
+                lost.join(", ")
+            )
+        } else {
+            "the cluster has no leader that this node can reach. If no leader is elected within seconds, check the \
+             links between all nodes"
+                .into()
+        };
+        problems.push(problem(ClusterProblemKind::Leader, "leader", text));
+    }
+    problems.extend(lost.into_iter().map(|name| {
+        let mut members = state.members();
+        let is_down = members.any(|it| it.node.name == name && it.status == MemberStatus::Down);
+        let remedy = if left < needed || !is_down {
+            "Check the node and the network".into()
+        } else {
+            format!("Start the node, or remove it for good with `dunlin cluster remove {name}`")
+        };
+        let text = format!(
+            "voter {name} is unreachable: this node reaches {left} of {all} voters, and the cluster needs {needed}. \
+             {remedy}"
+        );
+        problem(ClusterProblemKind::Voters, name, text)
+    }));
+    problems
+}
+
+fn sessions(unavailable: UnavailableStore) -> ClusterProblem {
+    let UnavailableStore {
+        store,
+        owner,
+        replica,
+        sessions,
+    } = unavailable;
+    let (cause, start, remove) = match replica {
+        Some(replica) => (
+            format!("their owner {owner} and their replica on {replica} are both unreachable"),
+            format!("Start {owner} or {replica}. If both are lost for good"),
+            format!("{owner} {replica}"),
+        ),
+        None => (
+            format!("their owner {owner} is unreachable, and they have no replica"),
+            format!("Start {owner}. If it is lost for good"),
+            owner.clone(),
+        ),
+    };
+    let text = format!(
+        "persistent sessions in store {store} are unavailable ({sessions} in total), because {cause}. {start}, delete the \
+         sessions with `dunlin cluster remove --with-sessions {remove}`"
+    );
+    problem(ClusterProblemKind::Sessions, &owner, text)
+}
+
+/// Reports full disks and rejected configurations.
+fn reported(health: ClusterHealth<'_>) -> Vec<ClusterProblem> {
+    let mut problems = Vec::new();
+    for (member, condition) in health.conditions() {
+        let (name, error) = (&member.node.name, &condition.configuration_error);
+        if condition.is_disk_full {
+            let text = format!(
+                "the disk of {name} is full or below limits.disk_reserve: the node rejects retained messages and messages \
+                 above QoS 0. Free some disk space there"
+            );
+            problems.push(problem(ClusterProblemKind::Disk, name, text));
+        }
+        if !error.is_empty() {
+            let text = format!(
+                "{name} has rejected its configuration and keeps the previous one. Correct it before the node restarts: \
+                 {error}"
+            );
+            problems.push(problem(ClusterProblemKind::Configuration, name, text));
+        }
+    }
+    problems
+}
+
+/// Reports nodes whose replica is on their own machine.
+fn machines(health: ClusterHealth<'_>) -> Vec<ClusterProblem> {
+    if health.is_on_one_host() {
+        return Vec::new();
+    }
+    let view = health.view;
+    let shared = health.conditions().filter_map(|(member, _)| {
+        let (node, name) = (member.node.id, &member.node.name);
+        let store = view.state.store(member.store)?;
+        let serves = store.owner == node && member.status != MemberStatus::Down;
+        let follower = store.follower.filter(|_| serves)?;
+        let replica = &view.state.member(follower).ok()?.node.name;
+        view.share_machine(node, follower)?.then(|| {
+            let text = format!(
+                "{name} and its replica on {replica} are on the same machine, so its sessions are lost with that machine. \
+                 Run a node on another machine: the replica then moves there"
+            );
+            problem(ClusterProblemKind::Machine, name, text)
+        })
+    });
+    shared.collect()
+}

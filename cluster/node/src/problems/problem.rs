@@ -1,0 +1,126 @@
+//! Description of a cluster problem.
+
+/// Problem of the cluster for an operator to fix.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClusterProblem {
+    pub kind: ClusterProblemKind,
+    /// Name of the affected node or file, `authority` or `leader`.
+    pub subject: String,
+    /// Description for display, with the affected nodes and the solution.
+    pub text: String,
+}
+
+impl ClusterProblem {
+    /// Returns a short description. It contains only names, so callers without a token may see it.
+    pub fn title(&self) -> String {
+        let subject = &self.subject;
+        match self.kind {
+            ClusterProblemKind::Authority => "the certificate authority must be replaced".into(),
+            ClusterProblemKind::Clock => format!("the clock of {subject} differs"),
+            ClusterProblemKind::Configuration => {
+                format!("{subject} has rejected its configuration")
+            }
+            ClusterProblemKind::Disk => format!("the disk of {subject} is full"),
+            ClusterProblemKind::Files => format!("{subject} differs between nodes"),
+            ClusterProblemKind::Leader => "the cluster has no leader".into(),
+            ClusterProblemKind::Machine => format!("{subject} and its replica share a machine"),
+            ClusterProblemKind::Path => format!("large UDP packets do not reach {subject}"),
+            ClusterProblemKind::Routes => format!("{subject} has different subscriptions"),
+            ClusterProblemKind::Sessions => format!("the sessions of {subject} are unavailable"),
+            ClusterProblemKind::Voters => format!("voter {subject} is unreachable"),
+        }
+    }
+
+    /// Returns the message that is logged when the problem is solved.
+    pub fn resolved_message(&self) -> String {
+        let subject = &self.subject;
+        match self.kind {
+            ClusterProblemKind::Authority => {
+                "the cluster's certificate authority was replaced".into()
+            }
+            ClusterProblemKind::Clock => {
+                format!("the clock of {subject} matches this node's clock again")
+            }
+            ClusterProblemKind::Configuration => {
+                format!("{subject} no longer reports a rejected configuration")
+            }
+            ClusterProblemKind::Disk => format!("{subject} no longer reports a full disk"),
+            ClusterProblemKind::Files => format!("{subject} is the same on all nodes again"),
+            ClusterProblemKind::Leader => "the cluster has a leader again".into(),
+            ClusterProblemKind::Machine => {
+                format!("{subject} no longer has a replica on its own machine")
+            }
+            ClusterProblemKind::Path => format!("large UDP packets reach {subject} again"),
+            ClusterProblemKind::Routes => {
+                format!("{subject} and this node have the same subscriptions again")
+            }
+            ClusterProblemKind::Sessions => {
+                format!("the sessions of {subject} are on a reachable node again, or were removed")
+            }
+            ClusterProblemKind::Voters => {
+                format!("{subject} is reachable again, or no longer a voter")
+            }
+        }
+    }
+}
+
+/// Category of a cluster problem.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ClusterProblemKind {
+    /// The certificate authority of the cluster expires soon or has expired.
+    Authority,
+    /// The clocks of another node and of this node differ by more than a minute.
+    Clock,
+    /// A node has refused to reload its configuration.
+    Configuration,
+    /// The disk of a node is full.
+    Disk,
+    /// Files that affect clients differ between nodes.
+    Files,
+    /// This node has no contact to a leader.
+    Leader,
+    /// A node and its replica are on the same machine.
+    Machine,
+    /// Large UDP packets do not reach a node.
+    Path,
+    /// A node knows other subscriptions than this node after the same log entry.
+    Routes,
+    /// Neither the owner of persistent sessions nor a replica is reachable.
+    Sessions,
+    /// A voter is unreachable.
+    Voters,
+}
+
+impl ClusterProblemKind {
+    /// All categories of problems, sorted by name.
+    pub const ALL: [Self; 11] = [
+        Self::Authority,
+        Self::Clock,
+        Self::Configuration,
+        Self::Disk,
+        Self::Files,
+        Self::Leader,
+        Self::Machine,
+        Self::Path,
+        Self::Routes,
+        Self::Sessions,
+        Self::Voters,
+    ];
+
+    /// Returns the name of the category in metrics and in the API.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Authority => "authority",
+            Self::Clock => "clock",
+            Self::Configuration => "configuration",
+            Self::Disk => "disk",
+            Self::Files => "files",
+            Self::Leader => "leader",
+            Self::Machine => "machine",
+            Self::Path => "path",
+            Self::Routes => "routes",
+            Self::Sessions => "sessions",
+            Self::Voters => "voters",
+        }
+    }
+}
