@@ -1,19 +1,23 @@
 //! Planned stops: persistent sessions move to another node and back, and no client is refused meanwhile.
 
+use std::path::Path;
 use std::thread::{scope, sleep};
 use std::time::Duration;
 
-use dunlin_codec::{Qos, ReasonCode};
+use dunlin_codec::{Connect, Property, Qos, ReasonCode, Version, Will};
 use rustix::process::Signal;
 
-use crate::daemon::Daemon;
+use crate::daemon::{BINARY, Daemon};
 use crate::failover::{create_session, eventually, follower, instances, resume};
+use crate::mixed::cluster_of;
 use crate::nodes::{
     ask_for_session, ask_for_session_over, cluster_address, cluster_command, connect_persistent,
     expect_voters, node, own_status, three_nodes_with,
 };
+use crate::ports::free_port;
+use crate::reference::reference_binary;
 use crate::replication::expect_replicas;
-use crate::support::Client;
+use crate::support::{Client, properties};
 
 /// Settings with which only a handover can move sessions, and with enough time for a busy machine.
 const SETTINGS: &str = "cluster.name = \"n{node}\"\ncluster.takeover = \"1h\"\ndrain_timeout = \"25s\"\n\
@@ -80,20 +84,67 @@ fn sessions_move_away_and_back_without_a_refusal() {
 }
 
 #[test]
-fn a_connect_waits_for_a_stopped_node_that_could_not_hand_over() {
-    let mut nodes = three_nodes_with(&format!("{SETTINGS}cluster.copies = 1\n"));
-    create_session(&nodes[0], "patient");
-    stop(&mut nodes[0]);
-    let [stopped, other, _] = &mut nodes;
+fn the_will_of_a_persistent_session_is_published_once() {
+    let mut nodes = three_replicated_nodes(SETTINGS);
+    let mut watcher = nodes[1].client("watcher");
+    watcher.subscribe("t", Qos::AtLeastOnce);
+    let expiry = properties(&[Property::SessionExpiryInterval(3600)]);
+    let _device = nodes[0].client_with(&Connect {
+        version: Version::Mqtt5,
+        client_id: "device",
+        properties: expiry.as_properties(),
+        will: Some(Will {
+            topic: "t",
+            payload: b"offline",
+            qos: Qos::AtLeastOnce,
+            ..Will::default()
+        }),
+        ..Connect::default()
+    });
+    assert!(stop(&mut nodes[0]).contains("handed persistent sessions over"));
+    watcher.expect_message("t", b"offline");
+    resume_at_once(&nodes[2], "device").publish("t", b"online", Qos::AtLeastOnce);
+    watcher.expect_message("t", b"online");
+    watcher.ping();
+}
+
+/// Stops a node that cannot hand over its sessions, and checks that a CONNECT at another node waits for its return.
+/// Returns the log of the stopped node.
+fn expect_held_connect(stopped: &mut Daemon, other: &Daemon) -> String {
+    create_session(stopped, "patient");
+    let log = stop(stopped);
     let waiting = other.dial();
     scope(|scope| {
         let connack = scope.spawn(|| ask_for_session_over(waiting, "patient"));
-        sleep(Duration::from_millis(500));
+        sleep(Duration::from_millis(1500));
         assert!(!connack.is_finished());
         stopped.start_again();
         let (_, reason, is_present) = connack.join().expect("a CONNACK");
         assert_eq!((reason, is_present), (ReasonCode::Success, true));
     });
+    log
+}
+
+#[test]
+fn a_connect_waits_for_a_stopped_node_without_a_replica() {
+    let [stopped, other, _] = &mut three_nodes_with(&format!("{SETTINGS}cluster.copies = 1\n"));
+    expect_held_connect(stopped, other);
+}
+
+#[test]
+fn a_connect_waits_for_one_of_two_nodes() {
+    let [other, stopped] = &mut cluster_of([Path::new(BINARY); 2], free_port(), SETTINGS);
+    let log = expect_held_connect(stopped, other);
+    assert!(log.contains("too few other nodes are up"), "{log}");
+}
+
+#[test]
+fn a_connect_waits_for_a_stopped_node_during_an_update() {
+    let (old, new) = (reference_binary(), Path::new(BINARY));
+    let [old, stopped, other] = &mut cluster_of([&old, new, new], free_port(), SETTINGS);
+    expect_voters(old, 3);
+    let log = expect_held_connect(stopped, other);
+    assert!(log.contains("not all nodes are updated"), "{log}");
 }
 
 #[test]

@@ -7,12 +7,15 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use dunlin_connection::{SessionLocation, SessionLocator, SessionRequest};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::serving::relay::ClusterSessionLocator;
 
 /// Pause before a held CONNECT is tried again although no node has changed its status.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// Time for which a CONNECT waits if the owner of its session is up but unreachable. The link to a node can end just
+/// before this node learns that the session has moved.
+const LINK_GRACE: Duration = Duration::from_secs(1);
 
 /// Finds sessions like [`ClusterSessionLocator`], but waits for a session that is expected back instead of failing. The
 /// caller limits the wait to the client's connect timeout.
@@ -30,14 +33,18 @@ impl SessionLocator for HoldingSessionLocator {
         Box::pin(async move {
             let (node, client_id) = (&self.0.0, request.client_id);
             let directory = node.directory();
+            let mut first_failure = None;
             loop {
                 let change = directory.members_changed();
+                let owner = directory.owner_of_client(client_id);
                 let located = self.0.locate(request).await;
-                let must_hold = located.is_err()
-                    && node.not_ready_reason().is_none()
-                    && directory.owner_of_client(client_id) != Some(node.id())
-                    && directory.is_expected_back(client_id);
-                if !must_hold {
+                if located.is_ok() || owner == Some(node.id()) || node.not_ready_reason().is_some()
+                {
+                    return located;
+                }
+                let failing_for = first_failure.get_or_insert_with(Instant::now).elapsed();
+                let may_be_changing = owner.is_some() && failing_for < LINK_GRACE;
+                if !may_be_changing && !directory.is_expected_back(client_id) {
                     return located;
                 }
                 let _ = timeout(RETRY_INTERVAL, change).await;
