@@ -48,8 +48,6 @@ pub async fn shut_down(mut broker: Broker, signals: &mut Signals) {
         };
         let mut deadline = deadline;
         if let (Some(prepared), Some(failover)) = (prepared, &broker.failover) {
-            // Moving the sessions marks this node as down, so other nodes would publish unfinished wills again.
-            admin.cluster.finish_wills().await;
             // The move closes the links of a failover instance, so its clients must get their DISCONNECT before.
             admin.router.set_moving(!broker.loaded.is_failover);
             admin.router.shut_down(reason, SHUTDOWN_REASON);
@@ -108,6 +106,8 @@ async fn drain_clean_sessions(admin: &Admin, drain_timeout: Duration) {
         let mut sessions = admin.router.list_sessions(usize::MAX);
         sessions.retain(|session| session.is_connected() && !session.is_persistent());
         drain::disconnect_gradually(&sessions, SHUTDOWN_REASON, drain_timeout / 2, || true).await;
+        // Their wills must be finished before the queues for other nodes close and this node is marked as down.
+        admin.cluster.finish_wills().await;
     }
 }
 
