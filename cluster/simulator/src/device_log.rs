@@ -96,25 +96,19 @@ impl DeviceLog {
     }
 
     /// Returns the violation for a connection that the broker has closed as taken over, although it is the newest
-    /// connection of its device. Returns `None` if the network has reordered it with the attempt before.
-    pub fn taken_over(&self, index: ConnectionIndex) -> Option<Violation> {
+    /// connection of its device.
+    pub fn taken_over(&self, index: ConnectionIndex) -> Violation {
         let (records, connection) = (&self.0, self.connection(index));
         let mut earlier = records.connections[..index].iter();
         let abandoned = earlier.rposition(|it| it.device == connection.device && !it.is_accepted);
-        let previous = records.connections[..index]
-            .iter()
-            .rfind(|it| it.device == connection.device);
-        if previous.is_some_and(Connection::may_be_overtaken) {
-            return None;
-        }
         let description = format!("{} was taken over", records.describe(index));
-        Some(match abandoned {
+        match abandoned {
             Some(abandoned) => ViolationKind::AbandonedAttemptTakeover.because(format!(
                 "{description}; the last attempt without CONNACK is {}",
                 records.describe(abandoned)
             )),
             None => ViolationKind::UnexpectedTakeover.because(description),
-        })
+        }
     }
 
     /// Checks the message with this number, which `node` retains on the status topic of a device.

@@ -46,8 +46,10 @@ impl ConnectingClient {
         deadline: Instant,
     ) -> Result<ConnectOutcome, Refusal> {
         let options = self.listener.options.load_full();
+        // A relayed client counts as connected when its stream arrives, because it may give up while CONNECT follows.
+        let relayed_at = self.is_relayed.then(|| self.worker.router.next_number());
         self.read().await?;
-        self.number = self.worker.router.next_number();
+        self.number = relayed_at.unwrap_or_else(|| self.worker.router.next_number());
         if let Some(hint) = detect_wrong_protocol(ExpectedProtocol::Mqtt, &self.input) {
             return Err(Refusal::silent(ReasonCode::ProtocolError, hint));
         }

@@ -63,7 +63,7 @@ pub(crate) struct Claims {
     requests: Mutex<ClaimRequests>,
     pub attaching: Arc<AttachingClients>,
     pub queued: QueuedClients,
-    /// Whether all nodes know the frames `Contested` and `Kept`.
+    /// Whether all nodes support cluster version 2, and therefore know the frames `Contested` and `Kept`.
     is_version_2: AtomicBool,
 }
 
@@ -98,7 +98,7 @@ impl Claims {
         self.is_version_2.store(version >= 2, Ordering::Relaxed);
     }
 
-    fn is_version_2(&self) -> bool {
+    pub fn is_version_2(&self) -> bool {
         self.is_version_2.load(Ordering::Relaxed)
     }
 

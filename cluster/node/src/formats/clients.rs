@@ -3,6 +3,7 @@ use std::time::Duration;
 use dunlin_auth::{Grant, GrantedRules, Permission};
 use dunlin_connection::PreAuthenticated;
 use dunlin_meta::{ClientHash, ClusterIdentity};
+use tokio::io::join;
 
 use super::id;
 use crate::clients::members::rendezvous_node;
@@ -48,9 +49,20 @@ async fn client_descriptions_match_version_1() {
         let (length, text) = written.split_at(4);
         assert_eq!(length, (text.len() as u32).to_be_bytes());
         assert_eq!(std::str::from_utf8(text), Ok(expected));
-        let read = read_description(&mut &written[..]).await.expect("a client");
+        let mut stream = join(&written[..], Vec::new());
+        let read = read_description(&mut stream).await.expect("a client");
+        assert!(stream.writer().is_empty());
         assert_eq!(format!("{read:?}"), format!("{client:?}"));
     }
+}
+
+#[tokio::test]
+async fn client_descriptions_of_version_2_are_confirmed() {
+    let text = r#"{"listener":"a","address":null,"username":null,"expires":null,"attributes":[],"rules":null,"data":null,"confirm":true}"#;
+    let written = [&(text.len() as u32).to_be_bytes(), text.as_bytes()].concat();
+    let mut stream = join(&written[..], Vec::new());
+    read_description(&mut stream).await.expect("a client");
+    assert_eq!(stream.writer(), &[1]);
 }
 
 /// Nodes of all releases must agree on the coordinator of a client ID and on the backup node of a

@@ -3,6 +3,10 @@
 //! The node that a client has connected to authenticates it and opens a stream to the node with the
 //! session. It sends a description of the client and then the client's bytes, starting with
 //! CONNECT.
+//!
+//! From cluster version 2, CONNECT is only sent after the other node has confirmed the description. That node orders the
+//! connection by the arrival of the description. So a client that has given up in the meantime, and has connected to
+//! another node, can't take the session from its newer connection.
 
 use std::future::Future;
 use std::io;
@@ -14,6 +18,7 @@ use std::time::Duration;
 use dunlin_auth::{Grant, GrantedRules, Permission};
 use dunlin_connection::{PreAuthenticated, SessionLocation, SessionLocator, SessionRequest};
 use dunlin_meta::NodeId;
+use dunlin_peer::LinkStream;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, join, split};
 use tokio::time::timeout;
@@ -24,8 +29,10 @@ use crate::node::Node;
 /// Maximum size of the description of a relayed client. It contains access rules granted by
 /// plugins, which can be long.
 const MAX_DESCRIPTION_BYTES: u32 = 1 << 20;
-/// Timeout for receiving the description of a relayed client from another node.
+/// Timeout for receiving the description of a relayed client from another node, or its confirmation.
 const DESCRIPTION_TIMEOUT: Duration = Duration::from_secs(5);
+/// Byte with which a node confirms the description of a relayed client.
+const CONFIRMATION: u8 = 1;
 
 /// Finds the node that has a client's session. If it is another node, opens a stream to it.
 pub struct ClusterSessionLocator(pub Arc<Node>);
@@ -50,13 +57,31 @@ impl SessionLocator for ClusterSessionLocator {
                     return Ok(SessionLocation::Local(claimed));
                 }
             };
-            let stream = open_relay(&self.0, node, client).await;
+            let stream = open_client_relay(&self.0, node, client).await;
             let (reader, writer) = split(stream.map_err(|error| {
                 format!("cannot reach node {node}, which has the client's session: {error}")
             })?);
             Ok(SessionLocation::Remote(Box::new(join(reader, writer))))
         })
     }
+}
+
+/// Opens a stream for a connecting client to the node that has its session, and waits until CONNECT may be sent.
+async fn open_client_relay(
+    node: &Node,
+    to: NodeId,
+    client: &PreAuthenticated,
+) -> io::Result<LinkStream> {
+    let mut stream = node.open_stream(to).await?;
+    let description = ClientDescription {
+        confirm: node.claims().is_version_2(),
+        ..ClientDescription::from_client(client)
+    };
+    description.write(&mut stream).await?;
+    if description.confirm {
+        timeout(DESCRIPTION_TIMEOUT, stream.read_u8()).await??;
+    }
+    Ok(stream)
 }
 
 /// Opens a stream to the node that has a client's session, and sends the client's description.
@@ -76,9 +101,9 @@ pub(crate) async fn send_description<S: AsyncWrite + Unpin>(
     mut stream: S,
     client: &PreAuthenticated,
 ) -> io::Result<S> {
-    let description = serde_json::to_vec(&ClientDescription::from_client(client))?;
-    stream.write_u32(description.len() as u32).await?;
-    stream.write_all(&description).await?;
+    ClientDescription::from_client(client)
+        .write(&mut stream)
+        .await?;
     Ok(stream)
 }
 
@@ -92,6 +117,9 @@ struct ClientDescription {
     attributes: Vec<(String, String)>,
     rules: Option<Vec<(u8, String)>>,
     data: Option<Vec<u8>>,
+    /// Whether the sender waits for [`CONFIRMATION`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    confirm: bool,
 }
 
 /// Permissions, indexed by their number in the [`ClientDescription`] that is sent to the node with the client's session.
@@ -122,7 +150,14 @@ impl ClientDescription {
             attributes: grant.attributes.clone(),
             rules,
             data: grant.data.as_ref().map(|data| data.to_vec()),
+            confirm: false,
         }
+    }
+
+    async fn write(&self, stream: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
+        let bytes = serde_json::to_vec(self)?;
+        stream.write_u32(bytes.len() as u32).await?;
+        stream.write_all(&bytes).await
     }
 
     fn into_client(self) -> Result<PreAuthenticated, String> {
@@ -151,9 +186,10 @@ impl ClientDescription {
     }
 }
 
-/// Reads the description of a relayed client from the start of another node's stream.
+/// Reads the description of a relayed client from the start of another node's stream, and confirms it if that node
+/// waits for this.
 pub(crate) async fn read_description(
-    stream: &mut (impl AsyncRead + Unpin),
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
 ) -> Result<PreAuthenticated, String> {
     let read = async {
         let length = stream.read_u32().await?;
@@ -162,7 +198,12 @@ pub(crate) async fn read_description(
         }
         let mut bytes = vec![0; length as usize];
         stream.read_exact(&mut bytes).await?;
-        Ok(serde_json::from_slice::<ClientDescription>(&bytes)?)
+        let description: ClientDescription = serde_json::from_slice(&bytes)?;
+        if description.confirm {
+            // If the client has given up, its connection ends at the first read.
+            let _ = stream.write_u8(CONFIRMATION).await;
+        }
+        Ok(description)
     };
     let description = timeout(DESCRIPTION_TIMEOUT, read)
         .await

@@ -1,7 +1,6 @@
 //! The recorded connections and messages of devices.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use dunlin_codec::Qos;
 
@@ -92,15 +91,6 @@ impl Connection {
             end: None,
             is_left_open: false,
         }
-    }
-
-    /// Returns whether this is an attempt whose relayed CONNECT may reach the session's node after the device's next
-    /// one, and before the end of its stream: the device gave up sooner than a frame travels between nodes.
-    pub fn may_be_overtaken(&self) -> bool {
-        /// Longest time that a frame needs in the slowest simulated network.
-        const MAX_LATENCY: Duration = Duration::from_millis(400);
-        let is_short = |end: End| end.at - self.opened_at < MAX_LATENCY;
-        self.is_persistent && !self.is_accepted && self.end.is_some_and(is_short)
     }
 }
 

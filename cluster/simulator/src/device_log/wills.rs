@@ -53,7 +53,6 @@ pub fn check(
             report(ViolationKind::WillTwice, "");
         }
         if let Some(online) = earlier_online(records, received, number)
-            && !connection.may_be_overtaken()
             && !will.may_be_late(received.times[online][0])
         {
             let kind = if connection.is_accepted {
@@ -74,9 +73,7 @@ pub fn check_retained(
     number: usize,
 ) -> Result<(), Violation> {
     let message = records.messages.get(number);
-    if message.is_none_or(|message| message.content != Content::Will)
-        || records.connection_of(number).may_be_overtaken()
-    {
+    if message.is_none_or(|message| message.content != Content::Will) {
         return Ok(());
     }
     let mut later = number..records.messages.len();

@@ -263,9 +263,7 @@ impl Device {
                 accepted: true,
             } => world.devices.acknowledged(number),
             ClientEvent::Disconnected(ReasonCode::SessionTakenOver) => {
-                if let Some(violation) = world.devices.taken_over(index) {
-                    world.violations.add(violation);
-                }
+                world.violations.add(world.devices.taken_over(index));
             }
             ClientEvent::Closed => drop(self.end(world, Ending::Closed)),
             _ => {}
