@@ -17,15 +17,19 @@ use dunlin_session::{Delivery, Identifiers, Message, MessageId, MessageParts, Se
 use dunlin_time::WallTime;
 use proptest::prelude::*;
 
-use crate::DiskStore;
+use crate::{DiskStore, Preload};
 
 fn open(files: &MemoryDisk) -> DiskStore {
+    open_preloaded(files, Preload::default())
+}
+
+fn open_preloaded(files: &MemoryDisk, preload: Preload) -> DiskStore {
     let options = Options {
         segment_bytes: 2048,
         low_space_bytes: 0,
         ..Options::default()
     };
-    DiskStore::open(Arc::new(files.clone()), options, &mut |_| ()).unwrap()
+    DiskStore::open_preloaded(Arc::new(files.clone()), options, preload, &mut |_| ()).unwrap()
 }
 
 fn commit(disk: &DiskStore) {
@@ -271,6 +275,39 @@ proptest! {
         }
         prop_assert_eq!(before.0.len(), after.0.len());
         prop_assert_eq!(before.1, after.1);
+    }
+
+    #[test]
+    fn a_preloaded_store_has_the_same_state_and_keeps_it(
+        events in prop::collection::vec((0u8..20, 0usize..8, 0usize..1000), 1..200),
+        followed in 0usize..200,
+    ) {
+        let compact = |disk: &DiskStore| {
+            commit(disk);
+            while disk.compact().unwrap() {
+                commit(disk);
+            }
+        };
+        let files = MemoryDisk::default();
+        let disk = open(&files);
+        let (mut broker, mut preload) = (Broker::default(), Preload::default());
+        let is_followed_to_the_end = followed >= events.len();
+        for (count, event) in events.into_iter().enumerate() {
+            record_event(&disk, &mut broker, event);
+            compact(&disk);
+            if count < followed && preload.advance(&files).is_err() {
+                preload = Preload::default();
+                preload.advance(&files).unwrap();
+            }
+        }
+        let before = snapshot(&disk);
+        drop(disk);
+        let disk = open_preloaded(&files, preload);
+        prop_assert!(!is_followed_to_the_end || disk.recovery_report().records == 0);
+        prop_assert_eq!(&snapshot(&disk), &before);
+        compact(&disk);
+        drop(disk);
+        prop_assert_eq!(snapshot(&open(&files)), before);
     }
 }
 
