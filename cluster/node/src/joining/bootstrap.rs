@@ -85,8 +85,14 @@ pub async fn join_or_bootstrap(
             break false;
         }
         if last_logged.is_none_or(|last_logged: Instant| last_logged.elapsed() > LOG_INTERVAL) {
-            last_logged = Some(Instant::now());
-            tracing::warn!(waiting_for = ?missing_seeds(&responses), "not in a cluster yet, refusing clients until the other nodes in cluster.join respond");
+            let waiting_for = missing_seeds(&responses);
+            let message = "not in a cluster yet, refusing clients until the other nodes in cluster.join respond";
+            // Nodes never start at exactly the same time, so the first message is no warning.
+            if last_logged.replace(Instant::now()).is_none() {
+                tracing::info!(?waiting_for, "{message}");
+            } else {
+                tracing::warn!(?waiting_for, "{message}");
+            }
         }
         sleep(RETRY_INTERVAL).await;
     };
