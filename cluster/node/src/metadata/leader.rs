@@ -171,13 +171,14 @@ fn removed(proposal: &Proposal) -> impl Iterator<Item = NodeId> {
     })
 }
 
-/// Raises the version of the metadata log that the cluster uses, once all members support a higher
-/// one.
+/// Raises the version of the metadata log that the cluster uses, once all members support a higher one. A single
+/// node keeps its version, so that a node of the previous release can join it.
 fn raise_version(state: &ClusterState, proposals: &mut Proposals) {
     let members = state.members();
     let newest = members.map(|member| member.node.versions.newest);
     if let Some(version) = newest.min()
         && version > state.version()
+        && state.members().nth(1).is_some()
         && proposals.can_propose()
     {
         proposals.push(Command::Version { version }, None);

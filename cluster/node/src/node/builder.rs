@@ -161,7 +161,9 @@ impl NodeBuilder {
         if is_bootstrap {
             consensus.bootstrap()?;
             consensus.run(&mut member)?;
-            let (cluster, first_node) = (self.new_cluster, self.info);
+            let (cluster, mut first_node) = (self.new_cluster, self.info);
+            // The cluster starts with the oldest version. The node declares its newer ones when it comes up.
+            first_node.versions.newest = first_node.versions.oldest;
             let bootstrap = Proposal::Bootstrap {
                 cluster,
                 first_node,
