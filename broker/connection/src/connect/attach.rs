@@ -3,18 +3,15 @@
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::task::{Context, Poll, Waker};
-use std::time::Duration;
 
 use dunlin_auth::{Decision, Grant, Principal};
 use dunlin_codec::ReasonCode;
 use dunlin_metrics::{Counter, Incident};
 use dunlin_net::Peer;
 use dunlin_router::{
-    AttachError, AttachRequest, Attached, CheckScope, ClientInfo, NODE_ISOLATED, Router,
-    ServiceState, Session,
+    AttachError, AttachRequest, Attached, CheckScope, ClientInfo, NODE_ISOLATED, Router, Session,
 };
 use dunlin_session::{AcceptOptions, Failure, Negotiated};
-use tokio::time::sleep;
 
 use crate::ConnectionLimits;
 use crate::client::Client;
@@ -56,8 +53,8 @@ impl ConnectingClient {
             will.topic = options.mount_point.add_prefix(&will.topic).into();
         }
         let worker = self.worker.clone();
-        // Bridges and other nodes retry by themselves, so their refusal would only fill the log.
-        if !limits.is_bridge && !wait_for_lease(&worker.router).await {
+        // Without a lease, the claim of the client ID may be outdated. Bridges and other nodes have no claim.
+        if !limits.is_bridge && !worker.router.may_serve(worker.router.now().monotonic) {
             let failure = Failure::new(ReasonCode::ServerUnavailable, NODE_ISOLATED);
             self.refuse(Refusal::new(&negotiated, failure)).await;
             return None;
@@ -228,17 +225,6 @@ impl ConnectingClient {
             admission: self.admission,
             worker,
         })
-    }
-}
-
-/// Returns whether this node may serve clients. Waits while that is unknown because its machine may have been suspended.
-async fn wait_for_lease(router: &Router) -> bool {
-    const CHECK_INTERVAL: Duration = Duration::from_millis(50);
-    loop {
-        match router.service_state(router.now().monotonic) {
-            ServiceState::Paused => sleep(CHECK_INTERVAL).await,
-            state => return state == ServiceState::Serving,
-        }
     }
 }
 

@@ -171,7 +171,8 @@ impl EndedConnection<'_> {
     fn may_be_late(&self, online_delivery: SimTime) -> bool {
         let mut outages = self.incidents.absences(self.end.at, online_delivery);
         outages.any(|outage| {
-            if outage.node == self.connection.owner {
+            // An attempt without CONNACK may have been relayed to any node.
+            if outage.node == self.connection.owner || !self.connection.is_accepted {
                 outage.kind == IncidentKind::Stopping
                     || self.end.may_have_published_by(outage.start)
             } else {
