@@ -173,7 +173,9 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let acl = directory.path().join("acl");
         let secret = "0123456789abcdef0123456789abcdef";
-        let toml = format!("access.acl_file = {acl:?}\ncluster.secret = {secret:?}\n");
+        let toml = format!(
+            "access.acl_file = {acl:?}\ncluster.secret = {secret:?}\ncluster.join = [\"one:7883\"]\n"
+        );
         let loaded = from_toml(&toml).expect("valid");
         assert!(!format!("{loaded:?}").contains(secret));
         let (mut copies, mut paths) = (FileCopies::default(), Vec::new());
