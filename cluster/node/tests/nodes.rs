@@ -73,6 +73,8 @@ impl Broker {
             software: "0.2.0".into(),
         };
         let node = Node::start(settings, &router, clock).unwrap();
+        // Drives the connections of the only worker to other nodes, as its thread does.
+        tokio::spawn(router.cluster().unwrap().attach_worker(0).unwrap());
         timeout(TIMEOUT, node.wait_until_ready())
             .await
             .unwrap()

@@ -4,8 +4,10 @@ use super::*;
 use crate::frames::decode;
 use crate::testing::{MockTransport, id as node};
 
+type TestNode = (Claims, Arc<MockTransport>);
+
 /// Delivers frames between the nodes until none are left.
-fn deliver(nodes: &[(Claims, Arc<MockTransport>)]) {
+fn deliver(nodes: &[TestNode]) {
     loop {
         let sent = nodes.iter().flat_map(|(claims, transport)| {
             let frames = transport.take().into_iter();
@@ -151,11 +153,7 @@ async fn a_claim_is_repeated_after_members_change() {
 }
 
 /// Returns three nodes of cluster version 2, a client ID whose coordinator is the third one, and the nodes' evictions.
-fn three_nodes() -> (
-    Vec<(Claims, Arc<MockTransport>)>,
-    String,
-    mpsc::UnboundedReceiver<Eviction>,
-) {
+fn three_nodes() -> (Vec<TestNode>, String, mpsc::UnboundedReceiver<Eviction>) {
     let members = LiveMembers {
         nodes: (1..4).map(node).collect(),
         id: 1,
@@ -176,10 +174,7 @@ fn three_nodes() -> (
 }
 
 /// Runs `work` while frames are delivered between the nodes.
-async fn with_network<T>(
-    nodes: &[(Claims, Arc<MockTransport>)],
-    work: impl Future<Output = T>,
-) -> T {
+async fn with_network<T>(nodes: &[TestNode], work: impl Future<Output = T>) -> T {
     let network = async {
         loop {
             deliver(nodes);
