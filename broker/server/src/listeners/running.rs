@@ -197,7 +197,7 @@ impl RunningListener {
     /// thread serves the connection.
     ///
     /// # Errors
-    /// A connection limit is reached, or the worker is overloaded.
+    /// A connection limit is reached, or the listener is closed.
     pub fn accept_forwarded(
         &self,
         accepted: AcceptedConnection,
@@ -214,8 +214,8 @@ impl RunningListener {
             pre_authenticated: Some(Box::new(pre_authenticated)),
         };
         let worker = self.connections.connections() as usize;
-        let offered = shared.workers.try_assign(worker, connection);
-        offered.map_err(|error| error.to_string())
+        shared.workers.assign_to(worker, connection);
+        Ok(())
     }
 
     /// Describes each socket of the listener.

@@ -12,6 +12,7 @@ use dunlin_metrics::Registry;
 use dunlin_router::{MemoryPressure, Router};
 use dunlin_time::Clock;
 use tokio::runtime::{Builder, LocalOptions};
+use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::process::allocator;
@@ -94,6 +95,17 @@ impl Workers {
 }
 
 impl Workers {
+    /// Assigns a connection to the worker thread with this number, modulo the number of worker threads. If that
+    /// thread's queue is full, a task waits for room. The connection's admission bounds the number of these tasks.
+    pub fn assign_to(&self, number: usize, connection: NewConnection) {
+        let sender = &self.senders[number % self.senders.len()];
+        // The other error occurs only at shutdown, and closes the connection.
+        if let Err(TrySendError::Full(connection)) = sender.try_send(connection) {
+            let sender = sender.clone();
+            tokio::spawn(async move { drop(sender.send(connection).await) });
+        }
+    }
+
     /// Assigns a connection to the worker thread with this number, modulo the number of worker threads.
     ///
     /// # Errors

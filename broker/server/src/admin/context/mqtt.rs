@@ -110,7 +110,7 @@ impl MqttEndpoint {
     /// Passes an upgraded HTTP connection to a worker thread, which serves MQTT on it.
     ///
     /// # Errors
-    /// A connection limit is reached, or the worker is overloaded.
+    /// A connection limit is reached.
     pub fn accept(&self, upgraded: Upgraded, address: SocketAddr) -> Result<(), String> {
         let parts = upgraded.downcast::<TokioIo<TcpStream>>();
         // This never fails, because the admin address accepts only TCP connections.
@@ -126,8 +126,8 @@ impl MqttEndpoint {
             pre_authenticated: None,
         };
         let worker = self.connections.connections() as usize;
-        let offered = self.workers.try_assign(worker, connection);
-        offered.map_err(|error| error.to_string())
+        self.workers.assign_to(worker, connection);
+        Ok(())
     }
 }
 
