@@ -26,6 +26,10 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Time for other nodes to confirm a published will. By then, it is in the queues for those that don't respond.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// Time for a published will to reach subscribers with QoS 0, which the client's next messages could otherwise overtake.
+/// Short, because the will is published again if this node fails in the meantime.
+const QOS_0_TIMEOUT: Duration = Duration::from_millis(500);
+
 #[derive(Clone)]
 struct WillPublisher {
     node: Arc<Node>,
@@ -112,14 +116,22 @@ impl WillPublisher {
         let mut dispatch = self.dispatch.borrow_mut();
         let publish = |it: &DueWill| dispatch.publish_cluster_will(&it.will, it.publisher);
         let commit = wills.iter().map(publish).max().unwrap_or_default();
-        let acks = dispatch.request_all_acks();
+        let acks = [dispatch.take_pending_acks(), dispatch.request_all_acks()];
         dispatch.flush();
         spawn_local(self.clone().finish(wills, commit, acks));
     }
 
     /// Removes published wills from their backup nodes, once they would survive a failure of this node.
-    async fn finish(self, wills: Vec<DueWill>, commit: Commit, acks: Option<Arc<PendingAcks>>) {
-        let confirmed = timeout(CONFIRMATION_TIMEOUT, wait_for_all(&acks)).await;
+    async fn finish(
+        self,
+        wills: Vec<DueWill>,
+        commit: Commit,
+        [above_qos_0, all]: [Option<Arc<PendingAcks>>; 2],
+    ) {
+        let (confirmed, _) = tokio::join!(
+            timeout(CONFIRMATION_TIMEOUT, wait_for_all(&above_qos_0)),
+            timeout(QOS_0_TIMEOUT, wait_for_all(&all))
+        );
         let commit = confirmed.map_or_else(|_| self.router.last_recorded(), |()| commit);
         self.router.wait_for_commit(commit).await;
         for will in wills.iter().filter(|it| self.node.wills().is_due(it.id)) {
