@@ -23,6 +23,7 @@ const AT_START: &[&str] = &[
     "cluster.advertise",
     "cluster.name",
     "cluster.zone",
+    "cluster.machine",
     "cluster.copies",
     "cluster.takeover",
     "cluster.join",
