@@ -56,9 +56,15 @@ fn acknowledged_messages_reach_a_node_without_disk_space() {
             subscriber.expect_message("a/will", &payload);
         }
     }
-    let said = cluster_command(&nodes[0], &["status"]);
-    for (node, is_short) in [("dunlin-0", false), ("dunlin-1", true), ("dunlin-2", true)] {
-        let trouble = format!("Problem: the disk of {node} is full");
-        assert_eq!(said.contains(&trouble), is_short, "{said}");
+    // Each node checks its disk and tells the others at its own pace.
+    let begin = Instant::now();
+    loop {
+        let said = cluster_command(&nodes[0], &["status"]);
+        let is_short = |node| said.contains(&format!("Problem: the disk of dunlin-{node} is full"));
+        if [0, 1, 2].map(is_short) == [false, true, true] {
+            break;
+        }
+        assert!(begin.elapsed() < Duration::from_secs(30), "{said}");
+        std::thread::sleep(Duration::from_millis(100));
     }
 }
