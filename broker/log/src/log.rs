@@ -86,7 +86,7 @@ impl Log {
     /// Like [`Log::open`], but skips the records that `cursor` has already replayed.
     ///
     /// # Errors
-    /// Those of [`Log::open`]. Also fails if the log no longer contains the position of the cursor.
+    /// Fails like [`Log::open`], and also if the log no longer contains the position of the cursor.
     pub fn open_after(
         disk: Arc<dyn Disk>,
         options: Options,

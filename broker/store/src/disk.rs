@@ -64,7 +64,7 @@ impl DiskStore {
     /// doesn't continue where `preload` ends.
     ///
     /// # Errors
-    /// Those of [`DiskStore::open`].
+    /// Fails like [`DiskStore::open`].
     pub fn open_preloaded(
         storage: Arc<dyn Disk>,
         options: Options,
