@@ -86,10 +86,10 @@ impl Queues {
     /// Wakes worker `to` to read its mailboxes, unless it was already woken since its last poll.
     pub fn wake(&self, to: u16) {
         let receiver = &self.receivers[to as usize];
-        if !receiver.is_woken.swap(true, Ordering::AcqRel)
-            && let Some(waker) = receiver.waker.lock().take()
-        {
-            waker.wake();
+        if !receiver.is_woken.swap(true, Ordering::AcqRel) {
+            // The lock is released first, because the woken worker may preempt this thread and would spin on it.
+            let waker = receiver.waker.lock().take();
+            waker.into_iter().for_each(Waker::wake);
         }
     }
 
