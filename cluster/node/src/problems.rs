@@ -131,7 +131,9 @@ fn rounded(time: Duration) -> String {
 
 fn paths(state: &ClusterState, peers: &[PeerStatus]) -> Vec<ClusterProblem> {
     let problem = |peer: &PeerStatus| {
-        let bytes = peer.path_mtu.filter(|bytes| *bytes < MIN_PATH_MTU)?;
+        let bytes = peer
+            .path_mtu
+            .filter(|bytes| peer.drops_larger_packets && *bytes < MIN_PATH_MTU)?;
         let name = &state.member(peer.node).ok()?.node.name;
         Some(ClusterProblem {
             kind: ClusterProblemKind::Path,

@@ -12,6 +12,7 @@ mod frame_io;
 pub(crate) mod hello;
 pub(crate) mod link_connection;
 pub(crate) mod local;
+mod mtu_search;
 mod outbox;
 pub(crate) mod path_tasks;
 mod paths;

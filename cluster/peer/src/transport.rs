@@ -187,9 +187,12 @@ pub struct PeerStatus {
     pub packets_lost: u64,
     /// Round-trip time to the peer. `None` if there is no link.
     pub round_trip: Option<Duration>,
-    /// Largest UDP payload in bytes that the network delivers to the peer. `None` if there is no link. Links need at
+    /// Largest UDP payload in bytes that is currently sent to the peer. `None` if there is no link. Links need at
     /// least 1,200 bytes.
     pub path_mtu: Option<u16>,
+    /// Whether many probes above `path_mtu` were lost. If not, a small `path_mtu` only means that the link is new or has
+    /// recently lost packets.
+    pub drops_larger_packets: bool,
 }
 
 /// Traffic with a peer on one [`Channel`].

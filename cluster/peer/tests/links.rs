@@ -230,6 +230,34 @@ fn a_link_survives_a_smaller_path_mtu() {
 }
 
 #[test]
+fn only_lost_probes_show_that_large_packets_are_dropped() {
+    let cluster = Cluster::new(1);
+    for (largest, is_limited) in [(usize::MAX, false), (1_290, true), (1_250, true)] {
+        let (a, b) = (cluster.node(1), cluster.node(2));
+        let path = LossyPath::to(&b);
+        path.max_packet_bytes.store(largest, Relaxed);
+        a.quic.set_peer(b.id, vec![path.address.clone()]);
+        b.quic.set_peer(a.id, vec![]);
+        a.wait_connected();
+        b.wait_connected();
+        let begin = Instant::now();
+        loop {
+            let status = a.status(b.id);
+            assert!(is_limited || !status.drops_larger_packets, "{status:?}");
+            if status.drops_larger_packets || status.path_mtu > Some(6_000) {
+                assert_eq!(status.path_mtu < Some(1_300), is_limited, "{status:?}");
+                break;
+            }
+            assert!(begin.elapsed() < STEP_TIMEOUT, "{status:?}");
+            // A probe counts as lost when later packets are acknowledged.
+            let frame = Bytes::from_static(b"heartbeat");
+            a.quic.send(b.id, Channel::Control, 0, frame).expect("room");
+            b.next_frame();
+        }
+    }
+}
+
+#[test]
 fn nodes_of_another_cluster_are_refused() {
     let (ours, theirs) = (Cluster::new(1), Cluster::new(2));
     let (a, b) = (ours.node(1), theirs.node(2));

@@ -16,6 +16,7 @@ use crate::endpoints::connection::{
 };
 use crate::link::frame_io::ReceivedCounts;
 use crate::link::link_connection::LinkConnection;
+use crate::link::mtu_search::MtuSearch;
 use crate::link::outbox::Outbox;
 use crate::link::paths::PeerPaths;
 use crate::transport::{Channel, ChannelCounts, PeerStatus};
@@ -75,6 +76,8 @@ pub(crate) struct LinkState {
     pub disconnected_since: Option<Instant>,
     /// Number of packets sent and lost on earlier links to the peer, without the current one.
     pub packets: PacketCounts,
+    /// Path MTU discovery on the control connection of the current link.
+    mtu_search: MtuSearch,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -168,6 +171,7 @@ impl Peer {
         progress.software.clone_from(&control.hello.software);
         progress.clock_ahead_ms = control.clock_ahead_ms;
         progress.connections = Some(connections.to_vec());
+        progress.mtu_search = MtuSearch::default();
         progress.links += 1;
         progress.last_error = None;
         progress.logged_errors.clear();
@@ -202,11 +206,12 @@ impl Peer {
             counts.frames_received += received.frames.load(Relaxed);
             counts.bytes_received += received.bytes.load(Relaxed);
         }
-        let progress = self.link_state.lock();
+        let progress = &mut *self.link_state.lock();
         let connections = progress.connections.as_deref().unwrap_or_default();
         let mut packets = progress.packets;
         packets.add(connections);
         let control = connections.get(usize::from(CONTROL));
+        let path = control.map(|control| control.stats().path);
         PeerStatus {
             node: self.node,
             address: control.map(Connection::remote_address),
@@ -220,7 +225,8 @@ impl Peer {
             packets_sent: packets.sent + paths.packets_sent,
             packets_lost: packets.lost + paths.packets_lost,
             round_trip: control.map(Connection::rtt),
-            path_mtu: control.map(|control| control.stats().path.current_mtu),
+            path_mtu: path.map(|path| path.current_mtu),
+            drops_larger_packets: path.is_some_and(|it| progress.mtu_search.has_found_limit(&it)),
         }
     }
 }

@@ -1,0 +1,46 @@
+//! Tells a network that drops large packets from a connection that only uses small packets for the moment.
+//!
+//! A connection starts with 1,200 bytes, and returns to this size for a minute after several bursts of lost packets,
+//! for example because the peer was paused. Only the lost probes of path MTU discovery show that the size is the cause.
+
+use quinn::PathStats;
+
+/// Number of lost probes with which the binary search between 1,200 and 6,500 bytes ends below 1,300 bytes: three probes
+/// for each of six sizes.
+const MIN_LOST_PROBES: u64 = 3 * 6;
+
+/// State of path MTU discovery on one connection.
+#[derive(Default)]
+pub(crate) struct MtuSearch {
+    /// Number of times that the connection has returned to the smallest packet size.
+    black_holes: u64,
+    /// Number of probes that were lost before the connection last returned to the smallest packet size.
+    earlier_lost_probes: u64,
+}
+
+impl MtuSearch {
+    /// Returns whether probes have shown that packets above the current size don't arrive.
+    pub fn has_found_limit(&mut self, path: &PathStats) -> bool {
+        if self.black_holes != path.black_holes_detected {
+            self.black_holes = path.black_holes_detected;
+            self.earlier_lost_probes = path.lost_plpmtud_probes;
+        }
+        path.lost_plpmtud_probes >= self.earlier_lost_probes + MIN_LOST_PROBES
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lost_packets_only_count_after_a_new_search() {
+        let (mut search, mut path) = (MtuSearch::default(), PathStats::default());
+        assert!(!search.has_found_limit(&path));
+        path.lost_plpmtud_probes = 100;
+        path.black_holes_detected = 1;
+        assert!(!search.has_found_limit(&path));
+        path.lost_plpmtud_probes += MIN_LOST_PROBES;
+        assert!(search.has_found_limit(&path));
+    }
+}
