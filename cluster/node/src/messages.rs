@@ -1,6 +1,7 @@
 //! Delivery of messages between nodes, and queues for nodes that are unreachable.
 
 pub(crate) mod barriers;
+mod confirmations;
 pub(crate) mod forwarder;
 pub(crate) mod groups;
 pub(crate) mod incoming;
@@ -15,4 +16,5 @@ pub(crate) mod reroute;
 pub(crate) mod retained;
 pub(crate) mod routes;
 pub(crate) mod routing_table;
+mod sparse_publishers;
 mod split_lane;

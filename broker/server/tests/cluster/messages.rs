@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use dunlin_codec::{Connect, Properties, Qos, SubscriptionOptions, Version, Will};
+use dunlin_codec::{
+    Connect, Packet, PacketId, Properties, Publish, Qos, SubscriptionOptions, Version, Will,
+};
 use rustix::process::Signal;
 
 use crate::nodes::{three_nodes, three_nodes_with};
@@ -31,6 +33,29 @@ fn a_message_reaches_subscribers_at_every_node() {
     publisher.publish_retained("kept", b"value", Qos::AtLeastOnce);
     late.subscribe("kept", Qos::AtLeastOnce);
     late.expect_message("kept", b"value");
+}
+
+#[test]
+fn publishers_that_share_confirmations_are_all_acknowledged() {
+    let nodes = three_nodes();
+    let mut subscriber = nodes[1].client("subscriber");
+    subscriber.subscribe("t", Qos::AtLeastOnce);
+    let connect = |number| nodes[0].client(&format!("publisher {number}"));
+    let mut publishers: Vec<_> = (0..200).map(connect).collect();
+    for (number, publisher) in (0..).zip(&mut publishers) {
+        publisher.send(&Packet::Publish(Publish {
+            topic: "t",
+            payload: &[number],
+            qos: Qos::AtLeastOnce,
+            packet_id: PacketId::new(1),
+            ..Publish::default()
+        }));
+        // The next message is sent after this one has arrived, so that each has its own batch.
+        subscriber.expect_message("t", &[number]);
+    }
+    for publisher in &mut publishers {
+        assert_eq!(publisher.receive().puback().0, 1);
+    }
 }
 
 #[test]

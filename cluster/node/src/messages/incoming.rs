@@ -1,24 +1,28 @@
-//! Delivery of messages from other nodes to local sessions, and confirmations.
+//! Delivery of messages from other nodes to local sessions.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dunlin_codec::Qos;
 use dunlin_meta::wire::{DecodeError, Reader};
 use dunlin_meta::{Epoch, NodeId};
 use dunlin_peer::{Channel, ReturnPath, Transport};
-use dunlin_router::ports::{Commit, Forwarder as _, PendingAcks, ShareOutcome};
+use dunlin_router::ports::{Commit, Forwarder as _, ShareOutcome};
 use dunlin_router::{Dispatch, Origin, Publication, Router};
 use dunlin_session::{Message, MessageParts};
 use dunlin_time::Monotonic;
 use dunlin_topic::TopicName;
 use parking_lot::Mutex;
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tokio::time::Instant;
 
-use crate::frames::messages::{BatchHeader, encode_busy, encode_confirmed, read_message};
+use crate::frames::messages::{BatchHeader, encode_busy, read_message};
+use crate::messages::confirmations::{PendingConfirmation, confirm};
 use crate::messages::forwarder::Forwarder;
 use crate::messages::link::PEER_THREAD;
 use crate::messages::routing_table::RoutingTable;
+use crate::messages::sparse_publishers::SparsePublishers;
 
 /// Delivers batches of messages from other nodes. Each thread that runs message paths has its own
 /// instance, and one more handles the batches on the shared connections.
@@ -29,42 +33,29 @@ pub(crate) struct Incoming {
     transport: Arc<dyn Transport>,
     // Locked while a batch of messages is delivered. Frames from one node arrive on one thread, so
     // they are handled in order.
-    state: Mutex<DeliveryState>,
+    state: Mutex<(DeliveryState, Lanes)>,
     /// Channels for confirmations to other nodes. The second one is for messages that were
     /// forwarded more than once.
     confirmations: [UnboundedSender<PendingConfirmation>; 2],
 }
 
+/// State of each lane of each other node. A lane is an ordered sequence of batches.
+type Lanes = HashMap<(NodeId, u16), ReceivingLane>;
+
+#[derive(Default)]
+struct ReceivingLane {
+    /// Epoch and number of the last batch with a number.
+    last: (Epoch, u64),
+    publishers: SparsePublishers,
+}
+
 struct DeliveryState {
     dispatch: Dispatch,
-    /// Epoch and number of the last batch with a number that was received from each node and lane.
-    /// A lane is an ordered sequence of batches.
-    last: HashMap<(NodeId, u16), (Epoch, u64)>,
     scratch: Vec<u8>,
     latencies: Latencies,
     /// Forwards messages to other nodes if a shared subscription has no available member on this
     /// node.
     forwarder: Forwarder,
-}
-
-/// Confirmation of a batch from another node. Waits until this node has stored the messages, and
-/// until further nodes have confirmed those that were forwarded to them.
-struct PendingConfirmation {
-    commit: Commit,
-    acks: Option<Arc<PendingAcks>>,
-    /// Message path on which the batch arrived, if any.
-    reply: Option<Arc<dyn ReturnPath>>,
-    to: NodeId,
-    epoch: Epoch,
-    thread: u16,
-    number: u64,
-}
-
-impl PendingConfirmation {
-    fn is_durable(&self, router: &Router) -> bool {
-        let mut acks = self.acks.iter();
-        self.commit <= router.last_committed() && acks.all(|it| it.is_complete())
-    }
 }
 
 impl Incoming {
@@ -80,18 +71,18 @@ impl Incoming {
         let (confirmations, pending) = unbounded_channel();
         let (forwarded_confirmations, pending_forwarded) = unbounded_channel();
         let counters = router.metrics().register_thread();
+        let state = DeliveryState {
+            // Workers use the mailboxes of the threads without connections too. With one mailbox
+            // for each session, a confirmed message stays ahead of later ones on other paths.
+            dispatch: router.dispatch_for_peers(counters),
+            scratch: Vec::new(),
+            latencies: Latencies::default(),
+            forwarder,
+        };
         let incoming = Incoming {
             me,
             router: router.clone(),
-            state: Mutex::new(DeliveryState {
-                // Workers use the mailboxes of the threads without connections too. With one mailbox
-                // for each session, a confirmed message stays ahead of later ones on other paths.
-                dispatch: router.dispatch_for_peers(counters),
-                last: HashMap::new(),
-                scratch: Vec::new(),
-                latencies: Latencies::default(),
-                forwarder,
-            }),
+            state: Mutex::new((state, Lanes::new())),
             transport: transport.clone(),
             routing,
             confirmations: [confirmations, forwarded_confirmations],
@@ -126,13 +117,15 @@ impl Incoming {
         if header.receiver_epoch < self.routing.links.own_epoch() {
             return Ok(());
         }
-        let mut state = self.state.lock();
-        let seen = state.last.entry((from, header.thread)).or_default();
-        let is_new = header.number == 0 || (header.epoch, header.number) > *seen;
+        let (state, lanes) = &mut *self.state.lock();
+        let lane = lanes.entry((from, header.thread)).or_default();
+        let is_new = header.number == 0 || (header.epoch, header.number) > lane.last;
         if is_new && header.number > 0 {
-            *seen = (header.epoch, header.number);
+            lane.last = (header.epoch, header.number);
         }
         let mut commit = Commit::default();
+        // Whether the confirmation may wait for later batches. An empty or repeated batch asks for a confirmation.
+        let mut may_wait = is_new && header.number > 0 && reply.is_some() && !messages.is_empty();
         if is_new {
             let (now, us) = self.routing.clock.now_us();
             let latency = match reply {
@@ -140,19 +133,25 @@ impl Incoming {
                 None => state.latencies.of(from, now.monotonic, &*self.transport),
             };
             let now = now.wall;
+            may_wait = may_wait && lane.publishers.add_batch(us);
             state
                 .dispatch
                 .counters()
                 .begin_turn(us.saturating_sub(latency));
             while !messages.is_empty() {
                 let (message, envelope) = read_message(&mut messages, now)?;
+                // If this node fails, the sender passes unconfirmed messages of shared subscriptions to other members.
+                may_wait = may_wait
+                    && message.qos == Qos::AtLeastOnce
+                    && envelope.shared.is_none()
+                    && lane.publishers.add_message(message.publisher);
                 let message_commit = match envelope.shared {
                     None => {
                         let recipients = envelope.recipients;
                         state.publish(message, envelope.stamp, Origin::Forwarded { recipients })?
                     }
                     Some((subscription, tries)) => {
-                        self.share(&mut state, from, message, subscription, tries)
+                        self.share(state, from, message, subscription, tries)
                     }
                 };
                 commit = commit.max(message_commit);
@@ -163,6 +162,8 @@ impl Incoming {
         let was_forwarded = header.thread / 2 == PEER_THREAD;
         let acks = state.forwarder.take_pending_acks();
         if header.number > 0 {
+            // Stored messages already share their commit, and the sender would queue them again if this node failed.
+            may_wait &= commit == Commit::default();
             // Confirmations must be sent in the order of the batches, because each also confirms
             // all earlier batches.
             let _ = self.confirmations[usize::from(was_forwarded)].send(PendingConfirmation {
@@ -173,6 +174,7 @@ impl Incoming {
                 epoch: header.epoch,
                 thread: header.thread,
                 number: header.number,
+                delayed_since: may_wait.then(Instant::now),
             });
         }
         Ok(())
@@ -277,54 +279,5 @@ impl DeliveryState {
             }
         };
         Ok(self.dispatch.publish_message(&message_copy, origin).commit)
-    }
-}
-
-/// Confirms batches of other nodes once their messages are as durable as those of local publishers.
-async fn confirm(
-    router: Arc<Router>,
-    transport: Arc<dyn Transport>,
-    mut pending: UnboundedReceiver<PendingConfirmation>,
-) {
-    /// Maximum number of message batches that are confirmed together.
-    const MAX_CONFIRMED_BATCHES: usize = 256;
-    let send = |durable: &mut Vec<PendingConfirmation>| {
-        for PendingConfirmation {
-            to,
-            epoch,
-            thread,
-            number,
-            reply,
-            ..
-        } in durable.drain(..)
-        {
-            let frame = encode_confirmed(epoch, thread, number);
-            // If the confirmation is lost, the sender repeats the batch or its header later, and
-            // the batch is confirmed again.
-            let _ = match reply {
-                Some(path) => path.send(frame.into()),
-                None => transport.send(to, Channel::Messages, 1, frame.into()),
-            };
-        }
-    };
-    let (mut batches, mut durable) = (Vec::new(), Vec::<PendingConfirmation>::new());
-    while pending.recv_many(&mut batches, MAX_CONFIRMED_BATCHES).await > 0 {
-        for confirmation in batches.drain(..) {
-            if !confirmation.is_durable(&router) {
-                send(&mut durable);
-                router.wait_for_commit(confirmation.commit).await;
-                if let Some(acks) = &confirmation.acks {
-                    acks.wait().await;
-                }
-            }
-            // Only the newest batch of each lane (an ordered sequence of batches) is confirmed,
-            // because this also confirms all earlier batches of the lane.
-            durable.retain(|it| {
-                (it.to, it.epoch, it.thread)
-                    != (confirmation.to, confirmation.epoch, confirmation.thread)
-            });
-            durable.push(confirmation);
-        }
-        send(&mut durable);
     }
 }

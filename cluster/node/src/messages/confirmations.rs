@@ -1,0 +1,163 @@
+//! Confirmations of the batches that other nodes have sent.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dunlin_meta::{Epoch, NodeId};
+use dunlin_peer::{Channel, ReturnPath, Transport};
+use dunlin_router::Router;
+use dunlin_router::ports::{Commit, PendingAcks};
+use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::time::{Instant, timeout_at};
+
+use crate::frames::messages::encode_confirmed;
+
+/// Maximum number of message batches that are confirmed together.
+const MAX_CONFIRMED_BATCHES: usize = 256;
+/// Time after which a delayed confirmation is sent when the next batch arrives, which needs no additional wake-up.
+const MIN_DELAY: Duration = Duration::from_millis(3);
+/// Time after which a delayed confirmation is sent even if no batch arrives.
+const MAX_DELAY: Duration = Duration::from_millis(5);
+
+/// Confirmation of a batch from another node. Waits until this node has stored the messages, and
+/// until further nodes have confirmed those that were forwarded to them.
+pub(super) struct PendingConfirmation {
+    pub commit: Commit,
+    pub acks: Option<Arc<PendingAcks>>,
+    /// Message path on which the batch arrived, if any.
+    pub reply: Option<Arc<dyn ReturnPath>>,
+    pub to: NodeId,
+    pub epoch: Epoch,
+    pub thread: u16,
+    pub number: u64,
+    /// Arrival of the oldest batch that this confirmation covers, if it may wait for later batches of its lane.
+    pub delayed_since: Option<Instant>,
+}
+
+impl PendingConfirmation {
+    fn is_durable(&self, router: &Router) -> bool {
+        let mut acks = self.acks.iter();
+        self.commit <= router.last_committed() && acks.all(|it| it.is_complete())
+    }
+
+    fn send(self, transport: &dyn Transport) {
+        let frame = encode_confirmed(self.epoch, self.thread, self.number).into();
+        // If the confirmation is lost, the sender repeats the batch or its header later, and
+        // the batch is confirmed again.
+        let _ = match self.reply {
+            Some(path) => path.send(frame),
+            None => transport.send(self.to, Channel::Messages, 1, frame),
+        };
+    }
+}
+
+/// Confirms batches of other nodes once their messages are as durable as those of local publishers.
+pub(super) async fn confirm(
+    router: Arc<Router>,
+    transport: Arc<dyn Transport>,
+    mut pending: UnboundedReceiver<PendingConfirmation>,
+) {
+    let send = |confirmation: PendingConfirmation| confirmation.send(&*transport);
+    let (mut batches, mut durable) = (Vec::new(), DurableBatches::default());
+    loop {
+        let receive = pending.recv_many(&mut batches, MAX_CONFIRMED_BATCHES);
+        let received = match durable.deadline() {
+            Some(deadline) => timeout_at(deadline, receive).await.ok(),
+            None => Some(receive.await),
+        };
+        if received == Some(0) {
+            return durable.take_all().for_each(send);
+        }
+        for confirmation in batches.drain(..) {
+            if !confirmation.is_durable(&router) {
+                durable.take_all().for_each(send);
+                router.wait_for_commit(confirmation.commit).await;
+                if let Some(acks) = &confirmation.acks {
+                    acks.wait().await;
+                }
+            }
+            durable.add(confirmation);
+        }
+        durable.take_due(Instant::now()).for_each(send);
+    }
+}
+
+/// Unsent confirmations of durable batches. Only the newest batch of each lane (an ordered sequence of batches) is
+/// confirmed, because this also confirms all earlier batches of the lane.
+#[derive(Default)]
+struct DurableBatches(Vec<PendingConfirmation>);
+
+impl DurableBatches {
+    fn add(&mut self, mut newest: PendingConfirmation) {
+        let lane = |it: &PendingConfirmation| (it.to, it.epoch, it.thread);
+        if let Some(index) = self.0.iter().position(|it| lane(it) == lane(&newest)) {
+            // `None` is less than any time, so the result only waits if both confirmations may wait.
+            newest.delayed_since = newest.delayed_since.min(self.0.remove(index).delayed_since);
+        }
+        self.0.push(newest);
+    }
+
+    /// Returns when the first delayed confirmation must be sent.
+    fn deadline(&self) -> Option<Instant> {
+        let oldest = self.0.iter().filter_map(|it| it.delayed_since).min();
+        oldest.map(|since| since + MAX_DELAY)
+    }
+
+    fn take_due(&mut self, now: Instant) -> impl Iterator<Item = PendingConfirmation> {
+        self.0.extract_if(.., move |it| {
+            it.delayed_since
+                .is_none_or(|since| since + MIN_DELAY <= now)
+        })
+    }
+
+    fn take_all(&mut self) -> impl Iterator<Item = PendingConfirmation> {
+        self.0.drain(..)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn batch(thread: u16, number: u64, delayed_since: Option<Instant>) -> PendingConfirmation {
+        PendingConfirmation {
+            commit: Commit::default(),
+            acks: None,
+            reply: None,
+            to: NodeId(1.try_into().expect("not 0")),
+            epoch: Epoch(1),
+            thread,
+            number,
+            delayed_since,
+        }
+    }
+
+    fn due(durable: &mut DurableBatches, now: Instant) -> Vec<(u16, u64)> {
+        let due = durable.take_due(now);
+        due.map(|it| (it.thread, it.number)).collect()
+    }
+
+    #[test]
+    fn later_batches_do_not_extend_the_delay() {
+        let (mut durable, start) = (DurableBatches::default(), Instant::now());
+        for number in 0..3 {
+            let now = start + MIN_DELAY / 3 * number;
+            durable.add(batch(2, number.into(), Some(now)));
+            assert_eq!(due(&mut durable, now), []);
+            assert_eq!(durable.deadline(), Some(start + MAX_DELAY));
+        }
+        assert_eq!(due(&mut durable, start + MIN_DELAY), [(2, 2)]);
+        assert_eq!(durable.deadline(), None);
+    }
+
+    #[test]
+    fn an_urgent_batch_ends_the_delay_of_its_lane() {
+        let (mut durable, now) = (DurableBatches::default(), Instant::now());
+        durable.add(batch(2, 1, Some(now)));
+        durable.add(batch(4, 1, Some(now)));
+        durable.add(batch(2, 2, None));
+        durable.add(batch(2, 3, Some(now)));
+        assert_eq!(due(&mut durable, now), [(2, 3)]);
+        assert_eq!(due(&mut durable, now + MAX_DELAY), [(4, 1)]);
+    }
+}

@@ -1,0 +1,97 @@
+//! Decides which batches of another node can share a confirmation with later batches.
+//!
+//! Each confirmation wakes a worker of the other node. A device that publishes a few times per second doesn't need its
+//! PUBACK at once, but a client that waits for each PUBACK before it publishes again does.
+
+use std::collections::HashSet;
+
+use dunlin_session::SessionId;
+
+/// Mean time between the batches of a lane in microseconds, above which too few batches would share a confirmation.
+const MAX_MEAN_GAP_US: u64 = 2_000;
+/// Longest time between two batches in microseconds that counts for the mean, so that the mean adapts quickly.
+const MAX_COUNTED_GAP_US: u64 = 8 * MAX_MEAN_GAP_US;
+/// Minimum time in microseconds for which a publisher is remembered.
+const PERIOD_US: u64 = 100_000;
+/// Maximum number of publishers that are remembered per period. Further publishers don't count as sparse.
+const MAX_PUBLISHERS: usize = 1_024;
+
+/// Rate of the batches in one lane of another node, and the lane's recent publishers.
+pub(super) struct SparsePublishers {
+    last_batch_us: u64,
+    mean_gap_us: u64,
+    period_start_us: u64,
+    current: HashSet<SessionId>,
+    previous: HashSet<SessionId>,
+}
+
+impl Default for SparsePublishers {
+    fn default() -> Self {
+        SparsePublishers {
+            last_batch_us: 0,
+            mean_gap_us: MAX_COUNTED_GAP_US,
+            period_start_us: 0,
+            current: HashSet::new(),
+            previous: HashSet::new(),
+        }
+    }
+}
+
+impl SparsePublishers {
+    /// Counts a batch that needs a confirmation. Returns whether the next batches will probably follow soon.
+    pub fn add_batch(&mut self, now_us: u64) -> bool {
+        let gap_us = now_us.saturating_sub(self.last_batch_us);
+        self.last_batch_us = now_us;
+        self.mean_gap_us = (7 * self.mean_gap_us + gap_us.min(MAX_COUNTED_GAP_US)) / 8;
+        if now_us >= self.period_start_us + PERIOD_US {
+            self.period_start_us = now_us;
+            std::mem::swap(&mut self.current, &mut self.previous);
+            self.current.clear();
+        }
+        self.mean_gap_us <= MAX_MEAN_GAP_US
+    }
+
+    /// Records a message of the last batch. Returns whether its publisher is sparse, which is true at most once in
+    /// 100 ms.
+    pub fn add_message(&mut self, publisher: SessionId) -> bool {
+        self.current.len() < MAX_PUBLISHERS
+            && self.current.insert(publisher)
+            && !self.previous.contains(&publisher)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the number of batches whose confirmation may wait. The publishers take turns with one message each.
+    fn count_sparse(batches: u64, gap_us: u64, publishers: u64) -> usize {
+        let mut lane = SparsePublishers::default();
+        let may_wait = |number: &u64| {
+            lane.add_batch(number * gap_us)
+                && lane.add_message(SessionId::from_u64(number % publishers))
+        };
+        (0..batches).filter(may_wait).count()
+    }
+
+    #[test]
+    fn many_slow_publishers_share_confirmations() {
+        assert!(count_sparse(5_000, 1_000, 500) > 4_950);
+    }
+
+    #[test]
+    fn a_quiet_lane_is_confirmed_at_once() {
+        assert_eq!(count_sparse(5_000, 3_000, 500), 0);
+    }
+
+    #[test]
+    fn a_frequent_publisher_waits_only_once() {
+        assert_eq!(count_sparse(5_000, 200, 1), 1);
+        assert_eq!(count_sparse(5_000, 1_000, 90), 90);
+    }
+
+    #[test]
+    fn publishers_that_cannot_be_remembered_do_not_wait() {
+        assert_eq!(count_sparse(9_000, 10, 3_000), MAX_PUBLISHERS);
+    }
+}
