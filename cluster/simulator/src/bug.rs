@@ -79,6 +79,14 @@ pub enum Bug {
     CloseNotNoticed,
     /// The system clock doesn't jump when a suspended machine is resumed, so no clock shows that time has passed.
     SystemClockStops,
+    /// Other nodes don't learn that the disk of a node is full, so they report the node as healthy.
+    FullDiskNotReported,
+    /// A node doesn't notice that its disk is full, so it acknowledges messages until a write fails.
+    DiskReserveIgnored,
+    /// Nodes refuse a client at once if the node with its session has stopped on purpose.
+    ConnectNotHeld,
+    /// A node exits at a planned stop without marking itself as down, so other nodes treat the stop as a crash.
+    StopNotAnnounced,
 }
 
 /// Result of applying a bug to a frame that a node sends.
@@ -89,11 +97,14 @@ pub enum TamperedFrame {
     WithReply(Bytes, Bytes),
     /// No frame is sent, but the sender receives this reply, as if the other node had sent it.
     ReplyOnly(Bytes),
+    /// No frame is sent.
+    Dropped,
 }
 
 /// Types of the frames between nodes that injected bugs change. The type is the first byte of a frame.
 const APPLIED: u8 = 3;
 const RENEWED: u8 = 5;
+const CONDITION: u8 = 40;
 const CHUNK: u8 = 1;
 const BATCH: u8 = 1;
 const CONFIRMED: u8 = 2;
@@ -109,7 +120,7 @@ const INSIST: u8 = 33;
 const KEPT: u8 = 34;
 
 impl Bug {
-    pub const ALL: [Bug; 35] = [
+    pub const ALL: [Bug; 39] = [
         Bug::VotesNotSynced,
         Bug::MessagesNotSynced,
         Bug::DirectoryNotSynced,
@@ -145,6 +156,10 @@ impl Bug {
         Bug::DisconnectKeepsWill,
         Bug::CloseNotNoticed,
         Bug::SystemClockStops,
+        Bug::FullDiskNotReported,
+        Bug::DiskReserveIgnored,
+        Bug::ConnectNotHeld,
+        Bug::StopNotAnnounced,
     ];
 
     /// Applies the bug to a frame that one node sends to another.
@@ -168,6 +183,7 @@ impl Bug {
             (Bug::NoBarrier, Channel::Control, APPLIED) => {
                 TamperedFrame::Frame(with(APPLIED, &[number() + 1_000_000], &[]))
             }
+            (Bug::FullDiskNotReported, Channel::Control, CONDITION) => TamperedFrame::Dropped,
             (Bug::AcknowledgedEarly, Channel::Messages, BATCH) => {
                 let [epoch, _, thread, batch] = [(); 4].map(|()| number());
                 match batch {
@@ -216,6 +232,20 @@ impl Bug {
             _ => TamperedFrame::Frame(frame),
         }
     }
+}
+
+/// Returns the lane whose batches a frame on the channel for MQTT messages confirms, if the frame is a confirmation.
+pub fn confirmed_lane(frame: &[u8]) -> Option<u64> {
+    let mut fields = Reader(frame.strip_prefix(&[CONFIRMED])?);
+    let [_epoch, lane] = [(); 2].map(|()| fields.read().ok());
+    lane
+}
+
+/// Returns the lane of a frame on the channel for MQTT messages, if the frame is a batch that needs a confirmation.
+pub fn batch_lane(frame: &[u8]) -> Option<u64> {
+    let mut fields = Reader(frame.strip_prefix(&[BATCH])?);
+    let [_epoch, _receiver_epoch, lane, number] = [(); 4].map(|()| fields.read::<u64>().ok());
+    lane.filter(|_| number != Some(0))
 }
 
 /// Replaces the first occurrence of `old` in a frame.

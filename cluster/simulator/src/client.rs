@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use dunlin_codec::{
     Decoded, Packet, PacketId, PropertiesBuf, Qos, ReasonCode, SubscribeFiltersBuf,
@@ -23,6 +24,10 @@ use crate::wake::WakeFlag;
 #[derive(Debug, PartialEq, Eq)]
 pub enum ClientEvent {
     Connected,
+    /// The broker refused the connection, this long after CONNECT. [`ClientEvent::Closed`] follows.
+    Refused {
+        waited: Duration,
+    },
     /// The broker sent DISCONNECT with this reason code.
     Disconnected(ReasonCode),
     Closed,
@@ -51,6 +56,7 @@ pub enum ClientEvent {
 pub struct Client {
     state: ClientState,
     stream: DuplexStream,
+    opened_at: Now,
     /// Set when the stream may have something to read.
     is_readable: Arc<WakeFlag>,
     input: Vec<u8>,
@@ -113,6 +119,7 @@ impl Client {
                 connecting.expect("the CONNECT packet is small"),
             )),
             stream,
+            opened_at: now,
             input: Vec::new(),
             output,
             unacknowledged,
@@ -276,6 +283,8 @@ impl Client {
                     // The broker refused the connection. The client tries again later.
                     Err(_) => {
                         self.state = ClientState::Closed(connecting.into_state());
+                        let waited = now.monotonic - self.opened_at.monotonic;
+                        events.push(ClientEvent::Refused { waited });
                         events.push(ClientEvent::Closed);
                         Ok(())
                     }

@@ -3,6 +3,7 @@
 mod faults;
 mod health;
 mod machine;
+mod planned_stop;
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
@@ -21,6 +22,7 @@ use crate::rng::Rng;
 use crate::time::SimTime;
 use crate::violation::{Violation, ViolationKind};
 use machine::{Machine, Membership};
+use planned_stop::PlannedStop;
 
 /// Each process that is not suspended runs at least once in this interval, even if it has received nothing.
 const TICK: Duration = Duration::from_millis(100);
@@ -39,6 +41,8 @@ pub struct Cluster {
     epoch: Instant,
     pub bug: Option<Bug>,
     pub incidents: Incidents,
+    /// The last planned stop, if it began in a healthy cluster and no other fault has followed.
+    pub planned_stop: Option<PlannedStop>,
     /// Whether each node replicates its MQTT sessions to another node.
     pub has_replicas: bool,
     /// Cluster states by index of the Raft log. All nodes must have the same state at the same index.
@@ -63,6 +67,7 @@ impl Cluster {
             epoch: Instant::now(),
             bug,
             incidents: Incidents::default(),
+            planned_stop: None,
             has_replicas: false,
             history: BTreeMap::new(),
             verbose: false,
@@ -291,7 +296,10 @@ impl Cluster {
         match outcome {
             Ok(true) => {}
             Ok(false) => {
+                // The end of the process is part of its planned stop, and not another fault.
+                let planned_stop = self.planned_stop.take();
                 self.crash(index, false);
+                self.planned_stop = planned_stop.filter(|stop| stop.node == index);
                 return Ok(());
             }
             Err(error) if machine.explains(&error) => {

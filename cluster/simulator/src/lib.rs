@@ -21,7 +21,8 @@
 //! simulator doesn't test the real transport, file system or clocks, and starts no failover processes.
 //!
 //! Start reading at `run.rs`. [`ViolationKind`] lists the checks. `checker.rs` checks clients that subscribe and
-//! publish at random, and `device_log.rs` checks devices that have wills and change nodes.
+//! publish at random, and `device_log.rs` checks devices that have wills and change nodes. `run/full_disks.rs` and
+//! `cluster/planned_stop.rs` check how nodes behave during these two faults.
 #![forbid(unsafe_code)]
 
 mod bug;

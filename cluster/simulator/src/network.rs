@@ -110,6 +110,12 @@ impl Network {
         }
     }
 
+    /// Returns the sender and the receiver of a batch of messages, if an earlier batch of its lane was confirmed since
+    /// the last call while this batch was in flight.
+    pub fn take_partly_confirmed(&self) -> Option<(NodeId, NodeId)> {
+        self.state.lock().partly_confirmed.take()
+    }
+
     /// Returns a hash of all data that was sent over the network.
     pub fn trace(&self) -> Trace {
         self.state.lock().trace

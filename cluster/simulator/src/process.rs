@@ -1,9 +1,10 @@
 //! A simulated process of a node, which runs the real broker and cluster code.
 
 mod shutdown;
+mod status;
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::num::NonZeroU64;
 use std::path::PathBuf;
@@ -16,16 +17,16 @@ use std::time::{Duration, Instant, SystemTime};
 use dunlin_auth::AccessPolicy;
 use dunlin_connection::{
     AdmissionLimits, Admissions, ConnectionLimits, ListenerAdmissions, ListenerContext,
-    NewConnection, PreAuthenticated, Worker, WorkerSettings, serve,
+    NewConnection, PreAuthenticated, SessionLocator, Worker, WorkerSettings, serve,
 };
 use dunlin_log::{Disk, FaultyDisk, Options, SyncPoint};
 use dunlin_meta::{ClusterIdentity, ClusterState, NodeId, NodeInfo};
 use dunlin_metrics::Registry;
 use dunlin_net::{AcceptedConnection, ByteStream};
 use dunlin_node::{
-    ClusterSessionLocator, Metadata, NODE_LISTENER, Node, NodeBuilder, NodeCredentials, NodeParts,
-    PEER_RECEIVE_MAXIMUM, REPLICATION_LISTENER, Replication, SavedLog, StoreId, TransportInbox,
-    exchange_queues, replicate,
+    ClusterSessionLocator, HoldingSessionLocator, Metadata, NODE_LISTENER, Node, NodeBuilder,
+    NodeCredentials, NodeParts, PEER_RECEIVE_MAXIMUM, REPLICATION_LISTENER, Replication, SavedLog,
+    StoreId, TransportInbox, exchange_queues, replicate, run_evictions,
 };
 use dunlin_peer::{Identity, MIN_SECRET_BYTES, derive_authority};
 use dunlin_router::{Dispatch, Router, Settings};
@@ -36,6 +37,7 @@ use dunlin_topic::TopicName;
 use parking_lot::Mutex;
 use tokio::io::DuplexStream;
 use tokio::runtime::{Builder, Runtime};
+use tokio::sync::Notify;
 use tokio::task::{LocalSet, spawn_local};
 
 use crate::bug::Bug;
@@ -43,6 +45,7 @@ use crate::network::Network;
 use crate::replicas::{DISK_RESERVE_BYTES, PolledReplicator, StoredReplicas, plant_bug};
 use crate::time::SimTime;
 use crate::wake::WakeFlag;
+use status::Status;
 
 /// Number of bytes that a connection to the simulated broker buffers in each direction.
 const PIPE_BYTES: usize = 64 * 1024;
@@ -126,6 +129,10 @@ pub struct Process {
     /// Time since the start of the process, according to the process's own clocks.
     passed: Duration,
     has_been_ready: bool,
+    status: Rc<Status>,
+    /// Set when the process exits without stopping its node.
+    has_exited: Rc<Cell<bool>>,
+    bug: Option<Bug>,
 }
 
 /// Wall-clock time at the start of the simulation.
@@ -195,12 +202,17 @@ impl Process {
             .start_paused(true)
             .build()?;
         let tasks = LocalSet::new();
+        let locator = ClusterSessionLocator(node.clone());
+        let locator: Arc<dyn SessionLocator> = match process_options.bug {
+            Some(Bug::ConnectNotHeld) => Arc::new(locator),
+            _ => Arc::new(HoldingSessionLocator(locator)),
+        };
         let worker = Worker::new(WorkerSettings {
             number: 0,
             clock,
             router: router.clone(),
             counters: metrics.register_thread(),
-            session_locator: Some(Arc::new(ClusterSessionLocator(node.clone()))),
+            session_locator: Some(locator),
             traces: Arc::default(),
         });
         tasks.spawn_local(worker.clone().run());
@@ -215,6 +227,7 @@ impl Process {
             nodes: nodes_listener(),
             admissions: Admissions::new(AdmissionLimits::default()).for_listener(None),
             is_stopping: Cell::new(false),
+            ready: Notify::new(),
         });
         let dispatch = Rc::new(RefCell::new(
             router.dispatch(None, metrics.register_thread()),
@@ -234,6 +247,8 @@ impl Process {
             let log = store.log().clone();
             tasks.spawn_local(replicate(node.clone(), log, replication, true, true));
         }
+        let status = Rc::<Status>::default();
+        tasks.spawn_local(status.clone().collect_problems(node.clone()));
         Ok(Process {
             tasks,
             runtime,
@@ -245,6 +260,9 @@ impl Process {
             store,
             store_disk: disks.store,
             has_been_ready: false,
+            status,
+            has_exited: Rc::default(),
+            bug: process_options.bug,
             server,
             manual_clock,
             epoch: epoch + now,
@@ -286,13 +304,31 @@ impl Process {
         session.is_some_and(|session| session.is_stored())
     }
 
+    /// Returns the client IDs of the persistent sessions on the node.
+    pub fn stored_client_ids(&self) -> BTreeSet<Arc<str>> {
+        let sessions = self.router.list_sessions(usize::MAX).into_iter();
+        let stored = sessions.filter(|session| session.is_stored());
+        stored.map(|session| session.client_id.clone()).collect()
+    }
+
+    /// Returns whether the node reports that the disk of the node with this name is full.
+    pub fn reports_full_disk(&self, name: &str) -> bool {
+        self.status.has_full_disk(name)
+    }
+
     /// Starts a planned shutdown, unless one is in progress. [`Process::run`] returns `false` when it is complete.
     pub fn shut_down(&self) {
         if !self.server.is_stopping.replace(true) {
             let (node, router) = (self.node.clone(), self.router.clone());
             let admissions = self.server.admissions.clone();
-            self.tasks
-                .spawn_local(shutdown::shut_down(node, router, admissions));
+            let (has_exited, bug) = (self.has_exited.clone(), self.bug);
+            self.tasks.spawn_local(async move {
+                shutdown::drain(&node, &router, &admissions).await;
+                match bug {
+                    Some(Bug::StopNotAnnounced) => has_exited.set(true),
+                    _ => node.start_shutdown(),
+                }
+            });
         }
     }
 
@@ -350,16 +386,21 @@ impl Process {
     pub fn run(&mut self, now: SimTime, commits: bool) -> io::Result<bool> {
         self.advance((now - self.started_at) * self.clock_rate / 1_000);
         let is_full = self.store_disk.free_bytes()? < DISK_RESERVE_BYTES;
-        self.router.set_storage_low(is_full);
+        let is_ignored = self.bug == Some(Bug::DiskReserveIgnored);
+        self.router.set_storage_low(is_full && !is_ignored);
+        self.status.report_disk(&self.node, is_full);
         loop {
             self.run_tasks();
             while commits && self.store.commit().map_err(io::Error::other)? {}
             let is_running = {
                 let _clock = self.runtime.enter();
-                self.metadata.turn(self.epoch + self.passed)?
+                self.metadata.turn(self.epoch + self.passed)? && !self.has_exited.get()
             };
             if !is_running || !self.is_woken() {
-                self.has_been_ready = self.has_been_ready || self.is_ready();
+                if !self.has_been_ready && self.is_ready() {
+                    self.has_been_ready = true;
+                    self.server.ready.notify_one();
+                }
                 return Ok(is_running);
             }
         }
@@ -404,6 +445,8 @@ struct Server {
     admissions: Arc<ListenerAdmissions>,
     /// Whether a planned shutdown has closed the listener for clients.
     is_stopping: Cell<bool>,
+    /// Notified when the node is ready for the first time.
+    ready: Notify,
 }
 
 impl Server {
@@ -440,6 +483,13 @@ fn serve_other_nodes(
     let (node, router, dispatch) = (node.clone(), router.clone(), dispatch.clone());
     let (server, local_server) = (server.clone(), server.clone());
     async move {
+        // As in the server, streams of other nodes wait until this node is ready.
+        spawn_local(run_evictions(
+            node.clone(),
+            router.clone(),
+            dispatch.clone(),
+        ));
+        server.ready.notified().await;
         dunlin_node::serve_peers(
             &node,
             &router,

@@ -3,6 +3,7 @@
 mod clients;
 mod device;
 mod faults;
+mod full_disks;
 mod watchers;
 mod world;
 
@@ -22,6 +23,7 @@ use crate::violation::{Violation, ViolationKind, Violations};
 use clients::{Clients, TOPICS};
 use device::Device;
 use faults::Faults;
+use full_disks::FullDisks;
 use watchers::{WATCHERS, Watchers};
 use world::World;
 
@@ -104,12 +106,13 @@ impl Run {
         cluster.has_replicas = rng.one_in(2);
         cluster.verbose = plan.verbose;
         let max_members = machines - usize::from(rng.one_in(3));
-        let faults = Faults::new(has_faults, rng.one_in(2));
+        let faults = Faults::new(plan.seed, has_faults, rng.one_in(2));
         let mut world = World {
             cluster,
             rng,
             checker: Checker::default(),
             devices: DeviceLog::default(),
+            full_disks: FullDisks::default(),
             violations: Violations::default(),
             trace: Trace::default(),
             max_members,
@@ -229,6 +232,7 @@ impl Run {
         let end = self.world.cluster.now + duration;
         loop {
             let has_advanced = self.world.cluster.step(end)?;
+            self.faults.break_partly_confirmed_link(&mut self.world);
             let mut has_progress = self.watchers.poll(&mut self.world)?;
             for device in &mut self.devices {
                 has_progress |= device.poll(&mut self.world)?;
@@ -273,6 +277,9 @@ impl Run {
         self.clients.check_delivery(world, since)?;
         world.checker.forget_delivered(world.cluster.now);
         self.clients.check_owners(world)?;
+        if let Err(violation) = world.full_disks.check_reports(&world.cluster) {
+            world.violations.add(violation);
+        }
         self.clients.forget_closed();
         self.check_retained_wills();
         Ok(())

@@ -59,6 +59,12 @@ pub enum ViolationKind {
     AbandonedAttemptTakeover,
     /// The newest connection of a client was taken over, although all earlier attempts had received CONNACK.
     UnexpectedTakeover,
+    /// A node accepted a message although its disk was full.
+    FullDiskAccepts,
+    /// A node reports a full disk as healthy, or a healthy disk as full.
+    DiskStatusWrong,
+    /// A client was refused although the node with its session had only stopped on purpose.
+    RefusedDuringStop,
 }
 
 impl ViolationKind {
@@ -87,6 +93,9 @@ impl ViolationKind {
             Self::AbandonedAttemptWill => "abandoned-attempt-will",
             Self::AbandonedAttemptTakeover => "abandoned-attempt-takeover",
             Self::UnexpectedTakeover => "unexpected-takeover",
+            Self::FullDiskAccepts => "full-disk-accepts",
+            Self::DiskStatusWrong => "disk-status-wrong",
+            Self::RefusedDuringStop => "refused-during-stop",
         }
     }
 

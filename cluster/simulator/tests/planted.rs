@@ -42,6 +42,9 @@ fn is_symptom(bug: Bug, kind: ViolationKind) -> bool {
         Bug::DisconnectKeepsWill => kind == WillAfterDisconnect,
         Bug::CloseNotNoticed | Bug::ClaimNotConfirmed => kind == AbandonedAttemptTakeover,
         Bug::SystemClockStops => kind == SuspendedNodeServes,
+        Bug::FullDiskNotReported => kind == DiskStatusWrong,
+        Bug::DiskReserveIgnored => kind == FullDiskAccepts,
+        Bug::ConnectNotHeld | Bug::StopNotAnnounced => kind == RefusedDuringStop,
         _ => matches!(
             kind,
             Panic

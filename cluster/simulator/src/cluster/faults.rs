@@ -3,8 +3,9 @@
 use dunlin_log::FaultyDisk;
 
 use super::Cluster;
+use super::planned_stop::PlannedStop;
 use crate::bug::Bug;
-use crate::incidents::{IncidentKind, MachineIndex};
+use crate::incidents::{GRACE_TIME, IncidentKind, MachineIndex};
 use crate::time::SimTime;
 
 impl Cluster {
@@ -50,11 +51,19 @@ impl Cluster {
     pub fn stop(&mut self, index: MachineIndex) {
         if let Some(process) = &self.machines[index].process {
             self.log(|| format!("node {index} shuts down"));
+            let since = self.now.saturating_sub(GRACE_TIME);
+            let is_only_fault = self.incidents.during(since, self.now).next().is_none();
+            let planned_stop = is_only_fault.then(|| PlannedStop {
+                node: index,
+                started_at: self.now,
+                client_ids: process.stored_client_ids(),
+            });
             process.shut_down();
             self.incidents
                 .begin(index, IncidentKind::Stopping, self.now);
             self.machines[index].next_tick = self.now;
             self.record_fault(index);
+            self.planned_stop = planned_stop;
         }
     }
 

@@ -16,6 +16,7 @@ impl Cluster {
     }
 
     pub(super) fn record_fault(&mut self, index: MachineIndex) {
+        self.planned_stop = None;
         let machine = &mut self.machines[index];
         if matches!(machine.membership, Membership::Member) {
             machine.has_fault = true;

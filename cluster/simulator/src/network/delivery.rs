@@ -1,10 +1,12 @@
 //! Delivers the data in flight between simulated nodes.
 
 use dunlin_meta::NodeId;
+use dunlin_peer::Channel;
 
+use crate::bug::{batch_lane, confirmed_lane};
 use crate::network::links::IDLE_TIMEOUT;
 use crate::network::pipe::Side;
-use crate::network::state::{Event, NetworkState, Notification};
+use crate::network::state::{Direction, Event, NetworkState, Notification};
 
 impl NetworkState {
     /// Handles an event that is due. Returns the nodes that notice it.
@@ -35,6 +37,12 @@ impl NetworkState {
                 // The frame is dropped if the receiver has already noticed that the link ended.
                 let reverse = self.direction_state((to, from));
                 if reverse.is_up && reverse.link == link {
+                    if channel == Channel::Messages
+                        && let Some(lane) = confirmed_lane(&frame)
+                        && self.has_batch_in_flight((to, from), lane)
+                    {
+                        self.partly_confirmed = Some((to, from));
+                    }
                     vec![(to, Notification::Frame(from, channel, frame))]
                 } else {
                     Vec::new()
@@ -109,5 +117,12 @@ impl NetworkState {
                 Vec::new()
             }
         }
+    }
+
+    fn has_batch_in_flight(&self, between: Direction, lane: u64) -> bool {
+        self.events.values().any(|event| {
+            matches!(event, Event::Frame { direction, channel: Channel::Messages, frame, .. }
+                if *direction == between && batch_lane(frame) == Some(lane))
+        })
     }
 }

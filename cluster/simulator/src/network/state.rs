@@ -43,6 +43,8 @@ pub struct NetworkState {
     /// Scheduled events, ordered by time, then by the order in which they were scheduled.
     pub events: BTreeMap<(SimTime, u64), Event>,
     pub events_scheduled: u64,
+    /// Sender and receiver of a batch of messages that was in flight when an earlier batch of its lane was confirmed.
+    pub partly_confirmed: Option<Direction>,
     /// Hash of all data that was sent over the network.
     pub trace: Trace,
 }
@@ -134,6 +136,7 @@ impl NetworkState {
             linked: BTreeSet::new(),
             events: BTreeMap::new(),
             events_scheduled: 0,
+            partly_confirmed: None,
             trace: Trace::default(),
         }
     }

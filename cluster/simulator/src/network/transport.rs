@@ -56,6 +56,7 @@ impl Transport for SimulatedTransport {
             TamperedFrame::Frame(frame) => (Some(frame), None),
             TamperedFrame::WithReply(frame, reply) => (Some(frame), Some(reply)),
             TamperedFrame::ReplyOnly(reply) => (None, Some(reply)),
+            TamperedFrame::Dropped => (None, None),
         };
         let is_affected = channel == Channel::Messages && state.rng.one_in(20);
         if let Some(frame) = frame {

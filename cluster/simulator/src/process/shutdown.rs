@@ -1,6 +1,5 @@
 //! The planned shutdown of a simulated process, with the steps of the server's `serve/shutdown.rs`.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_codec::ReasonCode;
@@ -16,9 +15,9 @@ const STEP_INTERVAL: Duration = Duration::from_millis(100);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const REASON: &str = "the server is shutting down";
 
-/// Disconnects clients with clean sessions one by one and then all others, and stops the node. The sessions are not
-/// handed over, because the simulator starts no failover instances.
-pub async fn shut_down(node: Arc<Node>, router: Arc<Router>, admissions: Arc<ListenerAdmissions>) {
+/// Disconnects clients with clean sessions one by one and then all others, so that the node can stop. The sessions are
+/// not handed over, because the simulator starts no failover instances.
+pub async fn drain(node: &Node, router: &Router, admissions: &ListenerAdmissions) {
     node.start_draining();
     let drained = async {
         let reason = if node.has_live_peers() {
@@ -43,5 +42,4 @@ pub async fn shut_down(node: Arc<Node>, router: Arc<Router>, admissions: Arc<Lis
     // The server also stops if connections are still open after the timeout.
     let _ = timeout(DRAIN_TIMEOUT, drained).await;
     node.finish_wills().await;
-    node.start_shutdown();
 }

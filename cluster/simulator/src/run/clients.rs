@@ -179,10 +179,13 @@ impl Clients {
                 }
             }
             ClientEvent::Unsubscribed { filter } => world.checker.unsubscribed(session, filter),
-            ClientEvent::Disconnected(_) | ClientEvent::ProtocolError(_) => {}
+            ClientEvent::Refused { .. }
+            | ClientEvent::Disconnected(_)
+            | ClientEvent::ProtocolError(_) => {}
             ClientEvent::Closed => return Ok(false),
             ClientEvent::Acknowledged { number, accepted } => {
                 if accepted {
+                    world.full_disks.check_accepted(&world.cluster, number)?;
                     world.checker.acknowledged(number, world.cluster.now);
                 }
                 // Sometimes crashes the node right after an acknowledgement, because acknowledged messages must survive
@@ -229,8 +232,8 @@ impl Clients {
             node,
             session,
             client,
+            client_id,
             is_persistent,
-            ..
         } = &mut self.connected[index];
         let (node, session, is_persistent) = (*node, *session, *is_persistent);
         let Some(process) = &world.cluster.machines[node].process else {
@@ -278,6 +281,9 @@ impl Clients {
                     let topic = world.rng.pick(&TOPICS);
                     let retain = world.rng.pick(&RETAIN);
                     let number = world.checker.publishing(session, topic, qos, retain);
+                    if process.serves(client_id) {
+                        world.full_disks.publishing(&world.cluster, node, number);
+                    }
                     client.publish(now, topic, qos, retain, number);
                     world.cluster.log(|| {
                         format!(

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::incidents::{GRACE_TIME, MachineIndex};
 use crate::replicas::DISK_RESERVE_BYTES;
+use crate::rng::Rng;
 use crate::run::world::World;
 use crate::time::SimTime;
 use crate::violation::Violation;
@@ -16,6 +17,8 @@ pub struct Faults {
     pub may_overlap: bool,
     /// Active faults, with the time at which they are repaired.
     repairs: Vec<(SimTime, Repair)>,
+    /// Decides which links break after a confirmation.
+    rng: Rng,
 }
 
 #[derive(Clone, Copy)]
@@ -30,11 +33,12 @@ enum Repair {
 }
 
 impl Faults {
-    pub fn new(are_enabled: bool, may_overlap: bool) -> Self {
+    pub fn new(seed: u64, are_enabled: bool, may_overlap: bool) -> Self {
         Faults {
             are_enabled,
             may_overlap,
             repairs: Vec::new(),
+            rng: Rng::new(seed ^ 2),
         }
     }
 
@@ -115,6 +119,33 @@ impl Faults {
                     .log(|| format!("link between nodes {node} and {other} broken"));
                 world.cluster.break_link(node, other);
             }
+        }
+    }
+
+    /// Sometimes breaks a link on which a batch of messages was just confirmed while a later one is in flight, because
+    /// the later one must be sent again. This state lasts only for a network delay, so random faults rarely meet it.
+    pub fn break_partly_confirmed_link(&mut self, world: &mut World) {
+        let Some((sender, receiver)) = world.cluster.network.take_partly_confirmed() else {
+            return;
+        };
+        world
+            .checker
+            .counts
+            .add("confirmations with a batch in flight");
+        let machines = &world.cluster.machines;
+        let index = |id| machines.iter().position(|machine| machine.info.id == id);
+        if self.may_inject(world)
+            && self.rng.one_in(2)
+            && let (Some(sender), Some(receiver)) = (index(sender), index(receiver))
+        {
+            world
+                .checker
+                .counts
+                .add("links broken after a confirmation");
+            world
+                .cluster
+                .log(|| format!("link between nodes {receiver} and {sender} broken"));
+            world.cluster.break_link(receiver, sender);
         }
     }
 

@@ -9,6 +9,7 @@ use crate::counts::Trace;
 use crate::device_log::DeviceLog;
 use crate::incidents::MachineIndex;
 use crate::rng::Rng;
+use crate::run::full_disks::FullDisks;
 use crate::violation::{Violation, ViolationKind, Violations};
 
 pub struct World {
@@ -16,6 +17,7 @@ pub struct World {
     pub rng: Rng,
     pub checker: Checker,
     pub devices: DeviceLog,
+    pub full_disks: FullDisks,
     /// Violations after which the run can continue.
     pub violations: Violations,
     /// Hash of all events that clients reported.
@@ -57,6 +59,9 @@ impl World {
         let description = format!("{client} at node {node}: {event:?}");
         self.trace.add(description.as_bytes());
         self.cluster.log(|| description.clone());
+        if let Some(client_id) = persistent_id {
+            self.check_holding(client_id, node, event);
+        }
         let machine = &self.cluster.machines[node];
         // A node that relays a connection only passes on what the node with the session has sent.
         let is_relayed = || {
@@ -73,6 +78,17 @@ impl World {
                 Err(ViolationKind::SuspendedNodeServes.because(description))
             }
             _ => Ok(()),
+        }
+    }
+
+    /// Checks the response to the CONNECT of a persistent session during a planned stop.
+    fn check_holding(&mut self, client_id: &str, node: MachineIndex, event: &ClientEvent) {
+        let cluster = &self.cluster;
+        if let (Some(stop), ClientEvent::Refused { waited }) = (&cluster.planned_stop, event)
+            && let Err(violation) =
+                stop.check_refusal(client_id, node, *waited, cluster.now, &cluster.incidents)
+        {
+            self.violations.add(violation);
         }
     }
 

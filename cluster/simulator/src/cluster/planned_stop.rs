@@ -1,0 +1,55 @@
+//! Checks that nodes hold the CONNECT of a client whose session is on a node that has stopped on purpose.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::incidents::{GRACE_TIME, Incidents, MachineIndex};
+use crate::time::SimTime;
+use crate::violation::{Violation, ViolationKind};
+
+/// Time after a planned stop during which other nodes hold CONNECTs.
+const EXPECTED_BACK_WITHIN: Duration = Duration::from_secs(30);
+/// Minimum time for which a CONNECT is held: the default of `limits.connect_timeout`, less a margin for the refusal.
+const MIN_HOLD_TIME: Duration = Duration::from_secs(9);
+
+/// A planned stop that is the only fault in the cluster.
+pub struct PlannedStop {
+    pub node: MachineIndex,
+    pub started_at: SimTime,
+    /// Client IDs of the persistent sessions on the node when the stop began.
+    pub client_ids: BTreeSet<Arc<str>>,
+}
+
+impl PlannedStop {
+    /// Checks a CONNECT that `node` has refused at `now`, after the client has waited for `waited`.
+    ///
+    /// # Errors
+    /// The node did not hold the CONNECT, or held it although the session was available again.
+    pub fn check_refusal(
+        &self,
+        client_id: &str,
+        node: MachineIndex,
+        waited: Duration,
+        now: SimTime,
+        incidents: &Incidents,
+    ) -> Result<(), Violation> {
+        let mut since_stop = incidents.during(self.started_at, now);
+        // The remaining nodes may have lost their majority, or may have joined after the stop.
+        if !self.client_ids.contains(client_id)
+            || now - self.started_at > EXPECTED_BACK_WITHIN
+            || since_stop.any(|it| it.node != self.node)
+        {
+            return Ok(());
+        }
+        let mut recent = incidents.during(now.saturating_sub(GRACE_TIME), now);
+        if waited >= MIN_HOLD_TIME && recent.next().is_some() {
+            return Ok(());
+        }
+        Err(ViolationKind::RefusedDuringStop.because(format!(
+            "node {node} refused {client_id} after {waited:.3?} at {now:.3?}, although node {}, which has the session, \
+             began a planned stop at {:.3?}",
+            self.node, self.started_at
+        )))
+    }
+}
