@@ -5,6 +5,7 @@ mod channel;
 mod conditions;
 pub(crate) mod effects;
 pub(crate) mod event_loop;
+mod exits;
 pub(crate) mod local_member;
 mod pauses;
 mod peer_info;

@@ -12,6 +12,7 @@ use dunlin_peer::{Channel, Transport};
 use crate::control::channel::ControlChannel;
 use crate::control::conditions::Conditions;
 use crate::control::effects::live_peers;
+use crate::control::exits::Exits;
 use crate::control::local_member::LocalMember;
 use crate::control::peer_info::PeerInfo;
 use crate::frames::control::ControlFrame;
@@ -48,6 +49,7 @@ pub struct Metadata {
     channel: ControlChannel,
     peer_info: PeerInfo,
     conditions: Conditions,
+    exits: Exits,
     leader_tasks: LeaderTasks,
     reachability: Reachability,
     lease: Lease,
@@ -79,6 +81,7 @@ impl Metadata {
             cached_state: Arc::default(),
             channel: ControlChannel::new(me, transport.clone()),
             conditions: Conditions::new(me, ControlChannel::new(me, transport.clone())),
+            exits: Exits::default(),
             peer_info: PeerInfo::new(me, transport.clone(), credentials, clock),
             transport,
             leader_tasks: LeaderTasks::default(),
@@ -200,6 +203,9 @@ impl Metadata {
             self.peer_info.repeat_addresses(addresses, now);
         }
         self.member.effects.retry();
+        for node in self.exits.take_unexpected() {
+            tracing::warn!(%node, "the process of another node exited, marked the node as down");
+        }
     }
 
     fn handle(&mut self, event: MetadataEvent, now: Instant) {
@@ -245,9 +251,8 @@ impl Metadata {
                 self.member.proposals.push_together(commands, reply);
             }
             MetadataEvent::ProcessEnded(node, epoch) => {
-                tracing::warn!(%node, "the process of another node exited, marking the node as down");
                 let down = Command::Down { node, epoch };
-                self.member.proposals.push(down, None);
+                self.member.proposals.push(down, self.exits.add(node));
             }
             MetadataEvent::WaitUntilLogged(reply) => self.member.barriers.reply_when_logged(reply),
             MetadataEvent::GetView(reply) => {
