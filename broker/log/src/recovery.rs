@@ -33,7 +33,7 @@ const PROGRESS_BYTES: u64 = 4 << 20;
 pub struct RecoveryReport {
     /// Numbers of the oldest and the newest segment. Both are 0 if the log has not been created yet.
     pub segments: (u64, u64),
-    /// Number of records in all segments of the log.
+    /// Number of records in all segments of the log, without those that a cursor had already read.
     pub records: u64,
     /// Total size of the files of these segments in bytes, including a torn write and preallocated space.
     pub bytes: u64,

@@ -10,6 +10,7 @@
 //!  failover                        `Failover`, the interface for moving sessions between machines
 //!    takeover   handover           after a node has failed, and when it stops
 //!    instances   instance          child processes that serve the sessions of other nodes
+//!  returning   copier              take the sessions of this node back before it starts
 //! ```
 //!
 //! Raft, links and routing between nodes are implemented in the crates below `cluster/`. Builds without the feature
@@ -17,6 +18,7 @@
 
 mod bootstrap;
 mod commands;
+mod copier;
 mod exit_notifier;
 mod failback;
 mod failover;
@@ -36,16 +38,19 @@ mod problems;
 mod removal;
 mod replication;
 mod restart;
+mod returning;
 mod start;
 mod status;
 mod takeover;
 mod view;
 
-pub use bootstrap::{init, prepare_data_dir, recover};
+pub use bootstrap::{init, recover};
+pub use copier::{is_copier, run as run_copier};
 pub use dunlin_node::{MAX_TOKEN_NODES, name_of_node, with_node_names};
 pub use exit_notifier::run as run_exit_notifier;
 pub use failover::Failover;
 pub use identity::node_name;
 pub use members::Member;
 pub use membership::Cluster;
+pub use returning::prepare_data_dir;
 pub use view::OwnCondition;

@@ -20,7 +20,7 @@ use crate::logging::{self, LogHandle};
 use crate::process::open_files;
 use crate::process::signals::Signals;
 use crate::process::supervisor::Supervisor;
-use crate::wiring;
+use crate::{cluster, wiring};
 use file_watch::FileWatch;
 use parent::Parent;
 
@@ -34,6 +34,11 @@ pub fn run(request: ConfigRequest) -> Result<(), String> {
     }
     let loaded = config::load(&request).map_err(|invalid: InvalidConfig| invalid.to_string())?;
     let log = logging::start(&loaded.config.logging, None)?;
+    if cluster::is_copier() {
+        let outcome = cluster::run_copier(loaded);
+        log.flush();
+        return outcome.map_err(|error| format!("cannot copy sessions back: {error}"));
+    }
     for warning in &loaded.warnings {
         tracing::warn!("{warning}");
     }

@@ -146,6 +146,7 @@ impl Storage {
                 sessions = restored.sessions,
                 queued = restored.queued,
                 retained = restored.retained,
+                records = disk.recovery_report().records,
                 "data_dir loaded"
             );
             let limits = router.settings().retained;

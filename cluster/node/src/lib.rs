@@ -106,6 +106,7 @@ pub use replication::handover::{
 pub use replication::progress::Replication;
 pub use replication::receive::{
     REPLICATION_LISTENER, receive_replica, receive_replica_into, replica_directory,
+    replica_truncations,
 };
 pub use replication::replicator::replicate;
 pub use serving::evictions::run_evictions;

@@ -1,10 +1,9 @@
-//! Implements `dunlin cluster init` and `dunlin cluster recover`, which create clusters, and prepares the data
-//! directory of a node.
+//! Implements `dunlin cluster init` and `dunlin cluster recover`, which create clusters.
 
-use dunlin_node::{FailoverRecord, JoinToken};
+use dunlin_node::JoinToken;
 
 use super::identity::directory;
-use crate::config::{Config, StoreKind};
+use crate::config::Config;
 use crate::process::machine;
 
 /// Implements `dunlin cluster init`: creates a cluster in the data directory. Returns the instructions to print.
@@ -66,22 +65,4 @@ fn instructions(config: &Config, start: &str, token: &JoinToken, nodes: u16) -> 
          machine without other users, you can also pass the token directly:\n\n  {join} --token {token}\n",
         config.data_dir.display(),
     )
-}
-
-/// Prepares the data directory before the store is opened. If another node has taken over the sessions of this one, the
-/// broker starts with an empty store in memory until it has copied them back.
-///
-/// # Errors
-/// The data directory cannot be read or written.
-pub fn prepare_data_dir(config: &mut Config) -> Result<(), String> {
-    let failed = |error| format!("data_dir {}: {error}", config.data_dir.display());
-    dunlin_node::archive_retired(&config.data_dir).map_err(failed)?;
-    dunlin_node::complete_failback(&config.data_dir, false).map_err(failed)?;
-    if FailoverRecord::load(&directory(config))
-        .map_err(failed)?
-        .is_some()
-    {
-        config.store = StoreKind::Memory;
-    }
-    Ok(())
 }

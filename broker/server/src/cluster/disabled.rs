@@ -14,6 +14,7 @@ use dunlin_connection::{PreAuthenticated, SessionLocator};
 use dunlin_journal::FormatVersion;
 use dunlin_net::ByteStream;
 use dunlin_router::{Dispatch, Router};
+use dunlin_store::Preload;
 use dunlin_time::Clock;
 use prometheus::proto::MetricFamily;
 use serde_json::Value;
@@ -150,8 +151,16 @@ impl Failover {
     pub async fn move_sessions(&self, (): ()) {}
 }
 
-pub fn prepare_data_dir(_: &mut Config) -> Result<(), String> {
-    Ok(())
+pub async fn prepare_data_dir(_: &LoadedConfig) -> Result<Option<Preload>, String> {
+    Ok(None)
+}
+
+pub fn is_copier() -> bool {
+    false
+}
+
+pub fn run_copier(_: LoadedConfig) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
 }
 
 pub fn name_of_node(_: &str) -> Option<String> {

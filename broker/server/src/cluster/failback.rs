@@ -1,28 +1,21 @@
-//! Copies the sessions of this node back from the node that has taken them over.
+//! Begins and ends the return of sessions from a failover instance to the node that they belong to.
 
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_connection::PreAuthenticated;
-use dunlin_node::{
-    FailoverRecord, Node, REPLICATION_LISTENER, accept_relayed_clients, complete_failback,
-    remove_stale_replicas,
-};
+use dunlin_node::Node;
 use dunlin_router::Router;
-use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 
 use super::instances::Instances;
-use super::replication::receive_replica;
 use super::restart::restart;
-use crate::config::{ByteSize, Config};
 
 /// Interval at which the state of other nodes is checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Interval at which both sides of a failback check whether it is complete. Clients wait meanwhile.
+/// Interval at which a failover instance checks whether the failback is complete. Clients wait meanwhile.
 const MOVE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum time for which a failover instance tries to return its sessions.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -55,65 +48,28 @@ pub async fn restart_on_failover(node: Arc<Node>, instances: Rc<Instances>, dire
     }
 }
 
-/// Copies the sessions of this node back from the node that took them over, then restarts this process. Returns when
-/// the node stops.
-pub async fn run_failback(node: Arc<Node>, config: &Config, record: FailoverRecord) {
-    tracing::info!("copying sessions back from the node that took them over");
-    let (mut into, data) = (config.clone(), &config.data_dir);
-    // The sessions that are copied back replace the existing store, so the disk reserve doesn't apply.
-    into.limits.disk_reserve = ByteSize(0);
-    let accept_replicas =
-        move |stream, pre_authenticated: PreAuthenticated| match &*pre_authenticated.listener {
-            REPLICATION_LISTENER => {
-                receive_replica(stream, &into, None).map_err(|error| error.to_string())
-            }
-            // Other nodes repeat their requests when this node is ready.
-            _ => Ok(()),
-        };
-    spawn_local(accept_relayed_clients(
-        node.clone(),
-        Rc::new(accept_replicas),
-    ));
-    while let Some(view) = node.view().await {
-        let mut pause = MOVE_CHECK_INTERVAL;
-        // Delete outdated replicas of other nodes, because the disk may have room for only two stores: the old and the
-        // new one of this node.
-        if record.is_active(&node, &view)
-            && let Err(error) = remove_stale_replicas(data, node.id(), &view.state)
-        {
-            tracing::warn!(%error, "cannot delete the outdated replica of another node in data_dir, retrying");
-            pause = CHECK_INTERVAL;
-        }
-        if record.is_over(&node, &view) {
-            let is_whole = if view.has_full_replica {
-                Ok(())
-            } else {
-                record.discard_replica(data)
-            };
-            match is_whole.and_then(|()| complete_failback(data, true)) {
-                Ok(()) => restart(),
-                Err(error) => {
-                    tracing::error!(%error, "cannot write to data_dir, so this node cannot take its sessions back, retrying");
-                    pause = CHECK_INTERVAL;
-                }
-            }
-        }
-        sleep(pause).await;
-    }
-}
-
-/// Waits until this failover instance is no longer needed: the node whose sessions it serves has a complete copy of
-/// them again, or was removed from the cluster and no session is left.
+/// Waits until this failover instance is no longer needed: the node whose sessions it serves has copied and loaded
+/// them, or was removed from the cluster and no session is left.
 pub async fn wait_until_superfluous(node: &Node, router: &Router) {
     let mut checks = 0;
     while checks < END_CHECKS {
-        checks = if node.can_fail_back(router).await {
+        checks = if node.can_fail_back(router).await && !is_owner_loading(node).await {
             checks + 1
         } else {
             0
         };
         sleep(END_CHECK_INTERVAL).await;
     }
+}
+
+/// Returns whether the node whose sessions this failover instance serves reports that it cannot serve them yet.
+async fn is_owner_loading(node: &Node) -> bool {
+    let (Some(view), Some(store)) = (node.view().await, node.store_id()) else {
+        return false;
+    };
+    let owner = view.state.preferred_owner(store);
+    let condition = owner.and_then(|owner| view.conditions.get(&owner.node.id));
+    condition.is_some_and(|condition| !condition.unready_reason.is_empty())
 }
 
 /// Returns whether this process is a failover instance with a link to the node that its sessions belong to. That node

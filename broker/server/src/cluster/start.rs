@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_net::with_ipv4_fallback;
-use dunlin_node::{FailoverRecord, Node, Settings, record_instance};
+use dunlin_node::{Node, Settings, record_instance};
 use dunlin_router::Router;
 use dunlin_time::Clock;
 use tokio::task::spawn_local;
@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::identity::{advertised_addresses, directory, node_name};
 use super::join::{ReservedPort, join, secret};
-use super::{exit_notifier, failback, failover_port, removal};
+use super::{exit_notifier, failover_port, removal};
 use crate::config::LoadedConfig;
 use crate::version;
 
@@ -43,7 +43,6 @@ pub async fn start(
     }
     let mut reserved = (!is_fixed).then(|| ReservedPort::new(wanted));
     let listen = reserved.as_ref().map_or(wanted, |port| port.address);
-    let failover_record = FailoverRecord::load(&directory).map_err(|error| error.to_string())?;
     let settings = Settings {
         listen,
         name: node_name(config),
@@ -66,13 +65,6 @@ pub async fn start(
         .map_err(|error| format!("cluster: {error}; see cluster.address and data_dir"))?;
     tracing::info!(node = %node.id(), port = listen.port(), "listening for other nodes");
     spawn_local(exit_notifier::keep_running(node.clone()));
-    if let Some(failover_record) = failover_record {
-        tokio::select! {
-            () = failback::run_failback(node.clone(), config, failover_record) => {}
-            () = removal::wait_until_removed(&node) => removal::rejoin(loaded)?,
-        }
-        return Err("the node stopped during failback".into());
-    }
     Ok(Some(node))
 }
 

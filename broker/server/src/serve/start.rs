@@ -72,18 +72,18 @@ struct Core {
 /// fix.
 pub async fn start(
     request: &ConfigRequest,
-    mut loaded: LoadedConfig,
+    loaded: LoadedConfig,
     log: LogHandle,
     supervisor: Rc<Supervisor>,
     inherited: InheritedSockets,
     preload: Preload,
 ) -> Result<Broker, String> {
-    cluster::prepare_data_dir(&mut loaded.config)?;
     let config = &loaded.config;
     log_start(config);
     let startup = Rc::new(Startup::default());
     let address = open_admin(&loaded, startup.clone()).await?;
     spawn_local(housekeeping::enable_large_pages());
+    let preload = cluster::prepare_data_dir(&loaded).await?.unwrap_or(preload);
     let Core {
         storage,
         store_threads,

@@ -5,7 +5,8 @@ use std::thread::{scope, sleep};
 use std::time::Duration;
 
 use dunlin_codec::{Connect, Property, Qos, ReasonCode, Version, Will};
-use rustix::process::Signal;
+use rustix::process::{Signal, kill_process};
+use serde_json::Value;
 
 use crate::daemon::{BINARY, Daemon};
 use crate::failover::{create_session, eventually, follower, instances, resume};
@@ -81,6 +82,59 @@ fn sessions_move_away_and_back_without_a_refusal() {
     eventually("the instance exits", || {
         instances(parent).is_empty().then_some(())
     });
+}
+
+#[test]
+fn a_returning_node_loads_its_store_before_the_failback() {
+    const RECORDS: u32 = 200;
+    let mut nodes = three_replicated_nodes(SETTINGS);
+    let at = follower(&nodes, 0);
+    create_session(&nodes[0], "offline");
+    let [returning, parent, other] = nodes.get_disjoint_mut([0, at, 3 - at]).expect("three");
+    let mut publisher = other.client("publisher");
+    connect_persistent(returning, "online").0.disconnect();
+    stop(returning);
+    let mut online = resume_at_once(other, "online");
+    for number in 0..RECORDS {
+        online.publish_retained(&format!("r/{number}"), b"1", Qos::AtLeastOnce);
+    }
+    publisher.publish("t", b"before", Qos::ExactlyOnce);
+
+    // Suspends the returning node before it has a replica. Its child process continues to copy the store.
+    let [instance] = instances(parent)[..] else {
+        panic!("not one instance");
+    };
+    kill_process(instance, Signal::STOP).expect("it runs");
+    returning.begin_again();
+    returning.expect_log("listening for other nodes");
+    returning.signal(Signal::STOP);
+    kill_process(instance, Signal::CONT).expect("it runs");
+    eventually("the replica is complete", || {
+        let status = cluster_command(other, &["status", "--json"]);
+        let status: Value = serde_json::from_str(&status).expect("JSON");
+        let mut members = status["nodes"].as_array().expect("nodes").iter();
+        let name = format!("n0 beside n{at}");
+        members
+            .find(|it| it["name"] == name && it["copy"] == "n0")
+            .map(drop)
+    });
+    // The instance keeps the sessions until the node has loaded them.
+    sleep(Duration::from_secs(2));
+    online.ping();
+    publisher.publish("t", b"copied", Qos::ExactlyOnce);
+
+    returning.signal(Signal::CONT);
+    returning.expect_log("following them until the failback");
+    publisher.publish("t", b"loaded", Qos::ExactlyOnce);
+    online.expect_end(ReasonCode::UseAnotherServer);
+    let line = returning.expect_log("data_dir loaded");
+    let (_, records) = line.split_once("records=").expect("a field");
+    let records: u32 = records.trim().parse().expect("a number");
+    assert!(records < RECORDS / 2, "read after the failback: {line}");
+    let mut client = resume_at_once(other, "offline");
+    for payload in ["before", "copied", "loaded"] {
+        assert_eq!(client.receive().publish().payload, payload.as_bytes());
+    }
 }
 
 #[test]

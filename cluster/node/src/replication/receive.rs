@@ -4,6 +4,7 @@ use std::cell::OnceCell;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use dunlin_log::{Directory, Disk, LogReplica};
@@ -31,6 +32,15 @@ static REPLICA_MOVED: Notify = Notify::const_new();
 /// Makes the task that writes a moved replica release it at once, instead of at its next check.
 pub(crate) fn notify_replica_moved() {
     REPLICA_MOVED.notify_waiters();
+}
+
+/// Changes before and after each truncation of a replica.
+static TRUNCATIONS: AtomicU64 = AtomicU64::new(0);
+
+/// Returns a number that changes whenever this process truncates a replica. While it stays the same, data that was read
+/// from a replica is still valid.
+pub fn replica_truncations() -> u64 {
+    TRUNCATIONS.load(Ordering::SeqCst)
 }
 
 /// Receives another node's log over a stream and writes it to disk, until the stream ends or a
@@ -123,7 +133,12 @@ pub async fn receive_replica_into<D: Disk>(
                 let checksum = replica.checksum(segment, bytes)?;
                 let _ = respond(&mut stream, &ReplicationResponse::Checksum { checksum }).await;
             }
-            ReplicationRequest::Truncate { segment, bytes } => replica.truncate(segment, bytes)?,
+            ReplicationRequest::Truncate { segment, bytes } => {
+                TRUNCATIONS.fetch_add(1, Ordering::SeqCst);
+                let truncated = replica.truncate(segment, bytes);
+                TRUNCATIONS.fetch_add(1, Ordering::SeqCst);
+                truncated?;
+            }
             ReplicationRequest::Write {
                 segment,
                 offset,
