@@ -152,7 +152,8 @@ impl Forwarder {
 
     /// Sends a message for a shared subscription to another node, because no member on the node
     /// `me` has accepted it. After `MAX_TRIES` nodes, the message visits all nodes with members
-    /// once, because the only member that may read it can be on any of them.
+    /// once, because the only member that may read it can be on any of them. Finally, it is queued
+    /// for a node with members that it could not visit.
     pub fn pass_on(
         &mut self,
         message: &MessageParts<'_>,
@@ -169,7 +170,10 @@ impl Forwarder {
                 let destination = (node.0, qos.min(message.qos));
                 self.add_for_group(message, &group.subscription, destination, tries)
             }
-            _ => ShareOutcome::NoMembers,
+            _ => {
+                let queue = self.routing.groups.queue_of_unreachable(group, message.qos);
+                queue.map_or(ShareOutcome::NoMembers, ShareOutcome::Queue)
+            }
         }
     }
 

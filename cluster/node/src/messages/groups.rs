@@ -227,6 +227,18 @@ impl RemoteGroups {
         Some((next.link.node, next.qos()))
     }
 
+    /// Returns the queue for a node with members that is down or unresponsive, if it would keep a message with this QoS.
+    pub fn queue_of_unreachable(
+        &self,
+        group: &RemoteGroup,
+        qos: Qos,
+    ) -> Option<OfflineDestination> {
+        let stores = group.stores.load();
+        let mut unreachable = stores.iter().filter(|it| it.rank(self.clock) == Some(2));
+        let store = unreachable.find(|store| qos.min(store.qos()) != Qos::AtMostOnce)?;
+        Some(group.destination(store, qos.min(store.qos())))
+    }
+
     /// Chooses the node queue for a message to a shared subscription. Returns `None` if there is no
     /// member, or if no queue is needed because the member is not persistent and the message is not
     /// `recorded` on disk. `turn` is the result of [`RemoteGroup::next_turn`].

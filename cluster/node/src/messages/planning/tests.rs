@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use dunlin_meta::{Epoch, Interest, NodeId, StoreId};
 use dunlin_router::group_identifier;
+use dunlin_router::ports::ShareOutcome;
 use dunlin_session::{MessageParts, SessionId};
 use dunlin_time::Clock;
 use dunlin_topic::{CacheLimits, TopicName};
 
 use super::*;
+use crate::messages::forwarder::Forwarder;
 use crate::testing::MockTransport;
 
 /// Availability of another node.
@@ -60,25 +62,28 @@ impl Routes {
         local: LocalMembers,
         group: Option<&str>,
     ) -> RemotePlan {
-        let message = MessageParts {
-            publisher: SessionId::SERVER,
-            qos,
-            retain: false,
-            expires: None,
-            topic: "t",
-            forwarded: &[],
-            payload: &[],
-        };
         let mut cache = MatchCache::new(CacheLimits::default());
         let request = PlanRequest {
             topic: TopicName::new("t").unwrap(),
-            message: &message,
+            message: &message(qos),
             is_recorded,
             group: group.map(group_identifier),
             local_members: &|_| local,
             is_preview: false,
         };
         plan(&self.0, &mut cache, THREAD, &request)
+    }
+}
+
+fn message(qos: Qos) -> MessageParts<'static> {
+    MessageParts {
+        publisher: SessionId::SERVER,
+        qos,
+        retain: false,
+        expires: None,
+        topic: "t",
+        forwarded: &[],
+        payload: &[],
     }
 }
 
@@ -273,5 +278,29 @@ fn a_message_for_a_shared_subscription_is_sent_queued_or_dropped() {
             planned, expected,
             "{published:?} to {subscribed:?}, {state:?}"
         );
+    }
+}
+
+#[test]
+fn a_message_that_no_reachable_member_accepts_is_queued_for_an_unreachable_one() {
+    for (state, qos, is_queued) in [
+        (Slow, Qos::AtLeastOnce, true),
+        (Down, Qos::AtLeastOnce, true),
+        (Slow, Qos::AtMostOnce, false),
+        (Up, Qos::AtLeastOnce, false),
+    ] {
+        let routes = Routes::new();
+        routes.subscribe(2, state, SHARED, [None, Some(1)]);
+        routes.subscribe(3, Up, SHARED, [None, Some(1)]);
+        let group = routes.0.groups.get(SHARED).unwrap();
+        let mut forwarder = Forwarder::new(routes.0.into(), THREAD);
+        let member = Recipients::GroupMember(group_identifier(SHARED));
+        let expected = if is_queued {
+            ShareOutcome::Queue(queue(qos, member))
+        } else {
+            ShareOutcome::NoMembers
+        };
+        let outcome = forwarder.pass_on(&message(qos), &group, node(1), u8::MAX);
+        assert_eq!(outcome, expected, "{state:?}, {qos:?}");
     }
 }
