@@ -31,6 +31,7 @@ use crate::joining::administration::{create_token, replace_authority};
 use crate::joining::authority::{AuthorityError, NodeCredentials};
 use crate::messages::interests::InterestTable;
 use crate::messages::link::Link;
+use crate::messages::links::Links;
 use crate::messages::routing_table::RoutingTable;
 use crate::metadata::handle::{MetadataEvent, MetadataHandle, ProposeError};
 use crate::metadata::view::ClusterView;
@@ -193,6 +194,10 @@ impl Node {
     /// Returns the link for messages to another node.
     pub(crate) fn link(&self, node: NodeId) -> Option<Arc<Link>> {
         self.routing.links.get(node)
+    }
+
+    pub(crate) fn links(&self) -> &Links {
+        &self.routing.links
     }
 
     /// Opens a byte stream to another node.

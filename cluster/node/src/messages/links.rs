@@ -52,6 +52,15 @@ impl Links {
         links.find_map(|link| Some((link.node, link.epoch_of(process)?)))
     }
 
+    /// Returns whether at least one node that is up doesn't respond, and the unconfirmed messages for all such nodes have
+    /// been moved to their queues.
+    pub fn has_queued_for_unresponsive(&self) -> bool {
+        let links = self.load();
+        let mut links = links.values().filter(|link| link.is_up());
+        links.clone().any(|link| !link.is_responsive())
+            && !links.any(|link| link.is_responsive() && link.is_unresponsive())
+    }
+
     pub fn insert(&self, link: Arc<Link>) {
         self.change(|links| drop(links.insert(link.node, link)));
     }

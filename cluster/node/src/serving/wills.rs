@@ -23,7 +23,7 @@ const ALL_NODES_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval between checks whether the backup nodes of a will and a majority have responded.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Time for other nodes to confirm a published will. By then, it is in the queues for those that don't respond.
+/// Time for other nodes to confirm a published will. Afterwards, it is enough that the will is in the queues for them.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Time for a published will to reach subscribers with QoS 0, which the client's next messages could otherwise overtake.
@@ -128,17 +128,40 @@ impl WillPublisher {
         commit: Commit,
         [above_qos_0, all]: [Option<Arc<PendingAcks>>; 2],
     ) {
-        let (confirmed, _) = tokio::join!(
-            timeout(CONFIRMATION_TIMEOUT, wait_for_all(&above_qos_0)),
+        let (is_confirmed, _) = tokio::join!(
+            self.wait_until_confirmed_or_queued(&wills, &above_qos_0),
             timeout(QOS_0_TIMEOUT, wait_for_all(&all))
         );
-        let commit = confirmed.map_or_else(|_| self.router.last_recorded(), |()| commit);
+        let commit = if is_confirmed {
+            commit
+        } else {
+            self.router.last_recorded()
+        };
         self.router.wait_for_commit(commit).await;
         for will in wills.iter().filter(|it| self.node.wills().is_due(it.id)) {
             let claims = self.node.claims();
             claims.keep_while_queued(&will.client_id, will.publisher);
             self.node.wills().published(will.id, &will.client_id);
         }
+    }
+
+    /// Returns `true` once other nodes have confirmed published wills, or `false` once the wills are queued for the nodes
+    /// that don't respond. Until then, the next messages of their clients could overtake them.
+    async fn wait_until_confirmed_or_queued(
+        &self,
+        published: &[DueWill],
+        acks: &Option<Arc<PendingAcks>>,
+    ) -> bool {
+        let (wills, mut patience) = (self.node.wills(), CONFIRMATION_TIMEOUT);
+        while timeout(patience, wait_for_all(acks)).await.is_err() {
+            let is_responsible = published.iter().any(|it| wills.is_due(it.id));
+            let is_queued = self.node.links().has_queued_for_unresponsive();
+            if is_queued || wills.is_stopping() || !is_responsible {
+                return false;
+            }
+            patience = CHECK_INTERVAL;
+        }
+        true
     }
 }
 
