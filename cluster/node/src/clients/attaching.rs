@@ -47,7 +47,9 @@ struct OpenYields {
 struct PendingAttach {
     /// Number of [`ClaimGuard`]s for the client ID: one for each connection that is about to
     /// attach, one while the session is being ended, and one for each unfinished will.
-    connections: u32,
+    guards: u32,
+    /// Number of these guards that only delay further evictions, and don't imply that this node owns the client ID.
+    evicting: u32,
     /// Requests to end the session, delayed until all [`ClaimGuard`]s for the client ID are
     /// dropped.
     evictions: Vec<Eviction>,
@@ -60,6 +62,7 @@ pub struct ClaimGuard {
     client_id: Arc<str>,
     /// Whether the claim of the client ID had to wait until an earlier owner had released it.
     pub(crate) is_takeover: bool,
+    is_for_eviction: bool,
 }
 
 impl AttachingClients {
@@ -71,13 +74,29 @@ impl AttachingClients {
         }
     }
 
+    /// Keeps a client ID that this node owns, until the guard is dropped.
     pub fn begin(self: &Arc<Self>, client_id: Arc<str>, is_takeover: bool) -> ClaimGuard {
+        let mut guard = self.guard(client_id, false);
+        guard.is_takeover = is_takeover;
+        guard
+    }
+
+    /// Delays further evictions and the release of a client ID, until the guard is dropped. Coordinators aren't told about
+    /// the ID, because its session may be outdated and the client connected to another node.
+    pub fn begin_eviction(self: &Arc<Self>, client_id: Arc<str>) -> ClaimGuard {
+        self.guard(client_id, true)
+    }
+
+    fn guard(self: &Arc<Self>, client_id: Arc<str>, is_for_eviction: bool) -> ClaimGuard {
         let mut ids = self.ids.lock();
-        ids.entry(Arc::clone(&client_id)).or_default().connections += 1;
+        let pending = ids.entry(Arc::clone(&client_id)).or_default();
+        pending.guards += 1;
+        pending.evicting += u32::from(is_for_eviction);
         ClaimGuard {
             attaching: self.clone(),
             client_id,
-            is_takeover,
+            is_takeover: false,
+            is_for_eviction,
         }
     }
 
@@ -85,9 +104,11 @@ impl AttachingClients {
         self.ids.lock().contains_key(client_id)
     }
 
-    /// Returns the client IDs for which there is a [`ClaimGuard`].
+    /// Returns the client IDs that [`AttachingClients::begin`] keeps on this node.
     pub fn ids(&self) -> Vec<Arc<str>> {
-        self.ids.lock().keys().cloned().collect()
+        let ids = self.ids.lock();
+        let owned = ids.iter().filter(|(_, it)| it.guards > it.evicting);
+        owned.map(|(client_id, _)| client_id.clone()).collect()
     }
 
     /// Records a coordinator's request to give up a client ID, and returns its number.
@@ -100,6 +121,11 @@ impl AttachingClients {
     /// Makes all requests to give up a client ID obsolete, because one was answered or the ID was granted again.
     pub fn close_yield(&self, client_id: &str) {
         self.yields.lock().by_client.remove(client_id);
+    }
+
+    /// Makes all requests of coordinators obsolete, because the members of the cluster have changed.
+    pub fn close_all_yields(&self) {
+        self.yields.lock().by_client.clear();
     }
 
     /// Returns whether an eviction must still be carried out. An obsolete one could end a newer connection.
@@ -131,8 +157,9 @@ impl Drop for ClaimGuard {
         let Some(pending) = ids.get_mut(&self.client_id) else {
             return;
         };
-        pending.connections -= 1;
-        if pending.connections == 0
+        pending.guards -= 1;
+        pending.evicting -= u32::from(self.is_for_eviction);
+        if pending.guards == 0
             && let Some(pending) = ids.remove(&self.client_id)
         {
             let evictions = pending.evictions.into_iter();

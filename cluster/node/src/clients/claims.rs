@@ -29,7 +29,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
-use crate::clients::attaching::{AttachingClients, ClaimGuard, Eviction};
+use crate::clients::attaching::{AttachingClients, Eviction};
 use crate::clients::coordinator::{ClaimCoordinator, Replies};
 use crate::clients::members::LiveMembers;
 use crate::clients::queued::QueuedClients;
@@ -125,6 +125,8 @@ impl Claims {
         if *before == members {
             return;
         }
+        // A former coordinator must not hand over a client ID that the reports below still list.
+        self.attaching.close_all_yields();
         let replies = self.coordinator.lock().set_members(members.clone());
         self.send_replies(replies);
         let empty = |node: &NodeId| {
@@ -289,12 +291,6 @@ impl Claims {
             // If a response to a claim is lost, the claiming node repeats the claim.
             let _ = self.send(node, frame);
         }
-    }
-
-    /// Keeps the ownership of a client ID on this node until the returned guard is dropped, even if
-    /// the session ends before.
-    pub fn hold_client_id(&self, client_id: &Arc<str>) -> ClaimGuard {
-        self.attaching.begin(client_id.clone(), false)
     }
 
     /// Requests the end of a session on this node, even if the session is persistent.

@@ -4,7 +4,7 @@
 //! reports the client IDs that it owns to their coordinators. A coordinator grants no claims before
 //! it has the reports of all nodes that are up.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use dunlin_meta::NodeId;
 use foldhash::fast::RandomState;
@@ -54,7 +54,8 @@ impl Holder {
 #[derive(Default)]
 struct Report {
     members: u64,
-    holds: Vec<String>,
+    /// Client IDs that are not in [`ClaimCoordinator::holders`] yet.
+    holds: BTreeSet<String>,
     /// Whether the list of client IDs that the node owns is complete.
     is_all: bool,
     /// Claims by request number.
@@ -217,6 +218,11 @@ impl ClaimCoordinator {
     /// Handles the end of a session whose client ID another node has claimed, and grants that
     /// claim.
     pub fn handle_yielded(&mut self, from: NodeId, client_id: &str) -> Replies {
+        // The node knows a change of members that this one has not applied yet. It may have reported the client ID to the
+        // next coordinator, or be a new process whose predecessor's wills are not adopted yet.
+        if self.current(from).is_none() {
+            return Replies::new();
+        }
         let holder = self.holders.get_mut(client_id);
         let holder = holder.filter(|holder| holder.node == from);
         let Some((node, request)) = holder.and_then(|holder| holder.hand_over(from)) else {
@@ -254,6 +260,12 @@ impl ClaimCoordinator {
     /// Handles a node's report that its session with a client ID has ended. Does nothing if the
     /// node has claimed the ID again in a request numbered above `last`.
     pub fn handle_released(&mut self, from: NodeId, client_id: &str, last: u64) -> Replies {
+        if let Some(report) = self.reports.get_mut(&from) {
+            report.holds.remove(client_id);
+        }
+        if self.current(from).is_none() {
+            return Replies::new();
+        }
         let holder = self.holders.get(client_id);
         if holder.is_some_and(|holder| holder.node == from && holder.request > last) {
             return Replies::new();
@@ -373,6 +385,22 @@ mod tests {
         assert_eq!(coordinator.handle_yielded(first, "id"), []);
         let moved = coordinator.handle_yielded(second, "id");
         assert_eq!(moved, granted(first, 2, true));
+    }
+
+    #[test]
+    fn a_node_that_knows_newer_members_does_not_hand_over_a_client_id() {
+        let (mut coordinator, [first, second]) = (coordinator(1), [node(1), node(2)]);
+        coordinator.handle_claim(second, 1, 1, claim("id"));
+        coordinator.handle_claim(first, 1, 1, claim("id"));
+        coordinator.handle_holds(second, 2, vec!["id".into()], true);
+        assert_eq!(coordinator.handle_yielded(second, "id"), []);
+        assert_eq!(coordinator.handle_released(second, "id", 1), []);
+
+        let nodes = vec![first, second];
+        coordinator.set_members(LiveMembers { nodes, id: 2 });
+        coordinator.handle_holds(first, 2, Vec::new(), true);
+        let replies = coordinator.handle_claim(first, 2, 2, claim("id"));
+        assert_eq!(replies, granted(first, 2, false), "the ID was released");
     }
 
     #[test]

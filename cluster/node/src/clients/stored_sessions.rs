@@ -26,6 +26,9 @@ pub(crate) struct StoredSessions {
     /// while the node was down. These sessions must be deleted before the node is ready for
     /// clients.
     outdated: BTreeSet<Arc<str>>,
+    /// IDs of clients whose connections from before this node was marked as up are still closing. This node doesn't own
+    /// these IDs.
+    closing: BTreeSet<Arc<str>>,
     /// Time after which this node no longer waits for the deletion of outdated sessions.
     deadline: Monotonic,
     /// Store commit after which the deletion of outdated sessions is durable.
@@ -39,8 +42,18 @@ impl StoredSessions {
             claims,
             directory,
             outdated: BTreeSet::new(),
+            closing: BTreeSet::new(),
             deadline: Monotonic::default(),
             deletion: Commit::default(),
+        }
+    }
+
+    /// Gives up the client IDs of all connections, because their clients were free to connect to other nodes while this
+    /// one was down. The node becomes ready for clients after these connections have closed.
+    pub fn disown_connections(&mut self) {
+        self.closing.extend(self.connected_clients());
+        if !self.closing.is_empty() {
+            self.deadline = self.router.now().monotonic + OUTDATED_SESSION_TIMEOUT;
         }
     }
 
@@ -73,21 +86,29 @@ impl StoredSessions {
         self.claims.end_local_session(client_id);
     }
 
-    /// Returns whether all outdated sessions on this node are deleted and will not reappear after a
-    /// crash, or whether the timeout for this has passed.
+    /// Returns whether all outdated connections on this node are closed, and all outdated sessions are deleted and will
+    /// not reappear after a crash, or whether the timeout for this has passed.
     pub fn are_current(&mut self) -> bool {
         let router = &self.router;
         if router.now().monotonic >= self.deadline {
             self.outdated.clear();
+            self.closing.clear();
             return true;
         }
+        self.closing.retain(|client_id| {
+            router
+                .session(client_id)
+                .is_some_and(|it| it.is_connected())
+        });
         let before = self.outdated.len();
         self.outdated
             .retain(|client_id| router.session(client_id).is_some());
         if self.outdated.len() < before {
             self.deletion = router.last_recorded();
         }
-        self.outdated.is_empty() && router.is_committed(self.deletion, Durability::Full)
+        self.outdated.is_empty()
+            && self.closing.is_empty()
+            && router.is_committed(self.deletion, Durability::Full)
     }
 
     /// Returns the persistent sessions on this node, except queues for other nodes.
@@ -145,12 +166,13 @@ impl StoredSessions {
         commands
     }
 
-    /// Returns the IDs of all clients that are connected to this node.
+    /// Returns the IDs of all clients that are connected to this node and own their ID.
     pub fn connected_clients(&self) -> Vec<Arc<str>> {
         let sessions = self.router.list_sessions(usize::MAX).into_iter();
         let connected =
             sessions.filter(|it| it.is_connected() && !is_reserved_client_id(&it.client_id));
-        connected.map(|session| session.client_id.clone()).collect()
+        let client_ids = connected.map(|session| session.client_id.clone());
+        client_ids.filter(|id| !self.closing.contains(id)).collect()
     }
 
     /// Deletes the messages that are queued on this node for a removed session store.

@@ -168,6 +168,7 @@ impl Effects {
             self.wills.set_up(epoch);
             // Clients have been free to connect to other nodes while this one was down.
             self.claims.queued.clear();
+            self.sessions.disown_connections();
             // Subscriptions and sessions are logged even if all other nodes are down, because those
             // nodes do not request them when they return.
             if !self.peers.is_alone() {

@@ -86,8 +86,8 @@ async fn end_session(
     if is_persistent && !eviction.is_forced && node.is_session_local(client_id) != Some(false) {
         return Ok(());
     }
-    // Keeps the ownership of the client ID until other nodes have received the session's will and messages.
-    let _guard = node.claims().hold_client_id(client_id);
+    // Delays the release of the client ID until other nodes have received the session's will and messages.
+    let _guard = node.claims().attaching.begin_eviction(client_id.clone());
     let evicted = router.evict(client_id, dispatch).await;
     if let Some(acks) = evicted.map_err(|error| error.to_string())? {
         // A node that does not confirm the will in time must not block the client's new connection.
