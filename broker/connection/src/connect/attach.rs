@@ -112,7 +112,7 @@ impl ConnectingClient {
             let message = "the user has lost access";
             session.disconnect(ReasonCode::NotAuthorized, message);
         }
-        wait_for_earlier_wills(&worker.router, session).await;
+        wait_for_earlier_connections(&worker.router, session).await;
         Some(self.connection(negotiated, principal, grant, attached, limits))
     }
 
@@ -228,11 +228,12 @@ impl ConnectingClient {
     }
 }
 
-/// Waits until the cluster has published the wills of the client's earlier connections, which the packets that follow
+/// Waits until the cluster has the wills and messages of the client's earlier connections, which the packets that follow
 /// CONNECT must not overtake. A control message ends the wait, because the connection may have to close.
-async fn wait_for_earlier_wills(router: &Router, session: &Session) {
+async fn wait_for_earlier_connections(router: &Router, session: &Session) {
     let cluster = router.cluster();
-    let Some(wills) = cluster.and_then(|it| it.unpublished_wills(&session.client_id)) else {
+    let Some(earlier) = cluster.and_then(|it| it.wait_for_earlier_connections(&session.client_id))
+    else {
         return;
     };
     poll_fn(|context| {
@@ -241,7 +242,7 @@ async fn wait_for_earlier_wills(router: &Router, session: &Session) {
                 .take(0, 0, &mut VecDeque::new(), context.waker())
                 .has_control
         };
-        if wills.wake_on_complete(context.waker()) && !has_control() {
+        if earlier.wake_on_complete(context.waker()) && !has_control() {
             Poll::Pending
         } else {
             Poll::Ready(())

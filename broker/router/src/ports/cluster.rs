@@ -68,7 +68,7 @@ pub trait Cluster: Send + Sync + 'static {
 
     /// Returns confirmations that are complete once the wills of a client's earlier connections are published, and other
     /// nodes have the messages of these connections. `None` if nothing is waiting.
-    fn unpublished_wills(&self, client_id: &str) -> Option<Arc<PendingAcks>>;
+    fn wait_for_earlier_connections(&self, client_id: &str) -> Option<Arc<PendingAcks>>;
 
     /// Returns the number of nodes in the cluster and how many of them are up, including this one.
     fn node_counts(&self) -> (u64, u64);

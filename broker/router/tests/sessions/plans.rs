@@ -89,7 +89,7 @@ impl Cluster for OtherNodes {
 
     fn discard_will(&self, _: &Arc<str>) {}
 
-    fn unpublished_wills(&self, _: &str) -> Option<Arc<PendingAcks>> {
+    fn wait_for_earlier_connections(&self, _: &str) -> Option<Arc<PendingAcks>> {
         None
     }
 

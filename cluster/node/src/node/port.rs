@@ -101,7 +101,7 @@ impl ports::Cluster for Node {
         self.wills.discard(client_id);
     }
 
-    fn unpublished_wills(&self, client_id: &str) -> Option<Arc<PendingAcks>> {
+    fn wait_for_earlier_connections(&self, client_id: &str) -> Option<Arc<PendingAcks>> {
         // A will is only published after the earlier messages of its client.
         let wills = self.wills.wait_until_published(client_id);
         wills.or_else(|| {
