@@ -32,9 +32,9 @@ impl DeviceLog {
     }
 
     /// Records that a device received CONNACK, and that its session is on node `owner`.
-    pub fn accepted(&mut self, index: ConnectionIndex, owner: MachineIndex) {
+    pub fn accepted(&mut self, index: ConnectionIndex, owner: MachineIndex, now: SimTime) {
         let connection = &mut self.0.connections[index];
-        (connection.is_accepted, connection.owner) = (true, owner);
+        (connection.accepted_at, connection.owner) = (Some(now), owner);
     }
 
     /// Records the end of a connection. `owner_serves` tells whether the node with the session could still act on it.
@@ -100,7 +100,7 @@ impl DeviceLog {
     pub fn taken_over(&self, index: ConnectionIndex) -> Violation {
         let (records, connection) = (&self.0, self.connection(index));
         let mut earlier = records.connections[..index].iter();
-        let abandoned = earlier.rposition(|it| it.device == connection.device && !it.is_accepted);
+        let abandoned = earlier.rposition(|it| it.device == connection.device && !it.is_accepted());
         let description = format!("{} was taken over", records.describe(index));
         match abandoned {
             Some(abandoned) => ViolationKind::AbandonedAttemptTakeover.because(format!(

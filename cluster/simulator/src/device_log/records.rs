@@ -27,8 +27,8 @@ pub struct Connection {
     /// Node with the session. It differs from `node` if the connection is relayed.
     pub owner: MachineIndex,
     pub opened_at: SimTime,
-    /// Whether the device has received CONNACK.
-    pub is_accepted: bool,
+    /// When the device received CONNACK.
+    pub accepted_at: Option<SimTime>,
     pub end: Option<End>,
     /// Whether the device has vanished without closing its stream, so that its node notices nothing.
     pub is_left_open: bool,
@@ -87,10 +87,19 @@ impl Connection {
             node,
             owner: node,
             opened_at: now,
-            is_accepted: false,
+            accepted_at: None,
             end: None,
             is_left_open: false,
         }
+    }
+
+    pub fn is_accepted(&self) -> bool {
+        self.accepted_at.is_some()
+    }
+
+    /// Returns whether `node` may have had the session. An attempt without CONNACK may have been relayed to any node.
+    pub fn may_be_owned_by(&self, node: MachineIndex) -> bool {
+        node == self.owner || !self.is_accepted()
     }
 }
 
@@ -115,6 +124,13 @@ impl Records {
             received.times[*number].push(*at);
         }
         received
+    }
+
+    /// Returns when a message first reached any watcher.
+    pub fn first_delivery(&self, number: usize) -> Option<SimTime> {
+        let deliveries = self.deliveries.values().flatten();
+        let times = deliveries.filter(|(other, _)| *other == number);
+        times.map(|(_, at)| *at).min()
     }
 
     /// Returns the connection that has published the message with this number.

@@ -16,10 +16,12 @@ pub fn check(
 ) {
     let messages = records.messages.iter().enumerate();
     for (number, message) in messages.filter(|(_, it)| it.content == Content::Will) {
-        let (connection, times) = (records.connection_of(number), &received.times[number]);
+        let (connection, all_times) = (records.connection_of(number), &received.times[number]);
+        let times = &all_times[copies_of_failed_relays(records, received, incidents, number)..];
         let mut report = |kind: ViolationKind, detail: &str| {
             let (will, watcher) = (records.describe_message(number), received.watcher);
-            let description = format!("{will} reached watcher-{watcher} at {times:.3?}{detail}");
+            let description =
+                format!("{will} reached watcher-{watcher} at {all_times:.3?}{detail}");
             violations.add(kind.because(description));
         };
         let Some(end) = connection.end else {
@@ -35,7 +37,8 @@ pub fn check(
         };
         match (end.how, times.is_empty()) {
             (Ending::Vanished | Ending::Closed, true)
-                if connection.is_accepted
+                if connection.is_accepted()
+                    && all_times.is_empty()
                     && !will.may_be_lost()
                     && !will.may_be_lost_unconfirmed(message.qos) =>
             {
@@ -48,6 +51,9 @@ pub fn check(
         }
         if let [first, _, ..] = times[..]
             && !will.may_be_published_twice(first)
+            && !records
+                .first_delivery(number)
+                .is_some_and(|at| will.may_be_adopted_after(at))
             && message.qos == Qos::ExactlyOnce
         {
             report(ViolationKind::WillTwice, "");
@@ -55,7 +61,7 @@ pub fn check(
         if let Some(online) = earlier_online(records, received, number)
             && !will.may_be_late(received.times[online][0])
         {
-            let kind = if connection.is_accepted {
+            let kind = if connection.is_accepted() {
                 ViolationKind::WillAfterReconnect
             } else {
                 ViolationKind::AbandonedAttemptWill
@@ -82,13 +88,45 @@ pub fn check_retained(
     }) else {
         return Ok(());
     };
-    let kind = if records.connection_of(number).is_accepted {
+    let kind = if records.connection_of(number).is_accepted() {
         ViolationKind::WillRetainedAfterReconnect
     } else {
         ViolationKind::AbandonedAttemptWill
     };
     let [will, online] = [number, online].map(|number| records.describe_message(number));
     Err(kind.because(format!("node {node} retains {will} instead of {online}")))
+}
+
+/// Returns how many deliveries of a will may stem from failed attempts to relay its CONNECT. A node that fails before
+/// CONNACK may have accepted the will, and the relaying node then sends CONNECT again. These copies must arrive before
+/// the "online" message of the connection, unless they wait on a node that is down.
+fn copies_of_failed_relays(
+    records: &Records,
+    received: &Received,
+    incidents: &Incidents,
+    will: usize,
+) -> usize {
+    let (index, connection) = (
+        records.messages[will].connection,
+        records.connection_of(will),
+    );
+    let end = connection.end.map(|end| end.at);
+    let connecting_until = connection.accepted_at.or(end).unwrap_or(SimTime::MAX);
+    // A relay only fails if a node or link does so after the attempt has begun.
+    let mut faults = incidents.during(connection.opened_at, connecting_until);
+    if !faults.any(|it| it.start > connection.opened_at) {
+        return 0;
+    }
+    let times = &received.times[will];
+    let mut messages = records.messages.iter();
+    let online = messages.position(|it| it.connection == index && it.content == Content::Online);
+    let online_at = online.and_then(|online| received.times[online].first());
+    let mut absences = incidents.absences(connection.opened_at, connecting_until);
+    let is_late_copy_possible = absences.any(|it| it.start > connection.opened_at);
+    match online_at {
+        Some(online_at) if !is_late_copy_possible => times.partition_point(|at| at <= online_at),
+        _ => times.len(),
+    }
 }
 
 /// Returns the first "online" message of a later connection that arrived before a will.
@@ -163,16 +201,25 @@ impl EndedConnection<'_> {
         incidents.any(|incident| {
             incident.kind == IncidentKind::Fault
                 && self.end.may_have_published_by(incident.start)
-                && (incident.node == self.connection.owner || self.has_lost_owner_by(known_at))
+                && (self.connection.may_be_owned_by(incident.node)
+                    || self.has_lost_owner_by(known_at))
         })
+    }
+
+    /// A will may be published twice if its node is marked as down while it still waits for an unreachable node to confirm
+    /// the will.
+    fn may_be_adopted_after(&self, published_at: SimTime) -> bool {
+        let mut outages = self
+            .incidents
+            .outages(published_at, published_at + GRACE_TIME);
+        outages.any(|it| it.start >= published_at && self.connection.may_be_owned_by(it.node))
     }
 
     /// A will may arrive late if the node that has published it has an outage before it can deliver it.
     fn may_be_late(&self, online_delivery: SimTime) -> bool {
         let mut outages = self.incidents.absences(self.end.at, online_delivery);
         outages.any(|outage| {
-            // An attempt without CONNACK may have been relayed to any node.
-            if outage.node == self.connection.owner || !self.connection.is_accepted {
+            if self.connection.may_be_owned_by(outage.node) {
                 outage.kind == IncidentKind::Stopping
                     || self.end.may_have_published_by(outage.start)
             } else {

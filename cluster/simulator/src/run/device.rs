@@ -255,7 +255,7 @@ impl Device {
                     })
                 });
                 let owner = owner.unwrap_or(world.devices.connection(index).node);
-                world.devices.accepted(index, owner);
+                world.devices.accepted(index, owner, world.cluster.now);
                 self.publish(world, Content::Online, self.status_qos);
             }
             ClientEvent::Acknowledged {
