@@ -127,8 +127,6 @@ impl Claims {
         }
         // A former coordinator must not hand over a client ID that the reports below still list.
         self.attaching.close_all_yields();
-        let replies = self.coordinator.lock().set_members(members.clone());
-        self.send_replies(replies);
         let empty = |node: &NodeId| {
             let report = ClientIdReport {
                 members_id: members.id,
@@ -146,6 +144,9 @@ impl Claims {
         for (coordinator, report) in reports {
             self.report(coordinator, report);
         }
+        // Other nodes only obey this coordinator after they have received its report.
+        let replies = self.coordinator.lock().set_members(members);
+        self.send_replies(replies);
         self.changes.notify_waiters();
     }
 

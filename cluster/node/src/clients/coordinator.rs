@@ -124,6 +124,12 @@ impl ClaimCoordinator {
         self.grant_claims()
     }
 
+    /// Returns whether the latest report of a node refers to this list of live nodes.
+    pub fn has_reported(&self, node: NodeId, members: u64) -> bool {
+        let report = self.reports.get(&node);
+        report.is_some_and(|report| report.members == members)
+    }
+
     /// Returns a node's report about its client IDs if it refers to the current list of live nodes.
     fn current(&mut self, node: NodeId) -> Option<&mut Report> {
         let id = self.members.id;

@@ -100,12 +100,6 @@ impl Wills {
         }
     }
 
-    /// Returns confirmations that are complete once the client's due wills are published, or `None` if it has none.
-    pub fn wait_until_published(&self, client_id: &str) -> Option<Arc<PendingAcks>> {
-        let own = &mut self.state.lock().own;
-        own.wait_for(client_id, Milestone::Published)
-    }
-
     /// Returns confirmations that are complete once no node can publish a will of the client's ended connections any
     /// more, or `None` if this is already the case.
     pub fn wait_until_removed(&self, client_id: &str) -> Option<Arc<PendingAcks>> {

@@ -103,7 +103,7 @@ impl ports::Cluster for Node {
 
     fn wait_for_earlier_connections(&self, client_id: &str) -> Option<Arc<PendingAcks>> {
         // A will is only published after the earlier messages of its client.
-        let wills = self.wills.wait_until_published(client_id);
+        let wills = self.wills.wait_until_removed(client_id);
         wills.or_else(|| {
             self.routing
                 .links

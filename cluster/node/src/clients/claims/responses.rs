@@ -100,11 +100,13 @@ impl Claims {
         self.send_replies(replies);
     }
 
-    /// Returns whether a node may ask this process to give up a client ID. A former coordinator may have sent its request
-    /// long ago. Until this process is up, requests are meant for an earlier one, whose wills are not published yet.
+    /// Returns whether a node may ask this process to give up a client ID. Its request may stem from a time when other
+    /// members were up. Until this process is up, requests are meant for an earlier one, whose wills are not published yet.
     fn obeys(&self, node: NodeId, client_id: &str) -> bool {
         let members = self.members.load();
-        members.id != LiveMembers::NO_ID && members.coordinator(client_id) == Some(node)
+        members.id != LiveMembers::NO_ID
+            && members.coordinator(client_id) == Some(node)
+            && self.coordinator.lock().has_reported(node, members.id)
     }
 
     /// Repeats a contested request, unless its client has stopped waiting.

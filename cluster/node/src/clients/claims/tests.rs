@@ -231,3 +231,34 @@ async fn a_client_is_sent_to_the_node_that_has_its_queued_messages() {
         ClaimOutcome::Granted(_)
     ));
 }
+
+#[test]
+fn a_coordinator_is_only_obeyed_after_its_report_for_the_same_members() {
+    let (nodes, client_id, mut evicted) = three_nodes();
+    let members = LiveMembers {
+        nodes: (1..4).map(node).collect(),
+        id: 2,
+    };
+    let owner = &nodes[0].0;
+    let request = || ClaimFrame::Yield {
+        client_id: client_id.clone(),
+    };
+    owner.set_members(members.clone(), Vec::new);
+    owner.receive(node(3), request());
+    assert!(evicted.try_recv().is_err());
+
+    nodes[2].0.set_members(members, Vec::new);
+    deliver(&nodes);
+    owner.receive(node(3), request());
+    assert_eq!(*evicted.try_recv().unwrap().client_id, client_id);
+}
+
+#[test]
+fn the_client_id_of_a_session_that_is_being_ended_is_not_reported() {
+    let (nodes, client_id, _evicted) = three_nodes();
+    let (claims, client_id) = (&nodes[0].0, Arc::<str>::from(client_id));
+    let _eviction = claims.attaching.begin_eviction(client_id.clone());
+    assert_eq!(claims.local_client_ids(Vec::new), []);
+    let _connection = claims.attaching.begin(client_id.clone(), false);
+    assert_eq!(claims.local_client_ids(Vec::new), [client_id]);
+}

@@ -151,9 +151,10 @@ fn the_client_id_is_held_until_a_published_will_has_left_its_backup_nodes() {
         .expect("the will comes first");
     let (_, id) = cluster.take_one_due();
     cluster.first().published(id, &meter());
-    assert!(next_connack.is_complete());
+    assert!(!next_connack.is_complete());
     assert!(cluster.0[0].attaching.has("meter"));
     cluster.settle();
+    assert!(next_connack.is_complete());
     assert!(!cluster.0[0].attaching.has("meter"));
     cluster.expect_no_backups();
 }

@@ -25,12 +25,10 @@ pub(super) enum Stage {
 /// Condition of a client's wills that a task can wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::clients::wills) enum Milestone {
-    /// Wills of ended connections are published or discarded.
-    Published,
-    /// In addition to `Published`, the will of the current connection is on its backup nodes.
-    Accepted,
     /// No node has a will of an ended connection.
     Removed,
+    /// In addition to `Removed`, the will of the current connection is on its backup nodes.
+    Accepted,
 }
 
 pub(super) struct OwnWill {
@@ -122,9 +120,8 @@ impl OwnWill {
     pub fn has_reached(&self, milestone: Milestone) -> bool {
         match (self.stage, milestone) {
             (Stage::Connected, Milestone::Accepted) => self.is_confirmed(),
-            (Stage::Connected, _) => true,
-            (Stage::Due | Stage::Adopted, _) => false,
-            (Stage::Removing, _) => milestone != Milestone::Removed,
+            (Stage::Connected, Milestone::Removed) => true,
+            (Stage::Due | Stage::Adopted | Stage::Removing, _) => false,
         }
     }
 
