@@ -77,7 +77,6 @@ impl FanOut {
     }
 
     /// Queues a message for a session that counts as a recipient. `delivery` is `None` if the session doesn't get it.
-    #[inline]
     pub fn queue(
         &mut self,
         router: &Router,
@@ -107,8 +106,6 @@ impl FanOut {
     }
 
     /// Returns whether the access rules let a delivery enter the session's queue.
-    // A separate function keeps `queue` small enough to be inlined into the loop over all recipients.
-    #[inline(never)]
     fn admit(&mut self, router: &Router, session: &Session, delivery: &mut Delivery) -> bool {
         if access::discards(session, delivery) && !router.queues.capacity.limits.keep_qos_0 {
             // The queue refuses the message, unless the client connects in the meantime.
