@@ -12,6 +12,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -28,6 +29,9 @@ use crate::settings::Settings;
 
 /// Interval between attempts to join or create a cluster.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Time for which a new node waits before it resolves the names of its seeds. An orchestrator publishes the names shortly
+/// after it has started the nodes, and DNS servers cache the response to an earlier query, often for 30 seconds.
+const NAME_PUBLICATION_DELAY: Duration = Duration::from_secs(3);
 /// Interval between log messages about seed nodes that do not respond.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// Start of the response that a node without a cluster sends to joining nodes, followed by its
@@ -62,6 +66,9 @@ pub async fn join_or_bootstrap(
     let mut seeds = seeds.to_vec();
     seeds.sort_unstable();
     seeds.dedup();
+    if seeds.iter().any(|seed| needs_dns(seed)) {
+        sleep(NAME_PUBLICATION_DELAY).await;
+    }
     let mut last_logged = None;
     let joined = loop {
         let mut responses = BTreeMap::new();
@@ -104,6 +111,11 @@ pub async fn join_or_bootstrap(
         bootstrap_with(&settings.directory, &authority)?;
     }
     Ok(())
+}
+
+/// Returns whether the host in `host:port` is a name that a DNS server may have to resolve.
+fn needs_dns(address: &str) -> bool {
+    address.parse::<SocketAddr>().is_err() && !address.starts_with("localhost:")
 }
 
 /// Response of a seed node that has not admitted this node.
@@ -185,6 +197,17 @@ impl LinkHandler for NewNode {
 mod tests {
     use super::*;
     use crate::testing::id;
+
+    #[test]
+    fn only_names_in_dns_delay_the_first_attempt() {
+        let seeds = [
+            "dunlin-0.peers:7883",
+            "10.0.0.1:7883",
+            "[::1]:7883",
+            "localhost:7883",
+        ];
+        assert_eq!(seeds.map(needs_dns), [true, false, false, false]);
+    }
 
     #[test]
     fn only_the_first_node_bootstraps_and_only_if_all_are_new() {
