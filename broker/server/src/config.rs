@@ -8,6 +8,7 @@
 //!
 //! ```text
 //!  diff  effective  print  reference   compare and display a configuration
+//!  fallback  snapshot                  copies of an accepted configuration
 //!  load                                reads all sources and checks the result
 //!  checks  environment  file  request
 //!  broker                              Config, the table that contains all sections
@@ -15,14 +16,15 @@
 //!  crate::schema                       untyped values, and what declares sections
 //! ```
 //!
-//! This module starts nothing and changes no files. It reads the configuration and checks the files
-//! and directories that it names. Start reading at [`load()`].
+//! This module starts nothing, and only writes the copy of an accepted configuration. It reads the configuration and
+//! checks the files and directories that it names. Start reading at [`load()`].
 
 pub mod broker;
 mod checks;
 pub mod diff;
 pub mod effective;
 mod environment;
+mod fallback;
 pub mod file;
 mod flat;
 pub mod load;
@@ -36,7 +38,8 @@ mod snapshot;
 
 pub use broker::{Config, SessionsConfig, SysConfig, WorkerCount};
 pub use diff::{ConfigDiff, SettingChange};
-pub use load::{LoadedConfig, load, load_without_file_checks};
+pub use fallback::AcceptedConfig;
+pub use load::{LoadedConfig, load, load_leniently, load_without_file_checks};
 pub use referenced::referenced_files;
 pub use request::{ConfigRequest, ConfigSource, INSTALLED_CONFIG};
 pub use sections::access::{AccessConfig, AccessOverrides, AnonymousAccess};

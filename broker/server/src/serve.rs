@@ -2,6 +2,7 @@
 
 mod broker;
 mod client_gate;
+mod fallback;
 mod file_watch;
 mod main_loop;
 mod parent;
@@ -14,13 +15,14 @@ use std::rc::Rc;
 use dunlin_store::Preload;
 use tokio::runtime::{Builder, LocalOptions};
 
-use crate::config::{self, ConfigRequest, InvalidConfig, LoadedConfig};
+use crate::config::{ConfigRequest, FileCopies};
 use crate::listeners::InheritedSockets;
 use crate::logging::{self, LogHandle};
 use crate::process::open_files;
 use crate::process::signals::Signals;
 use crate::process::supervisor::Supervisor;
 use crate::{cluster, wiring};
+use fallback::InitialConfig;
 use file_watch::FileWatch;
 use parent::Parent;
 
@@ -32,17 +34,16 @@ pub fn run(request: ConfigRequest) -> Result<(), String> {
     if request.is_failover {
         return run_failover_instance(&request);
     }
-    let loaded = config::load(&request).map_err(|invalid: InvalidConfig| invalid.to_string())?;
-    let log = logging::start(&loaded.config.logging, None)?;
+    let mut copies = FileCopies::default();
+    let initial = InitialConfig::load(&request, &mut copies)?;
+    let log = logging::start(&initial.loaded.config.logging, None)?;
     if cluster::is_copier() {
-        let outcome = cluster::run_copier(loaded);
+        let outcome = cluster::run_copier(initial.loaded);
         log.flush();
         return outcome.map_err(|error| format!("cannot copy sessions back: {error}"));
     }
-    for warning in &loaded.warnings {
-        tracing::warn!("{warning}");
-    }
-    let outcome = run_broker(&request, loaded, &log, None, Preload::default());
+    initial.log_problems();
+    let outcome = run_broker(&request, initial, &log, None, Preload::default());
     log.flush();
     outcome
 }
@@ -56,7 +57,7 @@ fn run_failover_instance(request: &ConfigRequest) -> Result<(), String> {
     reader.spawn(log.clone()).map_err(failed)?;
     let outcome = parent.stand_by().and_then(|preload| {
         let loaded = parent.config().map_err(failed)?;
-        run_broker(request, loaded, &log, Some(parent), preload)
+        run_broker(request, loaded.into(), &log, Some(parent), preload)
     });
     // The error is logged instead of returned, so that its line has the name of the instance.
     let outcome = outcome.map_err(|error| {
@@ -69,14 +70,14 @@ fn run_failover_instance(request: &ConfigRequest) -> Result<(), String> {
 
 fn run_broker(
     request: &ConfigRequest,
-    loaded: LoadedConfig,
+    initial: InitialConfig,
     log: &LogHandle,
     mut parent: Option<Parent>,
     preload: Preload,
 ) -> Result<(), String> {
-    let read = FileWatch::new(&loaded);
+    let read = FileWatch::new(&initial.loaded);
     let inherited = InheritedSockets::from_env();
-    open_files::raise_limit(wiring::effective_limits(&loaded.config).connections);
+    open_files::raise_limit(wiring::effective_limits(&initial.loaded.config).connections);
     let runtime = Builder::new_current_thread()
         .enable_all()
         .build_local(LocalOptions::default())
@@ -87,7 +88,7 @@ fn run_broker(
         let supervisor = Rc::new(Supervisor::from_env());
         let started = start::start(
             request,
-            loaded,
+            initial,
             log.clone(),
             supervisor.clone(),
             inherited,

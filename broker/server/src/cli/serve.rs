@@ -11,6 +11,9 @@ use crate::config::{ConfigRequest, ConfigSource};
 /// Environment variable with the path of the configuration file, used if no option sets it.
 pub const CONFIG_VARIABLE: &str = "DUNLIN_CONFIG";
 
+/// Environment variable that has the effect of `--fallback-config` if it is `true` or `1`.
+const FALLBACK_VARIABLE: &str = "DUNLIN_FALLBACK_CONFIG";
+
 /// Options that select the configuration of a broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
 pub struct ServeOptions {
@@ -20,6 +23,10 @@ pub struct ServeOptions {
     /// Mosquitto configuration file to use instead of a TOML file
     #[arg(long, value_name = "FILE", conflicts_with = "config")]
     mosquitto_conf: Option<PathBuf>,
+    /// Start with the last accepted configuration if the current one is invalid; can also be set with
+    /// DUNLIN_FALLBACK_CONFIG=true
+    #[arg(long)]
+    fallback_config: bool,
     /// Listen on this port if the configuration defines no listeners; can be repeated
     #[arg(short, long = "port", value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     port: Vec<u16>,
@@ -67,8 +74,13 @@ impl ServeOptions {
         let token = self
             .token
             .map(|token| hidden_token::resolve_token(token, &variables));
+        let allows_fallback = self.fallback_config
+            || variables.iter().any(|(name, value)| {
+                name == FALLBACK_VARIABLE && (value == "true" || value == "1")
+            });
         ConfigRequest {
             source,
+            allows_fallback,
             variables,
             ports: self.port,
             verbose: self.verbose,

@@ -101,6 +101,10 @@ impl Cluster {
         Vec::new()
     }
 
+    pub async fn is_last_resort(&self) -> bool {
+        false
+    }
+
     pub async fn stop(&self) {}
 
     pub fn start_draining(&self) {}

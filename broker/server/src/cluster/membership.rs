@@ -8,7 +8,9 @@ use std::sync::Arc;
 use dunlin_connection::{PreAuthenticated, SessionLocator};
 use dunlin_journal::FormatVersion;
 use dunlin_net::ByteStream;
-use dunlin_node::{ClusterSessionLocator, HoldingSessionLocator, Node, run_evictions};
+use dunlin_node::{
+    ClusterHealth, ClusterSessionLocator, HoldingSessionLocator, Node, run_evictions,
+};
 use dunlin_router::{Dispatch, Router};
 use dunlin_time::Clock;
 use prometheus::proto::MetricFamily;
@@ -185,6 +187,14 @@ impl Cluster {
             Some(node) => node.problems().await.iter().map(|it| it.title()).collect(),
             None => Vec::new(),
         }
+    }
+
+    /// Returns whether this is a node of a cluster in which no other node accepts clients and has free disk space.
+    pub async fn is_last_resort(&self) -> bool {
+        let Some(node) = &self.0 else { return false };
+        let peers = &node.peers();
+        let view = node.view().await;
+        view.is_some_and(|view| !ClusterHealth { view: &view, peers }.has_other_node_with_room())
     }
 
     /// Disconnects from the cluster. The node remains a member.

@@ -11,7 +11,8 @@ use crate::admin::local_token;
 use crate::cli::{ApiOptions, CONFIG_VARIABLE};
 use crate::commands::credentials::Credentials;
 use crate::config::{
-    self, AdminConfig, AdminToken, ConfigRequest, ConfigSource, INSTALLED_CONFIG, Secret, StoreKind,
+    self, AdminConfig, AdminToken, Config, ConfigRequest, ConfigSource, Diagnostic,
+    INSTALLED_CONFIG, InvalidConfig, Secret, StoreKind,
 };
 use crate::text::percent::encode;
 
@@ -81,7 +82,7 @@ impl ApiClient {
             variables: std::env::vars_os().collect(),
             ..ConfigRequest::default()
         };
-        let mut loaded = config::load_without_file_checks(&request);
+        let mut loaded = load_admin_settings(&request);
         if ignores_invalid_file
             && let ConfigSource::Toml(file) = &request.source
             && std::fs::File::open(file).is_ok()
@@ -91,15 +92,14 @@ impl ApiClient {
                 "{invalid}\nIgnoring this file, and using admin.address from the environment or its default"
             );
             request.source = ConfigSource::Defaults;
-            loaded = config::load_without_file_checks(&request);
+            loaded = load_admin_settings(&request);
         }
-        let loaded = loaded.map_err(|invalid| {
+        let config = loaded.map_err(|invalid| {
             format!(
                 "{invalid}\nTo connect to a broker anyway, use sudo, or set its admin.address with \
                  --admin"
             )
         })?;
-        let config = loaded.config;
         let address = config.admin.address.ok_or(
             "the HTTP API is disabled (admin.address = \"off\"); select another broker with \
              --admin",
@@ -289,6 +289,23 @@ impl ApiClient {
             format!("{address} is not a Dunlin broker: unexpected response {status:?}")
         }
     }
+}
+
+/// Loads a configuration to find its broker and admin token. Errors in unrelated keys are only printed, because a running
+/// broker keeps its previous configuration.
+fn load_admin_settings(request: &ConfigRequest) -> Result<Config, InvalidConfig> {
+    let (config, errors) = config::load_leniently(request);
+    let is_unrelated = |error: &Diagnostic| {
+        // Errors without a key are about the whole file. A misspelt section could be the one that is needed.
+        let section = error.key.split(['.', '[']).next().unwrap_or_default();
+        let is_unknown_section = section == error.key && error.text.starts_with("unknown key");
+        !["", "admin", "data_dir", "store"].contains(&section) && !is_unknown_section
+    };
+    if !errors.iter().all(is_unrelated) {
+        return Err(InvalidConfig(errors));
+    }
+    errors.iter().for_each(|error| eprintln!("{error}"));
+    Ok(config)
 }
 
 /// Returns the configured admin token with the most permissions.

@@ -35,6 +35,16 @@ pub fn read(path: &Path) -> Result<Node, Diagnostic> {
     })
 }
 
+/// Reads the values of a file that may have syntax errors, as far as the parser recognises them.
+pub(super) fn read_despite_errors(path: &Path) -> Option<Node> {
+    let (file, text) = (&path.into(), &read_text(path).ok()?);
+    let (lines, (table, _)) = (Lines { file, text }, DeTable::parse_recoverable(text));
+    Some(Node {
+        value: lines.table(table.get_ref()),
+        origin: lines.origin(0),
+    })
+}
+
 /// Reads a file with the keys of a `[[plugins]]` table.
 ///
 /// # Errors

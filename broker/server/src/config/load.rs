@@ -35,6 +35,8 @@ pub struct LoadedConfig {
     pub failover_number: u16,
     /// Values from which the configuration was parsed.
     pub(super) values: WrittenValues,
+    /// Values of the configuration file alone.
+    pub(super) file_values: WrittenValues,
 }
 
 /// Values of the configuration file, the environment and the command line. They contain secrets as text, so they are
@@ -129,8 +131,48 @@ pub(super) fn load_for_failover_instance(
         origins: reader.origins,
         is_failover: true,
         failover_number: 0,
+        file_values: WrittenValues(root.clone()),
         values: WrittenValues(root),
     })
+}
+
+/// Parses the values of a configuration file that a broker has accepted earlier. `replace_paths` is called after the
+/// environment and the command line are applied.
+pub(super) fn load_accepted(
+    root: Node,
+    request: &ConfigRequest,
+    replace_paths: impl FnOnce(&mut Node),
+) -> Result<LoadedConfig, InvalidConfig> {
+    let mut raw = RawConfig {
+        root: root.clone(),
+        files: request
+            .source
+            .path()
+            .map(Path::to_owned)
+            .into_iter()
+            .collect(),
+        ..RawConfig::default()
+    };
+    apply_overrides(&mut raw, request);
+    replace_paths(&mut raw.root);
+    parse(raw, root, FileChecks::Skipped)
+}
+
+/// Loads as much of a configuration as possible, to find a broker whose file has become invalid. Invalid values are
+/// replaced with their defaults. Also returns the errors of syntax and values.
+pub fn load_leniently(request: &ConfigRequest) -> (Config, Vec<Diagnostic>) {
+    let mut raw = read_raw(request);
+    if let ConfigSource::Toml(path) = &request.source
+        && !raw.errors.is_empty()
+        && let Some(root) = file::read_despite_errors(path)
+    {
+        raw.root = root;
+    }
+    apply_overrides(&mut raw, request);
+    let mut reader = Reader::default();
+    let config = Config::read(&raw.root, &mut reader).unwrap_or_default();
+    raw.errors.append(&mut reader.errors);
+    (config, raw.errors)
 }
 
 fn read(request: &ConfigRequest, file_checks: FileChecks) -> Result<LoadedConfig, InvalidConfig> {
@@ -138,38 +180,47 @@ fn read(request: &ConfigRequest, file_checks: FileChecks) -> Result<LoadedConfig
 }
 
 fn finish(
-    raw: RawConfig,
+    mut raw: RawConfig,
     request: &ConfigRequest,
     file_checks: FileChecks,
 ) -> Result<LoadedConfig, InvalidConfig> {
-    let RawConfig {
-        mut root,
-        mut errors,
-        mut warnings,
-        files,
-        uses_default_listeners,
-    } = raw;
-    if !uses_default_listeners && !request.ports.is_empty() {
-        warnings.push(Diagnostic {
+    if !raw.uses_default_listeners && !request.ports.is_empty() {
+        raw.warnings.push(Diagnostic {
             origin: Origin::Argument("-p"),
             key: String::new(),
             text: "is ignored because the configuration file defines listeners".into(),
         });
     }
-    errors.extend(environment::overlay(&mut root, &request.variables));
+    let file_values = raw.root.clone();
+    apply_overrides(&mut raw, request);
+    parse(raw, file_values, file_checks)
+}
+
+/// Overrides the values of the configuration file with those of the environment and the command line.
+fn apply_overrides(RawConfig { root, errors, .. }: &mut RawConfig, request: &ConfigRequest) {
+    errors.extend(environment::overlay(root, &request.variables));
     for (option, key, value) in &request.key_options {
         let value = Value::Raw(value.clone());
-        set(&mut root, key, value, Origin::Argument(option));
+        set(root, key, value, Origin::Argument(option));
     }
     if request.verbose {
-        set(
-            &mut root,
-            "logging.level",
-            Value::Text("debug".into()),
-            Origin::Argument("-v"),
-        );
+        let value = Value::Text("debug".into());
+        set(root, "logging.level", value, Origin::Argument("-v"));
     }
+}
 
+fn parse(
+    raw: RawConfig,
+    file_values: Node,
+    file_checks: FileChecks,
+) -> Result<LoadedConfig, InvalidConfig> {
+    let RawConfig {
+        root,
+        mut errors,
+        mut warnings,
+        files,
+        ..
+    } = raw;
     let mut reader = Reader::default();
     // The root is always a table, so the default is never needed.
     let config = Config::read(&root, &mut reader).unwrap_or_default();
@@ -183,6 +234,7 @@ fn finish(
             is_failover: false,
             failover_number: 0,
             values: WrittenValues(root),
+            file_values: WrittenValues(file_values),
             config,
             warnings,
             files,

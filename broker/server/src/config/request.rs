@@ -1,7 +1,7 @@
 //! Command line options that determine the configuration.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::Config;
 
@@ -24,6 +24,8 @@ pub struct ConfigRequest {
     /// Whether this process is a failover instance (`--stand-in`), which serves the sessions of a
     /// failed node. It uses the configuration of the broker on its machine.
     pub is_failover: bool,
+    /// Whether the broker starts with its last accepted configuration if this one is invalid (`--fallback-config`).
+    pub allows_fallback: bool,
 }
 
 impl ConfigRequest {
@@ -63,4 +65,14 @@ pub enum ConfigSource {
     Toml(PathBuf),
     /// Mosquitto configuration file.
     Mosquitto(PathBuf),
+}
+
+impl ConfigSource {
+    /// Returns the path of the configuration file, if there is one.
+    pub fn path(&self) -> Option<&Path> {
+        match self {
+            ConfigSource::Defaults => None,
+            ConfigSource::Toml(path) | ConfigSource::Mosquitto(path) => Some(path),
+        }
+    }
 }

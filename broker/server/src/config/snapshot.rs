@@ -1,8 +1,8 @@
-//! Copy of an accepted configuration for failover instances.
+//! Copy of an accepted configuration, for failover instances and for `--fallback-config`.
 //!
 //! Configuration files can become invalid while a broker runs. A failover instance therefore reads none of them: it
-//! gets the values and the referenced files that its parent has accepted. They contain secrets, so they are only kept
-//! in memory.
+//! gets the values and the referenced files that its parent has accepted. They contain secrets, so the instance only
+//! keeps them in memory.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -15,8 +15,9 @@ use std::path::Path;
 use rustix::fs::{MemfdFlags, memfd_create};
 use serde::{Deserialize, Serialize};
 
-use super::load::{LoadedConfig, load_for_failover_instance};
+use super::load::{LoadedConfig, load_accepted, load_for_failover_instance};
 use super::referenced::referenced_files;
+use super::request::ConfigRequest;
 use crate::schema::tree::{Node, Origin, Value};
 
 /// Configuration keys whose values are paths of files that the broker reads.
@@ -37,6 +38,7 @@ const FILE_KEYS: [&str; 13] = [
 ];
 
 /// Encoded configuration with the files that it refers to: a line of JSON, followed by the contents of the files.
+#[derive(PartialEq, Eq)]
 pub struct ConfigSnapshot(pub Vec<u8>);
 
 #[derive(Deserialize, Serialize)]
@@ -62,6 +64,15 @@ impl ConfigSnapshot {
     /// Copies a configuration and reads the files that it refers to. Skips directories and unreadable files: a failover
     /// instance opens them itself.
     pub fn capture(loaded: &LoadedConfig) -> Self {
+        Self::new(loaded, &loaded.values.0)
+    }
+
+    /// Like [`ConfigSnapshot::capture`], but without the values of the environment and the command line.
+    pub(super) fn capture_file_values(loaded: &LoadedConfig) -> Self {
+        Self::new(loaded, &loaded.file_values.0)
+    }
+
+    fn new(loaded: &LoadedConfig, values: &Node) -> Self {
         let mut paths = referenced_files(&loaded.config);
         paths.sort();
         paths.dedup();
@@ -72,14 +83,14 @@ impl ConfigSnapshot {
                 contents.extend(bytes);
             }
         }
-        let values = PlainValue::from_node(&loaded.values.0);
+        let values = PlainValue::from_node(values);
         let header = serde_json::to_vec(&Header { values, files });
         let header = header.expect("the header has only texts, numbers and lists");
         ConfigSnapshot([&header[..], b"\n", &contents].concat())
     }
 }
 
-/// Copies of the files that a configuration refers to, in the memory of a failover instance. A file keeps the path of
+/// Copies of the files that a configuration refers to, in the memory of this process. A file keeps the path of
 /// its copy across reloads, so that unchanged bridges and plugins keep running.
 #[derive(Default)]
 pub struct FileCopies(BTreeMap<String, File>);
@@ -96,6 +107,31 @@ impl FileCopies {
         name: &str,
         data_dir: &Path,
     ) -> io::Result<LoadedConfig> {
+        let mut root = self.copy_files(snapshot)?.into_node(&Origin::Default);
+        self.replace_paths(&mut root, "");
+        let loaded = load_for_failover_instance(root, name, data_dir);
+        loaded.map_err(|invalid| io::Error::other(invalid.to_string()))
+    }
+
+    /// Returns the configuration in a snapshot that was read from `file`, with the environment and the command line of
+    /// `request`.
+    pub(super) fn load_with(
+        &mut self,
+        snapshot: &ConfigSnapshot,
+        request: &ConfigRequest,
+        file: &Path,
+    ) -> io::Result<LoadedConfig> {
+        // The values are in the line after the name of the format.
+        let (file, line) = (file.into(), 2);
+        let root = self
+            .copy_files(snapshot)?
+            .into_node(&Origin::Line { file, line });
+        let loaded = load_accepted(root, request, |root| self.replace_paths(root, ""));
+        loaded.map_err(|invalid| io::Error::other(invalid.to_string()))
+    }
+
+    /// Copies the files of a snapshot, and returns its values.
+    fn copy_files(&mut self, snapshot: &ConfigSnapshot) -> io::Result<PlainValue> {
         let mut parts = snapshot.0.splitn(2, |byte| *byte == b'\n');
         // The error of the parser is dropped, because it can quote a secret.
         let header = serde_json::from_slice(parts.next().unwrap_or_default());
@@ -116,38 +152,44 @@ impl FileCopies {
             copy.write_all_at(bytes, 0)?;
             copy.set_len(length as u64)?;
         }
-        let loaded = load_for_failover_instance(self.node(values, ""), name, data_dir);
-        loaded.map_err(|invalid| io::Error::other(invalid.to_string()))
+        Ok(values)
     }
 
-    /// Converts the value of `key`, and replaces the paths of copied files.
-    fn node(&self, value: PlainValue, key: &str) -> Node {
-        let is_file = FILE_KEYS.contains(&key);
-        let text = |text: String| match self.0.get(&text) {
-            Some(copy) if is_file => format!("/proc/self/fd/{}", copy.as_raw_fd()),
-            _ => text,
-        };
-        let entry = |(key, value): (String, PlainValue)| {
-            let node = self.node(value, &key);
-            (key, node)
-        };
-        let value = match value {
-            PlainValue::Text(value) => Value::Text(text(value)),
-            PlainValue::Raw(value) => Value::Raw(text(value)),
-            PlainValue::Integer(value) => Value::Integer(value),
-            PlainValue::Bool(value) => Value::Bool(value),
-            PlainValue::Literal(value) => Value::Literal(value),
-            PlainValue::List(list) => {
-                Value::List(list.into_iter().map(|it| self.node(it, key)).collect())
+    /// Replaces the paths of copied files in the value of `key`.
+    fn replace_paths(&self, node: &mut Node, key: &str) {
+        match &mut node.value {
+            Value::Text(path) | Value::Raw(path) if FILE_KEYS.contains(&key) => {
+                if let Some(copy) = self.0.get(path) {
+                    *path = format!("/proc/self/fd/{}", copy.as_raw_fd());
+                }
             }
-            PlainValue::Table(table) => Value::Table(table.into_iter().map(entry).collect()),
-        };
-        let origin = Origin::Default;
-        Node { value, origin }
+            Value::List(list) => list.iter_mut().for_each(|it| self.replace_paths(it, key)),
+            Value::Table(table) => table
+                .iter_mut()
+                .for_each(|(key, it)| self.replace_paths(it, key)),
+            _ => {}
+        }
     }
 }
 
 impl PlainValue {
+    fn into_node(self, origin: &Origin) -> Node {
+        let entry = |(key, value): (String, PlainValue)| (key, value.into_node(origin));
+        let value = match self {
+            PlainValue::Text(value) => Value::Text(value),
+            PlainValue::Raw(value) => Value::Raw(value),
+            PlainValue::Integer(value) => Value::Integer(value),
+            PlainValue::Bool(value) => Value::Bool(value),
+            PlainValue::Literal(value) => Value::Literal(value),
+            PlainValue::List(list) => {
+                Value::List(list.into_iter().map(|it| it.into_node(origin)).collect())
+            }
+            PlainValue::Table(table) => Value::Table(table.into_iter().map(entry).collect()),
+        };
+        let origin = origin.clone();
+        Node { value, origin }
+    }
+
     fn from_node(node: &Node) -> Self {
         let entry = |(key, node): &(String, Node)| (key.clone(), PlainValue::from_node(node));
         match &node.value {

@@ -36,7 +36,7 @@ pub async fn run(
 ) -> Result<(), String> {
     spawn_housekeeping(&broker);
     let mut watch = FileWatch::new(&broker.loaded).with_baseline(read);
-    let mut is_invalid = false;
+    let mut is_invalid = broker.admin.config.is_fallback();
     loop {
         let changed = config_changed(request, &mut watch, is_invalid, parent.as_deref_mut());
         match next_event(&mut broker, changed, signals).await {

@@ -1,9 +1,10 @@
 //! Reloads the configuration on SIGHUP, on request of the API, and when one of its files changes.
 
 use super::broker::{Broker, READY_STATUS};
+use super::fallback;
 use crate::admin::{Admin, ReloadRequest, Reloaded};
 use crate::bridges;
-use crate::config::{Config, LoadedConfig, SettingChange};
+use crate::config::{AcceptedConfig, Config, LoadedConfig, SettingChange};
 
 /// Applies a new configuration, and sends the result to the requester, if there is one. If the configuration is invalid
 /// or cannot be applied, the current one stays in effect. Returns whether the new configuration was accepted.
@@ -18,7 +19,14 @@ pub async fn reload(
     let failover = broker.failover.as_ref().inspect(|it| it.reopen_logs());
     let configure_instances = failover.zip(wanted.as_ref().ok());
     let configure_instances = configure_instances.map(|(it, wanted)| it.stage_config(wanted));
+    let accepted = wanted
+        .as_ref()
+        .ok()
+        .and_then(|wanted| capture_for_fallback(broker, wanted));
     let outcome = apply(wanted, &broker.loaded, &broker.admin).await;
+    if let Some(accepted) = accepted.filter(|_| outcome.is_ok()) {
+        fallback::save(accepted).await;
+    }
     let outcome = outcome.map(|(loaded, reloaded)| {
         broker.log.set_level(loaded.config.logging.level);
         report(&loaded, &reloaded);
@@ -51,6 +59,14 @@ pub async fn reload(
         let _ = reply.send(outcome);
     }
     is_accepted
+}
+
+/// Copies a new configuration if the broker may need it at its next start.
+fn capture_for_fallback(broker: &Broker, wanted: &LoadedConfig) -> Option<AcceptedConfig> {
+    let is_needed = broker.admin.config.request.allows_fallback && !wanted.is_failover;
+    // The data directory of the new configuration is only used after a restart.
+    let data_dir = &broker.admin.config.running().at_start.config.data_dir;
+    is_needed.then(|| AcceptedConfig::capture(wanted, data_dir))
 }
 
 async fn apply(

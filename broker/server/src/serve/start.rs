@@ -19,6 +19,7 @@ use tokio::time::timeout;
 
 use super::broker::{Broker, READY_STATUS};
 use super::client_gate::ClientGate;
+use super::fallback::{self, InitialConfig};
 use crate::admin::{self, ActiveConfig, Admin, AdminTokens, LiveStats, MqttEndpoint, Startup};
 use crate::bridges::{self, Bridges};
 use crate::clients::bans;
@@ -72,12 +73,17 @@ struct Core {
 /// fix.
 pub async fn start(
     request: &ConfigRequest,
-    loaded: LoadedConfig,
+    initial: InitialConfig,
     log: LogHandle,
     supervisor: Rc<Supervisor>,
     inherited: InheritedSockets,
     preload: Preload,
 ) -> Result<Broker, String> {
+    let InitialConfig {
+        loaded,
+        accepted,
+        rejection,
+    } = initial;
     let config = &loaded.config;
     log_start(config);
     let startup = Rc::new(Startup::default());
@@ -185,7 +191,14 @@ pub async fn start(
         live_stats: LiveStats::default(),
         is_stopping: Cell::new(false),
         cluster_problems: RefCell::default(),
+        is_last_resort: Cell::new(false),
     });
+    if let Some(errors) = rejection {
+        admin.config.set_fallback(&errors);
+    }
+    if let Some(accepted) = accepted {
+        fallback::save(accepted).await;
+    }
     admin.update_tokens(config);
     startup.finish(admin.clone());
     tracing::info!("ready for clients");

@@ -68,3 +68,20 @@ fn acknowledged_messages_reach_a_node_without_disk_space() {
         std::thread::sleep(Duration::from_millis(100));
     }
 }
+
+#[test]
+fn nodes_stay_ready_if_no_node_has_disk_space() {
+    let nodes = three_nodes_with("limits.disk_reserve = \"100000 GiB\"\n");
+    let begin = Instant::now();
+    for node in &nodes {
+        loop {
+            let (status, text) = node.http("GET", "/readyz", "");
+            if status == 200 && text.contains("disk") {
+                break;
+            }
+            assert!(begin.elapsed() < Duration::from_secs(30), "{status} {text}");
+            std::thread::sleep(Duration::from_millis(100));
+        }
+        node.client("consumer").ping();
+    }
+}

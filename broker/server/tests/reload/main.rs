@@ -7,6 +7,7 @@ mod daemon;
 mod support;
 
 mod certificates;
+mod fallback;
 mod queues;
 mod sessions;
 #[cfg(target_os = "linux")]

@@ -95,6 +95,23 @@ impl<'a> ClusterHealth<'a> {
         (!reason.is_empty()).then_some(reason)
     }
 
+    /// Returns whether another node accepts clients and has free disk space.
+    pub fn has_other_node_with_room(self) -> bool {
+        let ClusterView {
+            state,
+            conditions,
+            me,
+            ..
+        } = self.view;
+        state.members().any(|member| {
+            let node = member.node.id;
+            node != *me
+                && state.failover_parent(node).is_none()
+                && self.state(member) == MemberState::Ready
+                && conditions.get(&node).is_none_or(|it| !it.is_disk_full)
+        })
+    }
+
     /// Returns why this node has no link to another one. A failover instance that is still starting
     /// has no address, which is no error.
     pub fn link_error(self, member: &Member) -> Option<&'a str> {

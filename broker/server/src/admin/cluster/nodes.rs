@@ -72,7 +72,7 @@ async fn list(call: Call) -> Reply {
 async fn local_stats(admin: &Admin) -> Map<String, Value> {
     let (router, config) = (&admin.router, admin.config.running());
     let state = match admin.unready_reason() {
-        None if router.is_short_of_memory() => "short",
+        None if router.is_short_of_memory() || router.is_storage_low() => "short",
         None => "ready",
         Some(_) if admin.is_draining() => "draining",
         Some(_) if router.is_short_of_memory() || router.is_storage_low() => "short",

@@ -52,6 +52,8 @@ pub struct Admin {
     pub is_stopping: Cell<bool>,
     /// Short descriptions of the cluster's problems for health checks, updated every second.
     pub cluster_problems: RefCell<Vec<String>>,
+    /// Whether no other node of the cluster is ready and has disk space, updated every second.
+    pub is_last_resort: Cell<bool>,
 }
 
 impl Admin {
@@ -84,13 +86,15 @@ impl Admin {
 
     /// Returns why this node is not ready, so that clients should connect to other nodes; `None` if it is ready.
     pub fn unready_reason(&self) -> Option<&'static str> {
+        // If no node has room, clients must still be able to connect and empty their queues.
+        let has_alternative = !self.is_last_resort.get();
         if self.is_stopping.get() {
             Some("stopping")
         } else if self.listeners.borrow().is_draining() {
             Some("drained by an operator")
-        } else if self.router.memory_pressure() == MemoryPressure::Exhausted {
+        } else if has_alternative && self.router.memory_pressure() == MemoryPressure::Exhausted {
             Some(MemoryPressure::Exhausted.as_str())
-        } else if self.router.is_storage_low() {
+        } else if has_alternative && self.router.is_storage_low() {
             Some("the disk of data_dir is full")
         } else if self.router.service_state(self.router.now().monotonic) == ServiceState::Paused {
             Some("paused until the lease is renewed")

@@ -1,6 +1,6 @@
 //! Configuration of the running broker.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use hyper::StatusCode;
@@ -21,6 +21,8 @@ pub struct ActiveConfig {
     running: RefCell<Rc<RunningConfig>>,
     /// Error of the last reload, if it was refused.
     rejection: RefCell<Option<String>>,
+    /// Whether the broker has started with its last accepted configuration, and has not accepted another one since.
+    is_fallback: Cell<bool>,
     /// Sends requests to reload the configuration to the main loop.
     reloads: mpsc::Sender<ReloadRequest>,
 }
@@ -53,6 +55,7 @@ impl ActiveConfig {
             request,
             running: RefCell::new(Rc::new(running)),
             rejection: RefCell::default(),
+            is_fallback: Cell::new(false),
             reloads,
         }
     }
@@ -69,9 +72,21 @@ impl ActiveConfig {
             current: loaded.clone(),
         };
         self.running.replace(Rc::new(running));
+        self.is_fallback.set(false);
     }
 
-    /// Returns the first error of the last reload, if the reload was refused.
+    /// Records that the broker has started with its last accepted configuration because of these errors.
+    pub fn set_fallback(&self, errors: &str) {
+        self.is_fallback.set(true);
+        self.set_rejection(Some(errors));
+    }
+
+    /// Returns whether the broker runs with the configuration that `--fallback-config` has loaded.
+    pub fn is_fallback(&self) -> bool {
+        self.is_fallback.get()
+    }
+
+    /// Returns the first error of the current configuration, if the broker has refused it.
     pub fn rejection(&self) -> Option<String> {
         self.rejection.borrow().clone()
     }
@@ -80,7 +95,12 @@ impl ActiveConfig {
     pub fn set_rejection(&self, errors: Option<&str>) {
         self.rejection.replace(errors.map(|errors| {
             let first = errors.lines().next().unwrap_or("unknown error");
-            first[..first.floor_char_boundary(MAX_REJECTION_BYTES)].to_owned()
+            let first = &first[..first.floor_char_boundary(MAX_REJECTION_BYTES)];
+            if self.is_fallback() {
+                format!("{first} (started with the last accepted configuration)")
+            } else {
+                first.to_owned()
+            }
         }));
     }
 

@@ -85,8 +85,13 @@ pub fn gauges(admin: &Admin) -> Vec<MetricSample> {
         ),
         MetricSample::new(
             "configuration_rejected",
-            "1 from a refused reload of the configuration until a reload succeeds.",
+            "1 while the broker uses an earlier configuration, because it has refused the current one.",
             admin.config.rejection().is_some().into(),
+        ),
+        MetricSample::new(
+            "config_fallback",
+            "1 while the broker runs with its last accepted configuration, because the current one was invalid at startup.",
+            admin.config.is_fallback().into(),
         ),
         MetricSample::new("uptime_seconds", "Time since the broker started.", uptime),
     ];
