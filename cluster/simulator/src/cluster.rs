@@ -267,7 +267,10 @@ impl Cluster {
             return Ok(false);
         };
         self.now = self.now.max(next);
-        let receivers = self.network.deliver(self.now);
+        let receivers = self.network.deliver(self.now, |node| {
+            let machine = self.machines.iter().find(|it| it.info.id == node)?;
+            machine.process.as_ref().map(Process::enter_clock)
+        });
         for index in 0..self.machines.len() {
             let machine = &self.machines[index];
             let has_received = receivers.contains(&machine.info.id);

@@ -70,7 +70,8 @@ impl Network {
     }
 
     /// Processes all network events up to `now`, such as arriving frames. Returns the nodes that received something.
-    pub fn deliver(&self, now: SimTime) -> BTreeSet<NodeId> {
+    /// The result of `enter` is kept while the handler of a node runs.
+    pub fn deliver<G>(&self, now: SimTime, enter: impl Fn(NodeId) -> G) -> BTreeSet<NodeId> {
         let mut receivers = BTreeSet::new();
         self.state.lock().now = now;
         loop {
@@ -88,6 +89,7 @@ impl Network {
                 };
                 let receiver = endpoint.receiver.clone();
                 receivers.insert(node);
+                let _entered = enter(node);
                 parking_lot::MutexGuard::unlocked(&mut state, || match notification {
                     Notification::Frame(from, channel, frame) => {
                         receiver.frame_received(from, channel, frame)

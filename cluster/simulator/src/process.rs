@@ -36,7 +36,7 @@ use dunlin_time::{Clock, ManualClock, Now, WallTime};
 use dunlin_topic::TopicName;
 use parking_lot::Mutex;
 use tokio::io::DuplexStream;
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::{Builder, EnterGuard, Runtime};
 use tokio::sync::Notify;
 use tokio::task::{LocalSet, spawn_local};
 
@@ -275,6 +275,11 @@ impl Process {
     /// Returns the current time of the process's clocks.
     pub fn now(&self) -> Now {
         self.manual_clock.now()
+    }
+
+    /// Makes tokio return the time of this process instead of the real time, until the result is dropped.
+    pub fn enter_clock(&self) -> EnterGuard<'_> {
+        self.runtime.enter()
     }
 
     /// Opens a client connection to this process and returns the client's end.
