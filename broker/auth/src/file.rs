@@ -6,6 +6,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use crate::encoding::DecodedText;
+
 /// Problem with a password or ACL file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileError {
@@ -50,7 +52,7 @@ impl fmt::Display for FileError {
 
 impl std::error::Error for FileError {}
 
-/// Reads a text file of at most `max_bytes`.
+/// Reads a text file of at most `max_bytes`, in any form that [`DecodedText::decode`] accepts.
 pub(crate) fn read_text(file: &Path, max_bytes: u64) -> Result<String, FileError> {
     let cannot_read = |error| FileError::io(file, "read it", &error);
     let mut bytes = Vec::new();
@@ -66,15 +68,14 @@ pub(crate) fn read_text(file: &Path, max_bytes: u64) -> Result<String, FileError
             ),
         ));
     }
-    // Removes the byte order mark that Windows editors add.
-    if bytes.starts_with("\u{FEFF}".as_bytes()) {
-        bytes.drain(.."\u{FEFF}".len());
+    let decoded = DecodedText::decode(&bytes);
+    let decoded =
+        decoded.ok_or_else(|| FileError::new(file, "not a text file; save it as UTF-8"))?;
+    if let Some(line) = decoded.latin_1_line {
+        let warning = FileError::at_line(file, line, DecodedText::LATIN_1_WARNING);
+        tracing::warn!("{warning}");
     }
-    String::from_utf8(bytes).map_err(|error| {
-        let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
-        let line = 1 + valid.iter().filter(|&&byte| byte == b'\n').count();
-        FileError::at_line(file, line, "not UTF-8; save the file as UTF-8")
-    })
+    Ok(decoded.text)
 }
 
 /// Returns the trimmed lines and their numbers, without empty lines and comments.
@@ -98,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn large_and_non_utf8_files_are_rejected() {
+    fn large_and_binary_files_are_rejected() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("acl");
         fs::write(&file, "12345").unwrap();
@@ -112,8 +113,11 @@ mod tests {
             "{error}"
         );
 
-        fs::write(&file, b"user a\n\xff\n").unwrap();
-        assert_eq!(read_text(&file, 100).unwrap_err().line, Some(2));
+        fs::write(&file, b"# a\ruser j\xF6rg\r").unwrap();
+        assert_eq!(read_text(&file, 100).unwrap(), "# a\nuser jörg\n");
+        fs::write(&file, b"user a\n\xff\0\n").unwrap();
+        let error = read_text(&file, 100).unwrap_err();
+        assert!(error.problem.contains("not a text file"), "{error}");
 
         let error = read_text(&folder.path().join("absent"), 1).unwrap_err();
         assert!(

@@ -42,6 +42,7 @@ mod client_names;
 mod connect;
 mod decision;
 mod decision_cache;
+mod encoding;
 mod file;
 mod filter;
 mod password;
@@ -56,6 +57,7 @@ pub use authorize::{AccessResponse, Authorizer, Explanation, Validity};
 pub use connect::{Certificate, ConnectRequest, EnhancedAuthentication, PeerIdentity, network_of};
 pub use decision::{Coverage, Decision};
 pub use decision_cache::{CachedDecision, DecisionCache};
+pub use encoding::DecodedText;
 pub use file::FileError;
 pub use filter::{FilterOutcome, PublishFilter, PublishedMessage, Replacement};
 pub use password::{

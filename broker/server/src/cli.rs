@@ -3,6 +3,7 @@
 mod api;
 mod cluster;
 mod hidden_token;
+mod import;
 mod operator;
 mod serve;
 #[cfg(test)]
@@ -17,6 +18,7 @@ use dunlin_load::scenario::Scenario;
 pub use self::api::ApiOptions;
 pub use self::cluster::ClusterCommand;
 pub use self::hidden_token::hide_token;
+pub use self::import::ImportOptions;
 pub use self::operator::{ClientFilter, OperatorCommand};
 pub use self::serve::{CONFIG_VARIABLE, ServeOptions};
 use crate::version;
@@ -53,16 +55,8 @@ pub enum Command {
     Check(ServeOptions),
     /// Add, change or delete a user in a password file
     Passwd(PasswdOptions),
-    /// Convert a mosquitto.conf to TOML, or import data from a mosquitto.db or
-    /// dynamic-security.json
-    ImportMosquitto {
-        /// A mosquitto.conf, the mosquitto.db of a stopped Mosquitto, or a dynamic-security.json,
-        /// which is converted to the new files `users` and `acl` in the current directory
-        file: PathBuf,
-        /// New data directory for the sessions and retained messages of a mosquitto.db
-        #[arg(long, value_name = "DIRECTORY", default_value = "dunlin-data")]
-        data_dir: PathBuf,
-    },
+    /// Migrate from Mosquitto: the whole service with --install, or a single file
+    ImportMosquitto(ImportOptions),
     /// Inspect the data directory of a stopped broker, without changing it
     Store {
         /// Store command

@@ -60,7 +60,7 @@ fn run(command: Command) -> Result<(), Failure> {
         }
         Command::Check(options) => check(options),
         Command::Passwd(options) => passwd(&options),
-        Command::ImportMosquitto { file, data_dir } => import(file, &data_dir),
+        Command::ImportMosquitto(options) => import(&options),
         Command::Store { command } => store(&command),
         Command::Cluster { command } => cluster(command),
         Command::Plugin { command } => plugin(&command),

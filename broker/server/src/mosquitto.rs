@@ -14,13 +14,14 @@
 //! ```
 //!
 //! [`database`] and [`dynamic_security`] read Mosquitto's other files, for
-//! `dunlin import-mosquitto`.
+//! `dunlin import-mosquitto`. [`stored_state`] finds the database and the sessions of bridges in it.
 
 mod arguments;
 pub mod database;
 pub mod directives;
 pub mod dynamic_security;
 pub mod lines;
+pub mod stored_state;
 mod translate;
 mod translation;
 
@@ -43,10 +44,11 @@ pub fn is_mosquitto_conf(text: &str) -> bool {
 /// Reads a mosquitto.conf with its included files. Errors are returned in the [`RawConfig`].
 /// `ports` are the values of the command line option `-p`.
 pub fn read(path: &Path, ports: &[u16]) -> RawConfig {
-    let (lines, errors, files) = lines::read(path);
-    let mut raw = translate::translate(&lines, ports);
-    raw.errors.splice(..0, errors);
-    raw.files = files;
+    let contents = lines::read(path);
+    let mut raw = translate::translate(&contents.lines, ports);
+    raw.errors.splice(..0, contents.errors);
+    raw.warnings.splice(..0, contents.warnings);
+    raw.files = contents.files;
     raw
 }
 

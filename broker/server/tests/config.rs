@@ -367,7 +367,7 @@ fn missing_configuration_file_is_an_error() {
 fn non_text_files_are_rejected() {
     for (bytes, output) in [
         (
-            &b"# \xFF"[..],
+            &b"# \xFF\0"[..],
             "is not UTF-8 text; is it a configuration file?",
         ),
         (

@@ -1280,7 +1280,7 @@ fn unreadable_included_files_are_reported() {
     let included = directory.path().join("conf.d");
     fs::create_dir(&included).expect("temporary directory");
     fs::write(&path, format!("\ninclude_dir {}", included.display())).expect("write file");
-    fs::write(included.join("a.conf"), b"user \xFF").expect("write file");
+    fs::write(included.join("a.conf"), b"user \xFF\0").expect("write file");
     assert_eq!(
         strip_directory(
             load_mosquitto_conf(path.clone()).expect_err("not UTF-8"),

@@ -80,10 +80,23 @@ fn a_file_is_toml_or_mosquittos_but_not_both() {
 
 #[test]
 fn other_commands() {
-    let import = Command::ImportMosquitto {
-        file: "m".into(),
+    let import = Command::ImportMosquitto(ImportOptions {
+        file: Some("m".into()),
         data_dir: "dunlin-data".into(),
-    };
+        ..ImportOptions::default()
+    });
+    for (arguments, is_valid) in [
+        (&["--install"][..], true),
+        (&["--install", "m"], true),
+        (&["--undo"], true),
+        (&[], false),
+        (&["--undo", "m"], false),
+        (&["--install", "--undo"], false),
+        (&["--install", "--data-dir", "d"], false),
+    ] {
+        let parsed = parse(&[&["import-mosquitto"], arguments].concat());
+        assert_eq!(parsed.is_ok(), is_valid, "{arguments:?}");
+    }
     assert_eq!(parse(&["import-mosquitto", "m"]), Ok(import));
     assert_eq!(
         parse(&["config", "reference"]),

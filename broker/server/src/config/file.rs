@@ -10,16 +10,18 @@ use super::PluginConfig;
 use crate::mosquitto;
 use crate::schema::diagnostic::Diagnostic;
 use crate::schema::setting::{Reader, Setting};
-use crate::schema::text_file::read_text;
+use crate::schema::text_file::{encoding_warning, read_decoded, read_text};
 use crate::schema::tree::{Node, Origin, Value};
 
-/// Reads and parses a TOML file.
+/// Reads and parses a TOML file. Adds a warning if its encoding had to be guessed.
 ///
 /// # Errors
 /// The file cannot be read, is longer than 1 MiB, or is not valid TOML.
-pub fn read(path: &Path) -> Result<Node, Diagnostic> {
+pub fn read(path: &Path, warnings: &mut Vec<Diagnostic>) -> Result<Node, Diagnostic> {
     let file: Arc<Path> = path.into();
-    let text = read_text(path).map_err(|text| file_error(&file, text))?;
+    let decoded = read_decoded(path).map_err(|text| file_error(&file, text))?;
+    warnings.extend(encoding_warning(&file, &decoded));
+    let text = decoded.text;
     parse(&file, &text).map_err(|error| {
         if mosquitto::is_mosquitto_conf(&text) {
             file_error(
@@ -50,7 +52,7 @@ pub(super) fn read_despite_errors(path: &Path) -> Option<Node> {
 /// # Errors
 /// The file cannot be read, or is invalid. Only the first error is returned.
 pub fn read_plugin(path: &Path) -> Result<PluginConfig, String> {
-    let node = read(path).map_err(|error| error.to_string())?;
+    let node = read(path, &mut Vec::new()).map_err(|error| error.to_string())?;
     let mut reader = Reader::default();
     let plugin = PluginConfig::read(&node, &mut reader);
     match (plugin, reader.errors.first()) {

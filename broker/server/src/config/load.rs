@@ -267,7 +267,7 @@ fn read_raw(request: &ConfigRequest) -> RawConfig {
         ConfigSource::Defaults => {}
         ConfigSource::Mosquitto(path) => return mosquitto::read(path, &request.ports),
         ConfigSource::Toml(path) => {
-            match file::read(path) {
+            match file::read(path, &mut raw.warnings) {
                 Ok(root) => raw.root = root,
                 Err(error) => raw.errors.push(error),
             }

@@ -15,6 +15,26 @@ pub fn to_toml(config: &Config) -> String {
     out
 }
 
+/// Like [`to_toml`], but lists every listener with its address, even if that is the default.
+pub fn to_toml_with_addresses(config: &Config) -> String {
+    let listeners = config.listeners.iter().map(|listener| {
+        let address = Node::from_value(Value::Text(listener.address.to_string()));
+        let mut keys = vec![("address".to_owned(), address)];
+        if let Some(Value::Table(others)) = listener.value() {
+            keys.extend(others.into_iter().filter(|(key, _)| key != "address"));
+        }
+        Node::from_value(Value::Table(keys))
+    });
+    let listeners = Node::from_value(Value::List(listeners.collect()));
+    let mut entries = vec![("listeners".to_owned(), listeners)];
+    if let Some(Value::Table(others)) = config.value() {
+        entries.extend(others.into_iter().filter(|(key, _)| key != "listeners"));
+    }
+    let mut out = String::new();
+    table(&entries, "", &mut out);
+    out
+}
+
 /// Writes the entries of a table: first scalars, as TOML requires, then nested tables with their
 /// headers.
 fn table(entries: &[(String, Node)], path: &str, out: &mut String) {

@@ -66,7 +66,7 @@ pub fn words(text: &str) -> impl Iterator<Item = &str> {
 /// Spaces or tabs separate the name of a directive from its argument.
 pub fn parse(file: &Arc<Path>, text: &str) -> Vec<Line> {
     let mut lines = Vec::new();
-    // The line number cannot overflow, because `text_file::read_text` limits the size of the file.
+    // The line number cannot overflow, because `text_file` limits the size of the file.
     for (number, line) in (1..).zip(text.lines()) {
         let line = line.trim();
         if line.is_empty() || line.starts_with('#') {
@@ -84,36 +84,45 @@ pub fn parse(file: &Arc<Path>, text: &str) -> Vec<Line> {
     lines
 }
 
-/// Reads a mosquitto.conf and the `.conf` files in its `include_dir`s. Returns the lines in order,
-/// all errors, and the paths of all files and directories that were read. Included files cannot
+/// Reads a mosquitto.conf and the `.conf` files in its `include_dir`s. Included files cannot
 /// include others.
-pub fn read(path: &Path) -> (Vec<Line>, Vec<Diagnostic>, Vec<PathBuf>) {
-    let mut loader = Loader::default();
-    match loader.read(path) {
-        Ok(lines) => lines.into_iter().for_each(|line| loader.add_line(line)),
+pub fn read(path: &Path) -> Contents {
+    let mut contents = Contents::default();
+    match contents.read(path) {
+        Ok(lines) => lines.into_iter().for_each(|line| contents.add_line(line)),
         Err(text) => {
             let text = format!("{}: {text}", path.display());
-            loader.errors.push(Diagnostic {
+            contents.errors.push(Diagnostic {
                 origin: Origin::Default,
                 key: String::new(),
                 text,
             });
         }
     }
-    (loader.lines, loader.errors, loader.files)
+    contents
 }
 
+/// Contents of a mosquitto.conf and its included files.
 #[derive(Default)]
-struct Loader {
-    lines: Vec<Line>,
-    errors: Vec<Diagnostic>,
-    files: Vec<PathBuf>,
+pub struct Contents {
+    /// Directives in the order in which they apply.
+    pub lines: Vec<Line>,
+    /// Errors about files that cannot be read or included.
+    pub errors: Vec<Diagnostic>,
+    /// Warnings about the encoding of files.
+    pub warnings: Vec<Diagnostic>,
+    /// Paths of all files and directories that were read.
+    pub files: Vec<PathBuf>,
 }
 
-impl Loader {
+impl Contents {
     fn read(&mut self, path: &Path) -> Result<Vec<Line>, String> {
         self.files.push(path.to_owned());
-        Ok(parse(&path.into(), &text_file::read_text(path)?))
+        let decoded = text_file::read_decoded(path)?;
+        let file = path.into();
+        self.warnings
+            .extend(text_file::encoding_warning(&file, &decoded));
+        Ok(parse(&file, &decoded.text))
     }
 
     fn add_line(&mut self, line: Line) {

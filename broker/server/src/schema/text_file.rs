@@ -3,25 +3,54 @@
 use std::fs;
 use std::io::{self, Read};
 use std::path::Path;
+use std::sync::Arc;
+
+use dunlin_auth::DecodedText;
+
+use super::diagnostic::Diagnostic;
+use super::tree::Origin;
 
 /// Maximum size of a configuration file in bytes.
 pub const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Reads the text of a configuration file.
+/// Reads the text of a configuration file, in any form that [`DecodedText::decode`] accepts.
 ///
 /// # Errors
-/// The file cannot be read, is longer than [`FILE_BYTES_MAX`], or is not UTF-8 text. The error has
-/// one line.
+/// The file cannot be read, is longer than [`FILE_BYTES_MAX`], or is not text. The error has one
+/// line.
+pub fn read_decoded(path: &Path) -> Result<DecodedText, String> {
+    let decoded = DecodedText::decode(&read_bytes(path)?);
+    decoded.ok_or_else(|| describe_read_error(&io::ErrorKind::InvalidData.into()))
+}
+
+/// Like [`read_decoded`], but returns only the text.
+///
+/// # Errors
+/// See [`read_decoded`].
 pub fn read_text(path: &Path) -> Result<String, String> {
-    let mut text = String::new();
+    read_decoded(path).map(|decoded| decoded.text)
+}
+
+/// Returns a warning if the encoding of a file had to be guessed.
+pub fn encoding_warning(file: &Arc<Path>, decoded: &DecodedText) -> Option<Diagnostic> {
+    Some(Diagnostic {
+        origin: Origin::Line {
+            file: file.clone(),
+            line: decoded.latin_1_line?.try_into().ok()?,
+        },
+        key: String::new(),
+        text: DecodedText::LATIN_1_WARNING.into(),
+    })
+}
+
+fn read_bytes(path: &Path) -> Result<Vec<u8>, String> {
+    let mut bytes = Vec::new();
     let file = fs::File::open(path).map_err(|error| describe_read_error(&error))?;
-    let read = file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text);
-    match read {
+    match file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes) {
         Ok(length) if length as u64 > FILE_BYTES_MAX => Err(format!(
             "is longer than {FILE_BYTES_MAX} bytes; is it a configuration file?"
         )),
-        // Editors on Windows add a byte order mark.
-        Ok(_) => Ok(text.trim_start_matches('\u{FEFF}').into()),
+        Ok(_) => Ok(bytes),
         Err(error) => Err(describe_read_error(&error)),
     }
 }
@@ -41,11 +70,16 @@ pub fn describe_read_error(error: &io::Error) -> String {
     }
 }
 
-/// Reads a secret from a file, without trailing newlines.
+/// Reads a secret from a file, without trailing newlines. The file must be UTF-8, and line breaks
+/// within the secret stay as they are.
 ///
 /// # Errors
 /// The file cannot be read. The error suggests a fix.
 pub fn read_secret_file(path: &Path) -> Result<String, String> {
-    let text = read_text(path).map_err(|error| format!("{}: {error}", path.display()))?;
+    let invalid = |_| describe_read_error(&io::ErrorKind::InvalidData.into());
+    let text = read_bytes(path).and_then(|bytes| String::from_utf8(bytes).map_err(invalid));
+    let text = text.map_err(|error| format!("{}: {error}", path.display()))?;
+    // Editors on Windows add a byte order mark.
+    let text = text.trim_start_matches('\u{FEFF}');
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())
 }

@@ -246,7 +246,7 @@ fn persistent_state_of_mosquitto_is_imported() {
         import.args(["import-mosquitto", "mosquitto.db"]);
         Program::start(import.current_dir(&directory))
     };
-    let expected = "dunlin-data: 1 sessions, 2 queued messages, 1 retained messages";
+    let expected = "dunlin-data: 1 session, 2 queued messages, 1 retained message";
     assert_eq!(import().succeed(), [expected]);
     assert!(import().fail().contains("already contains a store"));
 

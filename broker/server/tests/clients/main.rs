@@ -11,6 +11,7 @@ mod from_dynamic_security;
 mod from_mosquitto;
 mod hosted;
 mod micropython;
+mod migration;
 mod mosquitto;
 mod node;
 #[path = "../support/ports.rs"]

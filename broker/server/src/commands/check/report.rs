@@ -102,7 +102,7 @@ fn describe(config: &Config, listener: &ListenerConfig, anonymous: AllowAnonymou
         AllowAnonymous::Yes => "anonymous clients from all addresses",
     };
     let users = match access.password_file {
-        Some(path) => format!("users of {}", path.display()),
+        Some(path) => format!("password file {}", path.display()),
         None => "no users".into(),
     };
     let durability = match listener.durability.0 {

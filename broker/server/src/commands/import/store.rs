@@ -2,6 +2,7 @@
 //! directory.
 
 use std::collections::{BTreeMap, HashSet};
+use std::fmt;
 use std::fs;
 use std::num::{NonZeroU16, NonZeroU32};
 use std::path::Path;
@@ -20,11 +21,50 @@ use dunlin_store::DiskStore;
 use dunlin_time::{Clock, WallTime};
 use dunlin_topic::{TopicFilter, TopicName};
 
-use crate::commands::owner::become_owner;
+use super::bridge_queues::{self, BridgeNames};
+use super::wording::count;
 use crate::mosquitto::database::{self, Database, DeliveryState};
+use crate::mosquitto::stored_state::BridgeSession;
+use crate::remote_systems::local_client_id;
 
 /// Number of imported messages between two commits to disk.
 const MESSAGES_PER_COMMIT: usize = 1000;
+
+/// Result of an import. Displays the numbers of imported items.
+#[derive(Default)]
+pub struct Imported {
+    /// Whether a `mosquitto.db` was read.
+    pub has_database: bool,
+    /// Descriptions of data that was not imported.
+    pub warnings: Vec<String>,
+    /// Whether messages are queued for bridges that are not configured.
+    pub has_unknown_bridges: bool,
+    sessions: usize,
+    queued: usize,
+    queued_for_bridges: usize,
+    retained: usize,
+}
+
+impl Imported {
+    /// Creates the result for a Mosquitto without a database.
+    pub fn nothing(warning: String) -> Imported {
+        Imported {
+            warnings: vec![warning],
+            ..Imported::default()
+        }
+    }
+}
+
+impl fmt::Display for Imported {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let queued = count(self.queued, "queued message");
+        write!(out, "{}, {queued}", count(self.sessions, "session"))?;
+        if self.queued_for_bridges > 0 {
+            write!(out, " ({} for bridges)", self.queued_for_bridges)?;
+        }
+        write!(out, ", {}", count(self.retained, "retained message"))
+    }
+}
 
 /// Whether the file is a `mosquitto.db`.
 pub fn is_database(file: &Path) -> bool {
@@ -35,20 +75,32 @@ pub fn is_database(file: &Path) -> bool {
     begin.is_ok_and(|begin| begin == *database::MAGIC)
 }
 
-/// Imports a `mosquitto.db` into a new data directory. Returns a summary.
+/// Imports the `bytes` of a `mosquitto.db` into a new data directory. The queues of `bridges` go to
+/// Dunlin's bridges with the same names.
 ///
 /// # Errors
-/// The file cannot be read, or the directory cannot be written or already contains a store.
-pub fn import(file: &Path, data_dir: &Path) -> Result<String, String> {
-    let bytes = fs::read(file).map_err(|error| format!("{}: {error}", file.display()))?;
-    let database = database::read(&bytes).map_err(|why| format!("{} {why}", file.display()))?;
+/// The file is damaged, or the directory cannot be written or already contains a store.
+pub fn import(
+    file: &Path,
+    bytes: &[u8],
+    bridges: &[BridgeSession],
+    data_dir: &Path,
+) -> Result<Imported, String> {
+    let database = database::read(bytes).map_err(|why| format!("{} {why}", file.display()))?;
+    let bridges = bridge_queues::find(&database, bridges);
+    let warnings = bridge_queues::unassigned(&database, &bridges);
+    let mut imported = Imported {
+        has_database: true,
+        has_unknown_bridges: !warnings.is_empty(),
+        warnings,
+        ..Imported::default()
+    };
     if !database.was_shut_down {
-        eprintln!(
-            "warning: the file was written while Mosquitto was running; stop Mosquitto and import \
-             the file again"
-        );
+        imported.warnings.push(format!(
+            "the latest changes, because {} was written while Mosquitto was still running",
+            file.display()
+        ));
     }
-    become_owner(data_dir)?;
     let directory = Directory::open(data_dir).map_err(|error| error.to_string())?;
     let disk = DiskStore::open(Arc::new(directory), Options::default(), &mut |_| {});
     let disk = disk.map_err(|error| format!("{}: {error}", data_dir.display()))?;
@@ -58,14 +110,11 @@ pub fn import(file: &Path, data_dir: &Path) -> Result<String, String> {
             data_dir.display()
         ));
     }
-    let sessions = sessions(&database, &disk);
-    let (queued, retained) = messages(&database, &disk, &sessions)?;
+    let sessions = sessions(&database, &bridges, &disk);
+    imported.sessions = sessions.len();
+    messages(&database, &bridges, &disk, &sessions, &mut imported)?;
     commit(&disk)?;
-    Ok(format!(
-        "{}: {} sessions, {queued} queued messages, {retained} retained messages\n",
-        data_dir.display(),
-        sessions.len()
-    ))
+    Ok(imported)
 }
 
 fn commit(disk: &DiskStore) -> Result<(), String> {
@@ -80,18 +129,30 @@ fn commit(disk: &DiskStore) -> Result<(), String> {
 
 /// Writes the imported sessions and their subscriptions to the store. Returns the session IDs by
 /// client ID.
-fn sessions<'a>(database: &Database<'a>, disk: &DiskStore) -> BTreeMap<&'a str, SessionId> {
+fn sessions<'a>(
+    database: &Database<'a>,
+    bridges: &BridgeNames<'_>,
+    disk: &DiskStore,
+) -> BTreeMap<&'a str, SessionId> {
     let now = Clock::start().now().wall;
     let mut known = BTreeMap::new();
     for (number, session) in (1..).zip(&database.sessions) {
-        let (id, expiry) = (SessionId::new(0, number), session.expiry_secs);
-        let left = match session.expires_at_secs {
+        let id = SessionId::new(0, number);
+        let (client_id, expiry, expires_at_secs) = match bridges.get(session.client_id) {
+            Some(name) => (local_client_id(name), u32::MAX, 0),
+            None => (
+                session.client_id.to_owned(),
+                session.expiry_secs,
+                session.expires_at_secs,
+            ),
+        };
+        let left = match expires_at_secs {
             0 => now,
             expires => WallTime(expires.saturating_sub(expiry.into()) * 1000),
         };
         let began = Change::SessionCreated {
             session: id,
-            client_id: session.client_id.into(),
+            client_id: client_id.as_str().into(),
             expiry,
             will: None,
         };
@@ -111,14 +172,17 @@ fn sessions<'a>(database: &Database<'a>, disk: &DiskStore) -> BTreeMap<&'a str, 
         let Some(qos) = Qos::from_u8(subscription.qos) else {
             continue;
         };
-        let options = subscription.options;
+        // Bridges must not receive their own messages, and forward the retain flag.
+        let is_bridge = bridges.contains_key(subscription.client_id);
+        let no_local = is_bridge || subscription.options & 4 != 0;
+        let retain_as_published = is_bridge || subscription.options & 8 != 0;
         let subscribed = Change::Subscribed {
             session: *id,
             filter: subscription.filter.into(),
             subscription: SubscriptionState {
                 // The last argument makes the broker check the ACL for each message, because the
                 // import does not know the ACL.
-                flags: SubscriptionFlags::new(qos, options & 4 != 0, options & 8 != 0, true),
+                flags: SubscriptionFlags::new(qos, no_local, retain_as_published, true),
                 identifier: NonZeroU32::new(subscription.identifier),
             },
         };
@@ -127,36 +191,41 @@ fn sessions<'a>(database: &Database<'a>, disk: &DiskStore) -> BTreeMap<&'a str, 
     known
 }
 
-/// Writes the imported queued and retained messages to the store. Returns the number of each.
+/// Writes the imported queued and retained messages to the store, and counts them.
 fn messages(
     database: &Database<'_>,
+    bridges: &BridgeNames<'_>,
     disk: &DiskStore,
     sessions: &BTreeMap<&str, SessionId>,
-) -> Result<(usize, usize), String> {
+    imported: &mut Imported,
+) -> Result<(), String> {
     let retained: HashSet<_> = database.retained.iter().collect();
     let mut waiting = BTreeMap::<u64, Vec<&database::QueuedMessage<'_>>>::new();
     for entry in &database.queued {
         waiting.entry(entry.message_id).or_default().push(entry);
     }
-    let (mut queued_count, mut retained_count) = (0, 0);
+    let bridge_sessions: Vec<_> = bridges.keys().filter_map(|id| sessions.get(id)).collect();
     let mut scratch = Vec::new();
-    for (count, (number, stored)) in database.messages.iter().enumerate() {
+    for (index, (number, stored)) in database.messages.iter().enumerate() {
         let Some(message) = message(stored, &mut scratch) else {
-            eprintln!(
-                "warning: skipped an invalid message with the topic {:?}",
-                stored.topic
-            );
+            let warning = format!("an invalid message with the topic {:?}", stored.topic);
+            imported.warnings.push(warning);
             continue;
         };
         let entries = waiting.remove(number).unwrap_or_default();
         let mut queued = Vec::new();
         for entry in &entries {
+            let is_bridge = bridges.contains_key(entry.client_id);
             match (entry.state, sessions.get(entry.client_id)) {
                 // Mosquitto has accepted the QoS 2 message but not delivered it, so it is queued
                 // for all subscribers.
-                (DeliveryState::AwaitingPubrel, _) => {
-                    queued.extend(subscribers(database, sessions, stored))
+                (DeliveryState::AwaitingPubrel, publisher) => {
+                    let mut receivers = subscribers(database, sessions, stored);
+                    receivers.retain(|to| !is_bridge || Some(&to.session) != publisher);
+                    queued.extend(receivers);
                 }
+                // The remote broker has the message. The bridge releases all packet IDs when it connects.
+                (DeliveryState::AwaitingPubcomp, _) if is_bridge => {}
                 (_, Some(session)) => queued.push(queue_entry(*session, entry.qos, entry.retain)),
                 (_, None) => {}
             }
@@ -165,8 +234,10 @@ fn messages(
         if queued.is_empty() && !is_retained {
             continue;
         }
-        queued_count += queued.len();
-        retained_count += usize::from(is_retained);
+        let is_for_bridge = |to: &&QueuedDelivery| bridge_sessions.contains(&&to.session);
+        imported.queued_for_bridges += queued.iter().filter(is_for_bridge).count();
+        imported.queued += queued.len();
+        imported.retained += usize::from(is_retained);
         let published = Change::Published {
             message: std::borrow::Cow::Borrowed(&message),
             retained: if is_retained {
@@ -178,15 +249,18 @@ fn messages(
         };
         disk.record(&[published], Urgency::Later);
         for entry in &entries {
-            if let Some(session) = sessions.get(entry.client_id) {
+            // The packet IDs of a bridge belong to its remote connection, not to its local session.
+            if let Some(session) = sessions.get(entry.client_id)
+                && !bridges.contains_key(entry.client_id)
+            {
                 record_in_flight(disk, *session, &message, entry);
             }
         }
-        if count % MESSAGES_PER_COMMIT == 0 {
+        if index % MESSAGES_PER_COMMIT == 0 {
             commit(disk)?;
         }
     }
-    Ok((queued_count, retained_count))
+    Ok(())
 }
 
 /// Converts a message of a `mosquitto.db`. Returns `None` if its topic, QoS or properties are invalid.

@@ -14,7 +14,7 @@ use crate::mosquitto::translation::{Scope, Translation};
 use crate::schema::tree::{Origin, Value};
 
 /// Mosquitto's default for `persistence_file`.
-const FILE: &str = "mosquitto.db";
+pub const FILE: &str = "mosquitto.db";
 /// Dunlin's default for `data_dir`.
 const DATA_DIR: &str = "dunlin-data";
 

@@ -91,9 +91,7 @@ impl BridgeDraft {
         if self.node.get("remote_clientid").is_none() {
             // Uses the same client ID as Mosquitto. With a new one, the old session would remain on
             // the remote broker and queue messages that no client ever receives.
-            let machine = rustix::system::uname();
-            let machine = machine.nodename().to_string_lossy();
-            let id = self.text_node(&format!("{machine}.{}", self.original_name));
+            let id = self.text_node(&default_client_id(&self.original_name));
             self.set("remote_clientid", id);
         }
         if self.system_authorities || !self.authorities.is_empty() {
@@ -110,6 +108,12 @@ impl BridgeDraft {
         }
         Ok(self.node)
     }
+}
+
+/// Returns Mosquitto's default `remote_clientid` for the bridge with this name.
+pub fn default_client_id(name: &str) -> String {
+    let machine = rustix::system::uname();
+    format!("{}.{name}", machine.nodename().to_string_lossy())
 }
 
 /// Replaces characters that Dunlin does not allow in bridge names, because the names are part of

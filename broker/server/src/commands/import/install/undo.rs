@@ -1,0 +1,144 @@
+//! Restores the state before a migration, on request or after a failure.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use super::layout::{Layout, unused_path};
+use super::record::{Record, Stage};
+use super::units::{MOSQUITTO, SERVICE, SOCKET, Systemd};
+
+/// Name of directories with the configuration and data of an undone migration.
+const UNDONE: &str = "migration-undone";
+const RETRY: &str = "Fix this, then run: sudo dunlin import-mosquitto --undo";
+
+/// Directories to which the files of a migration were moved. They exist only if there were such files.
+struct SetAside {
+    configuration: PathBuf,
+    data: PathBuf,
+}
+
+/// Runs `dunlin import-mosquitto --undo`. Returns a summary.
+///
+/// # Errors
+/// Mosquitto is no longer installed, or a step failed. The command can then be repeated.
+pub fn undo(root: Option<&Path>) -> Result<String, String> {
+    let layout = Layout::open(root)?;
+    let Some(record) = Record::load(&layout)? else {
+        return Ok("There is no migration to undo. Nothing was changed.\n".into());
+    };
+    if let Some(systemd) = Systemd::find(&layout)
+        && record
+            .units
+            .get(MOSQUITTO)
+            .is_some_and(|unit| unit.is_loaded)
+        && !systemd.state(MOSQUITTO)?.is_loaded
+    {
+        return Err(format!(
+            "{MOSQUITTO} is missing or masked; install Mosquitto again, or unmask the unit\nNothing was changed."
+        ));
+    }
+    let aside = restore(&layout, &record).map_err(|error| format!("{error}\n{RETRY}"))?;
+    let mut lines = vec![format!(
+        "The migration is undone. {}",
+        mosquitto_state(&record)
+    )];
+    if record.stage != Stage::AwaitingData {
+        lines.push(
+            "Mosquitto has its sessions and messages from before the migration, so it may repeat messages that Dunlin \
+             has delivered."
+                .into(),
+        );
+        lines.push(
+            "Messages, sessions and users that Dunlin has accepted since then are not transferred to Mosquitto.".into(),
+        );
+    }
+    if aside.data.exists() {
+        let data = aside.data.display();
+        lines.push(format!(
+            "Dunlin's data is kept in {data}; to read it: sudo dunlin store dump --payloads {data}"
+        ));
+    }
+    if aside.configuration.exists() {
+        let directory = aside.configuration.display();
+        lines.push(format!(
+            "Dunlin's migrated configuration is kept in {directory}."
+        ));
+    }
+    Ok(lines.join("\n") + "\n")
+}
+
+/// Restores the state before a migration that has just failed. Returns a description of the result.
+pub fn roll_back(layout: &Layout, record: &Record) -> String {
+    let aside = match restore(layout, record) {
+        Ok(aside) => aside,
+        Err(error) => return format!("The rollback failed, too: {error}\n{RETRY}"),
+    };
+    // These files are copies of Mosquitto's, so it does no harm if they remain.
+    if !record.units.is_empty() {
+        let _ = fs::remove_dir_all(&aside.configuration);
+    }
+    if !record.has_started_dunlin {
+        let _ = fs::remove_dir_all(&aside.data);
+    }
+    let mut text = format!("All changes were rolled back. {}", mosquitto_state(record));
+    for kept in [aside.configuration, aside.data] {
+        if kept.exists() {
+            text += &format!("\nFiles of this attempt are kept in {}.", kept.display());
+        }
+    }
+    text
+}
+
+fn restore(layout: &Layout, record: &Record) -> Result<SetAside, String> {
+    let Some(systemd) = Systemd::find(layout) else {
+        let aside = restore_files(layout, record)?;
+        return Record::delete(layout).map(|()| aside);
+    };
+    let restore_unit = |unit: &str| {
+        let earlier = record.units.get(unit);
+        earlier.map_or(Ok(()), |earlier| systemd.restore(unit, *earlier))
+    };
+    // The socket is stopped first, because it would start the service again.
+    let stopped = systemd.turn_off(SOCKET).and(systemd.turn_off(SERVICE));
+    // Mosquitto needs none of Dunlin's files, so it starts even if they cannot be restored.
+    let started = restore_unit(MOSQUITTO);
+    let aside = match (
+        stopped.and_then(|()| restore_files(layout, record)),
+        started,
+    ) {
+        (Ok(aside), Ok(())) => aside,
+        (Err(first), Err(second)) => return Err(format!("{first}\n{second}")),
+        (Err(error), _) | (_, Err(error)) => return Err(error),
+    };
+    restore_unit(SOCKET)?;
+    restore_unit(SERVICE)?;
+    Record::delete(layout)?;
+    Ok(aside)
+}
+
+fn restore_files(layout: &Layout, record: &Record) -> Result<SetAside, String> {
+    let aside = SetAside {
+        configuration: unused_path(&layout.config_directory(), UNDONE),
+        data: unused_path(&layout.state_directory(), UNDONE),
+    };
+    if let Some(data) = &record.data {
+        data.restore(&aside.data)?;
+    }
+    for entry in &record.configuration {
+        let name = entry.path.file_name().unwrap_or_default();
+        entry.restore(&aside.configuration.join(name))?;
+    }
+    if let Some(directory) = record.configuration_backup() {
+        // Fails if the directory was never created, or if the operator has added files to it.
+        let _ = fs::remove_dir(directory);
+    }
+    Ok(aside)
+}
+
+fn mosquitto_state(record: &Record) -> &'static str {
+    match record.units.get(MOSQUITTO) {
+        Some(unit) if unit.is_active => "Mosquitto is running, and the units are as before.",
+        Some(_) => "The units are as before, so mosquitto.service is not running.",
+        None => "Without systemd, you have to stop Dunlin and start Mosquitto yourself.",
+    }
+}

@@ -1,0 +1,105 @@
+//! Configuration files mean the same in all encodings and with all line endings that editors use.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use dunlin_auth::{PasswordFile, set_password};
+
+/// Returns the text in each supported form.
+fn variants(text: &str) -> Vec<Vec<u8>> {
+    let mut variants = Vec::new();
+    for line_break in ["\n", "\r\n", "\r"] {
+        let text = text.replace('\n', line_break);
+        let marked = format!("\u{FEFF}{text}");
+        variants.extend([
+            marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+            text.chars()
+                .map(|it| u8::try_from(it).expect("Latin-1"))
+                .collect(),
+            marked.into_bytes(),
+            text.into_bytes(),
+        ]);
+    }
+    variants
+}
+
+/// Runs `dunlin` in the directory. Returns whether it succeeded, and its output.
+fn dunlin(directory: &Path, arguments: &[&str]) -> (bool, String) {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_dunlin"));
+    let output = command.args(arguments).current_dir(directory).output();
+    let output = output.expect("start process");
+    let text = String::from_utf8([output.stderr, output.stdout].concat());
+    (output.status.success(), text.expect("UTF-8 text"))
+}
+
+#[test]
+fn mosquitto_conf_and_included_files() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let directory = directory.path();
+    fs::create_dir(directory.join("conf.d")).expect("a directory");
+    let main = variants("# Küche\nlistener 1883\ninclude_dir conf.d\n");
+    let included = variants("# Büro\nlistener 1884\nmount_point büro/\n");
+    for (main, included) in main.iter().zip(included) {
+        fs::write(directory.join("m.conf"), main).expect("a file");
+        fs::write(directory.join("conf.d/a.conf"), &included).expect("a file");
+        let (is_valid, output) = dunlin(directory, &["import-mosquitto", "m.conf"]);
+        let listeners = "[[listeners]]\naddress = \"[::]:1883\"\n\n\
+                         [[listeners]]\naddress = \"[::]:1884\"\nmount_point = \"büro/\"\n";
+        assert!(is_valid && output.contains(listeners), "{output}");
+        let is_latin_1 = included.starts_with(b"# B\xFC");
+        assert_eq!(
+            output.contains("a.conf:3: is not UTF-8"),
+            is_latin_1,
+            "{output}"
+        );
+        assert!(!output.contains("m.conf:1"), "{output}");
+    }
+}
+
+#[test]
+fn toml_and_acl_files() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let directory = directory.path();
+    let toml = variants("# Küche\naccess.acl_file = \"küche\"\n");
+    for (toml, acl) in toml
+        .iter()
+        .zip(variants("# Regeln\nuser jörg\ntopic büro/#/x\n"))
+    {
+        fs::write(directory.join("d.toml"), toml).expect("a file");
+        fs::write(directory.join("küche"), acl).expect("a file");
+        let (is_valid, output) = dunlin(directory, &["check", "--config", "d.toml"]);
+        assert!(
+            !is_valid && output.contains("küche:3:") && output.contains("büro/#/x"),
+            "{output}"
+        );
+    }
+}
+
+#[test]
+fn toml_in_latin_1_causes_a_warning() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let text = b"# K\xFCche\raccess.auto_id_prefix = \"k\xFCche\"\r";
+    fs::write(directory.path().join("d.toml"), text).expect("a file");
+    let (is_valid, output) = dunlin(directory.path(), &["check", "--config", "d.toml"]);
+    assert!(
+        is_valid && output.contains("d.toml:2: is not UTF-8"),
+        "{output}"
+    );
+    assert!(output.contains("auto_id_prefix = \"küche\""), "{output}");
+}
+
+#[test]
+fn password_files() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = directory.path().join("users");
+    set_password(&file, "jörg", b"secret").expect("a user");
+    let text = format!("# Users\n{}", fs::read_to_string(&file).expect("a file"));
+    for variant in variants(&text) {
+        fs::write(&file, variant).expect("a file");
+        let users = PasswordFile::load(&file).expect("a valid file");
+        assert_eq!(users.users().collect::<Vec<_>>(), ["jörg"]);
+        assert_eq!(users.verify("jörg", b"secret"), Ok(true));
+    }
+}
