@@ -160,6 +160,16 @@ impl Link {
         self.add_waiters(lanes, |lane, awaited| lane.wait_for_all(acks, awaited));
     }
 
+    /// Makes `acks` wait until all QoS 1 messages published so far are confirmed by the node, or in the queue for it.
+    pub fn wait_until_confirmed_or_queued(&self, acks: &Arc<PendingAcks>) {
+        let lanes = &self.lanes[2 * usize::from(FIRST_WORKER_THREAD)..];
+        self.add_waiters(lanes, |lane, awaited| {
+            if let Awaited::Queue = awaited {
+                lane.wait_for_all(acks, awaited);
+            }
+        });
+    }
+
     /// Makes `acks` wait until the node has confirmed the messages that `publisher` has published on a thread.
     pub fn wait_for_publisher(&self, thread: u16, publisher: SessionId, acks: &Arc<PendingAcks>) {
         let lanes = &self.lanes[2 * usize::from(thread)..][..2];

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::{ArcSwap, Guard};
 use dunlin_meta::{Epoch, NodeId};
+use dunlin_router::ports::PendingAcks;
 
 use crate::messages::link::Link;
 use crate::messages::reconnects::Reconnects;
@@ -52,13 +53,14 @@ impl Links {
         links.find_map(|link| Some((link.node, link.epoch_of(process)?)))
     }
 
-    /// Returns whether at least one node that is up doesn't respond, and the unconfirmed messages for all such nodes have
-    /// been moved to their queues.
-    pub fn has_queued_for_unresponsive(&self) -> bool {
-        let links = self.load();
-        let mut links = links.values().filter(|link| link.is_up());
-        links.clone().any(|link| !link.is_responsive())
-            && !links.any(|link| link.is_responsive() && link.is_unresponsive())
+    /// Returns confirmations that are complete once all QoS 1 messages published so far are confirmed by their nodes, or
+    /// in the queues for them.
+    pub fn wait_until_confirmed_or_queued(&self) -> Arc<PendingAcks> {
+        let acks = Arc::default();
+        for link in self.load().values() {
+            link.wait_until_confirmed_or_queued(&acks);
+        }
+        acks
     }
 
     pub fn insert(&self, link: Arc<Link>) {

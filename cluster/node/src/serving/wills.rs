@@ -152,16 +152,20 @@ impl WillPublisher {
         published: &[DueWill],
         acks: &Option<Arc<PendingAcks>>,
     ) -> bool {
-        let (wills, mut patience) = (self.node.wills(), CONFIRMATION_TIMEOUT);
-        while timeout(patience, wait_for_all(acks)).await.is_err() {
-            let is_responsible = published.iter().any(|it| wills.is_due(it.id));
-            let is_queued = self.node.links().has_queued_for_unresponsive();
-            if is_queued || wills.is_stopping() || !is_responsible {
-                return false;
-            }
-            patience = CHECK_INTERVAL;
+        if timeout(CONFIRMATION_TIMEOUT, wait_for_all(acks))
+            .await
+            .is_ok()
+        {
+            return true;
         }
-        true
+        let wills = self.node.wills();
+        let queued = self.node.links().wait_until_confirmed_or_queued();
+        while !wills.is_stopping() && published.iter().any(|it| wills.is_due(it.id)) {
+            if timeout(CHECK_INTERVAL, queued.wait()).await.is_ok() {
+                break;
+            }
+        }
+        false
     }
 }
 
