@@ -77,6 +77,8 @@ pub struct SessionRequest<'a> {
     pub clean_start: bool,
     /// Whether the session outlives the connection.
     pub is_persistent: bool,
+    /// Whether another node has relayed the client to this one.
+    pub is_relayed: bool,
     pub client: &'a PreAuthenticated,
 }
 

@@ -12,6 +12,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime};
 
+use dunlin_connection::SessionRequest;
 use dunlin_meta::{Command, NodeId, StoreId};
 use dunlin_peer::exit_notice::ExitSecret;
 use dunlin_peer::{JoinToken, LinkStream, PeerStatus, REMOVED_MESSAGE, Transport};
@@ -230,9 +231,7 @@ impl Node {
     /// if another node does not release the client ID.
     pub async fn find_session(
         &self,
-        client_id: &str,
-        clean_start: bool,
-        persistent: bool,
+        request: SessionRequest<'_>,
     ) -> Result<SessionPlacement, PlacementError> {
         if let Some(reason) = self.not_ready_reason() {
             return Err(PlacementError::NotReady(reason));
@@ -240,7 +239,7 @@ impl Node {
         if self.routing.links.load().is_empty() {
             return Ok(SessionPlacement::Local(None));
         }
-        self.placer.find(client_id, clean_start, persistent).await
+        self.placer.find(request).await
     }
 
     /// Returns whether this node runs the bridge or webhook with this client ID. If several nodes

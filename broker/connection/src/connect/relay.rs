@@ -70,6 +70,7 @@ impl ConnectingClient {
             client_id: &negotiated.client_id,
             clean_start: negotiated.clean_start,
             is_persistent: negotiated.session_expiry > 0,
+            is_relayed: self.is_relayed,
             client: &pre_authenticated,
         };
         let connect_packet = std::mem::take(&mut self.connect_packet);

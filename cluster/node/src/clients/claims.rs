@@ -35,7 +35,7 @@ use crate::clients::members::LiveMembers;
 use crate::clients::queued::QueuedClients;
 use crate::clients::report::ClientIdReport;
 use crate::clients::requests::{
-    ClaimError, ClaimOutcome, ClaimRequest, ClaimRequests, RequestGuard,
+    ClaimError, ClaimOutcome, ClaimRequest, ClaimRequests, Contest, RequestGuard,
 };
 use crate::frames::clients::ClaimFrame;
 use crate::frames::encode;
@@ -200,14 +200,19 @@ impl Claims {
     /// # Errors
     /// Returns an error if another connection did not end, if a newer connection claims the same
     /// ID, or if the coordinator does not respond.
-    pub async fn claim(&self, client_id: &str) -> Result<ClaimOutcome, ClaimError> {
+    pub async fn claim(
+        &self,
+        client_id: &str,
+        contest: Contest,
+    ) -> Result<ClaimOutcome, ClaimError> {
         let coordinator = || self.coordinator_of(client_id);
         let claim = |request| ClaimFrame::Claim {
             request,
             members_id: self.members.load().id,
             client_id: client_id.to_owned(),
         };
-        self.request(Some(client_id), coordinator, claim).await
+        self.request(Some(client_id), contest, coordinator, claim)
+            .await
     }
 
     /// Ends a client's session on another node.
@@ -223,7 +228,7 @@ impl Claims {
             request,
             client_id: client_id.to_owned(),
         };
-        self.request(None, || node, end).await
+        self.request(None, Contest::Insist, || node, end).await
     }
 
     /// Sends a request about a client ID and waits for the response. Repeats the request
@@ -232,6 +237,7 @@ impl Claims {
     async fn request(
         &self,
         claimed: Option<&str>,
+        contest: Contest,
         target: impl Fn() -> NodeId,
         frame: impl Fn(u64) -> ClaimFrame,
     ) -> Result<ClaimOutcome, ClaimError> {
@@ -239,6 +245,7 @@ impl Claims {
         let request = ClaimRequest {
             client_id: claimed.map(Arc::from),
             members_id: self.members.load().id,
+            contest,
             reply: answer,
         };
         let mut request = RequestGuard::new(&self.requests, request);

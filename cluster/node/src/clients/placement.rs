@@ -3,11 +3,12 @@
 use std::fmt;
 use std::sync::Arc;
 
+use dunlin_connection::SessionRequest;
 use dunlin_meta::{ClientHash, Command, Generation, NodeId, PersistentSession};
 
 use crate::clients::attaching::ClaimGuard;
 use crate::clients::claims::Claims;
-use crate::clients::requests::{ClaimError, ClaimOutcome};
+use crate::clients::requests::{ClaimError, ClaimOutcome, Contest};
 use crate::clients::session_directory::SessionDirectory;
 use crate::metadata::handle::MetadataHandle;
 
@@ -85,10 +86,15 @@ impl SessionPlacer {
     /// other connections with the client ID have ended or are taken over as usual.
     pub async fn find(
         &self,
-        client_id: &str,
-        clean_start: bool,
-        persistent: bool,
+        request: SessionRequest<'_>,
     ) -> Result<SessionPlacement, PlacementError> {
+        let SessionRequest {
+            client_id,
+            clean_start,
+            is_persistent: persistent,
+            is_relayed,
+            ..
+        } = request;
         let sessions = &self.directory;
         let Some(client) = sessions.client_hash(client_id) else {
             return Ok(SessionPlacement::Local(None));
@@ -118,7 +124,14 @@ impl SessionPlacer {
                     }
                 }
             }
-            let claimed = match self.claims.claim(client_id).await? {
+            // This node learns late if a relayed client gives up. Unless the client's session is here, an owner of the
+            // ID on another node must be newer than the decision to relay the client.
+            let contest = if is_relayed && sessions.session(client).is_none() {
+                Contest::GiveUp
+            } else {
+                Contest::Insist
+            };
+            let claimed = match self.claims.claim(client_id, contest).await? {
                 ClaimOutcome::Granted(claimed) => claimed,
                 ClaimOutcome::KeptBy(node) => return Ok(SessionPlacement::Remote(node)),
             };

@@ -26,7 +26,17 @@ pub(crate) struct ClaimRequest {
     /// ID of the list of live nodes for which the request was sent, see
     /// [`LiveMembers`](crate::clients::members::LiveMembers).
     pub members_id: u64,
+    pub contest: Contest,
     pub reply: oneshot::Sender<ClaimOutcome>,
+}
+
+/// What a request does if it would close a connection on another node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Contest {
+    /// Confirms that its client still waits, so that the other connection is closed.
+    Insist,
+    /// Fails with [`ClaimError::Superseded`].
+    GiveUp,
 }
 
 /// Response to a request about a client ID.

@@ -42,14 +42,8 @@ impl SessionLocator for ClusterSessionLocator {
         &'a self,
         request: SessionRequest<'a>,
     ) -> Pin<Box<dyn Future<Output = Result<SessionLocation, String>> + 'a>> {
-        let SessionRequest {
-            client_id,
-            clean_start,
-            is_persistent,
-            client,
-        } = request;
         Box::pin(async move {
-            let found = self.0.find_session(client_id, clean_start, is_persistent);
+            let found = self.0.find_session(request);
             let node = match found.await.map_err(|error| error.to_string())? {
                 SessionPlacement::Remote(node) => node,
                 SessionPlacement::Local(claimed) => {
@@ -57,7 +51,7 @@ impl SessionLocator for ClusterSessionLocator {
                     return Ok(SessionLocation::Local(claimed));
                 }
             };
-            let stream = open_client_relay(&self.0, node, client).await;
+            let stream = open_client_relay(&self.0, node, request.client).await;
             let (reader, writer) = split(stream.map_err(|error| {
                 format!("cannot reach node {node}, which has the client's session: {error}")
             })?);

@@ -6,7 +6,7 @@ use super::Claims;
 use crate::clients::attaching::{Eviction, EvictionRequest};
 use crate::clients::coordinator::{Claim, Replies};
 use crate::clients::members::LiveMembers;
-use crate::clients::requests::{ClaimOutcome, ClaimRequest};
+use crate::clients::requests::{ClaimOutcome, ClaimRequest, Contest};
 use crate::frames::clients::ClaimFrame;
 
 impl Claims {
@@ -109,7 +109,7 @@ impl Claims {
             && self.coordinator.lock().has_reported(node, members.id)
     }
 
-    /// Repeats a contested request, unless its client has stopped waiting.
+    /// Repeats a contested request, unless it gives up or its client has stopped waiting.
     fn insist(
         &self,
         to: NodeId,
@@ -118,12 +118,16 @@ impl Claims {
         client_id: String,
         ends_session: bool,
     ) -> Replies {
-        let requests = self.requests.lock();
+        let mut requests = self.requests.lock();
         // The request number may stem from an earlier process of this node.
         let claimed = (!ends_session).then_some(&*client_id);
         let pending = requests
             .get(request)
             .filter(|it| it.client_id.as_deref() == claimed);
+        if pending.is_some_and(|it| it.contest == Contest::GiveUp) {
+            requests.remove(request);
+            return Replies::new();
+        }
         let insist = pending.map(|pending| ClaimFrame::Insist {
             request,
             as_of,

@@ -51,19 +51,19 @@ async fn a_client_id_has_one_owner_with_any_coordinator() {
     let clients = async {
         for client in 0..20 {
             let client_id = format!("client {client}");
-            nodes[0].0.claim(&client_id).await.unwrap();
+            nodes[0].0.claim(&client_id, Contest::Insist).await.unwrap();
             // A second claim of the same client ID by the same node needs no takeover.
-            nodes[0].0.claim(&client_id).await.unwrap();
+            nodes[0].0.claim(&client_id, Contest::Insist).await.unwrap();
             let ends = async {
                 let eviction: Eviction = evicted.recv().await.unwrap();
                 assert_eq!(&*eviction.client_id, client_id);
                 nodes[0].0.confirm_eviction(&eviction, true);
             };
-            let (claimed, ()) = tokio::join!(nodes[1].0.claim(&client_id), ends);
+            let (claimed, ()) = tokio::join!(nodes[1].0.claim(&client_id, Contest::Insist), ends);
             claimed.unwrap();
             nodes[1].0.release(&client_id, || false);
             tokio::time::sleep(Duration::from_millis(5)).await;
-            nodes[2].0.claim(&client_id).await.unwrap();
+            nodes[2].0.claim(&client_id, Contest::Insist).await.unwrap();
         }
     };
     tokio::select! {
@@ -128,7 +128,7 @@ async fn a_claim_is_repeated_after_members_change() {
             _ => None,
         })
     };
-    let mut claim = std::pin::pin!(claims.claim(&client_id));
+    let mut claim = std::pin::pin!(claims.claim(&client_id, Contest::Insist));
     let (moment, is_takeover) = (Duration::from_millis(10), false);
     assert!(timeout(moment, &mut claim).await.is_err());
     let request = asked().unwrap();
@@ -192,13 +192,17 @@ async fn delayed_requests_of_a_client_that_gave_up_do_not_end_its_newer_connecti
     let (nodes, client_id, mut evicted) = three_nodes();
     let (first, second) = (&nodes[0].0, &nodes[1].0);
     let soon = Duration::from_millis(10);
-    assert!(timeout(soon, first.claim(&client_id)).await.is_err());
+    assert!(
+        timeout(soon, first.claim(&client_id, Contest::Insist))
+            .await
+            .is_err()
+    );
     let end = first.end_remote_session(node(2), &client_id);
     assert!(timeout(soon, end).await.is_err());
     let delayed = nodes[0].1.take();
     assert_eq!(delayed.len(), 2);
 
-    with_network(&nodes, second.claim(&client_id))
+    with_network(&nodes, second.claim(&client_id, Contest::Insist))
         .await
         .unwrap();
     for (to, frame) in delayed {
@@ -213,7 +217,9 @@ async fn delayed_requests_of_a_client_that_gave_up_do_not_end_its_newer_connecti
 async fn a_client_is_sent_to_the_node_that_has_its_queued_messages() {
     let (nodes, client_id, mut evicted) = three_nodes();
     let (first, second) = (&nodes[0].0, &nodes[1].0);
-    with_network(&nodes, first.claim(&client_id)).await.unwrap();
+    with_network(&nodes, first.claim(&client_id, Contest::Insist))
+        .await
+        .unwrap();
     let publisher = SessionId::new(1, 1);
     first.queued.message_queued(3, publisher);
     first.keep_while_queued(&client_id.as_str().into(), publisher);
@@ -221,7 +227,7 @@ async fn a_client_is_sent_to_the_node_that_has_its_queued_messages() {
 
     let mut move_to_second = async |may_keep| {
         let ends = async { first.confirm_eviction(&evicted.recv().await.unwrap(), may_keep) };
-        let both = async { tokio::join!(second.claim(&client_id), ends) };
+        let both = async { tokio::join!(second.claim(&client_id, Contest::Insist), ends) };
         with_network(&nodes, both).await.0.unwrap()
     };
     assert!(matches!(move_to_second(true).await, ClaimOutcome::KeptBy(by) if by == node(1)));
@@ -261,4 +267,13 @@ fn the_client_id_of_a_session_that_is_being_ended_is_not_reported() {
     assert_eq!(claims.local_client_ids(Vec::new), []);
     let _connection = claims.attaching.begin(client_id.clone(), false);
     assert_eq!(claims.local_client_ids(Vec::new), [client_id]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_claim_that_gives_up_leaves_the_owner_connected() {
+    let (nodes, client_id, mut evicted) = three_nodes();
+    let claim = |at: usize| with_network(&nodes, nodes[at].0.claim(&client_id, Contest::GiveUp));
+    assert!(claim(0).await.is_ok());
+    assert_eq!(claim(1).await.err(), Some(ClaimError::Superseded));
+    assert!(evicted.try_recv().is_err());
 }
