@@ -33,9 +33,11 @@ impl<T: Setting> Setting for Option<T> {
     fn rows(default: Option<&Self>, row: KeyReference, rows: &mut Vec<KeyReference>) {
         let before = rows.len();
         T::rows(default.and_then(Option::as_ref), row, rows);
-        if let (Some(row), Some(None), Some(none)) = (rows.get_mut(before), default, T::NONE) {
+        if let (Some(row), Some(none)) = (rows.get_mut(before), T::NONE) {
             row.kind = Self::expected();
-            row.default = format!("{none:?}");
+            if let Some(None) = default {
+                row.default = format!("{none:?}");
+            }
         }
     }
 
