@@ -25,6 +25,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         "Monitor",
         &[
             "status",
+            "ready",
             "dashboard",
             "top",
             "clients",

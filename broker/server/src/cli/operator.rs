@@ -9,6 +9,14 @@ use super::api::ApiOptions;
 pub enum OperatorCommand {
     /// Show the nodes and their state
     Status(ApiOptions),
+    /// Check that a node is ready for clients, and exit with an error if it is not
+    Ready {
+        /// Wait up to this time for the node to become ready
+        #[arg(long, default_value_t = 0, value_name = "SECONDS")]
+        wait: u16,
+        #[command(flatten)]
+        api: ApiOptions,
+    },
     /// List connected and disconnected clients
     Clients {
         #[command(flatten)]

@@ -134,6 +134,22 @@ impl ApiClient {
         })
     }
 
+    /// Returns the text of `/readyz`.
+    ///
+    /// # Errors
+    /// The broker cannot be reached or is not ready.
+    pub fn readiness(&self) -> Result<String, String> {
+        let (status, answer) = self.send_once("GET", "/readyz", None)?;
+        let mut text = String::new();
+        let read = answer.take(RESPONSE_BYTES_MAX).read_to_string(&mut text);
+        read.map_err(|error| self.connection_error(&error))?;
+        if status.contains(" 200") && text.starts_with("ok") {
+            Ok(text.trim_end().to_owned())
+        } else {
+            Err(self.unexpected_response(&status, &text))
+        }
+    }
+
     pub fn get(&self, path: &str) -> Result<Value, String> {
         self.request("GET", path, None)
     }
@@ -222,8 +238,9 @@ impl ApiClient {
         path: &str,
         body: Option<&Value>,
     ) -> Result<(String, BufReader<TcpStream>), String> {
+        let path = format!("/api/v1/{path}");
         loop {
-            let (status, answer) = self.send_once(method, path, body)?;
+            let (status, answer) = self.send_once(method, &path, body)?;
             if !status.contains(" 401") {
                 return Ok((status, answer));
             }
@@ -231,8 +248,8 @@ impl ApiClient {
         }
     }
 
-    /// Sends a request without retries. Returns the status line and a reader for the body, which
-    /// ends when the connection is closed, as in HTTP 1.0.
+    /// Sends a request for an absolute path, without retries. Returns the status line and a reader
+    /// for the body, which ends when the connection is closed, as in HTTP 1.0.
     fn send_once(
         &self,
         method: &str,
@@ -248,7 +265,7 @@ impl ApiClient {
         let token = token.map(|token| format!("Authorization: Bearer {token}\r\n"));
         let body = body.map_or(String::new(), Value::to_string);
         let request = format!(
-            "{method} /api/v1/{path} HTTP/1.0\r\nHost: {}\r\nContent-Type: application/json\r\n\
+            "{method} {path} HTTP/1.0\r\nHost: {}\r\nContent-Type: application/json\r\n\
              Content-Length: {}\r\n{}\r\n{body}",
             self.address,
             body.len(),

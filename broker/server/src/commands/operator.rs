@@ -1,5 +1,7 @@
-//! `dunlin status`, `clients`, `client`, `disconnect`, `retained`, `reload` and `drain`: manage a
-//! running broker.
+//! `dunlin status`, `ready`, `clients`, `client`, `disconnect`, `retained`, `reload` and `drain`:
+//! manage a running broker.
+
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
@@ -9,6 +11,9 @@ use crate::commands::output::{cell, name_cell, print, topic_cell};
 use crate::commands::table::format_table;
 use crate::text::percent::encode;
 
+/// Time between the requests of `dunlin ready --wait`.
+const READY_INTERVAL: Duration = Duration::from_millis(500);
+
 /// Runs one of the commands that manage a running broker, and prints the result.
 ///
 /// # Errors
@@ -16,6 +21,7 @@ use crate::text::percent::encode;
 pub fn run(command: &OperatorCommand) -> Result<(), String> {
     let output = match command {
         OperatorCommand::Status(api) => status(api),
+        OperatorCommand::Ready { wait, api } => ready(api, Duration::from_secs((*wait).into())),
         OperatorCommand::Clients { filter, api } => clients(api, filter),
         OperatorCommand::Client { id, api } => client(api, id),
         OperatorCommand::Disconnect { id, session, api } => disconnect(api, id, *session),
@@ -76,6 +82,25 @@ fn status(options: &ApiOptions) -> Result<String, String> {
         "ERROR",
     ];
     Ok(format_table(titles, &rows))
+}
+
+/// Runs `dunlin ready`. Returns the text of `/readyz`.
+///
+/// # Errors
+/// The node is still unreachable or not ready after `wait`.
+fn ready(options: &ApiOptions, wait: Duration) -> Result<String, String> {
+    let api = ApiClient::new(options)?;
+    let deadline = Instant::now() + wait;
+    loop {
+        match api.readiness() {
+            Ok(text) if options.json => {
+                return Ok(format!("{}\n", serde_json::json!({ "status": text })));
+            }
+            Ok(text) => return Ok(format!("{text}\n")),
+            Err(error) if Instant::now() >= deadline => return Err(error),
+            Err(_) => std::thread::sleep(READY_INTERVAL),
+        }
+    }
 }
 
 /// Runs `dunlin clients`. Requests pages until the limit is reached or all clients are listed.
