@@ -1,5 +1,6 @@
 //! `dunlin check`: validates a configuration without starting the broker.
 
+mod awaited;
 mod report;
 
 use std::fs::File;
@@ -36,6 +37,14 @@ pub fn check(options: ServeOptions) -> Result<(), String> {
         run_like_service(&path, &request)?;
     } else {
         print(&heading(&request.source))?;
+    }
+    if let Some(directory) = awaited::first_empty_directory()? {
+        config::load_without_file_checks(&request).map_err(|invalid| invalid.to_string())?;
+        return print(&format!(
+            "warning: {} is still empty, so files, plugins and bridges were not checked\n\
+             The values of the configuration are valid.\n",
+            directory.display()
+        ));
     }
     let loaded = config::load(&request).map_err(|invalid| invalid.to_string())?;
     let plugins = Plugins::check(&loaded.config)?;

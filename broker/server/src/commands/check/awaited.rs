@@ -1,0 +1,33 @@
+//! Directories whose files may not exist yet when a configuration is checked, such as the volume of
+//! a Kubernetes Secret that is created after the check.
+
+use std::path::{Path, PathBuf};
+use std::{env, fs, io};
+
+/// Environment variable with the awaited directories, separated by colons.
+const VARIABLE: &str = "DUNLIN_CHECK_AWAITED_DIRS";
+
+/// Returns the first awaited directory that has no files yet.
+///
+/// # Errors
+/// An awaited directory is missing or cannot be read.
+pub fn first_empty_directory() -> Result<Option<PathBuf>, String> {
+    let list = env::var_os(VARIABLE).unwrap_or_default();
+    for directory in env::split_paths(&list).filter(|path| !path.as_os_str().is_empty()) {
+        let describe = |error| format!("{VARIABLE}: {}: {error}", directory.display());
+        if is_empty(&directory).map_err(describe)? {
+            return Ok(Some(directory));
+        }
+    }
+    Ok(None)
+}
+
+fn is_empty(directory: &Path) -> io::Result<bool> {
+    for entry in fs::read_dir(directory)? {
+        // Kubernetes creates entries such as `..data` even for a missing Secret.
+        if !entry?.file_name().as_encoded_bytes().starts_with(b"..") {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
