@@ -63,4 +63,52 @@ scaleDown:
 
 drainSeconds: 30 # time in which a stopping node redirects its clients and prepares the handover of its sessions
 networkPolicy: true # restricts the port for connections between nodes to the nodes
+preStopSeconds: auto # time for load balancers to notice that a node stops; auto is 30 with external.enabled, or else 5
+podAntiAffinityPreset: soft # hard never places two nodes on one machine; recommended for production
 pod: {} # affinity, annotations, imagePullSecrets, labels, nodeSelector, priorityClassName, tolerations, ...
+
+persistence:
+  enabled: true # false stores data in an emptyDir of storage.size, which is lost with the pod
+
+configCheck: # runs `dunlin check` before each installation and upgrade
+  enabled: true
+  podAnnotations: {}
+
+# More keys of `external`, with their defaults:
+#   type: LoadBalancer # or NodePort
+#   loadBalancerClass: ""
+#   loadBalancerIP: ""
+#   externalTrafficPolicy: Local # or Cluster, which hides the addresses of clients
+#   servicePorts: {} # port numbers that differ from `ports`, such as { wss: 443 }
+#   nodePorts: {} # such as { mqtts: 30883 }; Kubernetes chooses the others
+#   labels: {}
+
+ingress:
+  dashboard: # dashboard and HTTP API, which require a token
+    enabled: false
+    className: ""
+    annotations: {}
+    hosts: [] # such as [dunlin.example.org]
+    tls: [] # as in an Ingress, such as [{ secretName: dunlin-web, hosts: [dunlin.example.org] }]
+    from: [] # sources outside of pods that the NetworkPolicy admits, such as [{ ipBlock: { cidr: 10.0.0.0/16 } }]; all if empty
+  websocket: # MQTT over WebSocket, to the port ws
+    enabled: false
+    className: ""
+    annotations: {}
+    hosts: []
+    tls: []
+    path: /mqtt # one of listeners.ws.websocket.paths, by default /, /mqtt or /ws
+
+openshift: false # true leaves out user and group IDs, so that OpenShift can assign them
+podSecurityContext: {} # overrides fields of the default: user and group 65532, seccomp profile RuntimeDefault
+securityContext: {} # overrides fields of the default for containers: no capabilities, read-only root file system
+
+fullnameOverride: "" # name of the objects instead of RELEASE-dunlin; cannot be changed later
+commonLabels: {} # labels for all objects and pods
+
+env: [] # as in a container, such as [{ name: API_KEY, valueFrom: { secretKeyRef: { name: app, key: key } } }]
+envFrom: [] # such as [{ secretRef: { name: app } }]
+initContainers: [] # containers that run before the broker
+sidecars: [] # containers that run next to the broker
+extraVolumes: [] # volumes for initContainers and sidecars; use `files` for the broker
+extraManifests: [] # additional objects, as YAML or text; may contain templates

@@ -159,8 +159,17 @@ groups:
         annotations:
           summary: "{{ $labels.pod }} has rejected its configuration"
           description: >-
-            The node keeps its previous configuration, but may not start again after a restart. `dunlin cluster status`
+            The node keeps its previous configuration, but nodes with a new disk cannot start. `dunlin cluster status`
             shows the error. Correct the values, or run `helm rollback`.
+      - alert: DunlinConfigurationFallback
+        expr: dunlin_config_fallback{$pods} == 1
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.pod }} has started with its last accepted configuration"
+          description: >-
+            The current configuration is invalid, so none of its changes apply. `dunlin cluster status` shows the error.
+            Correct the values, or run `helm rollback`.
       - alert: DunlinVotersLost
         expr: max(dunlin_cluster_troubles{kind="voters",$pods}) > 0
         for: 15m

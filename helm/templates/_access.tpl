@@ -8,7 +8,8 @@
 {{- $is_removed := and $users (not (contains $line (dig "data" "users" "" $users | b64dec))) }}
 {{- $is_replaced := or .Values.secrets.users (hasKey .Values.access.users "dunlin") }}
 {{- $is_wanted := ne (toString .Values.access.firstUser) "false" }}
-{{- if and $is_wanted (not $is_removed) (not $is_replaced) (lookup "apps/v1" "StatefulSet" $namespace $name) }}
+{{- /* The Secret may be left from an uninstalled release. The ConfigMap is not, and remains while disks are enlarged. */}}
+{{- if and $is_wanted (not $is_removed) (not $is_replaced) (lookup "v1" "ConfigMap" $namespace $name) }}
 {{- $line }}
 {{- end }}
 {{- end }}
@@ -23,4 +24,17 @@
 {{- define "dunlin.metrics" -}}
 {{- $made := ternary "" (printf "%s-metrics" (include "dunlin.name" .)) (not (empty .Values.secrets.admin)) }}
 {{- .Values.secrets.metrics | default $made }}
+{{- end }}
+
+{{- /* Returns the password file with access.users. */}}
+{{- define "dunlin.users" -}}
+{{- with include "dunlin.first-user" . }}
+{{ . }}
+{{- end }}
+{{- range $user, $password := .Values.access.users }}
+{{- if and (gt (len $password) 72) (not (hasPrefix "$" $password)) }}
+{{- fail (printf "access.users.%s: Helm can only hash passwords of up to 72 bytes, but this one has %d; use a hash from `dunlin passwd`" $user (len $password)) }}
+{{- end }}
+{{ ternary (printf "%s:%s" $user $password) (htpasswd $user $password) (hasPrefix "$" $password) }}
+{{- end }}
 {{- end }}

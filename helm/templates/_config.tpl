@@ -33,6 +33,7 @@
 
 {{- /* Returns the text of dunlin.toml. */}}
 {{- define "dunlin.config" -}}
+{{- include "dunlin.reject-own-keys" . }}
 {{- $listeners := list }}
 {{- range include "dunlin.ports" . | fromJsonArray }}
 {{- $listener := dict "name" .name "address" (printf "[::]:%v" .pod) }}
@@ -59,6 +60,15 @@
 {{- include "dunlin.toml" (dict "path" "" "table" (mergeOverwrite (deepCopy .Values.config) $chart)) }}
 {{- end }}
 
+{{- /* Returns the data of the ConfigMap. */}}
+{{- define "dunlin.config-files" -}}
+dunlin.toml: |
+  {{- include "dunlin.config" . | trim | nindent 2 }}
+{{- with .Values.access.acl }}
+acl: {{ . | quote }}
+{{- end }}
+{{- end }}
+
 {{- /* Formats a table as TOML, with the full path of each key. */}}
 {{- define "dunlin.toml" }}
 {{- range $key, $value := .table }}
@@ -82,7 +92,9 @@
 {{- if kindIs "map" . }}
 {{- range $key, $value := . }}
 {{- $bare := regexMatch "^[A-Za-z0-9_-]+$" $key }}
+{{- if not (kindIs "invalid" $value) }}
 {{- $parts = append $parts (printf "%s = %s" (ternary $key (toJson $key) $bare) (include "dunlin.value" $value)) }}
+{{- end }}
 {{- end -}}
 { {{ join ", " $parts }} }
 {{- else if kindIs "slice" . }}
@@ -96,7 +108,7 @@
 {{- /* Returns the lines with keys that are only read at startup. Pods restart if they change. */}}
 {{- define "dunlin.static" -}}
 {{- $limits := "queued_messages|queued_bytes|retained_messages|retained_bytes|sessions|disk_reserve|subscriptions|tcp_keepalive" }}
-{{- $keys := list "workers" "store" "durability"
+{{- $keys := list "workers" "store" "durability" `cluster\.(zone|machine|copies|takeover)`
   (printf `limits\.(%s)` $limits) `sessions\.(queue_qos0|upgrade_outgoing_qos)` `logging\.(format|destination|timestamps)` }}
 {{- regexFindAll (printf `(?m)^(%s) = .*$` (join "|" $keys)) (include "dunlin.config" .) -1 | join "\n" }}
 {{- end }}

@@ -2,7 +2,7 @@
        StatefulSet. */}}
 {{- define "dunlin.name" -}}
 {{- $name := ternary .Release.Name (printf "%s-dunlin" .Release.Name) (contains "dunlin" .Release.Name) }}
-{{- $name | trunc 42 | trimSuffix "-" }}
+{{- .Values.fullnameOverride | default $name | trunc 42 | trimSuffix "-" }}
 {{- end }}
 
 {{- /* Returns the labels that select the pods. They must never change, because the selector of a StatefulSet cannot. */}}
@@ -11,7 +11,12 @@ app.kubernetes.io/name: dunlin
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
+{{- /* Returns the labels of all objects except pods. They take precedence over commonLabels. */}}
 {{- define "dunlin.labels" -}}
+{{- merge (include "dunlin.own-labels" . | fromYaml) (.Values.commonLabels | default dict) | toYaml }}
+{{- end }}
+
+{{- define "dunlin.own-labels" -}}
 {{ include "dunlin.selector" . }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service | quote }}
@@ -33,18 +38,20 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 {{- $pods | toJson }}
 {{- end }}
 
-{{- /* Returns the security context of all containers. */}}
-{{- define "dunlin.confined" -}}
-allowPrivilegeEscalation: false
-readOnlyRootFilesystem: true
-capabilities: { drop: [ALL] }
+{{- /* Returns the Secret with the admin tokens. */}}
+{{- define "dunlin.admin" -}}
+{{- .Values.secrets.admin | default (printf "%s-admin" (include "dunlin.name" .)) }}
 {{- end }}
 
-{{- define "dunlin.nobody" -}}
-runAsNonRoot: true
-runAsUser: 65532
-runAsGroup: 65532
-fsGroup: 65532
-fsGroupChangePolicy: OnRootMismatch
-seccompProfile: { type: RuntimeDefault }
+{{- /* Returns extraManifests as a JSON list, with their templates rendered. */}}
+{{- define "dunlin.extra" -}}
+{{- $objects := list }}
+{{- range $index, $manifest := .Values.extraManifests }}
+{{- $object := tpl (ternary $manifest (toYaml $manifest) (kindIs "string" $manifest)) $ | fromYaml }}
+{{- if not (and $object.kind (dig "metadata" "name" "" $object)) }}
+{{- fail (printf "extraManifests[%d]: %s" $index ($object.Error | default "needs kind and metadata.name")) }}
+{{- end }}
+{{- $objects = append $objects $object }}
+{{- end }}
+{{- $objects | toJson }}
 {{- end }}

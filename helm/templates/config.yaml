@@ -5,8 +5,4 @@ metadata:
   labels:
     {{- include "dunlin.labels" . | nindent 4 }}
 data:
-  dunlin.toml: |
-    {{- include "dunlin.config" . | trim | nindent 4 }}
-  {{- with .Values.access.acl }}
-  acl: {{ . | quote }}
-  {{- end }}
+  {{- include "dunlin.config-files" . | nindent 2 }}

@@ -18,6 +18,13 @@ spec:
     # Metrics and the HTTP API, which require a token, are available to all pods.
     - ports: [{ port: admin }]
       from: [{ namespaceSelector: {} }]
+    {{- if ((.Values.ingress).dashboard).enabled }}
+    # Ingress controllers may run in the network of their machine, or outside the Kubernetes cluster.
+    - ports: [{ port: admin }]
+      {{- with .Values.ingress.dashboard.from }}
+      from: {{ toJson . }}
+      {{- end }}
+    {{- end }}
     # Connections between nodes. Failover instances use the ports 7983 to 7998.
     - ports: [{ port: peers, protocol: UDP }, { port: 7983, endPort: 7998, protocol: UDP }]
       from:

@@ -15,19 +15,13 @@ metadata:
 spec:
   backoffLimit: 0
   template:
-    {{- /* Without labels, because services and network policies would treat the pod as a node. */}}
+    metadata:
+      labels: {{ include "dunlin.job-labels" $ }}
     spec:
-      restartPolicy: Never
-      automountServiceAccountToken: false
-      securityContext:
-        {{- include "dunlin.nobody" $ | nindent 8 }}
-      {{- with pick $.Values.pod "imagePullSecrets" "nodeSelector" "tolerations" }}
-      {{- toYaml . | nindent 6 }}
-      {{- end }}
+      {{- include "dunlin.job-spec" $ | nindent 6 }}
       containers:
         - name: scale-down
-          image: {{ include "dunlin.image" $ | quote }}
-          imagePullPolicy: {{ $.Values.image.pullPolicy }}
+          {{- include "dunlin.job-container" $ | nindent 10 }}
           args:
             - cluster
             - remove
@@ -41,7 +35,5 @@ spec:
             {{- end }}
           env:
             - name: DUNLIN__ADMIN__TOKEN
-              valueFrom: { secretKeyRef: { name: {{ $.Values.secrets.admin | default (printf "%s-admin" $name) }}, key: token } }
-          securityContext:
-            {{- include "dunlin.confined" $ | nindent 12 }}
+              valueFrom: { secretKeyRef: { name: {{ include "dunlin.admin" $ | quote }}, key: token } }
 {{- end }}

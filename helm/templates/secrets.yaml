@@ -43,13 +43,5 @@ metadata:
     {{- include "dunlin.labels" . | nindent 4 }}
 stringData:
   users: |
-    {{- with include "dunlin.first-user" . }}
-    {{ . }}
-    {{- end }}
-    {{- range $user, $password := .Values.access.users }}
-    {{- if and (gt (len $password) 72) (not (hasPrefix "$" $password)) }}
-    {{- fail (printf "access.users.%s: Helm can only hash passwords of up to 72 bytes, but this one has %d; use a hash from `dunlin passwd`" $user (len $password)) }}
-    {{- end }}
-    {{ ternary (printf "%s:%s" $user $password) (htpasswd $user $password) (hasPrefix "$" $password) }}
-    {{- end }}
+    {{- include "dunlin.users" . | trim | nindent 4 }}
 {{- end }}

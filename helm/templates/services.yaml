@@ -42,28 +42,40 @@ spec:
 {{- if not $outside }}
 {{- fail (printf "external: none of the ports %s is enabled; set tls.secret or tls.issuer, or use external.ports: [mqtt] without TLS" (join ", " .Values.external.ports)) }}
 {{- end }}
+{{- $external := .Values.external }}
+{{- $type := $external.type | default "LoadBalancer" }}
 ---
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}-external
   labels:
-    {{- include "dunlin.labels" . | nindent 4 }}
-  {{- with .Values.external.annotations }}
+    {{- merge (include "dunlin.labels" . | fromYaml) ($external.labels | default dict) | toYaml | nindent 4 }}
+  {{- with $external.annotations }}
   annotations:
     {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
-  type: LoadBalancer
-  # Preserves the addresses of clients.
-  externalTrafficPolicy: Local
-  {{- with .Values.external.allowFrom }}
-  loadBalancerSourceRanges: {{ toJson . }}
+  type: {{ $type }}
+  # Local preserves the addresses of clients.
+  externalTrafficPolicy: {{ $external.externalTrafficPolicy | default "Local" }}
+  {{- range $value, $field := dict "allowFrom" "loadBalancerSourceRanges" "loadBalancerClass" "loadBalancerClass" "loadBalancerIP" "loadBalancerIP" }}
+  {{- with get $external $value }}
+  {{- if ne $type "LoadBalancer" }}
+  {{- fail (printf "external.%s only works with external.type=LoadBalancer" $value) }}
+  {{- end }}
+  {{ $field }}: {{ toJson . }}
+  {{- end }}
   {{- end }}
   selector:
     {{- include "dunlin.selector" . | nindent 4 }}
   ports:
     {{- range $outside }}
-    - { name: {{ .name }}, port: {{ .port }}, targetPort: {{ .name }} }
+    - name: {{ .name }}
+      port: {{ get ($external.servicePorts | default dict) .name | default .port }}
+      targetPort: {{ .name }}
+      {{- with get ($external.nodePorts | default dict) .name }}
+      nodePort: {{ . }}
+      {{- end }}
     {{- end }}
 {{- end }}

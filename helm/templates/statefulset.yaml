@@ -1,6 +1,8 @@
 {{- $name := include "dunlin.name" . }}
-{{- $secrets := .Values.secrets }}
-{{- $admin := $secrets.admin | default (printf "%s-admin" $name) }}
+{{- $is_persistent := ne (toString (.Values.persistence).enabled) "false" }}
+{{- $pre_stop := ternary 30 5 .Values.external.enabled }}
+{{- if regexMatch "^[0-9]+$" (toString .Values.preStopSeconds) }}{{ $pre_stop = int .Values.preStopSeconds }}{{ end }}
+{{- include "dunlin.reject-immutable-changes" . }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -20,10 +22,7 @@ spec:
   template:
     metadata:
       labels:
-        {{- include "dunlin.selector" . | nindent 8 }}
-        {{- with .Values.pod.labels }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
+        {{- merge (include "dunlin.selector" . | fromYaml) (.Values.pod.labels | default dict) (.Values.commonLabels | default dict) | toYaml | nindent 8 }}
       annotations:
         checksum/static-config: {{ include "dunlin.static" . | sha256sum }}
         {{- with .Values.pod.annotations }}
@@ -33,46 +32,26 @@ spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
       # Time for preStop, for the drain, and for the handover of sessions and the last write to disk.
-      terminationGracePeriodSeconds: {{ add 5 .Values.drainSeconds 20 }}
+      terminationGracePeriodSeconds: {{ add $pre_stop .Values.drainSeconds 20 }}
       securityContext:
-        {{- include "dunlin.nobody" . | nindent 8 }}
-      {{- $spread := dict "maxSkew" 1 "whenUnsatisfiable" "ScheduleAnyway" "labelSelector" (dict "matchLabels" (include "dunlin.selector" . | fromYaml)) }}
-      {{- $zones := merge (dict "topologyKey" "topology.kubernetes.io/zone") $spread }}
-      {{- $hosts := merge (dict "topologyKey" "kubernetes.io/hostname") $spread }}
-      {{- $defaults := dict "topologySpreadConstraints" (list $zones $hosts) }}
-      {{- omit (merge (deepCopy .Values.pod) $defaults) "labels" "annotations" | toYaml | nindent 6 }}
+        {{- include "dunlin.pod-security" . | nindent 8 }}
+      {{- include "dunlin.placement" . | nindent 6 }}
+      {{- with .Values.initContainers }}
+      initContainers:
+        {{- include "dunlin.extra-containers" (list $ .) | nindent 8 }}
+      {{- end }}
       containers:
         - name: dunlin
           image: {{ include "dunlin.image" . | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args: [serve]
           env:
-            # Set as a variable, so that commands in the pod use the same configuration.
-            - { name: DUNLIN_CONFIG, value: /etc/dunlin/config/dunlin.toml }
-            - name: DUNLIN__CLUSTER__NAME
-              valueFrom: { fieldRef: { fieldPath: metadata.name } }
-            - name: DUNLIN__CLUSTER__ADVERTISE
-              value: $(DUNLIN__CLUSTER__NAME).{{ $name }}-peers.{{ .Release.Namespace }}.svc:7883
-            # Lets a node join again if its pod was created after the node had been removed from the cluster.
-            - name: DUNLIN__CLUSTER__INSTANCE
-              valueFrom: { fieldRef: { fieldPath: metadata.uid } }
-            # Empty before Kubernetes 1.35.
-            - name: DUNLIN__CLUSTER__ZONE
-              valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
-            - name: DUNLIN__CLUSTER__SECRET
-              valueFrom: { secretKeyRef: { name: {{ $secrets.cluster | default (printf "%s-cluster" $name) }}, key: secret } }
-            - name: DUNLIN__ADMIN__TOKEN
-              valueFrom: { secretKeyRef: { name: {{ $admin }}, key: token } }
-            {{- $next := dig "admin" "tokens" list .Values.config | len }}
-            - { name: DUNLIN__ADMIN__TOKENS__{{ $next }}__NAME, value: prometheus }
-            - name: DUNLIN__ADMIN__TOKENS__{{ $next }}__TOKEN
-              valueFrom: { secretKeyRef: { name: {{ $admin }}, key: read } }
-            {{- with include "dunlin.metrics" . }}
-            - { name: DUNLIN__ADMIN__TOKENS__{{ add1 $next }}__NAME, value: prometheus-metrics }
-            - { name: DUNLIN__ADMIN__TOKENS__{{ add1 $next }}__ROLE, value: metrics }
-            - name: DUNLIN__ADMIN__TOKENS__{{ add1 $next }}__TOKEN
-              valueFrom: { secretKeyRef: { name: {{ . }}, key: token } }
-            {{- end }}
+            {{- include "dunlin.env" . | nindent 12 }}
+          {{- with .Values.envFrom }}
+          envFrom:
+            {{- toYaml . | nindent 12 }}
+          {{- end }}
+          terminationMessagePolicy: FallbackToLogsOnError
           ports:
             {{- range include "dunlin.ports" . | fromJsonArray }}
             - { name: {{ .name }}, containerPort: {{ .pod }} }
@@ -82,6 +61,7 @@ spec:
           # Allows an hour, because loading a large store takes minutes and a new cluster waits for all seed nodes.
           startupProbe:
             httpGet: { path: /startupz, port: admin }
+            initialDelaySeconds: 3
             periodSeconds: 2
             failureThreshold: 1800
           readinessProbe:
@@ -94,30 +74,27 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+          {{- if $pre_stop }}
           lifecycle:
-            # Lets the service stop routing new clients to this node before its listeners close.
-            preStop: { sleep: { seconds: 5 } }
+            # Lets services and load balancers stop routing new clients to this node before its listeners close.
+            preStop: { sleep: { seconds: {{ $pre_stop }} } }
+          {{- end }}
           resources:
             {{- toYaml .Values.resources | nindent 12 }}
           securityContext:
-            {{- include "dunlin.confined" . | nindent 12 }}
+            {{- include "dunlin.container-security" . | nindent 12 }}
           volumeMounts:
-            - { name: data, mountPath: /data }
-            - { name: config, mountPath: /etc/dunlin/config, readOnly: true }
-            - { name: users, mountPath: /etc/dunlin/users, readOnly: true }
-            {{- if include "dunlin.tls" . }}
-            - { name: tls, mountPath: /etc/dunlin/tls, readOnly: true }
-            {{- end }}
-            {{- range $file, $_ := .Values.files }}
-            - { name: files-{{ $file }}, mountPath: /etc/dunlin/{{ $file }}, readOnly: true }
-            {{- end }}
+            {{- include "dunlin.mounts" . | nindent 12 }}
+        {{- with .Values.sidecars }}
+        {{- include "dunlin.extra-containers" (list $ .) | nindent 8 }}
+        {{- end }}
       # Mounts whole directories, because Kubernetes does not update single files in running pods.
       volumes:
         - name: config
           configMap: { name: {{ $name }} }
         - name: users
-          {{- if $secrets.users }}
-          secret: { secretName: {{ $secrets.users }}, items: [{ key: users, path: users }] }
+          {{- with .Values.secrets.users }}
+          secret: { secretName: {{ . | quote }}, items: [{ key: users, path: users }] }
           {{- else }}
           # The last existing source provides the file, so access.users can be added and removed without a restart.
           projected:
@@ -125,14 +102,14 @@ spec:
               - secret: { name: {{ $name }}-first-user, optional: true, items: [{ key: users, path: users }] }
               - secret: { name: {{ $name }}-users, optional: true }
           {{- end }}
-        {{- with include "dunlin.tls" . }}
-        - name: tls
-          secret: { secretName: {{ . }} }
+        {{- with include "dunlin.other-volumes" . | trim }}
+        {{- . | nindent 8 }}
         {{- end }}
-        {{- range $file, $source := .Values.files }}
-        - name: files-{{ $file }}
-          {{- toYaml $source | nindent 10 }}
+        {{- if not $is_persistent }}
+        - name: data
+          emptyDir: { sizeLimit: {{ .Values.storage.size | quote }} }
         {{- end }}
+  {{- if $is_persistent }}
   # Without labels, because volume claim templates cannot be changed.
   volumeClaimTemplates:
     - metadata:
@@ -143,3 +120,4 @@ spec:
         storageClassName: {{ . | quote }}
         {{- end }}
         resources: { requests: { storage: {{ .Values.storage.size | quote }} } }
+  {{- end }}

@@ -1,44 +1,56 @@
-{{- /* Pod for `helm test`. It publishes a retained message on one node, receives it on another and clears it. It logs in
-       as the generated user or anonymously, because the chart does not know other passwords. */}}
+{{- /* Pod for `helm test`. It checks that each node is ready, publishes a retained message on the first node, receives it
+       on each node and clears it. These steps use the admin token, because the chart does not know the passwords of users.
+       If the generated user or anonymous clients can log in, it also connects to the port mqtt through the service. */}}
 {{- $name := include "dunlin.name" . }}
-{{- $made := not (empty (include "dunlin.has-first-user" .)) }}
-{{- if and .Values.ports.mqtt (or $made .Values.access.anonymous) }}
-{{- $nodes := printf "%s-%%d.%s-peers.%s.svc:1883/dunlin-helm-test" $name $name .Release.Namespace }}
-{{- $one := printf "--url=mqtt://%s" (printf $nodes 0) }}
-{{- $other := printf "--url=mqtt://%s" (printf $nodes (sub (min .Values.replicas 2) 1)) }}
-{{- $steps := list
-  (list "pub" $one "-q" "1" "-r" "-m" "hello")
-  (list "sub" $other "-q" "1" "-C" "1" "-W" "30")
-  (list "pub" $one "-q" "1" "-r" "-n") }}
+{{- $node := printf "%s-%%d.%s-peers.%s.svc:9883" $name $name .Release.Namespace }}
+{{- $url := printf "--url=ws://%s/mqtt" $node }}
+{{- $options := list "-u" "helm-test" "-q" "1" "-t" "dunlin-helm-test/$(POD_UID)" }}
+{{- $token := dict "name" (include "dunlin.admin" .) "key" "token" }}
+{{- $steps := list }}
+{{- /* Version 0.1 has no command `ready`. */}}
+{{- if not (regexMatch `^v?0\.1\.` (.Values.image.tag | default "")) }}
+{{- range until (int .Values.replicas) }}
+{{- $steps = append $steps (dict "name" (printf "ready-%d" .) "args" (list "ready" "--wait=60" (printf "--admin=%s" (printf $node .)))) }}
+{{- end }}
+{{- end }}
+{{- $expiry := list "-D" "publish" "message-expiry-interval" "3600" }}
+{{- $steps = append $steps (dict "name" "publish" "password" $token "args" (concat (list "pub" (printf $url 0) "-r" "-m" "hello") $options $expiry)) }}
+{{- range until (int .Values.replicas) }}
+{{- $steps = append $steps (dict "name" (printf "receive-%d" .) "password" $token "args" (concat (list "sub" (printf $url .) "-C" "1" "-W" "30") $options)) }}
+{{- end }}
+{{- $steps = append $steps (dict "name" "clear" "password" $token "args" (concat (list "pub" (printf $url 0) "-r" "-n") $options)) }}
+{{- /* Settings of the listener, such as the PROXY protocol, may prevent this login. */}}
+{{- if and .Values.ports.mqtt (not (pick (.Values.listeners.mqtt | default dict) "proxy_protocol" "tls" "access")) }}
+{{- $login := list "pub" (printf "--url=mqtt://%s.%s.svc:%d/dunlin-helm-test" $name .Release.Namespace (int .Values.ports.mqtt)) "-n" }}
+{{- if include "dunlin.has-first-user" . }}
+{{- $steps = append $steps (dict "name" "login" "args" (concat $login (list "-u" "dunlin")) "password" (dict "name" (printf "%s-first-user" $name) "key" "password")) }}
+{{- else if .Values.access.anonymous }}
+{{- $steps = append $steps (dict "name" "login" "args" $login) }}
+{{- end }}
+{{- end }}
 apiVersion: v1
 kind: Pod
 metadata:
   name: {{ $name }}-test
+  labels: {{ include "dunlin.job-labels" . }}
   annotations:
     helm.sh/hook: test
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
-  restartPolicy: Never
-  automountServiceAccountToken: false
-  enableServiceLinks: false
-  securityContext:
-    {{- include "dunlin.nobody" . | nindent 4 }}
-  {{- range $index, $arguments := $steps }}
-  {{- if eq $index 0 }}
+  {{- include "dunlin.job-spec" . | nindent 2 }}
   initContainers:
-  {{- else if eq $index 2 }}
+  {{- range $index, $step := $steps }}
+  {{- if eq (add1 $index) (len $steps) }}
   containers:
   {{- end }}
-    - name: step-{{ $index }}
-      image: {{ include "dunlin.image" $ | quote }}
-      imagePullPolicy: {{ $.Values.image.pullPolicy }}
-      args: {{ concat $arguments (ternary (list "-u" "dunlin") list $made) | toJson }}
-      {{- if $made }}
+    - name: {{ .name }}
+      {{- include "dunlin.job-container" $ | nindent 6 }}
+      args: {{ toJson .args }}
       env:
+        - name: POD_UID
+          valueFrom: { fieldRef: { fieldPath: metadata.uid } }
+        {{- with .password }}
         - name: MQTT_PASSWORD
-          valueFrom: { secretKeyRef: { name: {{ $name }}-first-user, key: password } }
-      {{- end }}
-      securityContext:
-        {{- include "dunlin.confined" $ | nindent 8 }}
+          valueFrom: { secretKeyRef: {{ toJson . }} }
+        {{- end }}
   {{- end }}
-{{- end }}

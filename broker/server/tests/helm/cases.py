@@ -15,11 +15,14 @@ from pathlib import Path
 import kubernetes_validate
 import yaml
 
-from chart import CHART, DUNLIN, HELM, NAMESPACE, arguments, refusal, render, run
+from chart import CHART, DUNLIN, HELM, NAMESPACE, arguments, pod_of, refusal, render, run
+from config_check import hook_checks_configuration
+from config_values import schema_matches_broker
 from kube_api import Cluster
 from monitoring import alerts, scrape
+from options import EXTENSIONS, options
 from pods import Pods
-from schema import schema
+from schema import CHART_KEYS, schema
 
 KUBERNETES = ["1.30", "1.33", "1.35", "1.37"]
 # Kinds of custom resources, for which there are no Kubernetes schemas.
@@ -52,8 +55,11 @@ CHOICES = [
 def every_combination():
     """Tests that all combinations of values are valid, both for Kubernetes and for the broker."""
     objects, configurations, count = {}, {}, 0
-    for chosen in itertools.product([False, True], repeat=len(CHOICES)):
-        values = {key: value for take, choice in zip(chosen, CHOICES) if take for key, value in choice.items()}
+    combinations = [
+        {key: value for take, choice in zip(chosen, CHOICES) if take for key, value in choice.items()}
+        for chosen in itertools.product([False, True], repeat=len(CHOICES))
+    ]
+    for values in [*combinations, EXTENSIONS, combinations[-1] | EXTENSIONS]:
         count += 1
         for (kind, name), object in render(values).items():
             if kind not in FOREIGN:
@@ -108,10 +114,12 @@ def lints():
     values = {"config.limits.packet_size": 1000}
     annotation = lambda values: pod_template(values)["metadata"]["annotations"]["checksum/static-config"]
     assert annotation(values) == annotation({}), "a key that supports reloads restarts the pods"
-    for key, kind in re.findall(r"\| `([a-z_.0-9]+)` \| (.*?) \|.*\| restart \|", reference):
-        if not key.startswith(("admin.", "cluster.", "pid_file", "data_dir")):
-            other = kind == "true or false" or 1
-            assert annotation({f"config.{key}": other}) != annotation({}), f"{key} requires a restart, but the pods do not restart"
+    for key, default in re.findall(r"\| `([a-z_.0-9]+)` \| .*? \| `(.*?)` \| restart \|", reference):
+        if not CHART_KEYS.match(key):
+            assert annotation({f"config.{key}": json.loads(default)}) != annotation({}), f"{key} requires a restart, but the pods do not restart"
+    for key in re.findall(r"^\| `([^`]+)`", reference, re.MULTILINE):
+        if CHART_KEYS.match(key):
+            assert f"config.{key} is managed by the chart: " in refusal(HELM, "template", CHART, "--set", f"config.{key}=a")
 
 
 def pod_template(values):
@@ -124,7 +132,15 @@ def mistakes():
         ({"replica": 3}, "replica"),
         ({"replicas": 0}, "replicas"),
         ({"config.limits.packetsize": 3}, "packetsize"),
-        ({"config.listeners": []}, "listeners"),
+        ({"config.limits.packet_size": "lots"}, "packet_size"),
+        ({"config.listeners": []}, "use ports and listeners"),
+        ({"config.access.allow_anonymous": False}, "use access.anonymous"),
+        ({"external": {"enabled": True, "ports": ["mqtt"], "type": "NodePort", "allowFrom": ["::/0"]}}, "external.allowFrom"),
+        ({"ingress.dashboard.enabled": True}, "ingress.dashboard.hosts"),
+        (EXTENSIONS | {"ingress.websocket.path": "/mqtt"}, "the dashboard also uses a.example/mqtt"),
+        (EXTENSIONS | {"ports.ws": 0}, "needs the port ws"),
+        ({"extraManifests": [{"kind": "Secret"}]}, "extraManifests[0]: needs kind and metadata.name"),
+        ({"fullnameOverride": "a" * 43}, "fullnameOverride"),
         ({"external.enabled": True}, "set tls.secret or tls.issuer"),
         ({"access.users": {"a:b": "secret"}}, "access.users"),
         ({"access.users": {"ada": "$ecret"}}, "access.users.ada"),
@@ -163,10 +179,39 @@ def upgrades():
         kubernetes_validate.validate(after["Job", "dunlin-scale-down"], KUBERNETES[0], strict=True)
         assert "kubectl -n iot delete pvc data-dunlin-4 data-dunlin-3" in notes, notes
         lose_sessions(cluster)
+        immutable_fields(cluster)
+        job_account(cluster)
         # A different Secret restarts the nodes, because they only read tokens at startup.
         assert pod_template({"secrets.admin": "other"}) != pod_template({})
         # Adding nodes does not restart the existing ones.
         assert upgrade(cluster, {"replicas": 7})[0]["StatefulSet", "dunlin"]["spec"]["template"] == old["template"]
+
+
+def immutable_fields(cluster):
+    """Tests that changes of the disks and the name are rejected with advice."""
+    for size in ["10240Mi", "0.009765625Ti", 10 << 30]:
+        upgrade(cluster, {"storage.size": size})
+    for values, part in [
+        ({"storage.size": "10G"}, 'from 10Gi to 10G; keep 10Gi, or follow "Enlarge disks"'),
+        ({"storage.class": "fast"}, "storage.class: Kubernetes cannot change"),
+        ({"persistence.enabled": False}, "persistence.enabled: cannot be changed"),
+        ({"fullnameOverride": "mqtt"}, "renaming dunlin to mqtt"),
+    ]:
+        look = ["--is-upgrade", "--kubeconfig", cluster.kubeconfig, "--dry-run=server", "-n", NAMESPACE]
+        output = refusal(HELM, "template", "dunlin", CHART, *look, *arguments(values))
+        assert part in output, f"{values}: {output}"
+
+
+def job_account(cluster):
+    """Tests that jobs and tests use the security settings of the nodes, and their service account once it exists."""
+    values = {"pod.serviceAccountName": "broker", "openshift": True}
+    for account in [None, "broker"]:
+        objects, _ = upgrade(cluster, values)
+        for key in [("Job", "dunlin-check"), ("Job", "dunlin-scale-down"), ("Pod", "dunlin-test")]:
+            pod = pod_of(objects[key])["spec"]
+            assert pod.get("serviceAccountName") == account and "runAsUser" not in pod["securityContext"], pod
+        made = {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "broker"}}
+        cluster.apply({("ServiceAccount", "broker"): made}, "dunlin", NAMESPACE)
 
 
 def first_user():
@@ -185,20 +230,25 @@ def first_user():
             lines = passwords(objects, "dunlin-users")
             is_there = first in lines
             assert ("generated user dunlin still exists" in notes) == is_there, notes
-            assert (("Pod", "dunlin-test") in objects) == is_there
+            assert ("is no longer valid" in notes) != is_there, notes
+            assert (objects["Pod", "dunlin-test"]["spec"]["containers"][0]["name"] == "login") == is_there
             return objects, [line.split(":")[0] for line in lines]
 
         added, names = users(ada)
         assert names == ["dunlin", "ada"]
         cluster.apply(added, "dunlin", NAMESPACE)
         assert users(ada | eve)[1] == ["dunlin", "ada", "eve"]
+        # Enlarging the disks deletes the StatefulSet before the upgrade.
+        del cluster.objects[f"apis/apps/v1/namespaces/{NAMESPACE}/statefulsets/dunlin"]
+        assert users(ada)[1] == ["dunlin", "ada"]
+        assert "Only the users in secrets.users" in upgrade(cluster, {"secrets.users": "own"})[1]
         assert users({"access.users.dunlin": "secret"})[1] == ["dunlin"], "with another password"
         removed, names = users(ada | {"access.firstUser": False})
         assert names == ["ada"]
         cluster.apply(removed, "dunlin", NAMESPACE)
         assert users(ada)[1] == ["ada"], "a removed user must not return"
         # A new release ignores the generated user of an earlier one, whose Secret still exists.
-        del cluster.objects[f"apis/apps/v1/namespaces/{NAMESPACE}/statefulsets/dunlin"]
+        del cluster.objects[f"api/v1/namespaces/{NAMESPACE}/configmaps/dunlin"]
         del cluster.objects[f"api/v1/namespaces/{NAMESPACE}/secrets/dunlin-users"]
         assert users(ada)[1] == ["ada"]
 
@@ -233,6 +283,7 @@ def nodes():
             add_user(pods, upgrade(cluster, {"access.users.ada": "secret"})[0])
             scrape(pods, [0, 1, 2], pods.secret("dunlin-metrics")["token"])
             restart(pods)
+            fall_back(pods)
             pods.running.pop(0).kill()
             pods.wipe(0)
             pods.start(0)
@@ -255,12 +306,37 @@ def start_cluster(pods):
 
 
 def helm_test(pods):
-    """Runs the containers of `helm test`, one after another."""
+    """Runs the containers of `helm test`, one after another. The first one must fail while its node is drained."""
     pod = pods.objects["Pod", "dunlin-test"]["spec"]
-    password = {"MQTT_PASSWORD": pods.secret("dunlin-first-user")["password"]}
-    steps = [container["args"] for container in pod["initContainers"] + pod["containers"]]
-    output = [run(DUNLIN, *[pods.local(argument, 0) for argument in step], env=password) for step in steps]
-    assert "hello" in output[1], output
+    steps = pod["initContainers"] + pod["containers"]
+    output = {}
+    for step in steps:
+        sources = {variable["name"]: variable["valueFrom"].get("secretKeyRef") for variable in step["env"]}
+        variables = {name: pods.secret(it["name"])[it["key"]] for name, it in sources.items() if it}
+        texts = (text.replace(f"dunlin.{NAMESPACE}.svc:1883", pods.at(1, 1883)) for text in step["args"])
+        output[step["name"]] = run(DUNLIN, *[pods.local(text, 0) for text in texts], env=variables)
+    for number in range(3):
+        assert output[f"ready-{number}"].startswith("ok") and output[f"receive-{number}"] == "hello\n", output
+    assert "login" in output
+    assert pods.command(0, "drain", "dunlin-0").returncode == 0
+    error = refusal(DUNLIN, *[pods.local(text, 0).replace("--wait=60", "--wait=1") for text in steps[0]["args"]])
+    assert "is not ready: drained" in error, error
+    assert pods.command(0, "drain", "dunlin-0", "--resume").returncode == 0
+
+
+def fall_back(pods):
+    """Tests that a node restarts with its last accepted configuration if the ConfigMap is invalid."""
+    before = pods.objects
+    broken = render({"config.limits.packet_size": "1 B"})["ConfigMap", "dunlin"]
+    pods.stop(2)
+    pods.roll({**before, ("ConfigMap", "dunlin"): broken})
+    pods.start(2)
+    pods.await_ready(2)
+    metrics = lambda: pods.get(2, "/metrics", pods.secret("dunlin-metrics")["token"])[1]
+    assert "\ndunlin_config_fallback 1" in metrics(), pods.log(2)
+    pods.roll(before)
+    pods.mount(2)
+    pods.until(lambda: "\ndunlin_config_fallback 0" in metrics(), lambda: pods.log(2))
 
 
 def members(pods, numbers):

@@ -6,7 +6,7 @@ import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 KINDS = {
-    "v1": {"Secret": "secrets", "ConfigMap": "configmaps", "Service": "services", "Pod": "pods"},
+    "v1": {"Secret": "secrets", "ConfigMap": "configmaps", "Service": "services", "Pod": "pods", "ServiceAccount": "serviceaccounts"},
     "apps/v1": {"StatefulSet": "statefulsets"},
     "batch/v1": {"Job": "jobs"},
     "policy/v1": {"PodDisruptionBudget": "poddisruptionbudgets"},
@@ -46,6 +46,9 @@ class Api(BaseHTTPRequestHandler):
             self.answer(resources(group))
         elif path in self.server.objects:
             self.answer(self.server.objects[path])
+        elif path.endswith("/statefulsets"):
+            items = [object for at, object in self.server.objects.items() if at.startswith(path)]
+            self.answer({"kind": "StatefulSetList", "apiVersion": "apps/v1", "metadata": {}, "items": items})
         elif path.endswith("/secrets"):
             # Helm stores its releases in Secrets. There are none.
             self.answer({"kind": "SecretList", "apiVersion": "v1", "metadata": {}, "items": []})

@@ -37,6 +37,21 @@ fn invalid_values_are_rejected() {
 }
 
 #[test]
+fn schema_accepts_all_valid_settings() {
+    run_case("schema_matches_broker");
+}
+
+#[test]
+fn hook_rejects_invalid_configurations() {
+    run_case("hook_checks_configuration");
+}
+
+#[test]
+fn values_change_their_fields() {
+    run_case("options");
+}
+
+#[test]
 fn upgrades_keep_secrets_and_remove_nodes_first() {
     run_case("upgrades");
 }

@@ -37,6 +37,7 @@ ALERTS = [
     ("DunlinSecondCopyMissing", 'dunlin_cluster_copies{pod="dunlin-1"}', "1x60", "dunlin-1"),
     ("DunlinMessagesWaitForNode", 'dunlin_cluster_queue_age_seconds{pod="dunlin-1"}', "0+60x60", "dunlin-1"),
     ("DunlinConfigurationRejected", 'dunlin_configuration_rejected{pod="dunlin-1"}', "0 1x60", "dunlin-1"),
+    ("DunlinConfigurationFallback", 'dunlin_config_fallback{pod="dunlin-1"}', "0 1x60", "dunlin-1"),
     ("DunlinVotersLost", 'dunlin_cluster_troubles{pod="dunlin-1",kind="voters"}', "0 1x60", None),
     ("DunlinSessionsUnavailable", 'dunlin_cluster_troubles{pod="dunlin-1",kind="sessions"}', "0 1x60", None),
     ("DunlinReplicaOnSameMachine", 'dunlin_cluster_troubles{pod="dunlin-1",kind="machine"}', "0 1x60", None),

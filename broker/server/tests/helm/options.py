@@ -1,0 +1,140 @@
+"""Tests the effect of single values on the rendered objects."""
+
+import shutil
+import tempfile
+from pathlib import Path
+from typing import Any
+
+import yaml  # type: ignore[import-untyped]
+from chart import CHART, Objects, Values, pod_of, render
+
+# Sections of values.yaml in the first release of the chart.
+FIRST_VALUES = ["replicas", "resources", "storage", "access", "tls", "external", "monitoring", "config", "image", "ports"]
+FIRST_VALUES += ["listeners", "tlsClientCertificates", "secrets", "files", "scaleDown", "drainSeconds", "networkPolicy", "pod"]
+
+CONTAINER = {"name": "helper", "image": "busybox"}
+# Values for the objects and fields that the chart does not create by default.
+EXTENSIONS: Values = {
+    "commonLabels": {"team": "iot", "app.kubernetes.io/name": "other"},
+    "podAntiAffinityPreset": "hard",
+    "persistence.enabled": False,
+    "openshift": True,
+    "env": [{"name": "A", "value": "1"}, {"name": "DUNLIN_FALLBACK_CONFIG", "value": "false"}],
+    "envFrom": [{"secretRef": {"name": "app"}}],
+    "initContainers": [CONTAINER],
+    "sidecars": [CONTAINER | {"name": "sidecar", "securityContext": {"readOnlyRootFilesystem": False}}],
+    "extraVolumes": [{"name": "scratch", "emptyDir": {}}],
+    "extraManifests": ["apiVersion: v1\nkind: ConfigMap\nmetadata: { name: '{{ .Release.Name }}-more' }"],
+    "ingress.dashboard": {"enabled": True, "className": "nginx", "hosts": ["a.example"], "tls": [{"secretName": "web"}]},
+    "ingress.websocket": {"enabled": True, "hosts": ["a.example"], "path": "/ws"},
+}
+
+
+def node(values: Values) -> Any:
+    """Returns the specification of a node's pod."""
+    return pod_of(render(values)["StatefulSet", "dunlin"])["spec"]
+
+
+def pods(objects: Objects) -> list[Any]:
+    return [pod_of(object) for (kind, _), object in objects.items() if kind in ("StatefulSet", "Job", "Pod")]
+
+
+def options() -> None:
+    """Tests that each value changes the intended fields."""
+    for test in [extensions, security, external_service, pre_stop, cluster_keys, name, reused_values]:
+        test()
+
+
+def extensions() -> None:
+    own_rule = {"topologyKey": "rack"}
+    required = "requiredDuringSchedulingIgnoredDuringExecution"
+    objects = render(EXTENSIONS | {f"pod.affinity.podAntiAffinity.{required}": [own_rule]})
+    nodes = objects["StatefulSet", "dunlin"]["spec"]
+    assert nodes["selector"] == render()["StatefulSet", "dunlin"]["spec"]["selector"]
+    for object in [*objects.values(), *pods(objects)]:
+        assert object["metadata"]["labels"]["team"] == "iot", object
+    selected = [pod for pod in pods(objects) if pod["metadata"]["labels"].get("app.kubernetes.io/name") == "dunlin"]
+    assert selected == [nodes["template"]], "only nodes may match the selector"
+    pod = nodes["template"]["spec"]
+    assert pod["affinity"]["podAntiAffinity"][required] == [
+        own_rule,
+        {"topologyKey": "kubernetes.io/hostname", "labelSelector": nodes["selector"]},
+    ]
+    assert "volumeClaimTemplates" not in nodes and {"name": "data", "emptyDir": {"sizeLimit": "10Gi"}} in pod["volumes"]
+    assert {"name": "scratch", "emptyDir": {}} in pod["volumes"] and ("ConfigMap", "dunlin-more") in objects
+    broker, sidecar = pod["containers"]
+    assert [it for it in broker["env"] if it["name"] in ("DUNLIN_FALLBACK_CONFIG", "A")] == EXTENSIONS["env"][::-1]
+    assert broker["envFrom"] == EXTENSIONS["envFrom"]
+    assert sidecar["securityContext"] == broker["securityContext"] | {"readOnlyRootFilesystem": False}
+    assert pod["initContainers"] == pod_of(objects["Job", "dunlin-check"])["spec"]["initContainers"]
+    assert pod["initContainers"] == [CONTAINER | {"securityContext": broker["securityContext"]}]
+    for kind, path, port in [("dashboard", "/", "admin"), ("websocket", "/ws", "ws")]:
+        [rule] = objects["Ingress", f"dunlin-{kind}"]["spec"]["rules"]
+        [route] = rule["http"]["paths"]
+        assert (rule["host"], route["path"]) == ("a.example", path)
+        assert route["backend"]["service"] == {"name": "dunlin", "port": {"name": port}}
+    assert {"ports": [{"port": "admin"}]} in objects["NetworkPolicy", "dunlin"]["spec"]["ingress"]
+    assert {"ports": [{"port": "admin"}]} not in render()["NetworkPolicy", "dunlin"]["spec"]["ingress"]
+
+
+def security() -> None:
+    for pod in pods(render({"openshift": True})):
+        context = pod["spec"]["securityContext"]
+        assert context["runAsNonRoot"] and not context.keys() & {"runAsUser", "runAsGroup", "fsGroup"}, context
+    changed = {"podSecurityContext": {"runAsUser": 7, "fsGroup": 0}, "securityContext.readOnlyRootFilesystem": False}
+    for pod in pods(render(changed)):
+        context = pod["spec"]["securityContext"]
+        assert [context[key] for key in ("runAsUser", "runAsGroup", "fsGroup")] == [7, 65532, 0], context
+        for container in pod["spec"]["containers"] + pod["spec"].get("initContainers", []):
+            context = container["securityContext"]
+            assert context["readOnlyRootFilesystem"] is False and context["capabilities"] == {"drop": ["ALL"]}, context
+            assert container["terminationMessagePolicy"] == "FallbackToLogsOnError"
+
+
+def external_service() -> None:
+    def service(**external: Any) -> Any:
+        return render({"external": {"enabled": True, "ports": ["mqtt"], **external}})["Service", "dunlin-external"]["spec"]
+
+    default = service()
+    assert (default["type"], default["externalTrafficPolicy"]) == ("LoadBalancer", "Local")
+    fields = {"loadBalancerClass": "example.org/lb", "loadBalancerIP": "192.0.2.7", "externalTrafficPolicy": "Cluster"}
+    assert service(**fields, allowFrom=["192.0.2.0/24"]) == default | fields | {"loadBalancerSourceRanges": ["192.0.2.0/24"]}
+    ports = [{"name": "mqtt", "port": 443, "targetPort": "mqtt", "nodePort": 30883}]
+    changed = service(type="NodePort", servicePorts={"mqtt": 443}, nodePorts={"mqtt": 30883})
+    assert changed == default | {"type": "NodePort", "ports": ports}
+
+
+def pre_stop() -> None:
+    external = {"external": {"enabled": True, "ports": ["mqtt"]}}
+    cases: list[tuple[Values, int]] = [({}, 5), (external, 30), (external | {"preStopSeconds": 12}, 12), ({"preStopSeconds": 0}, 0)]
+    for values, seconds in cases:
+        pod = node(values)
+        # Kubernetes 1.30 rejects a sleep of 0 seconds.
+        assert pod["containers"][0].get("lifecycle") == ({"preStop": {"sleep": {"seconds": seconds}}} if seconds else None)
+        assert pod["terminationGracePeriodSeconds"] == seconds + 50, values
+
+
+def cluster_keys() -> None:
+    values = {"config.cluster": {"takeover": "5s", "copies": 1, "zone": "a"}}
+    text = render(values)["ConfigMap", "dunlin"]["data"]["dunlin.toml"]
+    assert {'cluster.takeover = "5s"', "cluster.copies = 1", 'cluster.zone = "a"'} <= set(text.splitlines()), text
+    names = [variable["name"] for variable in node(values)["containers"][0]["env"]]
+    assert "DUNLIN__CLUSTER__ZONE" not in names, "the variable would override config.cluster.zone"
+
+
+def name() -> None:
+    objects = render({"fullnameOverride": "mqtt"}, release="other")
+    assert all(name.startswith("mqtt") for _, name in objects), sorted(objects)
+    assert "other-dunlin" not in str(objects)
+
+
+def reused_values() -> None:
+    """With `helm upgrade --reuse-values`, the defaults of the earlier chart replace those in values.yaml."""
+    with tempfile.TemporaryDirectory() as directory:
+        chart = Path(shutil.copytree(CHART, Path(directory) / "chart"))
+        defaults = yaml.safe_load((chart / "values.yaml").read_text())
+        (chart / "values.yaml").write_text(yaml.safe_dump({key: defaults[key] for key in FIRST_VALUES}))
+        for values in [{}, {"external": {"enabled": True, "ports": ["mqtt"]}}, EXTENSIONS]:
+            # Secrets are random.
+            old, new = ({key: it for key, it in render(values, chart=path).items() if key[0] != "Secret"} for path in (chart, CHART))
+            assert old == new, values
