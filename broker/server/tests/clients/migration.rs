@@ -382,4 +382,11 @@ fn without_systemd_the_remaining_steps_are_printed() {
     assert_contains(&output, &["1 queued message", "dunlin serve --config"]);
     machine.systemctl("start", "dunlin.service");
     assert_queued(&machine.port, &[], &["open"]);
+    assert_contains(&machine.import("--undo").fail(), &["in use"]);
+    machine.systemctl("stop", "dunlin.service");
+    assert_contains(
+        &machine.import("--undo").succeed()[0],
+        &["start Mosquitto yourself"],
+    );
+    assert_eq!(machine.read("etc/dunlin/dunlin.toml"), PACKAGED);
 }

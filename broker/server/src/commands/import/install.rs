@@ -22,13 +22,11 @@ mod summary;
 mod undo;
 mod units;
 
+use std::fs;
 use std::io::ErrorKind;
 use std::net::TcpListener;
 use std::path::{Path, absolute};
 use std::time::{Duration, SystemTime};
-use std::{fs, thread};
-
-use dunlin_log::Directory;
 
 use self::layout::Layout;
 use self::plan::Plan;
@@ -36,7 +34,6 @@ use self::record::{Record, Stage};
 use self::units::{MOSQUITTO, SERVICE, SOCKET, Systemd};
 use super::store::{self, Imported};
 use super::wording::at;
-use crate::commands::owner::become_owner;
 
 pub use self::layout::MOSQUITTO_CONF;
 pub use self::undo::undo;
@@ -159,14 +156,7 @@ fn import_data(
 ) -> Result<Imported, String> {
     let data_dir = &layout.data_dir();
     layout.create_state_directory()?;
-    if data_dir.exists() {
-        // Fails if a broker that is not the service uses the directory.
-        as_owner(data_dir, || {
-            Directory::open(data_dir)
-                .map(drop)
-                .map_err(|error| error.to_string())
-        })?;
-    }
+    layout.check_data_dir_is_unused()?;
     record.back_up_data(layout)?;
     let Some(file) = &plan.state.database else {
         return Ok(Imported::nothing(
@@ -183,9 +173,8 @@ fn import_data(
         }
         read => read.map_err(at(file))?,
     };
-    let mut imported = as_owner(data_dir, || {
-        store::import(file, &bytes, &plan.state.bridges, data_dir)
-    })?;
+    let mut imported =
+        layout.as_data_owner(|| store::import(file, &bytes, &plan.state.bridges, data_dir))?;
     let modified = fs::metadata(file).and_then(|data| data.modified());
     let modified = modified.map_err(at(file))?;
     if stopped_at.is_some_and(|stopped_at| modified + FILE_TIME_RESOLUTION < stopped_at) {
@@ -195,16 +184,4 @@ fn import_data(
         ));
     }
     Ok(imported)
-}
-
-/// Runs `work` on a thread with the permissions of the user who owns `data_dir` or its parent.
-fn as_owner<T: Send>(
-    data_dir: &Path,
-    work: impl FnOnce() -> Result<T, String> + Send,
-) -> Result<T, String> {
-    let joined = thread::scope(|scope| {
-        let thread = scope.spawn(|| become_owner(data_dir).and_then(|()| work()));
-        thread.join()
-    });
-    joined.map_err(|_| "the import failed because of an internal error".to_owned())?
 }

@@ -5,9 +5,11 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt, chown, fchown, lchown};
 use std::path::{Path, PathBuf, absolute};
 
+use dunlin_log::Directory;
 use rustix::fs::{Access, access};
 
 use crate::commands::import::wording::at;
+use crate::commands::owner::become_owner;
 use crate::config::INSTALLED_CONFIG;
 
 /// Configuration file of Debian's Mosquitto.
@@ -102,6 +104,31 @@ impl Layout {
         created
             .and_then(|()| chown(&path, Some(self.user), Some(self.group)))
             .map_err(at(&path))
+    }
+
+    /// Fails if a running broker uses the data directory.
+    pub fn check_data_dir_is_unused(&self) -> Result<(), String> {
+        let data_dir = self.data_dir();
+        if !data_dir.exists() {
+            return Ok(());
+        }
+        self.as_data_owner(|| {
+            Directory::open(&data_dir)
+                .map(drop)
+                .map_err(|error| error.to_string())
+        })
+    }
+
+    /// Runs `work` on a thread with the permissions of the user who owns the data directory or its parent.
+    pub fn as_data_owner<T: Send>(
+        &self,
+        work: impl FnOnce() -> Result<T, String> + Send,
+    ) -> Result<T, String> {
+        let joined = std::thread::scope(|scope| {
+            let thread = scope.spawn(|| become_owner(&self.data_dir()).and_then(|()| work()));
+            thread.join()
+        });
+        joined.map_err(|_| "the import failed because of an internal error".to_owned())?
     }
 
     /// Creates a new directory that the service can read.

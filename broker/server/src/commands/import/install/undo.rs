@@ -91,6 +91,9 @@ pub fn roll_back(layout: &Layout, record: &Record) -> String {
 
 fn restore(layout: &Layout, record: &Record) -> Result<SetAside, String> {
     let Some(systemd) = Systemd::find(layout) else {
+        if record.stage == Stage::Complete {
+            layout.check_data_dir_is_unused()?;
+        }
         let aside = restore_files(layout, record)?;
         return Record::delete(layout).map(|()| aside);
     };
@@ -139,6 +142,6 @@ fn mosquitto_state(record: &Record) -> &'static str {
     match record.units.get(MOSQUITTO) {
         Some(unit) if unit.is_active => "Mosquitto is running, and the units are as before.",
         Some(_) => "The units are as before, so mosquitto.service is not running.",
-        None => "Without systemd, you have to stop Dunlin and start Mosquitto yourself.",
+        None => "Without systemd, you have to start Mosquitto yourself if it is not running.",
     }
 }
