@@ -12,6 +12,9 @@ import sys
 import tarfile
 import time
 
+# Durations in the configuration of an image are in nanoseconds.
+SECOND = 10**9
+
 directory, architecture, name, target = sys.argv[1:]
 created = int(os.environ.get("SOURCE_DATE_EPOCH", time.time()))
 
@@ -54,6 +57,14 @@ config = as_json(
             "Env": ["PATH=/usr/bin"],
             "Entrypoint": ["dunlin"],
             "Cmd": ["serve"],
+            "Healthcheck": {
+                "Test": ["CMD", "dunlin", "ready"],
+                "Interval": 10 * SECOND,
+                "Timeout": 5 * SECOND,
+                # Allows time to load a large store. The first successful check ends this period.
+                "StartPeriod": 300 * SECOND,
+                "Retries": 3,
+            },
             "WorkingDir": "/data",
             "Volumes": {"/data": {}},
             "ExposedPorts": {"1883/tcp": {}, "7883/udp": {}, "9883/tcp": {}},
