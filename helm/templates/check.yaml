@@ -97,6 +97,8 @@
 {{- end }}
 {{- range $copied }}{{ $objects = append $objects . }}{{ end }}
 
+{{- /* Version 0.1 cannot wait for missing files. */}}
+{{- if not (and $awaited (include "dunlin.is-0.1" .)) }}
 {{- range $objects }}
 ---
 apiVersion: v1
@@ -169,4 +171,5 @@ spec:
         {{- with $volumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
+{{- end }}
 {{- end }}

@@ -17,7 +17,7 @@ spec:
       path: /metrics
       authorization:
         {{- $metrics := include "dunlin.metrics" . }}
-        credentials: { name: {{ $metrics | default .Values.secrets.admin }}, key: {{ ternary "token" "read" (not (empty $metrics)) }} }
+        credentials: { name: {{ $metrics | default (include "dunlin.admin" .) }}, key: {{ ternary "token" "read" (not (empty $metrics)) }} }
 {{- end }}
 {{- if .Values.monitoring.rules }}
 {{- $pods := printf "namespace=%q,pod=~%q" .Release.Namespace (printf "%s-[0-9]+" $name) }}

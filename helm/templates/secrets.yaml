@@ -8,15 +8,24 @@
 {{- if not .Values.secrets.admin }}
 {{- $_ := set $made "admin" (dict "token" (randAlphaNum 32) "read" (randAlphaNum 32)) }}
 {{- end }}
-{{- if not (or .Values.secrets.metrics .Values.secrets.admin) }}
+{{- if and (include "dunlin.metrics" .) (not .Values.secrets.metrics) }}
 {{- $_ := set $made "metrics" (dict "token" (randAlphaNum 32)) }}
 {{- end }}
 {{- if and (not .Values.secrets.users) (not .Values.access.users) }}
 {{- $password := randAlphaNum 24 }}
 {{- $_ := set $made "first-user" (dict "username" "dunlin" "password" $password "users" (htpasswd "dunlin" $password)) }}
 {{- end }}
-{{- range $kind, $data := $made }}
+{{- range $kind := list "admin" "cluster" "first-user" "metrics" }}
 {{- $existing := lookup "v1" "Secret" $.Release.Namespace (printf "%s-%s" $name $kind) }}
+{{- $data := get $made $kind }}
+{{- /* Generated Secrets stay in the release when they are no longer used. Helm 3 cannot roll back to a revision with an
+       object that exists but is missing from the current one. */}}
+{{- $annotations := dig "metadata" "annotations" dict $existing }}
+{{- $is_own := and (eq (get $annotations "meta.helm.sh/release-name") $.Release.Name) (eq (get $annotations "helm.sh/resource-policy") "keep") }}
+{{- if and (not $data) $is_own (eq (dig "metadata" "labels" "app.kubernetes.io/name" "" $existing) "dunlin") }}
+{{- $data = $existing.data }}
+{{- end }}
+{{- if $data }}
 ---
 apiVersion: v1
 kind: Secret
@@ -32,6 +41,7 @@ data:
   {{- range $key, $value := $data }}
   {{ $key }}: {{ dig "data" $key ($value | b64enc) $existing }}
   {{- end }}
+{{- end }}
 {{- end }}
 {{- if and .Values.access.users (not .Values.secrets.users) }}
 ---

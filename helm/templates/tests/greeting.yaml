@@ -8,7 +8,7 @@
 {{- $token := dict "name" (include "dunlin.admin" .) "key" "token" }}
 {{- $steps := list }}
 {{- /* Version 0.1 has no command `ready`. */}}
-{{- if not (regexMatch `^v?0\.1\.` (.Values.image.tag | default "")) }}
+{{- if not (include "dunlin.is-0.1" .) }}
 {{- range until (int .Values.replicas) }}
 {{- $steps = append $steps (dict "name" (printf "ready-%d" .) "args" (list "ready" "--wait=60" (printf "--admin=%s" (printf $node .)))) }}
 {{- end }}

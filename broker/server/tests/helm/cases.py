@@ -59,7 +59,7 @@ def every_combination():
         {key: value for take, choice in zip(chosen, CHOICES) if take for key, value in choice.items()}
         for chosen in itertools.product([False, True], repeat=len(CHOICES))
     ]
-    for values in [*combinations, EXTENSIONS, combinations[-1] | EXTENSIONS]:
+    for values in [*combinations, EXTENSIONS, combinations[-1] | EXTENSIONS | {"ports.ws": 80}]:
         count += 1
         for (kind, name), object in render(values).items():
             if kind not in FOREIGN:
@@ -181,6 +181,14 @@ def upgrades():
         lose_sessions(cluster)
         immutable_fields(cluster)
         job_account(cluster)
+        # Rollbacks need the generated Secrets in every revision, even if others replace them.
+        replaced, _ = upgrade(cluster, {"secrets": {"cluster": "c", "admin": "a", "users": "u"}})
+        for name in ["dunlin-cluster", "dunlin-admin", "dunlin-metrics", "dunlin-first-user"]:
+            assert replaced["Secret", name] == before["Secret", name], name
+        foreign = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "dunlin-admin"}, "stringData": {"token": "x"}}
+        cluster.apply({("Secret", "dunlin-admin"): foreign}, "dunlin", NAMESPACE)
+        assert ("Secret", "dunlin-admin") not in upgrade(cluster, {"secrets.admin": "dunlin-admin"})[0]
+        cluster.apply(before, "dunlin", NAMESPACE)
         # A different Secret restarts the nodes, because they only read tokens at startup.
         assert pod_template({"secrets.admin": "other"}) != pod_template({})
         # Adding nodes does not restart the existing ones.

@@ -41,7 +41,7 @@ def pods(objects: Objects) -> list[Any]:
 
 def options() -> None:
     """Tests that each value changes the intended fields."""
-    for test in [extensions, security, external_service, pre_stop, cluster_keys, name, reused_values]:
+    for test in [extensions, security, external_service, pre_stop, cluster_keys, name, old_image, reused_values]:
         test()
 
 
@@ -126,6 +126,16 @@ def name() -> None:
     objects = render({"fullnameOverride": "mqtt"}, release="other")
     assert all(name.startswith("mqtt") for _, name in objects), sorted(objects)
     assert "other-dunlin" not in str(objects)
+
+
+def old_image() -> None:
+    """Version 0.1 has no role `metrics` and no command `ready`, and its `dunlin check` requires all files."""
+    objects = render({"image.tag": "0.1.0", "monitoring.podMonitor": True})
+    assert "prometheus-metrics" not in str(objects) and "ready" not in str(objects["Pod", "dunlin-test"])
+    [endpoint] = objects["PodMonitor", "dunlin"]["spec"]["podMetricsEndpoints"]
+    assert endpoint["authorization"]["credentials"] == {"name": "dunlin-admin", "key": "read"}
+    assert ("Job", "dunlin-check") in objects
+    assert ("Job", "dunlin-check") not in render({"image.tag": "0.1.0", "tls.issuer": "letsencrypt"})
 
 
 def reused_values() -> None:
