@@ -8,8 +8,9 @@ use crate::incidents::{IncidentKind, MachineIndex};
 use crate::time::SimTime;
 use crate::violation::{Violation, ViolationKind};
 
-/// Time within which a node must report that the disk of a linked node has become full, or has space again.
-const MAX_REPORT_TIME: Duration = Duration::from_secs(3);
+/// Time within which a node must report that the disk of a linked node has become full, or has space again. A lost
+/// report is repeated after 5 seconds.
+const MAX_REPORT_TIME: Duration = Duration::from_secs(8);
 
 #[derive(Default)]
 pub struct FullDisks {
