@@ -9,6 +9,7 @@ use std::sync::Arc;
 use dunlin_session::SessionId;
 use foldhash::fast::RandomState;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 /// Each entry stands for at least one queued message, so the limits of the queues bound the entries.
 #[derive(Default)]
@@ -16,6 +17,8 @@ pub(crate) struct QueuedClients {
     /// Queues by the ID of the session store that they are for.
     // Locked briefly for each message that is queued for another node, never for messages that are sent directly.
     queues: Mutex<BTreeMap<u16, QueuePositions>>,
+    /// Notified when a queue without undelivered messages gets one.
+    has_undelivered: Notify,
 }
 
 /// Positions in one queue. The first message that this process adds to the queue has position 1.
@@ -34,6 +37,9 @@ impl QueuedClients {
     pub fn message_queued(&self, store: u16, publisher: SessionId) {
         let mut queues = self.queues.lock();
         let queue = queues.entry(store).or_default();
+        if queue.delivered == queue.added {
+            self.has_undelivered.notify_one();
+        }
         queue.added += 1;
         queue.sessions.insert(publisher.number(), queue.added);
     }
@@ -70,6 +76,13 @@ impl QueuedClients {
     pub fn clear(&self) {
         let mut queues = self.queues.lock();
         queues.values_mut().for_each(|it| it.clients.clear());
+    }
+
+    /// Waits until a queue has undelivered messages. Only one task may wait.
+    pub async fn wait_for_undelivered(&self) {
+        while self.undelivered().is_empty() {
+            self.has_undelivered.notified().await;
+        }
     }
 
     /// Returns the session stores with undelivered messages, each with the position of its last message.

@@ -21,7 +21,7 @@ use crate::joining::join::{is_member, new_node_id, save_members};
 use crate::metadata::handle::ProposeError;
 use crate::metadata::view::ClusterView;
 use crate::node::Node;
-use crate::replication::receive::replica_directory;
+use crate::replication::receive::{notify_replica_moved, replica_directory};
 
 /// Subdirectory of a node's data directory for its failover instances, which serve the session
 /// stores of failed nodes.
@@ -232,6 +232,7 @@ pub fn failover_directories(data: &Path) -> io::Result<Vec<PathBuf>> {
         if let Some(identity) = Identity::load(&replica.join("cluster"))? {
             create_private_directory(&directory)?;
             fs::rename(replica, directory.join(identity.node().to_string()))?;
+            notify_replica_moved();
         }
     }
     entries(&directory)
@@ -257,6 +258,7 @@ pub fn remove_stale_replicas(data: &Path, node: NodeId, state: &ClusterState) ->
             && let Ok(_lock) = Directory::open(&replica)
         {
             fs::remove_dir_all(replica)?;
+            notify_replica_moved();
         }
     }
     Ok(())

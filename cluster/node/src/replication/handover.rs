@@ -25,7 +25,7 @@ use tokio::time::{sleep, timeout};
 
 use super::failover::{OrphanedStore, failover_directories};
 use super::frame::{read_frame, write_frame};
-use super::receive::{notify_replica_moved, replica_directory};
+use super::receive::replica_directory;
 use crate::metadata::failover_record::FailoverRecord;
 use crate::metadata::view::ClusterView;
 use crate::node::Node;
@@ -282,7 +282,6 @@ pub fn move_replica(data: &Path, store: StoreId) -> io::Result<PathBuf> {
     let identity = dunlin_peer::Identity::load(&replica_directory(data, store).join("cluster"))?;
     let name = identity.ok_or(io::ErrorKind::NotFound)?.node().to_string();
     let mut directories = failover_directories(data)?.into_iter();
-    notify_replica_moved();
     let moved = directories.find(|directory| directory.ends_with(&name));
     moved.ok_or(io::ErrorKind::NotFound.into())
 }

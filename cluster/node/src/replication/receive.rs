@@ -26,7 +26,7 @@ pub fn replica_directory(data: &Path, store: StoreId) -> PathBuf {
 /// Maximum time to wait until an earlier replication stream has ended and released its replica.
 const PREVIOUS_STREAM_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Wakes the tasks that write replicas when a replica has become the data directory of a failover instance.
+/// Wakes the tasks that write replicas when a replica was deleted or has become the data directory of a failover instance..
 static REPLICA_MOVED: Notify = Notify::const_new();
 
 /// Makes the task that writes a moved replica release it at once, instead of at its next check.
@@ -73,8 +73,12 @@ pub async fn receive_replica(
         Ok(directory)
     });
     let taken_over = async {
-        while replica.get().is_none_or(|path| path.exists()) {
-            let _ = timeout(PREVIOUS_STREAM_TIMEOUT / 20, REPLICA_MOVED.notified()).await;
+        loop {
+            let moved = REPLICA_MOVED.notified();
+            if replica.get().is_some_and(|path| !path.exists()) {
+                return;
+            }
+            let _ = timeout(PREVIOUS_STREAM_TIMEOUT / 2, moved).await;
         }
     };
     tokio::select! {

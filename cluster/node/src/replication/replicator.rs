@@ -41,6 +41,8 @@ struct Replicator {
     wanted: RefCell<BTreeSet<NodeId>>,
     /// Node that will be named as the follower in the metadata log once its replica has caught up.
     chosen: Cell<Option<NodeId>>,
+    /// Notified at each tick while the metadata log doesn't name `chosen` as the follower.
+    naming_is_due: Notify,
     /// Nodes to which a task is currently replicating the log.
     active: RefCell<BTreeSet<NodeId>>,
     /// Nodes where replication failed, with the last pause and the time of the next attempt.
@@ -64,6 +66,7 @@ pub async fn replicate(
         syncs,
         wanted: RefCell::default(),
         chosen: Cell::default(),
+        naming_is_due: Notify::new(),
         active: RefCell::default(),
         failed: RefCell::default(),
     });
@@ -74,6 +77,9 @@ pub async fn replicate(
             let next = is_wanted.then(|| replicator.choose(&view, id, store));
             let next = next.flatten();
             replicator.chosen.set(next.or(follower));
+            if next.or(follower) != store.follower {
+                replicator.naming_is_due.notify_waiters();
+            }
             let wanted: BTreeSet<_> = follower.into_iter().chain(next).collect();
             replicator.wanted.replace(wanted.clone());
             for to in wanted.into_iter().chain(store.follower) {
@@ -209,8 +215,10 @@ impl Replicator {
             if is_chosen && self.follower().await != Some(Some(to)) && self.name(Some(to)).await {
                 tracing::info!(node = %to, "replication active: the other node has a complete replica of this node's data");
             }
-            if timeout(TICK, end.notified()).await.is_ok() {
-                return;
+            tokio::select! {
+                biased;
+                () = end.notified() => return,
+                () = self.naming_is_due.notified() => {}
             }
         }
     }

@@ -15,6 +15,7 @@ const TICK: Duration = Duration::from_millis(50);
 pub(super) async fn release_delivered_clients(node: Arc<Node>, router: Arc<Router>) {
     let queued = &node.claims().queued;
     loop {
+        queued.wait_for_undelivered().await;
         sleep(TICK).await;
         for (store, added) in queued.undelivered() {
             // Messages that are added in the meantime only make the position too low.
