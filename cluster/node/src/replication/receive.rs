@@ -26,7 +26,7 @@ pub fn replica_directory(data: &Path, store: StoreId) -> PathBuf {
 /// Maximum time to wait until an earlier replication stream has ended and released its replica.
 const PREVIOUS_STREAM_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Wakes the tasks that write replicas when a replica was deleted or has become the data directory of a failover instance..
+/// Wakes the tasks that write replicas when a replica was deleted or has become the data directory of a failover instance.
 static REPLICA_MOVED: Notify = Notify::const_new();
 
 /// Makes the task that writes a moved replica release it at once, instead of at its next check.
