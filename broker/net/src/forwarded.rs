@@ -4,7 +4,7 @@
 //! from which it received the request.
 
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 
 /// An IP address or a range in CIDR notation, such as `10.0.0.0/8`.
@@ -67,27 +67,73 @@ pub fn is_forwarding_header(name: &str) -> bool {
         || start.is_some_and(|start| start.eq_ignore_ascii_case(PREFIX.as_bytes()))
 }
 
-/// Returns the address of the client according to `forwarded`, the values of `X-Forwarded-For`: the last address that
-/// is not a trusted proxy, or the first one if all are. Returns `None` if `peer`, which sent the request, is not a
-/// trusted proxy, if the header is missing, or if the address of the client or of a proxy after it is invalid.
-pub(crate) fn client_address<'h>(
+/// Reason why a request of a trusted proxy contains no client address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum ForwardedError {
+    /// The request has forwarding headers, but `X-Forwarded-For` is missing or empty.
+    Missing,
+    /// The start of an element of `X-Forwarded-For` that is not an address.
+    Invalid(String),
+}
+
+impl fmt::Display for ForwardedError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Missing => f.write_str("X-Forwarded-For is missing, and no other header is read"),
+            Self::Invalid(text) => write!(f, "{text:?} in X-Forwarded-For is not an IP address"),
+        }
+    }
+}
+
+/// Maximum number of characters of an invalid address in the log.
+const MAX_LOGGED_CHARS: usize = 64;
+
+/// Returns the address of the client according to `values`, the `X-Forwarded-For` headers of a forwarded request: the
+/// last address that is not a trusted proxy, or the first one if all are. The port is 0 if the proxy doesn't report it.
+/// Returns `None` if `peer`, which sent the request, is not a trusted proxy.
+///
+/// # Errors
+/// The header is missing, or the address of the client or of a proxy after it is invalid.
+pub(crate) fn client_address(
     peer: IpAddr,
-    forwarded: impl DoubleEndedIterator<Item = &'h str>,
+    values: &[&[u8]],
     proxies: &[AddressRange],
-) -> Option<IpAddr> {
+) -> Result<Option<SocketAddr>, ForwardedError> {
     let is_proxy = |address: IpAddr| proxies.iter().any(|proxy| proxy.contains(address));
     if !is_proxy(peer) {
-        return None;
+        return Ok(None);
     }
+    // The values are split as bytes, because a client could otherwise hide the appended address behind invalid UTF-8.
+    let elements = values
+        .iter()
+        .flat_map(|value| value.split(|&byte| byte == b','));
+    let elements = elements.map(<[u8]>::trim_ascii).filter(|it| !it.is_empty());
     let mut found = None;
-    for text in forwarded.rev() {
-        let address = text.trim().parse::<IpAddr>().ok()?.to_canonical();
+    for element in elements.rev() {
+        let text = String::from_utf8_lossy(element);
+        let invalid = || ForwardedError::Invalid(text.chars().take(MAX_LOGGED_CHARS).collect());
+        let address = parse_address(&text).ok_or_else(invalid)?;
         found = Some(address);
-        if !is_proxy(address) {
+        if !is_proxy(address.ip()) {
             break;
         }
     }
-    found
+    found.map(Some).ok_or(ForwardedError::Missing)
+}
+
+/// Parses an IP address with an optional port, such as `192.0.2.7:50123` or `[2001:db8::7]:50123`.
+fn parse_address(text: &str) -> Option<SocketAddr> {
+    let with_port = |host: &str, port: u16| {
+        let address = match host.strip_prefix('[') {
+            Some(rest) => IpAddr::V6(rest.strip_suffix(']')?.parse().ok()?),
+            None => host.parse().ok()?,
+        };
+        Some(SocketAddr::new(address.to_canonical(), port))
+    };
+    with_port(text, 0).or_else(|| {
+        let (host, port) = text.rsplit_once(':')?;
+        with_port(host, port.parse().ok()?)
+    })
 }
 
 #[cfg(test)]
@@ -144,23 +190,59 @@ mod tests {
         }
     }
 
+    fn found(peer: &str, values: &[&[u8]]) -> Result<Option<String>, ForwardedError> {
+        let proxies = ranges(&["10.0.0.0/8", "192.0.2.1"]);
+        let found = client_address(peer.parse().expect("an address"), values, &proxies)?;
+        Ok(found.map(|found| found.to_string()))
+    }
+
     #[test]
     fn only_configured_proxies_are_trusted() {
-        let proxies = ranges(&["10.0.0.0/8", "192.0.2.1"]);
-        let found = |peer: &str, forwarded: &[&str]| {
-            let peer = peer.parse().expect("an address");
-            client_address(peer, forwarded.iter().copied(), &proxies).map(|found| found.to_string())
-        };
-        let some = |text: &str| Some(text.to_owned());
-        assert_eq!(found("10.0.0.1", &["198.51.100.7"]), some("198.51.100.7"));
+        let client = Ok(Some("198.51.100.7:0".to_owned()));
+        assert_eq!(found("10.0.0.1", &[b"198.51.100.7"]), client);
         // The client itself may have sent the header with other addresses. These come first and are ignored.
+        let chain: [&[u8]; 2] = [b"127.0.0.1, 198.51.100.7", b"192.0.2.1:443"];
+        assert_eq!(found("10.0.0.1", &chain), client);
+        assert_eq!(found("10.0.0.1", &[b"::1", b"\xff, 198.51.100.7"]), client);
+        assert_eq!(found("198.51.100.9", &[b"127.0.0.1"]), Ok(None));
+        assert_eq!(found("198.51.100.9", &[b"unknown"]), Ok(None));
         assert_eq!(
-            found("10.0.0.1", &["127.0.0.1", " 198.51.100.7", "192.0.2.1"]),
-            some("198.51.100.7")
+            found("10.0.0.1", &[b"10.0.0.9"]),
+            Ok(Some("10.0.0.9:0".into()))
         );
-        assert_eq!(found("198.51.100.9", &["127.0.0.1"]), None);
-        assert_eq!(found("10.0.0.1", &[]), None);
-        assert_eq!(found("10.0.0.1", &["198.51.100.7", "unknown"]), None);
-        assert_eq!(found("10.0.0.1", &["10.0.0.9"]), some("10.0.0.9"));
+    }
+
+    #[test]
+    fn addresses_may_have_a_port() {
+        for (header, address) in [
+            ("192.0.2.7:50123", "192.0.2.7:50123"),
+            ("[2001:db8::7]:50123", "[2001:db8::7]:50123"),
+            ("[2001:db8::7]", "[2001:db8::7]:0"),
+            ("2001:db8::7", "[2001:db8::7]:0"),
+            ("2001:db8::7:50123", "[2001:db8::7]:50123"),
+            ("[::ffff:192.0.2.7]:80", "192.0.2.7:80"),
+        ] {
+            assert_eq!(
+                found("10.0.0.1", &[header.as_bytes()]),
+                Ok(Some(address.into()))
+            );
+        }
+    }
+
+    #[test]
+    fn unreadable_headers_of_trusted_proxies_are_errors() {
+        assert_eq!(found("10.0.0.1", &[]), Err(ForwardedError::Missing));
+        assert_eq!(found("10.0.0.1", &[b" , "]), Err(ForwardedError::Missing));
+        for bad in [
+            "unknown",
+            "192.0.2.7:",
+            "192.0.2.7:65536",
+            "[192.0.2.7]",
+            "[::1",
+            "host:80",
+        ] {
+            let error = found("10.0.0.1", &[b"198.51.100.7", bad.as_bytes()]);
+            assert_eq!(error, Err(ForwardedError::Invalid(bad.into())));
+        }
     }
 }

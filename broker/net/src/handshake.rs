@@ -3,6 +3,7 @@
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Once;
 use std::time::Duration;
 
 use tokio::net::{TcpStream, UnixStream};
@@ -27,6 +28,8 @@ pub struct Transport {
     proxy: Option<ProxyTls>,
     tls: Option<Tls>,
     websocket: Option<WebSocketSettings>,
+    /// Limits the warning about an unreadable `X-Forwarded-For` to one, because each request would repeat it.
+    forwarded_warning: Once,
     handshake_timeout: Duration,
 }
 
@@ -41,6 +44,7 @@ impl Transport {
             proxy: settings.proxy_protocol.then_some(settings.proxy_tls),
             tls: settings.tls.as_ref().map(Tls::load).transpose()?,
             websocket: settings.websocket.clone(),
+            forwarded_warning: Once::new(),
             handshake_timeout: settings.handshake_timeout,
         })
     }
@@ -51,6 +55,7 @@ impl Transport {
             proxy: None,
             tls: None,
             websocket: None,
+            forwarded_warning: Once::new(),
             handshake_timeout: Duration::MAX,
         }
     }
@@ -242,9 +247,16 @@ async fn run_handshakes(
                 }
                 error => HandshakeError::WebSocket(error),
             })?;
-        if let Some(client) = upgraded.client {
-            // The HTTP proxy only reports the IP address of its client, so the port is set to 0.
-            peer.address = Some(SocketAddr::new(client, 0));
+        match upgraded.client {
+            Ok(client) => peer.address = client.or(peer.address),
+            Err(error) => transport.forwarded_warning.call_once(|| {
+                tracing::warn!(
+                    proxy = peer_address.map(tracing::field::display),
+                    %error,
+                    "cannot read the client address from a proxy in websocket.proxies: logs, limits and bans use \
+                     the address of the proxy; logged once per listener"
+                );
+            }),
         }
         if upgraded.is_forwarded {
             peer.is_forwarded = std::mem::take(&mut peer.is_loopback);

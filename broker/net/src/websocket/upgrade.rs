@@ -2,14 +2,14 @@
 
 use std::fmt;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use bytes::BytesMut;
 use httparse::{EMPTY_HEADER, Header, Request, Status};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tungstenite::handshake::derive_accept_key;
 
-use crate::forwarded;
+use crate::forwarded::{self, ForwardedError};
 use crate::settings::WebSocketSettings;
 use crate::websocket::origin::{is_ip_or_localhost, is_same_origin};
 use crate::wrong_protocol::{ExpectedProtocol, detect_wrong_protocol};
@@ -28,8 +28,8 @@ const SUBPROTOCOLS: [&str; 2] = ["mqtt", "mqttv3.1"];
 pub(crate) struct Upgraded {
     /// Data that the client has sent directly after the upgrade request.
     pub received: BytesMut,
-    /// Address of the client as reported by a trusted HTTP proxy. `None` if none has reported a valid address.
-    pub client: Option<IpAddr>,
+    /// Address of the client as reported by a trusted HTTP proxy. `None` if no such proxy has forwarded the request.
+    pub client: Result<Option<SocketAddr>, ForwardedError>,
     /// Whether the request has a header that HTTP proxies add, such as `Via`. The proxy need not be trusted.
     pub is_forwarded: bool,
     /// Whether the request came from a web page whose origin is neither explicitly allowed nor that of this listener.
@@ -131,7 +131,7 @@ async fn read_head(
 struct GrantedUpgrade {
     accept_key: String,
     subprotocol: Option<&'static str>,
-    client: Option<IpAddr>,
+    client: Result<Option<SocketAddr>, ForwardedError>,
     is_forwarded: bool,
     is_cross_origin: bool,
 }
@@ -188,13 +188,15 @@ fn check_request(
     }
     check_upgrade(&headers)?;
     check_origin(&headers, settings)?;
-    let forwarded: Vec<_> = headers.tokens("x-forwarded-for").collect();
-    let client = peer
-        .and_then(|peer| forwarded::client_address(peer, forwarded.into_iter(), &settings.proxies));
     let mut names = headers.0.iter().map(|header| header.name);
+    let is_forwarded = names.any(forwarded::is_forwarding_header);
+    let client = peer.filter(|_| is_forwarded).map_or(Ok(None), |peer| {
+        let values = headers.named("x-forwarded-for").map(|header| header.value);
+        forwarded::client_address(peer, &values.collect::<Vec<_>>(), &settings.proxies)
+    });
     Ok(GrantedUpgrade {
         client,
-        is_forwarded: names.any(forwarded::is_forwarding_header),
+        is_forwarded,
         is_cross_origin: settings.allowed_origins.is_none() && is_cross_origin(&headers),
         ..accept(&headers)?
     })
@@ -221,7 +223,7 @@ fn accept(headers: &Headers<'_>) -> Result<GrantedUpgrade, UpgradeRefusal> {
     Ok(GrantedUpgrade {
         accept_key: derive_accept_key(key.as_bytes()),
         subprotocol: subprotocol(headers)?,
-        client: None,
+        client: Ok(None),
         is_forwarded: false,
         is_cross_origin: false,
     })

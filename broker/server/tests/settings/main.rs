@@ -143,6 +143,37 @@ fn trusted_http_proxy_provides_address() {
 }
 
 #[test]
+fn forwarded_addresses_may_have_a_port_and_unreadable_ones_are_logged_once() {
+    let mut daemon = Daemon::start(&format!(
+        "access.allow_anonymous = true\n{LISTENER}protocol = \"websockets\"\n\
+         websocket = {{ proxies = [\"127.0.0.0/8\"] }}\n"
+    ));
+    for (header, address, warns) in [
+        ("192.0.2.7:50123", "192.0.2.7:50123", false),
+        ("[2001:db8::7]:50123", "[2001:db8::7]:50123", false),
+        ("first-invalid", "127.0.0.1", true),
+        ("second-invalid", "127.0.0.1", false),
+    ] {
+        let request = format!(
+            "GET /mqtt HTTP/1.1\r\nHost: x\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
+             X-Forwarded-For: {header}\r\nSec-WebSocket-Version: 13\r\n\
+             Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
+        );
+        let connect = b"\x82\x8f\0\0\0\0\x10\x0D\x00\x04MQTT\x04\x02\x00\x00\x00\x01w";
+        let mut stream = daemon.dial();
+        let bytes = [request.as_bytes(), connect].concat();
+        stream.write_all(&bytes).expect("write to stream");
+        if warns {
+            let line = daemon.expect_log("cannot read the client address");
+            assert!(line.contains(header), "{line}");
+        }
+        let line = daemon.expect_log("client connected");
+        assert!(line.contains(&format!("address={address}")), "{line}");
+    }
+    assert!(!daemon.has_logged("second-invalid"));
+}
+
+#[test]
 fn asterisk_matches_all_websocket_paths() {
     let websocket = |paths: &str| {
         Daemon::start(&format!(
