@@ -1,4 +1,4 @@
-//! Signature algorithms for tokens (RFC 7518, 3.1; RFC 8037, 3.1).
+//! Signature algorithms for tokens (RFC 7518, 3.1; RFC 8037, 3.1; RFC 9864).
 
 use ring::{hmac, signature};
 
@@ -67,6 +67,11 @@ impl Algorithm {
 
     /// Returns the algorithm with this case-sensitive name.
     pub(super) fn parse(name: &str) -> Option<Self> {
+        // RFC 9864 replaces `EdDSA` with one name per curve. Ed25519 is the only supported curve, so
+        // both names mean the same in tokens, keys and settings.
+        if name == "Ed25519" {
+            return Some(Self::EdDsa);
+        }
         Self::ALL
             .into_iter()
             .find(|algorithm| algorithm.name() == name)
@@ -130,7 +135,8 @@ mod tests {
             assert_eq!(Algorithm::parse(algorithm.name()), Some(algorithm));
         }
         for name in [
-            "none", "None", "NONE", "", "hs256", "RS256 ", "ES512", "ES256K", "RSA-OAEP",
+            "none", "None", "NONE", "", "hs256", "RS256 ", "ES512", "ES256K", "RSA-OAEP", "Ed448",
+            "ed25519",
         ] {
             assert_eq!(Algorithm::parse(name), None, "{name}");
         }

@@ -15,8 +15,8 @@ pub struct KeySetSettings {
     /// none.
     pub audiences: Vec<String>,
     /// Accepted values of `alg`: `HS256`, `HS384`, `HS512`, `RS256`, `RS384`, `RS512`, `PS256`,
-    /// `PS384`, `PS512`, `ES256`, `ES384`, `EdDSA`. An empty list accepts all algorithms for the
-    /// key type.
+    /// `PS384`, `PS512`, `ES256`, `ES384`, `EdDSA` or its synonym `Ed25519`. An empty list accepts
+    /// all algorithms for the key type.
     pub algorithms: Vec<String>,
 }
 

@@ -113,6 +113,34 @@ fn a_token_of_each_algorithm_is_verified_with_a_key_from_a_set_and_from_pem() {
     }
 }
 
+#[test]
+fn ed25519_and_eddsa_are_synonyms_in_tokens_keys_and_settings() {
+    let signer = Signer::ed("k");
+    let token = |name: &str| signer.token_with_header(&format!(r#"{{"alg":"{name}"}}"#), CLAIMS);
+    let jwks = |members: &str| {
+        Signer::jwk_set(&[&signer]).replace(r#""use""#, &format!(r#"{members}"use""#))
+    };
+    let keys = [
+        signer.public_pem(),
+        jwks(""),
+        jwks(r#""alg":"EdDSA","#),
+        jwks(r#""alg":"Ed25519","#),
+    ];
+    for key in keys {
+        let file = KeyFile::new(&key);
+        for accepted in [&[][..], &["EdDSA"], &["Ed25519"], &["EdDSA", "Ed25519"]] {
+            let sets = accepting(file.source(), accepted).unwrap();
+            for name in ["EdDSA", "Ed25519"] {
+                assert!(is_valid(&sets, &token(name)), "{name} {accepted:?} {key}");
+            }
+            assert!(!is_valid(&sets, &token("Ed448")));
+        }
+    }
+    let file = KeyFile::new(&signer.public_pem());
+    let others = accepting(file.source(), &["ES256"]).unwrap();
+    assert!(!is_valid(&others, &token("Ed25519")));
+}
+
 /// Verifies the example tokens from RFC 7515, A.1 and A.3, and RFC 8037, A.4.
 #[test]
 fn examples_from_the_rfcs_are_verified() {

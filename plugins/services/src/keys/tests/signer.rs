@@ -83,7 +83,7 @@ impl Signer {
         }
     }
 
-    fn ed(key_id: &'static str) -> Self {
+    pub fn ed(key_id: &'static str) -> Self {
         let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap();
         let pair = signature::Ed25519KeyPair::from_pkcs8_maybe_unchecked(&key.serialize_der());
         Self {
