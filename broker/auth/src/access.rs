@@ -1,5 +1,7 @@
 //! Access policy of one listener.
 
+mod plugin_names;
+
 use std::{any::Any, sync::Arc};
 
 use bytes::Bytes;
@@ -11,6 +13,10 @@ use crate::{
     Certificate, ConnectRequest, Coverage, Decision, Denial, Explanation, Grant, PeerIdentity,
     Principal, PublishFilter, RequestedSubscription, Validity,
 };
+
+/// Maximum length of a refused user name that is logged although an authenticator may accept tokens as user names. JSON
+/// Web Tokens are longer.
+const MAX_PLAIN_USERNAME_BYTES: usize = 64;
 
 /// Decides who may connect through a listener, and what each client may publish and receive.
 ///
@@ -67,8 +73,8 @@ pub enum CertificateUsername {
 pub enum AuthOutcome {
     /// The client is accepted.
     Granted(Grant),
-    /// The client is refused.
-    Denied(Denial),
+    /// The client is refused. The text names the plugins involved, if any, such as "refused by plugin jwt".
+    Denied(Denial, Option<String>),
     /// The client must send more authentication data.
     Continue(AuthExchange),
 }
@@ -173,7 +179,16 @@ impl AccessPolicy {
                 outcome => return AuthOutcome::from_authenticator(outcome, authenticator),
             }
         }
-        self.authenticate_anonymous(request)
+        match self.authenticate_anonymous(request) {
+            Ok(grant) => AuthOutcome::Granted(grant),
+            Err(denial) => {
+                let plugins = self.auth_plugins();
+                AuthOutcome::Denied(
+                    denial,
+                    plugins.map(|names| format!("not accepted by {names}")),
+                )
+            }
+        }
     }
 
     /// Returns whether this policy may still accept a connected client, judging only by its user name and whether it is
@@ -204,10 +219,12 @@ impl AccessPolicy {
         self.certificate_username.is_some() || authenticators.any(|one| one.has_users())
     }
 
-    /// Returns whether the user names of refused clients may appear in logs.
-    pub fn may_log_usernames(&self) -> bool {
+    /// Returns whether the user name of a refused client may appear in logs. Plugins may accept a token as user name, so
+    /// with plugins the name is only logged if it is short and the client has sent other credentials.
+    pub fn may_log_username(&self, username: &str, has_credentials: bool) -> bool {
         let mut authenticators = self.authenticators.iter();
-        authenticators.all(|authenticator| authenticator.may_log_usernames())
+        has_credentials && username.len() <= MAX_PLAIN_USERNAME_BYTES
+            || authenticators.all(|authenticator| authenticator.may_log_usernames())
     }
 
     /// Decides whether `principal` may publish to a topic or receive from it.
@@ -248,7 +265,9 @@ impl AccessPolicy {
             .granted_rules()
             .map(|rules| rules.authorize(principal.names(), request));
         if granted == Some(Decision::Deny) {
-            return "the rules granted at login do not allow it".into();
+            return format!("{} do not allow it", self.granted_rules_name())
+                .as_str()
+                .into();
         }
         let responses = self.authorizers.iter();
         let responses =
@@ -259,11 +278,15 @@ impl AccessPolicy {
             .rev()
             .max_by_key(|(_, decision)| precedence(*decision))
         {
-            Some((_, Decision::Next)) if granted.is_none() => "no plugin allows it".into(),
+            Some((_, Decision::Next)) if granted.is_none() => {
+                self.no_plugin_allows().as_str().into()
+            }
             Some((rules, decision)) if decision != Decision::Next => {
                 rules.explain(principal, request)
             }
-            _ if granted.is_some() => "the rules granted at login allow it".into(),
+            _ if granted.is_some() => format!("{} allow it", self.granted_rules_name())
+                .as_str()
+                .into(),
             _ => "no topic rules are configured, so everything is allowed".into(),
         }
     }
@@ -274,15 +297,31 @@ impl AccessPolicy {
         principal: &Principal,
         subscription: &RequestedSubscription<'_>,
     ) -> Decision {
+        self.decide_subscription(principal, subscription).0
+    }
+
+    /// Decides like [`subscribe`](Self::subscribe), and also returns the name of the plugin that has decided, if any.
+    pub fn decide_subscription(
+        &self,
+        principal: &Principal,
+        subscription: &RequestedSubscription<'_>,
+    ) -> (Decision, Option<&str>) {
         let authorizers = self.authorizers.iter();
-        let decisions = authorizers.map(|rules| rules.subscribe(principal, subscription));
-        match decisions.max_by_key(|decision| precedence(*decision)) {
+        let decisions = authorizers.map(|rules| {
+            (
+                rules.subscribe(principal, subscription),
+                rules.plugin_name(),
+            )
+        });
+        match decisions.max_by_key(|(decision, _)| precedence(*decision)) {
             // Rules granted at login accept every subscription, like an ACL file. They are checked when a message is
             // delivered.
-            None => Decision::Allow,
-            Some(Decision::Next) if principal.granted_rules().is_none() => Decision::Deny,
-            Some(Decision::Next) => Decision::Allow,
-            Some(decision) => decision,
+            None => (Decision::Allow, None),
+            Some((Decision::Next, _)) if principal.granted_rules().is_none() => {
+                (Decision::Deny, None)
+            }
+            Some((Decision::Next, _)) => (Decision::Allow, None),
+            Some(decided) => decided,
         }
     }
 
@@ -371,18 +410,18 @@ impl AccessPolicy {
     }
 
     /// Applies [`AllowAnonymous`] to a client that no authenticator has accepted or refused.
-    fn authenticate_anonymous(&self, request: &ConnectRequest) -> AuthOutcome {
+    fn authenticate_anonymous(&self, request: &ConnectRequest) -> Result<Grant, Denial> {
         if request.authentication.is_some() {
-            return AuthOutcome::Denied(Denial::BadMethod);
+            return Err(Denial::BadMethod);
         }
         if request.username.is_some() && !self.authenticators.is_empty() {
-            return AuthOutcome::Denied(Denial::BadCredentials);
+            return Err(Denial::BadCredentials);
         }
         if self.anonymous.admits(&request.peer) {
-            return AuthOutcome::Granted(Grant::for_user(request.username.clone()));
+            return Ok(Grant::for_user(request.username.clone()));
         }
         let local_only = self.anonymous == AllowAnonymous::LoopbackOnly;
-        AuthOutcome::Denied(if local_only && request.peer.is_forwarded {
+        Err(if local_only && request.peer.is_forwarded {
             Denial::ForwardedByProxy
         } else if local_only && request.peer.is_cross_origin_page {
             Denial::CrossOriginPage
@@ -415,9 +454,14 @@ impl AuthOutcome {
         outcome: AuthenticatorOutcome,
         authenticator: &Arc<dyn Authenticator>,
     ) -> Self {
+        let plugin = || {
+            authenticator
+                .plugin_name()
+                .map(|name| format!("refused by plugin {name}"))
+        };
         match outcome {
             AuthenticatorOutcome::Granted(grant) => Self::Granted(grant),
-            AuthenticatorOutcome::Denied(denial) => Self::Denied(denial),
+            AuthenticatorOutcome::Denied(denial) => Self::Denied(denial, plugin()),
             AuthenticatorOutcome::Continue { data, state } => Self::Continue(AuthExchange {
                 data,
                 state,
@@ -425,7 +469,7 @@ impl AuthOutcome {
             }),
             // An authenticator returned `Next` in the middle of an enhanced authentication, which no other
             // authenticator can continue.
-            AuthenticatorOutcome::Next => Self::Denied(Denial::BadMethod),
+            AuthenticatorOutcome::Next => Self::Denied(Denial::BadMethod, plugin()),
         }
     }
 }
@@ -448,7 +492,7 @@ fn certificate_outcome(
                 ?part,
                 "refusing a client, because its certificate is missing or has no valid user name in this part"
             );
-            AuthOutcome::Denied(Denial::BadCredentials)
+            AuthOutcome::Denied(Denial::BadCredentials, None)
         }
     }
 }

@@ -33,8 +33,13 @@ pub trait Authenticator: Send + Sync {
         true
     }
 
-    /// Returns whether user names may appear in logs. With some authenticators the user name is a credential, such as a
-    /// token, and must not be logged for refused clients.
+    /// Returns the name of the plugin for logs, or `None` if the authenticator is not a plugin.
+    fn plugin_name(&self) -> Option<&str> {
+        None
+    }
+
+    /// Returns whether all user names may appear in logs. With some authenticators the user name can be a credential,
+    /// such as a token: see [`AccessPolicy::may_log_username`](crate::AccessPolicy::may_log_username).
     fn may_log_usernames(&self) -> bool {
         false
     }

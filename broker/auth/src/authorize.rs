@@ -42,6 +42,11 @@ pub trait Authorizer: Send + Sync {
     /// result. The other values must be certain, because they are cached until [`epoch`](Self::epoch) changes.
     fn coverage(&self, principal: &Principal, filter: TopicFilter<'_>) -> Coverage;
 
+    /// Returns the name of the plugin for logs, or `None` if the authorizer is not a plugin.
+    fn plugin_name(&self) -> Option<&str> {
+        None
+    }
+
     /// Returns whether decisions depend only on client ID and user name. Such an authorizer can also decide about
     /// offline clients.
     fn is_name_based(&self) -> bool {

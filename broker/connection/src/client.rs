@@ -153,7 +153,10 @@ impl Client {
         counters.add(Counter::PluginTimeExceeded, 1);
         Err(Failure::new(
             ReasonCode::QuotaExceeded,
-            "plugins ran for more than 20 ms per second for this client",
+            format!(
+                "{} ran for more than the fixed limit of 20 ms per second for this client",
+                self.permissions.access.inline_plugins()
+            ),
         ))
     }
 }

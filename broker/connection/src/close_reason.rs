@@ -23,7 +23,7 @@ pub(crate) enum CloseReason {
 
 impl From<Failure> for CloseReason {
     fn from(failure: Failure) -> Self {
-        CloseReason::Failed(failure)
+        CloseReason::Failed(name_setting(failure))
     }
 }
 
@@ -85,6 +85,24 @@ pub(crate) fn limit_counter(reason: ReasonCode) -> Option<Counter> {
         ReasonCode::TopicNameInvalid => Some(Counter::TopicsRefused),
         _ => None,
     }
+}
+
+/// Adds the name of the responsible setting to a failure of the MQTT state machine, which only knows the limit's value.
+#[cold]
+pub(crate) fn name_setting(failure: Failure) -> Failure {
+    let setting = match failure.reason {
+        ReasonCode::QosNotSupported => "the listener's max_qos",
+        ReasonCode::RetainNotSupported => "the listener's retain_available",
+        ReasonCode::UnsupportedProtocolVersion => "the listener's mqtt_versions",
+        ReasonCode::ReceiveMaximumExceeded => "limits.receive_maximum",
+        ReasonCode::TopicAliasInvalid => "limits.topic_aliases or the listener's max_topic_alias",
+        ReasonCode::TopicNameInvalid => "limits.topic_length and limits.topic_levels",
+        _ => return failure,
+    };
+    Failure::new(
+        failure.reason,
+        format!("{}; see {setting}", failure.message),
+    )
 }
 
 /// Converts the error of decoding the packet at the start of `bytes`. For a packet that is too large, the failure names

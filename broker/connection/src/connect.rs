@@ -163,6 +163,7 @@ async fn establish(worker: Rc<Worker>, connection: NewConnection) -> Option<Box<
         admission,
         is_relayed: pre_authenticated.is_some(),
         number: 0,
+        login: None,
         pre_authenticated,
     };
     // The timeout ends with the authentication, because attaching the client to its session must not be cancelled.

@@ -18,6 +18,10 @@ use crate::listener::ClientKind;
 use crate::worker::turn::Turn;
 use back_pressure::{BackPressure, PendingPublish};
 
+/// Reason String for a message that no subscriber can take.
+const QUEUES_FULL: &str = "the queues of all subscribers are full (limits.queued_messages, \
+                           limits.queued_bytes, limits.memory)";
+
 /// Client as a publisher of messages, including its will.
 pub(crate) struct Publisher {
     pub back_pressure: BackPressure,
@@ -225,7 +229,13 @@ impl Publisher {
         turn.conditions.hold_for_commit(published.commit);
         let arrived_us = turn.worker.counters.turn_start_us();
         turn.conditions.acked.add(arrived_us);
-        client.mqtt.acknowledge(acknowledgement, reason, turn.out);
+        if reason == ReasonCode::QuotaExceeded && !client.is_node() {
+            client
+                .mqtt
+                .refuse_publish(acknowledgement, reason, QUEUES_FULL, turn.out);
+        } else {
+            client.mqtt.acknowledge(acknowledgement, reason, turn.out);
+        }
     }
 }
 
@@ -257,7 +267,12 @@ fn refuse(
         } else {
             ReasonCode::Success
         };
-        client.mqtt.acknowledge(acknowledgement, reason, turn.out);
+        match refusal.cause() {
+            Some(cause) => client
+                .mqtt
+                .refuse_publish(acknowledgement, reason, cause, turn.out),
+            None => client.mqtt.acknowledge(acknowledgement, reason, turn.out),
+        }
     }
     Ok(false)
 }

@@ -135,10 +135,11 @@ impl State {
                 apply_grant(client, grant, turn);
                 client.mqtt.accept_reauthentication(&data, turn.out)
             }
-            AuthOutcome::Denied(denial) => Err(Failure::new(
-                ReasonCode::NotAuthorized,
-                format!("re-authentication failed: {denial}"),
-            )),
+            AuthOutcome::Denied(denial, plugins) => {
+                let plugins = plugins.map(|text| format!("; {text}")).unwrap_or_default();
+                let message = format!("re-authentication failed: {denial}{plugins}");
+                Err(Failure::new(ReasonCode::NotAuthorized, message))
+            }
         }
     }
 }

@@ -240,7 +240,10 @@ impl Subscriber {
                     let reason = "the packet is too large";
                     report_dropped(client, turn.worker, message.topic(), reason);
                 }
-                None => counters.add(Counter::DroppedTooLarge, 1),
+                None => {
+                    counters.add(Counter::DroppedTooLarge, 1);
+                    client.report_too_large(counters);
+                }
             },
         }
     }

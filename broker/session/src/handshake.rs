@@ -52,6 +52,7 @@ pub struct Negotiated {
     receive_maximum: u16,
     maximum_packet_size: u32,
     topic_alias_maximum: u16,
+    wants_problem_information: bool,
     options: Arc<ServerOptions>,
 }
 
@@ -109,6 +110,7 @@ impl Handshake {
                 .maximum_packet_size()
                 .map_or(u32::MAX, |n| n.get()),
             topic_alias_maximum: properties.topic_alias_maximum().unwrap_or(0),
+            wants_problem_information: properties.request_problem_information(),
             options,
         })
     }
@@ -270,6 +272,7 @@ impl Negotiated {
             last_packet_at: now.monotonic,
             session_expiry: self.session_expiry,
             is_bridge: self.is_bridge,
+            wants_problem_information: self.wants_problem_information,
             requested_persistence: self.requested_session_expiry > 0,
             authentication_method: self.authentication_method.map(Box::new),
             auth_step: AuthStep::Idle,
@@ -338,10 +341,12 @@ fn check_client_id(connect: &Connect<'_>, options: &ServerOptions) -> Result<(),
     if may_be_empty && options.assign_client_ids {
         return Ok(());
     }
-    Err(Failure::new(
-        ReasonCode::ClientIdentifierNotValid,
-        "the client ID is missing [MQTT-3.1.3-8]",
-    ))
+    let message = if may_be_empty {
+        "the client ID is missing, and access.allow_zero_length_clientid is false"
+    } else {
+        "the client ID is missing [MQTT-3.1.3-8]"
+    };
+    Err(Failure::new(ReasonCode::ClientIdentifierNotValid, message))
 }
 
 fn keep_alive(connect: &Connect<'_>, options: &ServerOptions) -> Result<u16, Failure> {
@@ -359,7 +364,8 @@ fn keep_alive(connect: &Connect<'_>, options: &ServerOptions) -> Result<u16, Fai
     Err(Failure::new(
         ReasonCode::ClientIdentifierNotValid,
         format!(
-            "the keep alive of {} s exceeds the maximum of {maximum} s",
+            "the keep alive of {} s exceeds the maximum of {maximum} s; see limits.keepalive or the listener's \
+             max_keepalive",
             connect.keep_alive
         ),
     ))

@@ -48,8 +48,8 @@ pub struct DeferredAck(pub u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use = "without a call of `acknowledge` or `defer`, the PUBLISH is never acknowledged"]
 pub struct Acknowledgement {
-    kind: AckKind,
-    packet_id: PacketId,
+    pub(crate) kind: AckKind,
+    pub(crate) packet_id: PacketId,
 }
 
 impl Acknowledgement {

@@ -1,6 +1,7 @@
 //! Server side of an established connection.
 
 pub(crate) mod receive;
+mod refuse;
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU16;
@@ -47,6 +48,8 @@ pub struct Server {
     pub(crate) session_expiry: u32,
     /// Whether the client declares that it is a bridge.
     pub(crate) is_bridge: bool,
+    /// Whether acknowledgements may have a Reason String [MQTT-3.1.2-29].
+    pub(crate) wants_problem_information: bool,
     /// Whether CONNECT requested a session that outlives its connection.
     pub(crate) requested_persistence: bool,
     /// Boxed twice to keep the session small, because few clients use enhanced authentication.

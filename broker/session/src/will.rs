@@ -72,7 +72,7 @@ pub(crate) fn parse_will(
     if will.payload.len() > options.maximum_payload_bytes {
         return Err(Failure::new(
             ReasonCode::QuotaExceeded,
-            "the will's payload exceeds the maximum length",
+            "the will's payload exceeds limits.payload_size",
         ));
     }
     Ok(Some(Will {

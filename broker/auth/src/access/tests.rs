@@ -90,7 +90,7 @@ fn local(request: ConnectRequest) -> ConnectRequest {
 async fn judge(access: &AccessPolicy, request: &ConnectRequest) -> Result<Option<String>, Denial> {
     match access.authenticate(request).await {
         AuthOutcome::Granted(grant) => Ok(grant.username),
-        AuthOutcome::Denied(denial) => Err(denial),
+        AuthOutcome::Denied(denial, _) => Err(denial),
         AuthOutcome::Continue(_) => panic!("unexpected challenge"),
     }
 }
@@ -222,7 +222,7 @@ async fn exchange(response: &'static [u8]) -> Result<Option<String>, Denial> {
     drop(access);
     match exchange.resume(&request, response.into()).await {
         AuthOutcome::Granted(grant) => Ok(grant.username),
-        AuthOutcome::Denied(denial) => Err(denial),
+        AuthOutcome::Denied(denial, _) => Err(denial),
         AuthOutcome::Continue(_) => panic!("unexpected second challenge"),
     }
 }

@@ -323,7 +323,8 @@ impl BanList {
         all.remove(&network);
         drop(all);
         let reason = format!(
-            "{} different wrong passwords within ten minutes; all clients from this address are refused",
+            "{} different wrong passwords within ten minutes (bans.failed_logins); all clients from this address \
+             are refused",
             rules.failed_logins
         );
         self.add_automatic(BanTarget::Address(network), reason, &rules, Some(from), now);
@@ -364,8 +365,8 @@ impl BanList {
         broken_connections.count = 0;
         drop(all);
         let reason = format!(
-            "more than {} connections within a minute ended without DISCONNECT; the client probably fails right after \
-             connecting",
+            "more than {} connections within a minute ended without DISCONNECT (bans.connects); the client probably \
+             fails right after connecting",
             rules.broken_connections
         );
         let device = BanTarget::Device(client_id.into(), network);

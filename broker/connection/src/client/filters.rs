@@ -10,6 +10,8 @@ use crate::client::publish_refusal::PublishRefusal;
 #[derive(Default)]
 pub(crate) struct MessageChanges {
     pub topic: Option<String>,
+    /// Position of the filter plugin that has set `topic`.
+    pub topic_filter: usize,
     pub payload: Option<Vec<u8>>,
     pub properties: Option<PropertiesBuf>,
 }
@@ -22,15 +24,16 @@ pub(crate) fn apply(
     publish: &Publish<'_>,
 ) -> Result<Option<MessageChanges>, PublishRefusal> {
     let mut changed: Option<MessageChanges> = None;
-    for filter in access.filters() {
+    for (position, filter) in access.filters().iter().enumerate() {
         let current = changed.as_ref();
         let payload = current.and_then(|changed| changed.payload.as_deref());
         let properties = current.and_then(|changed| changed.properties.as_ref());
-        let name = current.and_then(|changed| changed.topic.as_deref());
+        let name =
+            current.and_then(|changed| Some((changed.topic.as_deref()?, changed.topic_filter)));
         let message = PublishedMessage {
             topic: match name {
-                Some(name) => TopicName::new_bounded(name, usize::MAX)
-                    .map_err(|_| PublishRefusal::PluginFailed)?,
+                Some((name, by)) => TopicName::new_bounded(name, usize::MAX)
+                    .map_err(|_| PublishRefusal::FilterFailed(by))?,
                 None => topic,
             },
             payload: payload.unwrap_or(publish.payload),
@@ -45,17 +48,23 @@ pub(crate) fn apply(
             FilterOutcome::Pass => {}
             FilterOutcome::Drop(reason) => {
                 tracing::debug!(
+                    plugin = filter.name(),
+                    client_id = principal.client_id(),
                     topic = message.topic.as_str(),
                     reason,
                     "message dropped by a filter plugin"
                 );
                 return Err(PublishRefusal::Filtered);
             }
-            FilterOutcome::Unavailable => return Err(PublishRefusal::PluginFailed),
+            FilterOutcome::Unavailable => return Err(PublishRefusal::FilterFailed(position)),
             FilterOutcome::Replace(replacement) => {
                 let properties = replace_properties(message.properties, &replacement);
                 let changed = changed.get_or_insert_default();
-                changed.properties = properties?.or(changed.properties.take());
+                let properties = properties.map_err(|()| PublishRefusal::FilterFailed(position))?;
+                changed.properties = properties.or(changed.properties.take());
+                if replacement.topic.is_some() {
+                    changed.topic_filter = position;
+                }
                 changed.topic = replacement.topic.or(changed.topic.take());
                 changed.payload = replacement.payload.or(changed.payload.take());
             }
@@ -65,10 +74,11 @@ pub(crate) fn apply(
 }
 
 /// Returns a message's properties with the values that a filter plugin has replaced, or `None` if it replaced none.
+/// Fails if a value is not valid in MQTT.
 fn replace_properties(
     properties: Properties<'_>,
     replacement: &Replacement,
-) -> Result<Option<PropertiesBuf>, PublishRefusal> {
+) -> Result<Option<PropertiesBuf>, ()> {
     let (users, content_type) = (&replacement.user_properties, &replacement.content_type);
     if users.is_none() && content_type.is_none() {
         return Ok(None);
@@ -83,8 +93,7 @@ fn replace_properties(
     let content_type = content_type.as_deref().map(Property::ContentType);
     let mut all = PropertiesBuf::new();
     for property in kept.chain(users).chain(content_type) {
-        all.push(property)
-            .map_err(|_| PublishRefusal::PluginFailed)?;
+        all.push(property).map_err(drop)?;
     }
     Ok(Some(all))
 }

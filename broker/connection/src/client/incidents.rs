@@ -1,6 +1,6 @@
 //! Reports of refused and dropped messages: see [`dunlin_metrics::IncidentLog`].
 
-use dunlin_auth::Action;
+use dunlin_auth::{Action, Decision};
 use dunlin_metrics::{Incident, WorkerCounters};
 use dunlin_topic::TopicName;
 
@@ -21,9 +21,11 @@ impl Client {
             Some(_) => "publish refused",
             None => "publish denied",
         };
-        self.report(counters, event, topic, topic, || match refusal.cause() {
-            Some(cause) => cause.into(),
-            None => self.explain(Action::Publish, topic),
+        let Permissions {
+            access, principal, ..
+        } = &self.permissions;
+        self.report(counters, event, topic, topic, || {
+            refusal.explain(access, principal, topic).to_string()
         });
     }
 
@@ -34,6 +36,36 @@ impl Client {
         self.report(counters, "delivery denied", "", topic, || {
             self.explain(Action::Receive, topic)
         });
+    }
+
+    /// Logs that a message was dropped because it is larger than the client accepts.
+    #[cold]
+    pub fn report_too_large(&self, counters: &WorkerCounters) {
+        self.report(counters, "message dropped", "too large", "", || {
+            "the packet exceeds the Maximum Packet Size in the client's CONNECT".into()
+        });
+    }
+
+    /// Logs a subscription that the access rules refuse. `plugin` is the name of the plugin that has decided, if any.
+    #[cold]
+    pub fn report_subscription_denied(
+        &self,
+        counters: &WorkerCounters,
+        filter: &str,
+        decision: Decision,
+        plugin: Option<&str>,
+    ) {
+        self.report(
+            counters,
+            "subscribe denied",
+            filter,
+            filter,
+            || match plugin {
+                Some(name) if decision == Decision::Unavailable => format!("plugin {name} failed"),
+                Some(name) => format!("plugin {name} denies it"),
+                None => self.permissions.access.no_plugin_allows(),
+            },
+        );
     }
 
     /// Logs a subscription that was refused or has no effect. Without a `cause`, the access rules are named as the
@@ -50,6 +82,10 @@ impl Client {
             match (cause, TopicName::new(filter)) {
                 (Some(cause), _) => cause.into(),
                 (None, Ok(_)) => self.explain(Action::Receive, filter),
+                (None, Err(_)) if self.permissions.principal.granted_rules().is_some() => format!(
+                    "the access rules, including {}, permit no topic that matches the filter",
+                    self.permissions.access.granted_rules_name()
+                ),
                 (None, Err(_)) => "the access rules permit no topic that matches the filter".into(),
             }
         });
@@ -80,7 +116,7 @@ impl Client {
             user: principal.username().map(Into::into),
             address: self.address().map(|address| address.ip()),
             listener: Some(self.listener.name.to_string()),
-            topic: Some(topic.into()),
+            topic: (!topic.is_empty()).then(|| topic.into()),
             cause: cause(),
         });
     }

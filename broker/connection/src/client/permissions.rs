@@ -119,7 +119,7 @@ impl Permissions {
         // The changed message is checked again, because a plugin can't extend the permissions of the client.
         let new_topic = match &changed.topic {
             Some(name) => TopicName::new_bounded(name, terms.options.maximum_topic_levels)
-                .map_err(|_| PublishRefusal::PluginFailed)?,
+                .map_err(|_| PublishRefusal::FilterFailed(changed.topic_filter))?,
             None => topic,
         };
         let publish = Publish {
@@ -127,8 +127,13 @@ impl Permissions {
             ..*publish
         };
         let is_known = changed.topic.is_none();
-        self.check_publish(terms, now, new_topic, is_known, &publish)?;
-        Ok(Some(changed))
+        match self.check_publish(terms, now, new_topic, is_known, &publish) {
+            Ok(_) => Ok(Some(changed)),
+            Err(PublishRefusal::Denied) => {
+                Err(PublishRefusal::NewTopicDenied(changed.topic_filter))
+            }
+            Err(refusal) => Err(refusal),
+        }
     }
 
     /// Checks whether the client may publish its will, and applies the changes made by filter plugins. The topic of the

@@ -21,8 +21,12 @@ pub enum PublishRefusal {
     SysTopic,
     /// The access rules don't allow the message.
     Denied,
-    /// A plugin that must decide about the message has failed.
+    /// The access rules don't allow the topic that the filter plugin at this position in the policy has set.
+    NewTopicDenied(usize),
+    /// An ACL plugin that must decide about the message has failed.
     PluginFailed,
+    /// The filter plugin at this position in the policy has failed, or has made an invalid change.
+    FilterFailed(usize),
     /// A filter plugin has dropped the message.
     Filtered,
     /// The message can't be retained because of a limit.
@@ -35,12 +39,15 @@ impl PublishRefusal {
         match self {
             PublishRefusal::PayloadTooLarge => Counter::PublishesTooLarge,
             PublishRefusal::StorageFull => Counter::PublishesStorageFull,
-            PublishRefusal::PluginFailed => Counter::PublishesUndecided,
+            PublishRefusal::PluginFailed | PublishRefusal::FilterFailed(_) => {
+                Counter::PublishesUndecided
+            }
             PublishRefusal::Filtered => Counter::PublishesFiltered,
             PublishRefusal::NotRetained(_) => Counter::RetainedRefused,
-            PublishRefusal::Limit(_) | PublishRefusal::SysTopic | PublishRefusal::Denied => {
-                Counter::PublishesDenied
-            }
+            PublishRefusal::Limit(_)
+            | PublishRefusal::SysTopic
+            | PublishRefusal::Denied
+            | PublishRefusal::NewTopicDenied(_) => Counter::PublishesDenied,
         }
     }
 
@@ -50,27 +57,34 @@ impl PublishRefusal {
             PublishRefusal::PayloadTooLarge
             | PublishRefusal::StorageFull
             | PublishRefusal::NotRetained(_) => ReasonCode::QuotaExceeded,
-            PublishRefusal::PluginFailed => ReasonCode::ImplementationSpecificError,
+            PublishRefusal::PluginFailed | PublishRefusal::FilterFailed(_) => {
+                ReasonCode::ImplementationSpecificError
+            }
             PublishRefusal::Limit(_)
             | PublishRefusal::SysTopic
             | PublishRefusal::Denied
+            | PublishRefusal::NewTopicDenied(_)
             | PublishRefusal::Filtered => ReasonCode::NotAuthorized,
         }
     }
 
-    /// Returns the cause for logs, or `None` if [`explain`](Self::explain) returns it.
+    /// Returns the cause that the client may learn, or `None` if it would reveal the access rules. For logs, use
+    /// [`explain`](Self::explain).
     pub fn cause(self) -> Option<&'static str> {
         match self {
             PublishRefusal::PayloadTooLarge => Some("the payload exceeds limits.payload_size"),
-            PublishRefusal::StorageFull => {
-                Some("the disk is full: messages above QoS 0 and retained messages are refused")
-            }
+            PublishRefusal::StorageFull => Some(
+                "the disk is full (limits.disk_reserve): messages above QoS 0 and retained messages are refused",
+            ),
             PublishRefusal::SysTopic => Some("topics below $SYS/ are reserved for the broker"),
-            PublishRefusal::PluginFailed => {
-                Some("a plugin failed: messages above QoS 0 are refused")
+            PublishRefusal::PluginFailed | PublishRefusal::FilterFailed(_) => {
+                Some("a plugin failed")
             }
             PublishRefusal::NotRetained(limit) => Some(limit.as_str()),
-            PublishRefusal::Limit(_) | PublishRefusal::Denied | PublishRefusal::Filtered => None,
+            PublishRefusal::Limit(_)
+            | PublishRefusal::Denied
+            | PublishRefusal::NewTopicDenied(_)
+            | PublishRefusal::Filtered => None,
         }
     }
 
@@ -79,14 +93,30 @@ impl PublishRefusal {
     pub fn is_server_fault(self) -> bool {
         matches!(
             self,
-            PublishRefusal::StorageFull | PublishRefusal::PluginFailed
+            PublishRefusal::StorageFull
+                | PublishRefusal::PluginFailed
+                | PublishRefusal::FilterFailed(_)
         )
     }
 
     /// Explains the refusal in human-readable form. If the access rules are the cause, the explanation contains the
     /// file and line of the deciding rule. `topic` includes the listener's mount point.
     pub fn explain(self, access: &AccessPolicy, principal: &Principal, topic: &str) -> Explanation {
-        let text = match (self, self.cause()) {
+        let filter = |position: usize| access.filters().get(position).map_or("", |it| it.name());
+        let text: &str = match (self, self.cause()) {
+            (PublishRefusal::PluginFailed, _) => {
+                let plugin = TopicName::new_bounded(topic, usize::MAX).map(|topic| {
+                    access.failed_plugin(principal, &AccessRequest::new(Action::Publish, topic))
+                });
+                &format!("{} failed", plugin.as_deref().unwrap_or("a plugin"))
+            }
+            (PublishRefusal::FilterFailed(position), _) => {
+                &format!("plugin {} failed", filter(position))
+            }
+            (PublishRefusal::NewTopicDenied(position), _) => &format!(
+                "plugin {} changed the topic to one that the access rules deny",
+                filter(position)
+            ),
             (_, Some(cause)) => cause,
             (PublishRefusal::Limit(limit), None) => match limit {
                 MessageLimit::Qos => "the QoS exceeds the listener's max_qos",

@@ -270,6 +270,9 @@ fn resume(client: &mut Client, turn: &mut Turn<'_, '_>) {
     });
     client.drop_inflight(turn, denied, Counter::DeliveriesDenied);
     let too_large = client.mqtt.resume(now.wall, turn.out);
+    if !too_large.is_empty() {
+        client.report_too_large(&turn.worker.counters);
+    }
     client.drop_inflight(turn, too_large, Counter::DroppedTooLarge);
 }
 

@@ -17,7 +17,8 @@ use tokio::time::Instant;
 use crate::ConnectionLimits;
 use crate::admission::bans::BanTarget;
 use crate::client::permissions::wants_details;
-use crate::connect::connecting::{ConnectingClient, Refusal};
+use crate::close_reason::name_setting;
+use crate::connect::connecting::{ConnectingClient, Login, Refusal};
 use crate::connect::relay::{ReachedSession, Relay};
 use crate::listener::{BRIDGE_CLIENT_ID_PREFIX, is_reserved_client_id};
 
@@ -53,7 +54,8 @@ impl ConnectingClient {
         if let Some(hint) = detect_wrong_protocol(ExpectedProtocol::Mqtt, &self.input) {
             return Err(Refusal::silent(ReasonCode::ProtocolError, hint));
         }
-        let (mut negotiated, mut request) = self
+        let mut login = None;
+        let received = self
             .receive(Version::Mqtt5, &options, |packet, peer| {
                 let Packet::Connect(connect) = &packet else {
                     return Err(Refusal::silent(
@@ -61,18 +63,27 @@ impl ConnectingClient {
                         "the first packet is not CONNECT [MQTT-3.1.0-1]",
                     ));
                 };
+                login = connect.username.map(|user| Login {
+                    user: user.into(),
+                    has_credentials: connect
+                        .password
+                        .is_some_and(|password| !password.is_empty())
+                        || connect.properties.authentication_method().is_some(),
+                });
                 let negotiated = Handshake::new(options.clone()).connect(&packet);
                 let maximum_packet_size = connect.properties.maximum_packet_size();
                 let negotiated = negotiated.map_err(|failure| Refusal {
                     version: Some(connect.version),
-                    failure,
+                    failure: name_setting(failure),
                     maximum_packet_size: maximum_packet_size.map_or(u32::MAX, |n| n.get()),
                     client_id: connect.client_id.into(),
-                    user: connect.username.map(Into::into),
+                    plugins: None,
                 })?;
                 Ok((negotiated, connect_request(connect, peer)))
             })
-            .await?;
+            .await;
+        self.login = login.filter(|login| !login.user.is_empty());
+        let (mut negotiated, mut request) = received?;
         let connect_at = Instant::now();
         request.peer.listener = self.listener.name.clone();
         if negotiated.client_id.is_empty() || limits.always_assign_client_id {
@@ -131,7 +142,7 @@ impl ConnectingClient {
                         claim,
                     })));
                 }
-                AuthOutcome::Denied(denial) => {
+                AuthOutcome::Denied(denial, plugins) => {
                     self.worker.counters.add(Counter::AuthenticationsDenied, 1);
                     if denial == Denial::BadCredentials
                         && let Some(from) = self.peer.address
@@ -141,7 +152,7 @@ impl ConnectingClient {
                         bans.login_failed(from.ip(), user, password.as_deref(), self.worker.now());
                     }
                     return Err(Refusal {
-                        user: request.username,
+                        plugins,
                         ..Refusal::new(&negotiated, denial_failure(&denial))
                     });
                 }
@@ -266,7 +277,8 @@ fn use_username_as_client_id(
     username: Option<&str>,
 ) -> Result<(), Refusal> {
     let Some(username) = username.filter(|name| !name.is_empty()) else {
-        let message = "this listener uses the user name as client ID, but the client sent none";
+        let message =
+            "the listener has access.use_username_as_clientid, but the client sent no user name";
         let failure = Failure::new(ReasonCode::NotAuthorized, message);
         return Err(Refusal::new(negotiated, failure));
     };

@@ -41,6 +41,15 @@ pub(crate) struct ConnectingClient {
     /// Number that distinguishes this connection from others of the same session. Newer connections have greater
     /// numbers. 0 until the client has sent data.
     pub number: u64,
+    /// User name in the client's CONNECT, for the log. `None` before CONNECT, or without a user name.
+    pub login: Option<Login>,
+}
+
+/// User name that a client claims.
+pub(crate) struct Login {
+    pub user: String,
+    /// Whether the client has also sent a password or an authentication method.
+    pub has_credentials: bool,
 }
 
 /// Reason why a connecting client is refused, and the data needed to send and log it.
@@ -52,8 +61,8 @@ pub(crate) struct Refusal {
     pub maximum_packet_size: u32,
     /// Client ID, or an empty string if unknown.
     pub client_id: String,
-    /// User name that the client claims.
-    pub user: Option<String>,
+    /// Names of the plugins that caused the refusal. They are logged, but not sent to the unauthenticated client.
+    pub plugins: Option<String>,
 }
 
 impl Refusal {
@@ -63,7 +72,7 @@ impl Refusal {
             failure,
             maximum_packet_size: negotiated.maximum_packet_size(),
             client_id: negotiated.client_id.to_string(),
-            user: None,
+            plugins: None,
         }
     }
 
@@ -73,7 +82,7 @@ impl Refusal {
             failure: Failure::new(reason, message),
             maximum_packet_size: u32::MAX,
             client_id: String::new(),
-            user: None,
+            plugins: None,
         }
     }
 }
@@ -184,7 +193,7 @@ impl ConnectingClient {
         let Refusal {
             failure,
             client_id,
-            user,
+            plugins,
             ..
         } = refusal;
         if failure.reason == ReasonCode::UnspecifiedError && self.input.is_empty() {
@@ -192,18 +201,29 @@ impl ConnectingClient {
             return false;
         }
         let address = self.peer.address.map(|address| address.ip());
-        let names_are_public = self.listener.access.load().may_log_usernames();
+        let (access, login) = (self.listener.access.load(), self.login.as_ref());
+        // Each user's failed logins are logged separately. Other causes, such as limits, don't depend on the user.
+        let is_login = matches!(
+            failure.reason,
+            ReasonCode::BadUserNameOrPassword | ReasonCode::NotAuthorized
+        );
+        let user = login.filter(|_| is_login).map(|login| &login.user);
         // Refusals are grouped by network instead of client ID, because a password attack may use many client IDs.
         let incidents = self.worker.counters.incidents();
         let network = address.map(network_of);
         incidents.record(network, (user, &failure.message), || Incident {
             event: "client refused",
             client_id: Some(client_id.clone()).filter(|id| !id.is_empty()),
-            user: user.clone().filter(|_| names_are_public),
+            user: login
+                .filter(|login| access.may_log_username(&login.user, login.has_credentials))
+                .map(|login| login.user.clone()),
             address,
             listener: Some(self.listener.name.to_string()),
             topic: None,
-            cause: failure.to_string(),
+            cause: match plugins {
+                Some(plugins) => format!("{failure}; {plugins}"),
+                None => failure.to_string(),
+            },
         })
     }
 }

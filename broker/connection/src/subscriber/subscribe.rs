@@ -40,6 +40,7 @@ impl Subscriber {
             filters.push((parse_subscription(client.mqtt.options(), text)?, options));
         }
         let mut reasons = ReasonCodesBuf::new();
+        let mut first_limit = None;
         let limit = worker.router.settings().maximum_subscriptions;
         let filters = filters.into_iter().enumerate();
         for ((text, _), (index, (subscription, options))) in subscribe.filters.iter().zip(filters) {
@@ -65,9 +66,12 @@ impl Subscriber {
                 ReasonCode::TopicFilterInvalid => {
                     "the filter exceeds limits.topic_levels or limits.topic_length"
                 }
-                ReasonCode::QuotaExceeded => "limits.subscriptions is reached",
+                ReasonCode::QuotaExceeded => {
+                    "limits.subscriptions is reached, or topic filters exceed their share of limits.memory"
+                }
                 _ => continue,
             };
+            first_limit.get_or_insert(cause);
             client.report_subscription(counters, "subscribe refused", text, Some(cause));
         }
         self.queue_retained(client, back_pressure, turn);
@@ -75,9 +79,11 @@ impl Subscriber {
             back_pressure.yield_to_others();
         }
         hold_for_stored_subscriptions(client, turn);
-        client
-            .mqtt
-            .send_suback(subscribe.packet_id, &reasons, turn.out);
+        let (mqtt, packet_id) = (&client.mqtt, subscribe.packet_id);
+        match first_limit {
+            Some(cause) => mqtt.refuse_subscriptions(packet_id, &reasons, cause, turn.out),
+            None => mqtt.send_suback(packet_id, &reasons, turn.out),
+        }
         Ok(())
     }
 
@@ -113,14 +119,15 @@ impl Subscriber {
         let Permissions {
             access, principal, ..
         } = &client.permissions;
-        let refusal = match access.subscribe(principal, &subscribing) {
+        let (decision, plugin) = access.decide_subscription(principal, &subscribing);
+        let refusal = match decision {
             Decision::Allow => None,
             Decision::Unavailable => Some(ReasonCode::ImplementationSpecificError),
             Decision::Deny | Decision::Next => Some(ReasonCode::NotAuthorized),
         };
         if let Some(reason) = refusal {
             counters.add(Counter::SubscribesDenied, 1);
-            client.report_subscription(counters, "subscribe denied", filter.as_str(), None);
+            client.report_subscription_denied(counters, filter.as_str(), decision, plugin);
             return Ok(reason);
         }
         options.qos = options.qos.min(client.mqtt.options().maximum_qos);

@@ -58,6 +58,10 @@ impl Authorizer for Rules {
         AccessResponse { decision, validity }
     }
 
+    fn plugin_name(&self) -> Option<&str> {
+        Some("rules")
+    }
+
     fn subscribe(&self, principal: &Principal, _: &RequestedSubscription<'_>) -> Decision {
         self.requests.fetch_add(1, Ordering::Relaxed);
         principal.add_plugin_time(self.plugin_time);
@@ -409,7 +413,8 @@ async fn filters_above_the_subscription_limit_are_not_authorized() {
         let subscribe = [&b"\x82\x17\0\x01\0"[..], &filters].concat();
         client.write_all(&subscribe).await.unwrap();
         let suback = packet(&mut client).await;
-        assert_eq!(suback, b"\x90\x08\0\x01\0\x01\x01\x01\x97\x97");
+        assert!(suback.starts_with(b"\x90") && suback.ends_with(b"\x01\x01\x01\x97\x97"));
+        assert!(String::from_utf8_lossy(&suback).contains("limits.subscriptions"));
         assert_eq!(rules.requests.load(Ordering::Relaxed), 3);
     })
     .await;
@@ -429,6 +434,33 @@ async fn a_subscribe_that_exceeds_the_plugin_time_is_aborted() {
         let disconnect = packet(&mut client).await;
         assert_eq!((disconnect[0], disconnect[2]), (0xE0, 0x97));
         assert_eq!(rules.requests.load(Ordering::Relaxed), 2);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn refused_messages_name_the_plugin() {
+    run(async {
+        let access = AccessPolicy::allow_all()
+            .with_authorizer(Rules::new(Validity::Once, Duration::ZERO))
+            .with_filter(Arc::new(PayloadCommands));
+        let broker = Broker::with_access(access);
+        let mut stream = client(&broker, 5, b'a').await;
+        for (topic, payload, cause) in [
+            ("?", "", "plugin rules failed"),
+            ("a", "fail", "plugin payload-commands failed"),
+            ("b", "move-to-invalid", "plugin payload-commands failed"),
+            (
+                "c",
+                "move-to-denied",
+                "plugin payload-commands changed the topic",
+            ),
+        ] {
+            assert!(outcome(&mut stream, topic, payload.as_bytes()).await >= 0x80);
+            let incident = &broker.metrics.incidents().recent(0)[0].incident;
+            assert_eq!(incident.topic.as_deref(), Some(topic));
+            assert!(incident.cause.starts_with(cause), "{incident:?}");
+        }
     })
     .await;
 }

@@ -78,7 +78,7 @@ impl FanOut {
         self.reassign_returned(router);
     }
 
-    /// Counts a message that no member on any node has accepted. `group` contains the members on this node.
+    /// Reports a message that no member on any node has accepted. `group` contains the members on this node.
     pub fn report_unaccepted(&mut self, group: Option<&Group>, message: &Message) {
         let (time, counters) = (&mut self.plugin_time, &self.outbox.counters);
         let members = group
@@ -97,7 +97,7 @@ impl FanOut {
             Some(first) if members.iter().all(is_denied) => {
                 access::report_denied(&first.session, message.topic(), time, counters);
             }
-            _ => counters.add(Counter::DroppedQueueFull, 1),
+            _ => dropped::report_unaccepted(message.topic(), counters),
         }
     }
 

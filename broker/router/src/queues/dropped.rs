@@ -44,6 +44,31 @@ pub fn report_group(
     record(group, None, topic, counters, cause);
 }
 
+/// Reports a message that was dropped after all nodes with members of a shared subscription have declined it.
+#[cold]
+pub fn report_unaccepted(topic: &str, counters: &WorkerCounters) {
+    let cause = || {
+        "no member of a shared subscription on any node accepts the message, usually because their queues are full \
+         (limits.queued_messages, limits.queued_bytes)"
+            .into()
+    };
+    record("", None, topic, counters, Some(cause));
+}
+
+/// Reports a message that was not queued for a session because memory is short. Only the first such session is logged,
+/// because there may be very many.
+#[cold]
+pub fn report_over_memory(session: &Session, topic: &str, counters: &WorkerCounters) {
+    counters.add(Counter::DroppedMemory, 1);
+    counters.incidents().record("", "over memory", || Incident {
+        event: "message dropped",
+        client_id: Some(session.client_id.to_string()),
+        topic: Some(topic.into()),
+        cause: "limits.memory is exceeded, so other clients may lose messages too".into(),
+        ..Incident::default()
+    });
+}
+
 /// Records a dropped message. `cause` is `None` if memory is short.
 fn record(
     source: impl Hash,

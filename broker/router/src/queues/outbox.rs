@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use dunlin_codec::Qos;
 use dunlin_journal::QueuedDelivery;
-use dunlin_metrics::{Counter, WorkerCounters};
+use dunlin_metrics::WorkerCounters;
 use dunlin_session::Delivery;
 
 use super::capacity::Capacity;
+use super::dropped;
 use super::mailbox::{MailboxOutcome, Queues};
 use crate::sessions::queue::PushOutcome;
 use crate::sessions::session::Session;
@@ -53,7 +54,7 @@ impl Outbox {
         if capacity.pressure.is_over() {
             let is_acknowledged = is_from_node && delivery.qos != Qos::AtMostOnce;
             if !capacity.accepts_when_short(session, is_acknowledged) {
-                self.counters.add(Counter::DroppedMemory, 1);
+                dropped::report_over_memory(session, delivery.message.topic(), &self.counters);
                 return false;
             }
         }

@@ -10,6 +10,7 @@ mod connections;
 mod logged;
 mod memory;
 mod messages;
+mod named;
 mod queues;
 mod slow;
 mod topics;

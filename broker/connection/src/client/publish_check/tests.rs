@@ -88,7 +88,7 @@ fn each_limit_and_rule_can_refuse_a_message() {
         payload: b"12345",
         ..publish("a")
     };
-    let storage_full = "the disk is full: messages above QoS 0 and retained messages are refused";
+    let storage_full = "the disk is full (limits.disk_reserve): messages above QoS 0 and retained messages are refused";
     let reserved = "topics below $SYS/ are reserved for the broker";
     for (publish, is_storage_low, expected) in [
         (publish("a"), false, Ok("tenant/a")),

@@ -1,0 +1,65 @@
+//! Names of the plugins of an access policy, for the causes of refusals.
+
+use super::AccessPolicy;
+use crate::{AccessRequest, Decision, Principal};
+
+impl AccessPolicy {
+    /// Names the ACL plugin that has just failed for a request, such as "plugin acl".
+    ///
+    /// Decisions don't carry their origin, so several ACL plugins have to be asked again. If none of them fails this
+    /// time, all are named.
+    pub fn failed_plugin(&self, principal: &Principal, request: &AccessRequest<'_>) -> String {
+        let plugins = self
+            .authorizers
+            .iter()
+            .filter(|it| it.plugin_name().is_some());
+        let has_several = plugins.clone().count() > 1;
+        let mut asked = plugins.filter(|_| has_several);
+        let failed =
+            asked.find(|it| it.authorize(principal, request).decision == Decision::Unavailable);
+        let name = list(failed.and_then(|it| it.plugin_name()).into_iter());
+        name.or_else(|| list(self.acl_plugins()))
+            .unwrap_or_else(|| "a plugin".into())
+    }
+
+    /// Names the ACL and filter plugins, which run for a client's messages, such as "plugins acl, json".
+    pub fn inline_plugins(&self) -> String {
+        let filters = self.filters.iter().map(|filter| filter.name());
+        match *self.acl_plugins().chain(filters).collect::<Vec<_>>() {
+            [] => "plugins".into(),
+            [name] => format!("plugin {name}"),
+            ref names => format!("plugins {}", names.join(", ")),
+        }
+    }
+
+    /// Returns the cause of a refusal if all ACL plugins have abstained.
+    pub fn no_plugin_allows(&self) -> String {
+        match list(self.acl_plugins()) {
+            Some(names) => format!("no plugin allows it: no decision by {names}"),
+            None => "no plugin allows it".into(),
+        }
+    }
+
+    /// Names the rules that a client got with its authentication, and the plugins that can have granted them.
+    pub fn granted_rules_name(&self) -> String {
+        match self.auth_plugins() {
+            Some(names) => format!("the rules granted at login by {names}"),
+            None => "the rules granted at login".into(),
+        }
+    }
+
+    /// Names the auth plugins. Returns `None` if there are none.
+    pub(super) fn auth_plugins(&self) -> Option<String> {
+        list(self.authenticators.iter().filter_map(|it| it.plugin_name()))
+    }
+
+    fn acl_plugins(&self) -> impl Iterator<Item = &str> {
+        self.authorizers.iter().filter_map(|it| it.plugin_name())
+    }
+}
+
+/// Formats names as "plugin a or b". Returns `None` if there are none.
+fn list<'a>(names: impl Iterator<Item = &'a str>) -> Option<String> {
+    let names: Vec<_> = names.collect();
+    (!names.is_empty()).then(|| format!("plugin {}", names.join(" or ")))
+}
