@@ -7,6 +7,8 @@ use std::{
 
 use wasmtime::Trap;
 
+use crate::settings::Limits;
+
 /// Kind of failure that prevented a plugin from answering.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum FaultKind {
@@ -101,6 +103,23 @@ impl Fault {
         };
         Self::new(kind, what())
     }
+
+    /// Adds the name and value of the limit that caused the fault, if any.
+    pub(crate) fn naming_limit(self, limits: &Limits) -> Self {
+        let message = match self.kind {
+            FaultKind::Deadline => format!(
+                "took longer than {} ms (limits.deadline)",
+                limits.deadline.as_millis()
+            ),
+            FaultKind::Memory => format!(
+                "needs more than {} KiB of memory (limits.memory): {}",
+                limits.memory_bytes >> 10,
+                self.message
+            ),
+            _ => return self,
+        };
+        Self::new(self.kind, message)
+    }
 }
 
 impl fmt::Display for Fault {
@@ -184,6 +203,26 @@ mod tests {
         );
         let other = wasmtime::Error::msg("invalid utf-8");
         assert_eq!(kind(other, false), FaultKind::InvalidAnswer);
+    }
+
+    #[test]
+    fn faults_name_the_exceeded_limit() {
+        let limits = Limits::for_class(crate::PluginClass::Acl);
+        let message = |trap: Trap, refused| {
+            Fault::from_error(&trap.into(), refused)
+                .naming_limit(&limits)
+                .message
+        };
+        assert_eq!(
+            message(Trap::Interrupt, false),
+            "took longer than 1 ms (limits.deadline)"
+        );
+        let memory = message(Trap::UnreachableCodeReached, true);
+        assert!(
+            memory.contains("16384 KiB of memory (limits.memory)"),
+            "{memory}"
+        );
+        assert!(!message(Trap::UnreachableCodeReached, false).contains("limits."));
     }
 
     #[test]

@@ -11,7 +11,10 @@ pub(crate) mod pool;
 pub(crate) mod state;
 pub(crate) mod ticker;
 
-use std::{sync::Arc, time::Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use wasmtime::{
     Engine, Store,
@@ -25,6 +28,11 @@ use crate::{
     instance::{call::Phase, context::PluginContext, state::InstanceState, ticker::Ticker},
     settings::Limits,
 };
+
+/// Extra time for the first call to an instance, per MiB of its memory. That call loads the pages
+/// that it uses, which takes milliseconds with an interpreter such as Python.
+const WARM_UP_PER_MIB: Duration = Duration::from_millis(1);
+const MAX_WARM_UP: Duration = Duration::from_millis(16);
 
 /// WIT world that a plugin can implement, with access to the functions that the plugin exports.
 pub(crate) trait World: Sized + 'static {
@@ -67,6 +75,8 @@ pub(crate) struct Instance<W: World> {
     plugin: plugin::Guest,
     /// Linear memory size above which the instance is dropped instead of reused.
     max_reusable_bytes: usize,
+    /// Extra time for the next call. Zero after the first call.
+    warm_up: Duration,
 }
 
 impl<W: World> InstanceFactory<W> {
@@ -121,6 +131,7 @@ impl<W: World> InstanceFactory<W> {
                 guest,
                 plugin,
                 max_reusable_bytes: limits.memory_bytes,
+                warm_up: Duration::ZERO,
             }),
             Err(error) => {
                 let refused = store.data().memory.has_refused_growth;
@@ -164,6 +175,8 @@ impl<W: World> InstanceFactory<W> {
         // The instance is reused until its memory is halfway between that of a new instance and the
         // limit.
         instance.max_reusable_bytes = used + limits.memory_bytes.saturating_sub(used) / 2;
+        // An instance has at most 256 MiB.
+        instance.warm_up = (WARM_UP_PER_MIB * (used >> 20) as u32).min(MAX_WARM_UP);
         Ok(instance)
     }
 }
@@ -190,8 +203,10 @@ impl<W: World> Instance<W> {
         answer.map_err(|error| self.fault(&error))
     }
 
-    /// Sets the deadline of the next plugin call and resets the state of the previous call.
+    /// Sets the deadline of the next plugin call and resets the state of the previous call. The
+    /// first call after the configuration gets extra time.
     pub(crate) fn set_deadline(&mut self, deadline: Instant) {
+        let deadline = deadline + std::mem::take(&mut self.warm_up);
         start_deadline(&mut self.store, deadline);
     }
 

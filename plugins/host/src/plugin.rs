@@ -7,6 +7,7 @@ pub(crate) mod breaker;
 pub(crate) mod bridge;
 pub(crate) mod bridge_convert;
 pub(crate) mod client;
+mod client_breakers;
 pub(crate) mod filter;
 pub(crate) mod plugin_core;
 

@@ -222,8 +222,10 @@ async fn denials_are_not_faults() {
     ));
 
     let plugin = test_host.load(&Guest::auth("unreachable", NEXT));
-    for _ in 0..7 {
-        let outcome = as_auth(&plugin).authenticate(&connect()).await;
+    for number in 0..7 {
+        let mut request = connect();
+        request.client_id = format!("client-{number}");
+        let outcome = as_auth(&plugin).authenticate(&request).await;
         assert!(is_unavailable(&outcome));
     }
     assert_eq!(fault_count(&plugin, FaultKind::Trap), 5);

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use common::{Guest, TestHost, acl_answer, as_acl, bob, fault_count, publish};
 use dunlin_auth::{
-    Authorizer, Decision, FilterOutcome, PublishFilter, PublishedMessage, RequestedSubscription,
+    Authorizer, Decision, FilterOutcome, Principal, PublishFilter, PublishedMessage,
+    RequestedSubscription,
 };
 use dunlin_codec::{Properties, PropertiesBuf, Property, Qos};
 use dunlin_plugins::{BreakerState, FaultKind, LimitSettings, OnFailure, Plugin};
@@ -30,6 +31,11 @@ fn assert_fault(test_host: &TestHost, plugin: &Plugin, kind: FaultKind) {
     assert_eq!(answer.decision, Decision::Allow);
 }
 
+/// Returns one of several clients. Only faults for different clients open the shared breaker.
+fn client(number: u64) -> Principal {
+    Principal::new(format!("client-{number}"), None)
+}
+
 fn assert_faulty(guest: &Guest, kind: FaultKind) {
     let test_host = TestHost::new();
     let plugin = test_host.load(guest);
@@ -44,6 +50,17 @@ fn endless_loop() {
         &Guest::acl("(loop $on (br $on)) unreachable"),
         FaultKind::Deadline,
     );
+}
+
+#[test]
+fn the_first_call_to_a_large_instance_gets_extra_time() {
+    let test_host = TestHost::new();
+    let guest = Guest::acl("(loop $on (br $on)) unreachable").with_configure(
+        "(drop (memory.grow (i32.const 200))) (i32.store8 (i32.const 32) (i32.const 0)) (i32.const 32)",
+    );
+    let plugin = test_host.load(&guest);
+    assert_fault(&test_host, &plugin, FaultKind::Deadline);
+    assert!(plugin.status().busy_time >= Duration::from_millis(12));
 }
 
 #[test]
@@ -202,7 +219,7 @@ fn configuration_rejected_by_later_instances() {
     let mut asked = 0;
     while plugin.status().breaker_state == BreakerState::Closed {
         assert_eq!(
-            acl.authorize(&bob(), &publish("a")).decision,
+            acl.authorize(&client(asked), &publish("a")).decision,
             Decision::Unavailable
         );
         asked += 1;
@@ -225,8 +242,8 @@ fn the_breaker_opens_after_five_faults() {
     let test_host = TestHost::new();
     let plugin = test_host.load(&Guest::acl("unreachable"));
     let acl = as_acl(&plugin);
-    for _ in 0..20 {
-        let answer = acl.authorize(&bob(), &publish("a"));
+    for number in 0..20 {
+        let answer = acl.authorize(&client(number), &publish("a"));
         assert_eq!(answer.decision, Decision::Unavailable);
     }
     assert_eq!(plugin.status().breaker_state, BreakerState::Open);
@@ -235,6 +252,34 @@ fn the_breaker_opens_after_five_faults() {
         5,
         "later calls do not reach it"
     );
+}
+
+#[test]
+fn faults_for_one_client_pause_only_that_client() {
+    let test_host = TestHost::new();
+    let plugin = test_host.load(&Guest::filter(
+        "(if (i32.load (i32.add (local.get $asked) (i32.const 60))) (then unreachable))
+         (i32.store8 (i32.const 64) (i32.const 0)) (i32.const 64)",
+    ));
+    let Plugin::Filter(filter) = &plugin else {
+        panic!("a filter");
+    };
+    let publish = |principal: &Principal, payload: &[u8]| {
+        let message = PublishedMessage {
+            topic: TopicName::new("a").expect("valid"),
+            payload,
+            qos: Qos::AtMostOnce,
+            retain: false,
+            properties: Properties::EMPTY,
+        };
+        filter.on_publish(principal, &message)
+    };
+    for _ in 0..100 {
+        assert_eq!(publish(&bob(), b"poison"), FilterOutcome::Unavailable);
+    }
+    assert!((5..20).contains(&fault_count(&plugin, FaultKind::Trap)));
+    assert_eq!(plugin.status().breaker_state, BreakerState::Closed);
+    assert_eq!(publish(&client(1), b""), FilterOutcome::Pass);
 }
 
 #[test]
@@ -251,8 +296,9 @@ fn the_breaker_closes_after_a_probe() {
     let plugin = test_host.load(&guest);
     let acl = as_acl(&plugin);
     let ask = |topic| acl.authorize(&bob(), &publish(topic)).decision;
-    for _ in 0..5 {
-        assert_eq!(ask("x"), Decision::Unavailable);
+    for number in 0..5 {
+        let answer = acl.authorize(&client(number), &publish("x"));
+        assert_eq!(answer.decision, Decision::Unavailable);
     }
     assert_eq!(ask("good"), Decision::Unavailable, "open");
     let opened = Instant::now();

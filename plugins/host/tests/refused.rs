@@ -145,7 +145,7 @@ fn grants_and_configuration_are_checked() {
     let mut settings = test_host.settings(&with_schema.component());
     settings.config = json!({"a": "x"});
     let error = test_host.load_error(&settings).to_string();
-    assert!(error.contains("/a"), "{error}");
+    assert!(error.contains("config.a: "), "{error}");
     settings.config = json!({"a": 1});
     test_host.host.load("fixture", &settings).expect("it fits");
 }

@@ -77,6 +77,23 @@ fn a_hostile_plugin_does_not_affect_other_clients() {
         let faults = format!("plugin_faults_total{{plugin=\"hostile\",kind=\"{kind}\"}}");
         daemon.expect_metric_at_least(&faults, 1);
 
+        let line = daemon.expect_log("plugin call failed");
+        assert!(line.contains("client_id=\"attacker\""), "{line}");
+        assert_eq!(line.contains("took longer than 1 ms"), kind == "deadline");
+        let line = daemon.expect_log("publish refused");
+        assert!(line.contains("plugin hostile failed"), "{line}");
+
+        // Faults for a single client only pause the calls for that client.
+        for _ in 0..10 {
+            if publish(&mut attacker, "evil/x").is_none() {
+                attacker = daemon.client("attacker");
+            }
+        }
+        let line = daemon.expect_log("pausing calls for this client for 1 s");
+        assert!(line.contains("client_id=\"attacker\""), "{line}");
+        other.publish("good/2", b"x", Qos::AtLeastOnce);
+        other.expect_message("good/2", b"x");
+
         // Wait until the broker stops calling the plugin. After that, each client can only continue with actions that
         // the plugin has already allowed.
         let open = "plugin_breaker_open{plugin=\"hostile\"}";
@@ -84,11 +101,12 @@ fn a_hostile_plugin_does_not_affect_other_clients() {
         while daemon.metric(open) == 0 {
             attempts += 1;
             assert!(attempts < 100, "{deed}: it is asked for ever");
-            if publish(&mut attacker, "evil/x").is_none() {
-                attacker = daemon.client("attacker");
-            }
+            publish(
+                &mut daemon.client(&format!("attacker-{attempts}")),
+                "evil/x",
+            );
         }
-        let line = daemon.expect_log("pausing calls");
+        let line = daemon.expect_log("pausing calls for 1 s");
         assert!(line.contains("hostile"), "{line}");
         other.publish("good/1", b"y", Qos::AtLeastOnce);
         other.expect_message("good/1", b"y");
@@ -97,8 +115,7 @@ fn a_hostile_plugin_does_not_affect_other_clients() {
         let (_, ready) = daemon.http("GET", "/readyz", "");
         assert!(ready.contains("plugin hostile fails"), "{ready}");
         println!(
-            "{deed}: refused with 0x83 and counted as {kind}; left alone after {} calls",
-            attempts + 1
+            "{deed}: refused with 0x83 and counted as {kind}; paused after faults for {attempts} clients"
         );
     }
 }

@@ -9,6 +9,7 @@ mod support;
 mod hostile;
 #[path = "../support/ports.rs"]
 mod ports;
+mod refusals;
 #[path = "../support/scale.rs"]
 mod scale;
 mod sdk_readme;

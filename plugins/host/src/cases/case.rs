@@ -21,7 +21,8 @@ pub struct Case {
     pub name: String,
     pub(crate) input: CaseInput,
     pub(crate) http: Vec<RecordedResponse>,
-    pub(crate) expect: Value,
+    /// Expected answer. The plugin's answer may have additional fields.
+    pub expect: Value,
 }
 
 /// Result of a test case.

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::error::Error;
 
-use boon::{Compiler, ErrorKind, Schemas, UrlLoader, ValidationError};
+use boon::{Compiler, ErrorKind, InstanceToken, Schemas, UrlLoader, ValidationError};
 use serde_json::Value;
 
 /// URL of the JSON Schema, used to resolve references within the schema.
@@ -41,14 +41,47 @@ pub(crate) fn check(schema: Option<&Value>, config: &Value) -> Result<(), String
         .map_err(bad_schema)?;
     schemas.validate(config, index).map_err(|mut error| {
         redact_values(&mut error);
-        let text = error.to_string();
-        // The first line of the error only repeats that validation failed.
-        let mut causes = text.lines().skip(1).map(str::trim);
-        format!(
-            "config violates the plugin's schema: {}",
-            causes.by_ref().take(8).collect::<Vec<_>>().join("; ")
-        )
+        format!("config violates the plugin's schema: {}", describe(&error))
     })
+}
+
+/// Describes a validation error with the keys of the configuration, such as "config.prefix is
+/// missing".
+fn describe(error: &ValidationError<'_, '_>) -> String {
+    let tokens = error.instance_location.tokens.iter();
+    let path = tokens.fold("config".to_owned(), |path, token| match token {
+        InstanceToken::Prop(name) => format!("{path}.{name}"),
+        InstanceToken::Item(index) => format!("{path}[{index}]"),
+    });
+    let causes = || error.causes.iter().map(describe);
+    match &error.kind {
+        ErrorKind::Required { want } => join(
+            want.iter().map(|key| format!("{path}.{key} is missing")),
+            "; ",
+        ),
+        ErrorKind::AdditionalProperties { got } => join(
+            got.iter().map(|key| format!("{path}.{key} is unknown")),
+            "; ",
+        ),
+        kind if error.causes.is_empty() => format!("{path}: {kind}"),
+        ErrorKind::AnyOf | ErrorKind::OneOf(None) => format!(
+            "{path} matches no alternative ({})",
+            join(causes(), "; or ")
+        ),
+        ErrorKind::Schema { .. }
+        | ErrorKind::Group
+        | ErrorKind::Reference { .. }
+        | ErrorKind::AllOf => join(causes(), "; "),
+        kind => format!("{path}: {kind} ({})", join(causes(), "; ")),
+    }
+}
+
+fn join(problems: impl Iterator<Item = String>, separator: &str) -> String {
+    const MAX_PROBLEMS: usize = 8;
+    problems
+        .take(MAX_PROBLEMS)
+        .collect::<Vec<_>>()
+        .join(separator)
 }
 
 /// Removes configuration values from a validation error, because they may be secrets. The error
@@ -97,13 +130,29 @@ mod tests {
         let check = |config| check(Some(&schema), &config);
         assert_eq!(check(json!({"users": ["bob"]})), Ok(()));
         for (config, expected) in [
-            (json!({}), "users"),
-            (json!({"users": ["robert"]}), "/users/0"),
-            (json!({"users": [], "groups": []}), "groups"),
+            (json!({}), "schema: config.users is missing"),
+            (
+                json!({"users": ["robert"]}),
+                "schema: config.users[0]: length",
+            ),
+            (
+                json!({"users": [], "groups": []}),
+                "schema: config.groups is unknown",
+            ),
         ] {
             let error = check(config).expect_err(expected);
             assert!(error.contains(expected), "{error}");
         }
+    }
+
+    #[test]
+    fn errors_list_the_alternatives() {
+        let schema = json!({"oneOf": [{"required": ["url"]}, {"required": ["file"]}]});
+        let error = check(Some(&schema), &json!({})).expect_err("neither key");
+        assert!(
+            error.contains("(config.url is missing; or config.file is missing)"),
+            "{error}"
+        );
     }
 
     #[test]
@@ -117,7 +166,7 @@ mod tests {
         for config in [json!({"key": "hunter2"}), json!({"key": ["hunter2"]})] {
             let error = check(Some(&schema), &config).expect_err("a wrong key");
             assert!(
-                error.contains("/key") && !error.contains("hunter2"),
+                error.contains("config.key") && !error.contains("hunter2"),
                 "{error}"
             );
         }

@@ -58,7 +58,8 @@ fn class(exports: &[&str]) -> Result<PluginClass, String> {
         [] => {
             return Err(
                 "not a Dunlin plugin: exports none of the interfaces auth, acl, filter and bridge \
-                 of dunlin:plugin@0.1.0; see sdk/README.md"
+                 of dunlin:plugin@0.1.0; in Rust, export the plugin with a macro such as \
+                 dunlin_sdk::acl!(MyPlugin), see sdk/README.md"
                     .into(),
             );
         }

@@ -142,7 +142,7 @@ fn cannot_start(fault: &Fault, limits: &Limits) -> String {
             limits.memory_bytes, fault.message
         ),
         FaultKind::Deadline => format!(
-            "startup and configuration took more than {:?}",
+            "startup and configuration took more than {:?}; to allow more, raise limits.deadline above that",
             limits.setup_timeout()
         ),
         _ => format!("cannot start: {}", fault.message),

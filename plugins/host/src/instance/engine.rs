@@ -8,7 +8,13 @@ use crate::fault::error_chain;
 /// Maximum number of component instances of all plugins. Each of them contains several core
 /// instances, usually three: the plugin's code and two adapters for its imports.
 const MAX_COMPONENT_INSTANCES: u32 = 512;
-const MAX_CORE_INSTANCES: u32 = 4 * MAX_COMPONENT_INSTANCES;
+
+/// Maximum number of core instances in a component. Python components have 38, and more with each
+/// native module. The pool only counts core instances, so the limit costs no memory.
+const MAX_CORE_INSTANCES_PER_COMPONENT: u32 = 128;
+
+/// Maximum number of WebAssembly tables of all plugins.
+const MAX_TABLES: u32 = 4 * MAX_COMPONENT_INSTANCES;
 
 /// Maximum memory of a plugin instance, and thus of the setting `limits.memory`.
 const MAX_MEMORY_BYTES: usize = 256 << 20;
@@ -75,10 +81,10 @@ fn config(reservation: u64) -> Config {
 fn pool() -> PoolingAllocationConfig {
     let mut pool = PoolingAllocationConfig::new();
     pool.total_component_instances(MAX_COMPONENT_INSTANCES)
-        .total_core_instances(MAX_CORE_INSTANCES)
+        .total_core_instances(MAX_CORE_INSTANCES_PER_COMPONENT * MAX_COMPONENT_INSTANCES)
         .total_memories(MAX_COMPONENT_INSTANCES)
-        .total_tables(MAX_CORE_INSTANCES)
-        .max_core_instances_per_component(32)
+        .total_tables(MAX_TABLES)
+        .max_core_instances_per_component(MAX_CORE_INSTANCES_PER_COMPONENT)
         .max_memories_per_component(4)
         .max_tables_per_component(32)
         .max_memories_per_module(1)

@@ -69,15 +69,19 @@ impl AclPlugin {
 
     fn ask(&self, principal: &Principal, question: &acl::Question<'_>) -> Option<ContractAnswer> {
         if let Some(fault) = oversized(question, self.core.limits.memory_bytes) {
-            self.core.record_fault(&fault, None);
+            self.core.record_fault(&fault, Some(principal.client_id()));
             principal.add_plugin_time(OVERSIZED_REQUEST_TIME);
             return None;
         }
         let client = ClientView::new(principal);
-        let result = self.core.call(TimeLimit::Deadlines(1), |store, guest| {
-            let questions = std::slice::from_ref(question);
-            single_answer(guest.call_authorize(store, client.client(), questions)?)
-        });
+        let result = self.core.call(
+            Some(principal.client_id()),
+            TimeLimit::Deadlines(1),
+            |store, guest| {
+                let questions = std::slice::from_ref(question);
+                single_answer(guest.call_authorize(store, client.client(), questions)?)
+            },
+        );
         if question.action != ContractAction::Receive {
             principal.add_plugin_time(result.elapsed);
         }
@@ -140,6 +144,10 @@ impl Authorizer for AclPlugin {
         Coverage::Mixed
     }
 
+    fn plugin_name(&self) -> Option<&str> {
+        Some(&self.core.context.name)
+    }
+
     fn epoch(&self) -> u64 {
         self.core.context.epoch.load(Ordering::Relaxed)
     }
@@ -165,7 +173,8 @@ fn oversized(question: &acl::Question<'_>, memory_bytes: usize) -> Option<Fault>
     let count = question.user_properties.len();
     (count > MAX_USER_PROPERTIES || bytes > memory_bytes / 4).then(|| {
         let description =
-            format!("request too large for the plugin: {count} user properties with {bytes} bytes");
+            format!("request too large for the plugin: {count} user properties with {bytes} bytes, but at most \
+             {MAX_USER_PROPERTIES} and a quarter of limits.memory are allowed");
         Fault::new(FaultKind::Oversized, description)
     })
 }

@@ -94,8 +94,10 @@ impl AuthPlugin {
             Ok(CheckedOutcome::Next) => AuthenticatorOutcome::Next,
             Ok(CheckedOutcome::Continue { .. }) if steps >= MAX_STEPS => {
                 let description = format!("authentication exceeded {MAX_STEPS} steps");
-                self.core
-                    .record_fault(&Fault::invalid_answer(description.clone()), None);
+                self.core.record_fault(
+                    &Fault::invalid_answer(description.clone()),
+                    Some(&request.client_id),
+                );
                 AuthenticatorOutcome::Denied(Denial::Unavailable(description.into()))
             }
             Ok(CheckedOutcome::Continue { data, state }) => AuthenticatorOutcome::Continue {
@@ -125,14 +127,18 @@ impl AuthPlugin {
         let until = Instant::now() + self.core.limits.deadline;
         let permit = Arc::clone(&self.permits).acquire_owned();
         let Ok(Ok(permit)) = time::timeout_at(until.into(), permit).await else {
-            return Err(self.core.record_busy("all instances were busy"));
+            return Err(self
+                .core
+                .record_busy("all instances were busy (limits.instances)"));
         };
         let core = Arc::clone(&self.core);
         let call = spawn_blocking(move || {
             let answer = if Instant::now() < until {
-                let result = core.call(TimeLimit::Until(until), |store, guest| {
-                    ask_guest(store, guest, &request, reply.as_ref())
-                });
+                let result = core.call(
+                    Some(&request.client_id),
+                    TimeLimit::Until(until),
+                    |store, guest| ask_guest(store, guest, &request, reply.as_ref()),
+                );
                 result.answer
             } else {
                 Err(core.record_busy("no blocking thread was available"))
@@ -147,13 +153,17 @@ impl AuthPlugin {
             // returns.
             Err(_) => Err(PluginError::Fault(Fault::new(
                 FaultKind::Deadline,
-                "an import exceeded the deadline",
+                "an import took longer than limits.deadline",
             ))),
         }
     }
 }
 
 impl Authenticator for AuthPlugin {
+    fn plugin_name(&self) -> Option<&str> {
+        Some(&self.core.context.name)
+    }
+
     fn authenticate<'a>(
         &'a self,
         request: &'a ConnectRequest,

@@ -24,7 +24,7 @@ const MAX_CONSECUTIVE_FAULTS: u32 = 5;
 const MAX_RECENT_FAULTS: u32 = 32;
 
 const MIN_PAUSE: Duration = Duration::from_secs(1);
-const MAX_PAUSE: Duration = Duration::from_secs(60);
+pub(crate) const MAX_PAUSE: Duration = Duration::from_secs(60);
 
 /// State of a plugin's circuit breaker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,14 +109,15 @@ impl Breaker {
         }
     }
 
-    /// Records that a call to the plugin has failed. Returns whether this opened the breaker.
-    pub(crate) fn record_failure(&self, admission: Admission, now: Instant) -> bool {
+    /// Records that a call to the plugin has failed. Returns the length of the pause if this opened
+    /// the breaker.
+    pub(crate) fn record_failure(&self, admission: Admission, now: Instant) -> Option<Duration> {
         if admission == Admission::Ordinary {
             let history = self.push_history(1);
             if history.trailing_ones() < MAX_CONSECUTIVE_FAULTS
                 && history.count_ones() < MAX_RECENT_FAULTS
             {
-                return false;
+                return None;
             }
         }
         let mut pause = self.pause.lock();
@@ -124,7 +125,7 @@ impl Breaker {
             (None, _) => MIN_PAUSE,
             (Some(last), Admission::Probe) => (last.length * 2).min(MAX_PAUSE),
             // The failed call started before the breaker opened, so it doesn't extend the pause.
-            (Some(_), Admission::Ordinary) => return false,
+            (Some(_), Admission::Ordinary) => return None,
         };
         *pause = Some(Pause {
             until: now + length,
@@ -132,7 +133,7 @@ impl Breaker {
             is_probing: false,
         });
         self.is_open.store(true, Ordering::Release);
-        true
+        Some(length)
     }
 
     pub(crate) fn state(&self) -> BreakerState {
@@ -169,7 +170,7 @@ mod tests {
 
     fn fail(breaker: &Breaker, now: Instant) -> bool {
         let admission = breaker.admit(now).expect("closed");
-        breaker.record_failure(admission, now)
+        breaker.record_failure(admission, now).is_some()
     }
 
     fn succeed(breaker: &Breaker, now: Instant) {
@@ -230,7 +231,7 @@ mod tests {
             assert_eq!(breaker.admit(now), Some(Admission::Probe));
             assert_eq!(breaker.state(), BreakerState::HalfOpen);
             assert_eq!(breaker.admit(now), None);
-            assert!(breaker.record_failure(Admission::Probe, now));
+            assert!(breaker.record_failure(Admission::Probe, now).is_some());
             assert_eq!(breaker.state(), BreakerState::Open);
         }
     }
@@ -268,7 +269,10 @@ mod tests {
         for _ in 0..5 {
             fail(&breaker, now);
         }
-        assert!(!breaker.record_failure(late, now + Duration::from_millis(900)));
+        assert_eq!(
+            breaker.record_failure(late, now + Duration::from_millis(900)),
+            None
+        );
         assert_eq!(
             breaker.admit(now + Duration::from_secs(1)),
             Some(Admission::Probe)

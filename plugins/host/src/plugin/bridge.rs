@@ -154,14 +154,16 @@ impl BridgePlugin {
     ) -> Result<Vec<BridgeOutput>, String> {
         let answer_bytes = self.core.limits.answer_bytes;
         let until = Instant::now() + self.core.limits.deadline * deadlines_for(chunk);
-        let result = self.core.call(TimeLimit::Until(until), |store, guest| {
-            match call_guest(store, guest, direction, bridge, chunk, answer_bytes)? {
+        let result = self.core.call(
+            None,
+            TimeLimit::Until(until),
+            |store, guest| match call_guest(store, guest, direction, bridge, chunk, answer_bytes)? {
                 Ok(answer) => Ok(Ok(
                     convert_output(answer, chunk.len()).map_err(GuestError::InvalidAnswer)?
                 )),
                 Err(error) => Ok(Err(error)),
-            }
-        });
+            },
+        );
         let answer = result.answer.map_err(|unanswered| {
             if let PluginError::Fault(_) = unanswered {
                 let half = (chunk.len() / 2).max(1);

@@ -83,14 +83,16 @@ impl PublishFilter for FilterPlugin {
             content_type: message.properties.content_type(),
         };
         if let Some(fault) = oversized(&wit_message, self.core.limits.memory_bytes) {
-            self.core.record_fault(&fault, None);
+            self.core.record_fault(&fault, Some(principal.client_id()));
             return FilterOutcome::Unavailable;
         }
         let client = ClientView::new(principal);
         let time = TimeLimit::Deadlines(deadlines_for(message.payload));
-        let result = self.core.call(time, |store, guest| {
-            check_verdict(guest.call_on_publish(store, client.client(), wit_message)?)
-        });
+        let result = self
+            .core
+            .call(Some(principal.client_id()), time, |store, guest| {
+                check_verdict(guest.call_on_publish(store, client.client(), wit_message)?)
+            });
         principal.add_plugin_time(result.elapsed.min(MAX_CHARGED_TIME));
         // Doesn't report the error, because `PluginCore::call` has already recorded the fault, if
         // any.
@@ -128,7 +130,8 @@ fn oversized(message: &filter::Message<'_>, memory_bytes: usize) -> Option<Fault
     let count = message.user_properties.len();
     (count > MAX_USER_PROPERTIES || bytes > memory_bytes / 4).then(|| {
         let description =
-            format!("message too large for the plugin: {bytes} bytes with {count} user properties");
+            format!("message too large for the plugin: {bytes} bytes with {count} user properties, but at most \
+             a quarter of limits.memory and {MAX_USER_PROPERTIES} user properties are allowed");
         Fault::new(FaultKind::Oversized, description)
     })
 }

@@ -19,6 +19,7 @@ use crate::{
         ticker::Ticker,
     },
     plugin::breaker::{Admission, Breaker},
+    plugin::client_breakers::{ClientBreakers, ClientFault},
 };
 
 /// Loaded plugin, with everything that plugins of all classes have in common. `W` is its WIT world.
@@ -32,6 +33,7 @@ pub(crate) struct PluginCore<W: World> {
     config: String,
     pool: Pool<W>,
     breaker: Breaker,
+    client_breakers: ClientBreakers,
     faults: FaultCounts,
     fault_log: RateLimiter,
 }
@@ -82,7 +84,7 @@ pub struct PluginStatus {
 /// Reason why a plugin returned no valid answer.
 #[derive(Debug)]
 pub(crate) enum PluginError {
-    /// The plugin was not called, because its circuit breaker is open.
+    /// The plugin was not called, because its circuit breaker or that of the client is open.
     BreakerOpen,
     /// The call failed, or no instance was available for it.
     Fault(Fault),
@@ -170,20 +172,22 @@ impl<W: World> PluginCore<W> {
             factory,
             config,
             breaker: Breaker::default(),
+            client_breakers: ClientBreakers::default(),
             faults: FaultCounts::default(),
             fault_log: RateLimiter::new(),
         })
     }
 
     /// Calls the plugin. Uses an idle instance or creates a new one, and waits if all instances are
-    /// busy and no more are allowed.
+    /// busy and no more are allowed. `client_id` is the client that caused the call, if any.
     pub(crate) fn call<T>(
         &self,
+        client_id: Option<&str>,
         time: TimeLimit,
         ask: impl FnOnce(&mut Store<InstanceState>, &W::Guest) -> Result<T, GuestError>,
     ) -> TimedAnswer<T> {
         let called_at = Instant::now();
-        let Some(admission) = self.breaker.admit(called_at) else {
+        let Some(admissions) = self.admit(client_id, called_at) else {
             return TimedAnswer {
                 answer: Err(PluginError::BreakerOpen),
                 elapsed: Duration::ZERO,
@@ -192,12 +196,68 @@ impl<W: World> PluginCore<W> {
         let (answer, elapsed) = self.call_instance(called_at, time, ask);
         let answer = answer.map_err(|fault| time.reclassify(fault));
         match &answer {
-            Ok(_) => self.breaker.record_success(admission),
-            Err(fault) => self.record_fault(fault, Some(admission)),
+            Ok(_) => {
+                self.breaker.record_success(admissions.shared);
+                if let Some((client_id, admission)) = admissions.client {
+                    self.client_breakers.record_success(client_id, admission);
+                }
+            }
+            Err(fault) => {
+                self.record_fault(fault, client_id);
+                self.update_breakers(fault.kind, admissions);
+            }
         }
         TimedAnswer {
             answer: answer.map_err(PluginError::Fault),
             elapsed,
+        }
+    }
+
+    /// Asks the client's circuit breaker first, so that a paused client doesn't use up the probe of
+    /// the shared breaker.
+    fn admit<'c>(&self, client_id: Option<&'c str>, now: Instant) -> Option<Admissions<'c>> {
+        let client = match client_id {
+            Some(id) => Some((id, self.client_breakers.admit(id, now)?)),
+            None => None,
+        };
+        let shared = self.breaker.admit(now)?;
+        Some(Admissions { shared, client })
+    }
+
+    /// Counts a failed call for the circuit breakers, and logs if one of them opens.
+    fn update_breakers(&self, kind: FaultKind, admissions: Admissions<'_>) {
+        if matches!(kind, FaultKind::Busy | FaultKind::Oversized) {
+            return;
+        }
+        let (plugin, now) = (&*self.context.name, Instant::now());
+        // No client can cause the failure to create an instance.
+        let client = admissions.client.filter(|_| kind != FaultKind::Configure);
+        if let Some((client_id, admission)) = client {
+            let fault = self
+                .client_breakers
+                .record_failure(client_id, admission, now);
+            if let ClientFault::Paused(pause) = fault
+                && self.fault_log.try_acquire(now)
+            {
+                warn!(
+                    plugin,
+                    client_id = logged_id(client_id),
+                    "plugin keeps failing for a client, pausing calls for this client for {} s: \
+                     meanwhile, its requests to the plugin fail",
+                    pause.as_secs()
+                );
+            }
+            if fault != ClientFault::First && admissions.shared == Admission::Ordinary {
+                return;
+            }
+        }
+        if let Some(pause) = self.breaker.record_failure(admissions.shared, now) {
+            warn!(
+                plugin,
+                "plugin keeps failing, pausing calls for {} s: meanwhile, each request to the \
+                 plugin fails",
+                pause.as_secs()
+            );
         }
     }
 
@@ -213,7 +273,10 @@ impl<W: World> PluginCore<W> {
             time.end(called_at, self.limits.deadline)
         };
         let Some(mut checkout) = self.pool.acquire(wait_deadline) else {
-            let description = format!("all {} instances were busy", self.limits.instances);
+            let description = format!(
+                "all {} instances were busy (limits.instances)",
+                self.limits.instances
+            );
             return (
                 Err(Fault::new(FaultKind::Busy, description)),
                 Duration::ZERO,
@@ -243,7 +306,7 @@ impl<W: World> PluginCore<W> {
         let ended = Instant::now();
         let mut effects = std::mem::take(&mut instance.store.data_mut().effects);
         let answer = answer.map_err(|error| match error {
-            GuestError::Wasmtime(error) => instance.fault(&error),
+            GuestError::Wasmtime(error) => instance.fault(&error).naming_limit(&self.limits),
             GuestError::InvalidAnswer(description) => Fault::invalid_answer(description),
         });
         if answer.is_err() || instance.has_grown() {
@@ -291,30 +354,24 @@ impl<W: World> PluginCore<W> {
         DryRun {
             elapsed: call_start.elapsed(),
             answer: answer.map_err(|error| match error {
-                GuestError::Wasmtime(error) => instance.fault(&error),
+                GuestError::Wasmtime(error) => instance.fault(&error).naming_limit(&self.limits),
                 GuestError::InvalidAnswer(description) => Fault::invalid_answer(description),
             }),
             memory_bytes: instance.store.data().memory.used_bytes,
         }
     }
 
-    /// Counts and logs a fault. `admission` is the permission that the circuit breaker gave to the
-    /// failed call, or `None` if the fault must not affect the circuit breaker.
-    pub(crate) fn record_fault(&self, fault: &Fault, admission: Option<Admission>) {
+    /// Counts and logs a fault, without affecting the circuit breakers. `client_id` is the client
+    /// that caused the call, if any.
+    pub(crate) fn record_fault(&self, fault: &Fault, client_id: Option<&str>) {
         self.faults.add(fault.kind);
-        let now = Instant::now();
-        let plugin = &*self.context.name;
-        let opened = match (fault.kind, admission) {
-            (FaultKind::Busy | FaultKind::Oversized, _) | (_, None) => false,
-            (_, Some(admission)) => self.breaker.record_failure(admission, now),
-        };
-        if self.fault_log.try_acquire(now) {
-            warn!(plugin, kind = %fault.kind, error = fault.message, "plugin call failed");
-        }
-        if opened {
+        if self.fault_log.try_acquire(Instant::now()) {
             warn!(
-                plugin,
-                "plugin keeps failing, pausing calls for 1 to 60 seconds: meanwhile, each request to the plugin fails"
+                plugin = &*self.context.name,
+                client_id = client_id.map(logged_id),
+                kind = %fault.kind,
+                error = fault.message,
+                "plugin call failed"
             );
         }
     }
@@ -349,6 +406,19 @@ impl<W: World> PluginCore<W> {
             metrics: self.context.metrics.snapshot(),
         }
     }
+}
+
+/// Permissions of the circuit breakers for one call.
+struct Admissions<'c> {
+    shared: Admission,
+    /// Client that caused the call, and the permission of its breaker.
+    client: Option<(&'c str, Admission)>,
+}
+
+/// Shortens a client ID for the log.
+fn logged_id(client_id: &str) -> &str {
+    const MAX_BYTES: usize = 256;
+    &client_id[..client_id.floor_char_boundary(MAX_BYTES)]
 }
 
 /// Result of calling a plugin for a test case.

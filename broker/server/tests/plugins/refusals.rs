@@ -1,0 +1,66 @@
+//! Log messages about refusals name the responsible plugin.
+
+use dunlin_codec::{Connect, ReasonCode, Version};
+
+use crate::daemon::{Daemon, LISTENER};
+use crate::{KEY, acl, outcome, plugin, subscribed, token};
+
+#[test]
+fn denied_requests_name_the_acl_plugin() {
+    for (otherwise, cause) in [
+        ("deny", "plugin acl-pattern denies it"),
+        ("next", "no decision by plugin acl-pattern"),
+    ] {
+        let config = format!("config = {{ rules = [], otherwise = \"{otherwise}\" }}");
+        let mut daemon = Daemon::start(&acl(&config));
+        let mut client = daemon.client("c");
+        assert_eq!(outcome(&mut client, "t"), ReasonCode::NotAuthorized);
+        let line = daemon.expect_log("publish denied");
+        assert!(line.contains(cause), "{line}");
+        for filter in ["t", "a/#"] {
+            assert_eq!(subscribed(&mut client, filter), ReasonCode::NotAuthorized);
+            let line = daemon.expect_log("subscribe denied");
+            assert!(line.contains(cause), "{line}");
+        }
+    }
+}
+
+#[test]
+fn refused_logins_name_the_plugin_and_the_user() {
+    let settings = format!(
+        "grants = {{ crypto = true }}\nkey_sets = [{{ name = \"main\", secret = \"{KEY}\" }}]\n\
+         config = {{ key_set = \"main\", rules = {{ templates = [{{ filter = \"own/#\", permission = \"write\" }}] }} }}"
+    );
+    let mut daemon = Daemon::start(&format!("{LISTENER}{}", plugin("auth-jwt", &settings)));
+    let login = |daemon: &Daemon, user: &str, password: Option<&str>| {
+        daemon.ask(&Connect {
+            version: Version::Mqtt5,
+            client_id: "c",
+            clean_start: true,
+            username: Some(user),
+            password: password.map(str::as_bytes),
+            ..Connect::default()
+        })
+    };
+    let expired = token(r#"{"sub":"pump","exp":1}"#);
+    // Long user names, and those without a password, may be tokens.
+    for (user, password, is_logged) in [
+        ("ada", Some(&*expired), true),
+        (&*expired, Some("x"), false),
+        ("short-secret", None, false),
+    ] {
+        assert_ne!(login(&daemon, user, password).1, ReasonCode::Success);
+        let line = daemon.expect_log("client refused");
+        assert!(line.contains("by plugin auth-jwt"), "{line}");
+        assert_eq!(line.contains(user), is_logged, "{line}");
+    }
+
+    let valid = token(r#"{"sub":"pump","exp":4102444800}"#);
+    let (mut client, _) = login(&daemon, "pump", Some(&valid));
+    assert_eq!(outcome(&mut client, "other"), ReasonCode::NotAuthorized);
+    let line = daemon.expect_log("publish denied");
+    assert!(
+        line.contains("granted at login by plugin auth-jwt"),
+        "{line}"
+    );
+}

@@ -1,0 +1,163 @@
+//! Circuit breakers for single clients, so that a client whose requests make a plugin fail doesn't
+//! pause the plugin for all others.
+//!
+//! A client gets its own breaker with its first fault. Only that fault also counts for the shared
+//! breaker, which therefore opens when the plugin fails for several clients.
+
+use std::{
+    collections::HashMap,
+    hash::{BuildHasher, RandomState},
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    time::{Duration, Instant},
+};
+
+use parking_lot::Mutex;
+
+use crate::plugin::breaker::{Admission, Breaker, MAX_PAUSE};
+
+/// Maximum number of clients with their own breaker. Faults of further clients count for the shared
+/// breaker.
+const MAX_CLIENTS: usize = 1_024;
+
+/// Time after its last fault at which a client's breaker is removed.
+const EXPIRY: Duration = MAX_PAUSE.saturating_mul(2);
+
+#[derive(Default)]
+pub(crate) struct ClientBreakers {
+    /// Whether `clients` has entries. Keeps calls lock-free while the plugin works.
+    is_in_use: AtomicBool,
+    hasher: RandomState,
+    clients: Mutex<Clients>,
+}
+
+#[derive(Default)]
+struct Clients {
+    /// The key is the hash of the client ID, which may have 64 KiB.
+    by_id: HashMap<u64, ClientBreaker>,
+    /// Earliest time at which a breaker can expire.
+    next_expiry: Option<Instant>,
+}
+
+struct ClientBreaker {
+    breaker: Breaker,
+    expires_at: Instant,
+}
+
+/// Effect of a fault on the breaker of a client.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum ClientFault {
+    /// The client had no breaker, so the fault also counts for the shared breaker.
+    First,
+    /// The plugin has recently failed for this client.
+    Repeated,
+    /// The client's breaker has opened for this time.
+    Paused(Duration),
+}
+
+impl ClientBreakers {
+    /// Admits a call for a client, or returns `None` if the call must fail immediately.
+    pub(crate) fn admit(&self, client_id: &str, now: Instant) -> Option<Admission> {
+        if !self.is_in_use.load(Relaxed) {
+            return Some(Admission::Ordinary);
+        }
+        let key = self.hasher.hash_one(client_id);
+        let mut clients = self.clients.lock();
+        if clients.next_expiry.is_some_and(|at| at <= now) {
+            clients.by_id.retain(|_, client| now < client.expires_at);
+            clients.next_expiry = clients.by_id.values().map(|it| it.expires_at).min();
+            self.is_in_use.store(!clients.by_id.is_empty(), Relaxed);
+        }
+        match clients.by_id.get(&key) {
+            Some(client) => client.breaker.admit(now),
+            None => Some(Admission::Ordinary),
+        }
+    }
+
+    pub(crate) fn record_success(&self, client_id: &str, admission: Admission) {
+        if self.is_in_use.load(Relaxed) {
+            let key = self.hasher.hash_one(client_id);
+            if let Some(client) = self.clients.lock().by_id.get(&key) {
+                client.breaker.record_success(admission);
+            }
+        }
+    }
+
+    pub(crate) fn record_failure(
+        &self,
+        client_id: &str,
+        admission: Admission,
+        now: Instant,
+    ) -> ClientFault {
+        let key = self.hasher.hash_one(client_id);
+        let expires_at = now + EXPIRY;
+        let mut clients = self.clients.lock();
+        if let Some(client) = clients.by_id.get_mut(&key) {
+            client.expires_at = expires_at;
+            let pause = client.breaker.record_failure(admission, now);
+            return pause.map_or(ClientFault::Repeated, ClientFault::Paused);
+        }
+        if clients.by_id.len() < MAX_CLIENTS {
+            let breaker = Breaker::default();
+            breaker.record_failure(Admission::Ordinary, now);
+            clients.by_id.insert(
+                key,
+                ClientBreaker {
+                    breaker,
+                    expires_at,
+                },
+            );
+            clients.next_expiry.get_or_insert(expires_at);
+            self.is_in_use.store(true, Relaxed);
+        }
+        ClientFault::First
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn fail(breakers: &ClientBreakers, client_id: &str, now: Instant) -> ClientFault {
+        let admission = breakers.admit(client_id, now).expect("not paused");
+        breakers.record_failure(client_id, admission, now)
+    }
+
+    #[test]
+    fn only_the_failing_client_is_paused() {
+        let (breakers, now) = (ClientBreakers::default(), Instant::now());
+        assert_eq!(fail(&breakers, "bad", now), ClientFault::First);
+        for _ in 0..3 {
+            assert_eq!(fail(&breakers, "bad", now), ClientFault::Repeated);
+        }
+        assert_eq!(fail(&breakers, "bad", now), ClientFault::Paused(SECOND));
+        assert_eq!(breakers.admit("bad", now), None);
+        assert_eq!(breakers.admit("good", now), Some(Admission::Ordinary));
+        assert_eq!(
+            fail(&breakers, "bad", now + SECOND),
+            ClientFault::Paused(2 * SECOND)
+        );
+
+        // After a success, the client is served again, but its faults still don't affect others.
+        let later = now + 3 * SECOND;
+        breakers.record_success("bad", breakers.admit("bad", later).expect("a probe"));
+        assert_eq!(fail(&breakers, "bad", later), ClientFault::Repeated);
+    }
+
+    #[test]
+    fn breakers_are_bounded_and_expire() {
+        let (breakers, now) = (ClientBreakers::default(), Instant::now());
+        for number in 0..MAX_CLIENTS {
+            fail(&breakers, &number.to_string(), now);
+        }
+        for _ in 0..10 {
+            assert_eq!(fail(&breakers, "one more", now), ClientFault::First);
+        }
+        assert_eq!(fail(&breakers, "0", now + SECOND), ClientFault::Repeated);
+        assert!(breakers.admit("other", now + EXPIRY).is_some());
+        assert_eq!(breakers.clients.lock().by_id.len(), 1);
+        assert!(breakers.admit("other", now + EXPIRY + SECOND).is_some());
+        assert!(!breakers.is_in_use.load(Relaxed));
+    }
+}
