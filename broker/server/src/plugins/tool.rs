@@ -92,12 +92,19 @@ pub fn test(
     for case in &cases {
         let replayed = replay(&plugin, case).map_err(|error| format!("{}: {error}", case.name))?;
         let verdict = if replayed.passed { "ok    " } else { "FAILED" };
+        let result = if replayed.passed {
+            format!("  {}", replayed.actual)
+        } else {
+            format!(
+                "\n       expected {}\n       got      {}",
+                case.expect, replayed.actual
+            )
+        };
         println!(
-            "{verdict} {:>8.1} us {:>6} KiB  {}  {}",
+            "{verdict} {:>8.1} us {:>6} KiB  {}{result}",
             replayed.elapsed.as_secs_f64() * 1e6,
             replayed.peak_memory_bytes.div_ceil(1024),
             case.name,
-            replayed.actual,
         );
         failed += usize::from(!replayed.passed);
     }
@@ -106,7 +113,10 @@ pub fn test(
             println!("{} cases, all as expected", cases.len());
             Ok(())
         }
-        failed => Err(format!("{failed} of {} cases failed", cases.len())),
+        failed => Err(at(format!(
+            "{failed} of {} cases failed; fix the plugin, or update the cases if they describe an earlier version of it",
+            cases.len()
+        ))),
     }
 }
 

@@ -102,17 +102,39 @@ fn the_tutorial_creates_a_working_plugin() {
             echo 'a client was disconnected'; exit 1
         fi
         kill %2
+
+        sed -i '/^dunlin_sdk::auth!/d' src/lib.rs
+        if dunlin plugin build; then echo 'a crate without exports was built'; exit 1; fi
+        dunlin plugin check my_auth.wasm
         "#
     );
     let text = succeeds(&script, directory.path());
-    for said in ["test result: ok", "all as expected", "published", "refused"] {
+    for said in [
+        "test result: ok",
+        "all as expected",
+        "published",
+        "refused",
+        "exports no plugin",
+    ] {
         assert!(text.contains(said), "{said} in {text}");
     }
 }
 
-/// Builds the example ACL plugins in C and JavaScript, and runs test cases against them with `dunlin plugin test`.
 #[test]
 fn plugins_in_c_and_javascript() {
+    for language in ["c", "javascript"] {
+        test_example(language, "dunlin plugin check $plugin");
+    }
+}
+
+/// Doesn't run `dunlin plugin check`, because each command compiles the Python interpreter, which is slow.
+#[test]
+fn a_plugin_in_python() {
+    test_example("python", "");
+}
+
+/// Builds an example ACL plugin, runs `commands`, and runs test cases against the plugin with its default limits.
+fn test_example(language: &str, commands: &str) {
     let directory = tempfile::tempdir().expect("a directory");
     let case = |topic: &str, effect: &str| {
         format!(
@@ -128,16 +150,14 @@ fn plugins_in_c_and_javascript() {
         r#"{"prefix": "secret/"}"#,
     )
     .expect("a file");
-    for language in ["c", "javascript"] {
-        let examples = root().join("sdk/examples").join(language).join("build");
-        let place = root().join("target/clients").join(language);
-        let script = format!(
-            "{} {place}\ndunlin plugin check {place}/acl.wasm\n\
-             dunlin plugin test {place}/acl.wasm cases.jsonl --config config.json",
-            examples.display(),
-            place = place.display(),
-        );
-        let text = succeeds(&script, directory.path());
-        assert!(text.contains("all as expected"), "{text}");
-    }
+    let build = root().join("sdk/examples").join(language).join("build");
+    let place = root().join("target/clients").join(language);
+    let script = format!(
+        "{} {place}\nplugin={place}/acl.wasm\n{commands}\n\
+         dunlin plugin test $plugin cases.jsonl --config config.json",
+        build.display(),
+        place = place.display(),
+    );
+    let text = succeeds(&script, directory.path());
+    assert!(text.contains("all as expected"), "{text}");
 }

@@ -62,6 +62,8 @@ fn cases_with_other_results_are_reported() {
     let arguments = [&arguments[..], &["--config", "config"]].concat();
     let (good, text) = dunlin(&arguments, directory.path());
     assert!(!good && text.contains("1 of 1 cases failed"), "{text}");
+    assert!(text.contains(r#"expected [{"effect":"allow"}]"#), "{text}");
+    assert!(text.contains(r#"got      [{"effect":""#), "{text}");
 }
 
 #[test]
@@ -81,6 +83,13 @@ fn new_creates_a_plugin_that_uses_the_local_sdk() {
     let (good, text) = dunlin(&["plugin", "new", "acl", "my-acl"], directory.path());
     assert!(good && text.contains("cargo test"), "{text}");
     assert!(directory.path().join("my-acl/sdk/src/lib.rs").is_file());
+    let ignored = std::fs::read_to_string(directory.path().join("my-acl/.gitignore"));
+    assert!(
+        ignored
+            .expect("a file")
+            .lines()
+            .any(|line| line == "/target")
+    );
     let (good, text) = dunlin(&["plugin", "new", "acl", "My_Acl"], directory.path());
     assert!(!good && text.contains("lowercase letters"), "{text}");
 }

@@ -29,7 +29,7 @@ struct Toolchain {
 /// same directory.
 ///
 /// # Errors
-/// A tool is missing, or the crate cannot be compiled.
+/// A tool is missing, the crate cannot be compiled, or it exports no plugin.
 pub fn build(directory: &Path) -> Result<PathBuf, String> {
     if !directory.join("Cargo.toml").is_file() {
         return Err(format!(
@@ -40,10 +40,28 @@ pub fn build(directory: &Path) -> Result<PathBuf, String> {
     }
     let toolchain = Toolchain::find(directory)?;
     let built = toolchain.run_cargo(directory)?;
+    let component = fs::read(&built);
+    check_exports(
+        &component.map_err(|error| format!("cannot read {}: {error}", built.display()))?,
+    )?;
     let place = directory.join(built.file_name().unwrap_or("plugin.wasm".as_ref()));
     let copied = fs::copy(&built, &place);
     copied.map_err(|error| format!("cannot write {}: {error}", place.display()))?;
     Ok(place)
+}
+
+/// Checks that a component contains the name of the interface that all plugins export. Unlike
+/// `dunlin plugin check`, this needs no WebAssembly host.
+fn check_exports(component: &[u8]) -> Result<(), String> {
+    const INTERFACE: &[u8] = b"dunlin:plugin/plugin@";
+    if component.windows(INTERFACE.len()).any(|it| it == INTERFACE) {
+        return Ok(());
+    }
+    Err(
+        "the crate exports no plugin; add the macro for its kind to src/lib.rs: \
+         dunlin_sdk::acl!(MyPlugin), or auth!, filter! or bridge!"
+            .into(),
+    )
 }
 
 impl Toolchain {

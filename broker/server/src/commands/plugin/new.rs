@@ -30,6 +30,9 @@ hmac = { version = "0.13", default-features = false }
 sha2 = { version = "0.11", default-features = false }
 "#;
 
+/// Files that don't belong into a repository: build results, and the private key from the tutorial.
+const GITIGNORE: &str = "/target\n/*.wasm\n/key.pem\n";
+
 /// Creates a crate with a plugin of the given kind.
 ///
 /// # Errors
@@ -53,6 +56,7 @@ pub fn create(kind: PluginKind, directory: &Path) -> Result<(), String> {
     let files = TEMPLATES.get_dir(template);
     let files = files.ok_or_else(|| format!("template {template} not found"))?;
     write(files, template, directory, name).map_err(cannot)?;
+    fs::write(directory.join(".gitignore"), GITIGNORE).map_err(cannot)?;
     let sdk = directory.join("sdk");
     write(&SDK, "", &sdk.join("src"), name).map_err(cannot)?;
     fs::write(sdk.join("Cargo.toml"), SDK_MANIFEST).map_err(cannot)
