@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use dunlin_codec::{AckKind, PacketId, Qos, ReasonCode, Version, encode_ack};
 
 use crate::send_context::{PacketFit, SendContext, write_publish};
-use crate::{Delivery, Failure};
+use crate::{Delivery, Failure, Message};
 use inflight::{Inflight, InflightMessages};
 
 /// Sending half of QoS 1 and 2: packet IDs, flow control and retransmission.
@@ -317,6 +317,46 @@ impl Outbound {
             .into_iter()
             .filter_map(|entry| entry.delivery)
             .collect()
+    }
+
+    /// Changes the maximum number of unacknowledged messages. Messages that were already sent stay in flight.
+    pub(crate) fn set_window(&mut self, window: u16) {
+        self.window = window;
+    }
+
+    /// Returns the packet ID of the oldest inflight message, if no message was sent on this connection and the peer has
+    /// not confirmed this one.
+    pub(crate) fn next_retransmission(&self) -> Option<PacketId> {
+        let oldest = self.inflight.messages.front()?;
+        (self.sent == 0 && oldest.delivery.is_some()).then(|| oldest.packet_id())
+    }
+
+    /// Replaces a message that waits for its retransmission. It keeps its packet ID and its position.
+    pub(crate) fn replace_waiting(&mut self, packet_id: PacketId, message: Message) {
+        debug_assert!(
+            message.qos() != Qos::AtMostOnce,
+            "a message with a packet ID must have QoS 1 or 2"
+        );
+        let waiting = self.find_waiting(packet_id);
+        if let Some(delivery) = waiting.and_then(|at| self.inflight.messages[at].delivery.as_mut())
+        {
+            self.bytes -= memory_bytes(delivery);
+            (delivery.qos, delivery.retain) = (message.qos(), message.retain());
+            delivery.message = message;
+            self.bytes += memory_bytes(delivery);
+        }
+    }
+
+    /// Removes a message that waits for its retransmission, and frees its packet ID.
+    pub(crate) fn remove_waiting(&mut self, packet_id: PacketId) {
+        if let Some(at) = self.find_waiting(packet_id) {
+            self.finish(at);
+        }
+    }
+
+    fn find_waiting(&self, packet_id: PacketId) -> Option<usize> {
+        let at = self.inflight.find(packet_id)?;
+        (at >= usize::from(self.sent)).then_some(at)
     }
 
     /// Returns the messages that the peer has not confirmed, in the order in which they were sent.

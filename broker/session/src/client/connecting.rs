@@ -26,6 +26,7 @@ pub struct Connecting {
     keep_alive: u16,
     session_expiry: u32,
     maximum_inflight: u16,
+    is_paused: bool,
     receive_maximum: u16,
     topic_alias_maximum: u16,
     authentication_method: Option<Box<str>>,
@@ -109,6 +110,7 @@ impl Connecting {
             keep_alive: options.keep_alive,
             session_expiry: connect.session_expiry_interval(),
             maximum_inflight: options.maximum_inflight.min(Options::MAXIMUM_INFLIGHT),
+            is_paused: false,
             receive_maximum: options.receive_maximum.get(),
             topic_alias_maximum: options.topic_alias_maximum,
             authentication_method: connect.properties.authentication_method().map(Into::into),
@@ -116,6 +118,12 @@ impl Connecting {
             state,
             discarded_state,
         }
+    }
+
+    /// Makes the client send and retransmit no QoS 1 and 2 messages until [`Client::unpause`] is called. PUBREL packets
+    /// are still sent. This lets the caller change, remove or retransmit single messages of an earlier connection.
+    pub fn pause(&mut self) {
+        self.is_paused = true;
     }
 
     /// Processes a packet from the server. Appends retransmitted messages to `out`.
@@ -210,10 +218,12 @@ impl Connecting {
         let keep_alive = properties.server_keep_alive().unwrap_or(self.keep_alive);
         let mut outbound = state.outbound;
         let window = receive_maximum.min(self.maximum_inflight);
-        outbound.start_connection(window, MAXIMUM_INFLIGHT_BYTES);
+        let open_window = if self.is_paused { 0 } else { window };
+        outbound.start_connection(open_window, MAXIMUM_INFLIGHT_BYTES);
         Client {
             version: self.version,
             outbound,
+            paused_window: self.is_paused.then_some(window),
             inbound: Inbound::resume(state.received),
             incoming_aliases: None,
             outgoing_aliases: OutgoingAliases::new(properties.topic_alias_maximum().unwrap_or(0)),

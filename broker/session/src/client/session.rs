@@ -26,6 +26,8 @@ use crate::{
 pub struct Client {
     pub(super) version: Version,
     pub(super) outbound: Outbound,
+    /// Maximum number of unacknowledged messages to use after the pause, if sending is paused.
+    pub(super) paused_window: Option<u16>,
     pub(super) inbound: Inbound,
     pub(super) incoming_aliases: Option<Box<IncomingAliases>>,
     pub(super) outgoing_aliases: Option<Box<OutgoingAliases>>,
@@ -122,6 +124,54 @@ impl Client {
     /// Returns the number of published QoS 1 and 2 messages that the server hasn't fully acknowledged yet.
     pub fn unacknowledged(&self) -> usize {
         self.outbound.inflight_len()
+    }
+
+    /// Returns a packet ID for a QoS 1 message that the caller encodes itself and never retransmits. The client ignores
+    /// its PUBACK.
+    pub fn reserve_packet_id(&mut self) -> PacketId {
+        self.free_packet_id();
+        self.outbound.reserve_packet_id()
+    }
+
+    /// Whether the server has sent neither PUBACK nor PUBREC for the message with this packet ID.
+    pub fn is_unanswered(&self, packet_id: PacketId) -> bool {
+        self.outbound.inflight_delivery(packet_id).is_some()
+    }
+
+    /// Whether QoS 1 and 2 messages are held back, as requested with [`Connecting::pause`](super::Connecting::pause).
+    pub fn is_paused(&self) -> bool {
+        self.paused_window.is_some()
+    }
+
+    /// Ends the pause, and retransmits the unacknowledged messages of earlier connections.
+    pub fn unpause(&mut self, now: Now, out: &mut Vec<u8>) {
+        if let Some(window) = self.paused_window.take() {
+            self.resend_within(window, now, out);
+        }
+    }
+
+    /// Returns the packet ID of the message that [`Client::retransmit_next`] sends. Returns `None` if no message waits,
+    /// or while an earlier one is not fully acknowledged.
+    pub fn next_retransmission(&self) -> Option<PacketId> {
+        self.outbound.next_retransmission()
+    }
+
+    /// Retransmits a single message during a pause.
+    pub fn retransmit_next(&mut self, now: Now, out: &mut Vec<u8>) {
+        if self.is_paused() {
+            self.resend_within(1, now, out);
+            self.outbound.set_window(0);
+        }
+    }
+
+    /// Replaces a message that waits for its retransmission by one with QoS 1 or 2, which keeps the packet ID.
+    pub fn replace_waiting(&mut self, packet_id: PacketId, message: Message) {
+        self.outbound.replace_waiting(packet_id, message);
+    }
+
+    /// Removes a message that waits for its retransmission. The server must not have accepted it.
+    pub fn remove_waiting(&mut self, packet_id: PacketId) {
+        self.outbound.remove_waiting(packet_id);
     }
 
     /// Acknowledges a received message as soon as all messages with the same QoS that arrived earlier are acknowledged.
@@ -317,6 +367,13 @@ impl Client {
             }
             self.outbound.reserve_packet_id();
         }
+    }
+
+    fn resend_within(&mut self, window: u16, now: Now, out: &mut Vec<u8>) {
+        let before = out.len();
+        self.outbound.set_window(window);
+        self.resend(now.wall, out);
+        self.note_sent(now, before, out);
     }
 
     fn resend(&mut self, wall: WallTime, out: &mut Vec<u8>) {
