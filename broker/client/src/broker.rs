@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use dunlin_codec::{PropertiesBuf, Property, Version};
 use dunlin_net::client::{self, ReadWrite, TlsFailure, TlsSettings};
@@ -96,11 +97,12 @@ impl Broker {
         }
     }
 
-    /// Connects to the broker, including the TLS and WebSocket handshakes.
+    /// Connects to the broker, including the TLS and WebSocket handshakes. The IP addresses of the broker share
+    /// `time_limit`.
     ///
     /// # Errors
     /// Returns a message for the user.
-    pub async fn connect(&self) -> Result<Box<dyn ReadWrite>, String> {
+    pub async fn connect(&self, time_limit: Duration) -> Result<Box<dyn ReadWrite>, String> {
         let (host, port, from, tls, websocket) = match &self.transport {
             Transport::Unix(path) => {
                 let stream = UnixStream::connect(path).await;
@@ -115,7 +117,7 @@ impl Broker {
                 websocket,
             } => (host, *port, *from, tls, websocket),
         };
-        let stream = client::connect_tcp(host, port, from).await;
+        let stream = client::connect_tcp(host, port, from, time_limit).await;
         let stream = stream.map_err(|error| self.unreachable(&error))?;
         let stream: Box<dyn ReadWrite> = match tls {
             Some(config) => {

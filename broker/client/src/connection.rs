@@ -83,7 +83,7 @@ impl Connection {
     ) -> Result<Connection, Failure> {
         let address = broker.display_address();
         broker.options.version = broker.versions[0];
-        let connected_stream = timeout(CONNECT_TIMEOUT, broker.connect()).await;
+        let connected_stream = timeout(CONNECT_TIMEOUT, broker.connect(CONNECT_TIMEOUT)).await;
         let connected_stream =
             connected_stream.unwrap_or_else(|_| Err(format!("connecting to {address} timed out")));
         let stream = connected_stream.map_err(Failure::transient)?;

@@ -11,10 +11,12 @@ mod trust;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::net::{TcpSocket, TcpStream, lookup_host};
+use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
 
 pub use buffered_stream::BufferedStream;
@@ -26,7 +28,8 @@ pub use trust::{load_ca_certificates, tls_config};
 use crate::websocket::{WebSocket, request_upgrade};
 
 /// Connects to the first address of `host` that accepts the connection. Binds to the local address `local_address` if
-/// it is set.
+/// it is set. Each address gets an equal share of the time that remains of `time_limit`, so that an address that drops
+/// all packets leaves time for the others.
 ///
 /// # Errors
 /// The connection failed. The error is a message for the operator.
@@ -34,15 +37,33 @@ pub async fn connect_tcp(
     host: &str,
     port: u16,
     local_address: Option<IpAddr>,
+    time_limit: Duration,
 ) -> Result<TcpStream, String> {
+    let start = Instant::now();
     let found = lookup_host((host, port)).await;
     let found = found.map_err(|error| format!("cannot resolve {host}: {error}"))?;
+    let addresses: Vec<_> = found.collect();
+    let remaining = time_limit.saturating_sub(start.elapsed());
+    let connect = |address| connect_tcp_to(address, local_address);
+    connect_to_first(host, &addresses, remaining, connect).await
+}
+
+async fn connect_to_first<T, F: Future<Output = std::io::Result<T>>>(
+    host: &str,
+    addresses: &[SocketAddr],
+    time_limit: Duration,
+    connect: impl Fn(SocketAddr) -> F,
+) -> Result<T, String> {
+    let start = Instant::now();
     let mut failure = format!("{host} has no usable address");
-    for address in found {
-        match connect_tcp_to(address, local_address).await {
-            Ok(stream) => return Ok(stream),
-            Err(error) => failure = format!("cannot connect to {address}: {error}"),
-        }
+    for (tried, address) in addresses.iter().enumerate() {
+        let untried = u32::try_from(addresses.len() - tried).unwrap_or(u32::MAX);
+        let share = time_limit.saturating_sub(start.elapsed()) / untried;
+        failure = match timeout(share, connect(*address)).await {
+            Ok(Ok(stream)) => return Ok(stream),
+            Ok(Err(error)) => format!("cannot connect to {address}: {error}"),
+            Err(_) => format!("cannot connect to {address}: connection timed out"),
+        };
     }
     Err(failure)
 }
@@ -92,4 +113,26 @@ pub async fn connect_websocket(
 ) -> Result<Box<dyn ReadWrite>, String> {
     let received = request_upgrade(&mut stream, authority, path).await?;
     Ok(Box::new(WebSocket::client(stream, received)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_address_without_response_leaves_time_for_the_next() {
+        let addresses = [1, 2].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+        let connect = async |address: SocketAddr| {
+            if address.port() == 1 {
+                std::future::pending::<()>().await;
+            }
+            Ok(address.port())
+        };
+        let limit = Duration::from_millis(100);
+        let both = connect_to_first("far", &addresses, limit, connect).await;
+        assert_eq!(both, Ok(2));
+        let first = connect_to_first("far", &addresses[..1], limit, connect).await;
+        let error = "cannot connect to 127.0.0.1:1: connection timed out";
+        assert_eq!(first, Err(error.into()));
+    }
 }

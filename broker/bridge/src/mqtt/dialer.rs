@@ -16,7 +16,7 @@ pub(crate) struct Dialer {
     addresses: Vec<Address>,
     bind: Option<IpAddr>,
     tls: Option<Arc<ClientConfig>>,
-    /// Timeout of [`Dialer::probe`].
+    /// Timeout of a connection attempt, which the IP addresses of a host share.
     timeout: Duration,
 }
 
@@ -81,7 +81,7 @@ impl Dialer {
 
     async fn tcp(&self, index: usize) -> Result<TcpStream, String> {
         let Address { host, port } = &self.addresses[index];
-        client::connect_tcp(host, *port, self.bind).await
+        client::connect_tcp(host, *port, self.bind, self.timeout).await
     }
 }
 
