@@ -38,7 +38,8 @@ pub fn batch_system(
     settings.check()?;
     let topics = Topics::new(&settings.rules())?;
     let (id, settings) = (SystemId::new(kind, &settings.name), settings.clone());
-    Ok(RemoteSystem::new(id, map, |context| {
+    let dead_letter_topic = settings.dead_letter_topic.clone();
+    Ok(RemoteSystem::new(id, map, dead_letter_topic, |context| {
         BatchTask::new(context, settings, topics, protocol)
     }))
 }

@@ -9,7 +9,7 @@
 //!     │       │
 //!     │    batches      batches, retries and their log messages, for all protocols that send batches
 //!     ╰───┬───╯
-//!      session          session on the local broker, queue, acknowledgements, mapper plugins
+//!      session          session on the local broker, queue, acknowledgements, mapper plugins, dead letters
 //!         │
 //!      client           MQTT connections that are opened again after failures
 //!         │
@@ -43,13 +43,14 @@ pub use batches::settings::BatchSettings;
 pub use dunlin_codec::{PropertiesBuf, Qos, Version};
 pub use dunlin_net::client::TlsSettings;
 pub use mqtt::settings::{BridgeSettings, StartMode};
+pub use session::dead_letters::check_dead_letter_topic;
 #[doc(hidden)]
 pub use system::kind::tracing;
 pub use system::kind::{Kind, LogEvent, SystemId};
 pub use system::life_cycle::GaveUp;
 pub use system::local_broker::LocalBroker;
 pub use system::mapper::{IdentityMapper, Mapper, MapperError, TransitMessage};
-pub use system::status::{StatusSnapshot, SystemStatus, TrafficSnapshot};
+pub use system::status::{SkippedMessage, StatusSnapshot, SystemStatus, TrafficSnapshot};
 pub use system::{AnySettings, RemoteSystem, SystemSettings};
 pub use topics::{Direction, TopicRule};
 #[cfg(feature = "webhooks")]

@@ -14,15 +14,23 @@
 //! as long as both sessions are kept. QoS 1 messages may be duplicated. QoS 2 messages may be duplicated if this
 //! process ends during an exchange, or if a broker loses the session.
 //!
+//! Many brokers reject a message or an MQTT feature by closing the connection. `isolation.rs` finds such messages,
+//! `negotiation.rs` finds such parts of CONNECT, and `fallbacks.rs` records which features the bridge does without.
+//!
 //! Loops are prevented in three ways. MQTT 5 connections use the No Local option. MQTT 3 connections identify
 //! themselves as bridges, which Mosquitto supports. Over MQTT 5, messages also carry the names of the bridges that they
 //! have crossed. Don't configure two bridges in opposite directions for the same topics. Over MQTT 3 they cause an
 //! endless loop. Use one bridge for both directions instead.
 
 mod dialer;
+mod fallbacks;
+mod features;
+mod isolation;
+mod negotiation;
 mod outbound;
 mod pipe;
 mod remote;
+mod send_rules;
 pub(crate) mod settings;
 mod task;
 
@@ -56,8 +64,12 @@ impl SystemSettings for BridgeSettings {
         let topics = Topics::new(&self.topics)?;
         let dialer = Dialer::new(self)?;
         let settings = Arc::new(self.clone());
-        Ok(RemoteSystem::new(self.id(), map, |context| {
-            BridgeTask::new(context, settings, topics, dialer)
-        }))
+        let dead_letter_topic = self.dead_letter_topic.clone();
+        Ok(RemoteSystem::new(
+            self.id(),
+            map,
+            dead_letter_topic,
+            |context| BridgeTask::new(context, settings, topics, dialer),
+        ))
     }
 }

@@ -1,8 +1,11 @@
 //! Messages that a session on a broker keeps until their destination has accepted them.
 
 pub(crate) mod acknowledgements;
+pub(crate) mod dead_letters;
 pub(crate) mod intake;
 pub(crate) mod local;
+mod mapper_failures;
 pub(crate) mod policy;
 mod qos_0;
 pub(crate) mod retained;
+mod skip_log;

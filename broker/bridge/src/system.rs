@@ -72,6 +72,7 @@ impl RemoteSystem {
     pub(crate) fn new<T: Task + 'static>(
         id: SystemId,
         map: Arc<dyn Mapper>,
+        dead_letter_topic: Option<String>,
         start: impl FnOnce(Context) -> T + Send + 'static,
     ) -> Self {
         let status = Arc::<SystemStatus>::default();
@@ -85,6 +86,7 @@ impl RemoteSystem {
                     broker,
                     map,
                     clock,
+                    dead_letter_topic,
                 });
                 Box::pin(life_cycle::run(task, clock, stop))
             }),

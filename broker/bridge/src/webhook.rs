@@ -13,9 +13,9 @@
 //! | Response | Effect |
 //! |---|---|
 //! | 2xx | The batch is delivered. |
-//! | 401, 408, 425, 429, 5xx, timeout, connection error | The batch is sent again after a delay. |
+//! | 401, 408, 409, 425, 429, 5xx, timeout, connection error | The batch is sent again after a delay. |
 //! | 400, 413, 422, if the batch has several messages | The batch is sent again in two halves. |
-//! | Others, including redirects | The batch is dropped, counted and logged. |
+//! | Others, including redirects | The messages are skipped: counted, logged, and published as dead letters. |
 //!
 //! Messages are duplicated if the server accepts a batch but its response is lost. The duplicate has the same
 //! `Idempotency-Key`, unless this process has restarted in between.

@@ -18,7 +18,7 @@ pub trait BatchProtocol: Send + 'static {
     /// Encodes a batch of at least one message.
     ///
     /// # Errors
-    /// The messages cannot be encoded. They are dropped, and the error is logged.
+    /// The messages cannot be encoded. The batch is split, and single messages that fail are skipped.
     fn encode(&mut self, messages: &[TransitMessage]) -> Result<Self::Request, String>;
 
     /// Sends a request without blocking. The next request is sent after the returned future has completed. Runs in a
@@ -46,7 +46,7 @@ pub enum Outcome {
         /// Reason for the log.
         error: String,
         /// Whether the remote system may accept parts of the batch, because a single message or the size caused the
-        /// error. The batch is then split. Otherwise, its messages are dropped.
+        /// error. The batch is then split. Otherwise, its messages are skipped.
         divisible: bool,
     },
 }

@@ -9,6 +9,7 @@ use dunlin_session::client::Options;
 use crate::backoff::RestartDelay;
 use crate::client::capabilities::Capabilities;
 use crate::client::handshake::Handshake;
+use crate::session::dead_letters::check_dead_letter_topic;
 use crate::session::local::CONNECT_TIMEOUT;
 use crate::system::kind::SystemId;
 use crate::topics::{Direction, TopicRule};
@@ -51,6 +52,9 @@ pub struct BatchSettings {
     /// Maximum size in bytes of packets from the local broker, which skips larger messages. At least 256, default 16
     /// MiB.
     pub max_incoming_packet_bytes: u32,
+    /// Topic on the local broker for messages that are skipped, because they are rejected permanently or can't be
+    /// processed. Without one, they are dropped.
+    pub dead_letter_topic: Option<String>,
 }
 
 impl Default for BatchSettings {
@@ -72,6 +76,7 @@ impl Default for BatchSettings {
             keep_alive: 60,
             pending_bytes: 8 * 1024 * 1024,
             max_incoming_packet_bytes: 16 * 1024 * 1024,
+            dead_letter_topic: None,
         }
     }
 }
@@ -92,6 +97,9 @@ impl BatchSettings {
     /// # Errors
     /// A setting is missing or out of range.
     pub(crate) fn check(&self) -> Result<(), String> {
+        if let Some(topic) = &self.dead_letter_topic {
+            check_dead_letter_topic(topic).map_err(|text| format!("dead_letter_topic {text}"))?;
+        }
         let checks = [
             (self.name.is_empty(), "has no name"),
             (self.topics.is_empty(), "has no topic"),

@@ -25,9 +25,6 @@ use crate::system::life_cycle::{Context, GaveUp, Task};
 use crate::system::mapper::TransitMessage;
 use crate::topics::{BrokerSide, Topics};
 
-/// Minimum interval between log lines about dropped messages.
-const DROP_LOG_INTERVAL: Duration = Duration::from_secs(10);
-
 /// Messages that are sent together.
 struct Batch<R> {
     messages: Vec<TransitMessage>,
@@ -54,10 +51,6 @@ pub(super) struct BatchTask<P: BatchProtocol> {
     retry_at: Monotonic,
     /// Whether the last request failed and will be sent again.
     is_failing: bool,
-    /// Earliest time for the next log line about dropped messages. The line reports the `unlogged_drops` since the last
-    /// one.
-    next_drop_log_at: Monotonic,
-    unlogged_drops: usize,
     is_stopping: bool,
 }
 
@@ -73,7 +66,7 @@ impl<P: BatchProtocol> BatchTask<P> {
             topics: topics.with_existing_filters(context.broker.subscriptions()),
             protocol,
             local: LocalSession::new(&context),
-            intake: Intake::new(BrokerSide::Local, context.status.outgoing().clone()),
+            intake: Intake::new(&context, BrokerSide::Local),
             context,
             batches: VecDeque::new(),
             open_request: None,
@@ -81,8 +74,6 @@ impl<P: BatchProtocol> BatchTask<P> {
             backoff: Backoff::new(settings.restart),
             retry_at: Monotonic(0),
             is_failing: false,
-            next_drop_log_at: Monotonic(0),
-            unlogged_drops: 0,
             is_stopping: false,
             settings,
         }
@@ -108,6 +99,8 @@ impl<P: BatchProtocol> BatchTask<P> {
             ..
         } = established;
         self.intake.acknowledgements().source_connected(resumed);
+        let dead_letters = self.intake.dead_letters();
+        dead_letters.on_local_connected(now.monotonic, resumed);
         // Request retained messages only for new sessions and new topic filters.
         let retained = RetainHandling::SendIfNew;
         self.local
@@ -135,11 +128,17 @@ impl<P: BatchProtocol> BatchTask<P> {
         let messages = self.batches.iter().flat_map(|batch| &batch.messages);
         let ahead = messages.map(TransitMessage::memory_bytes).sum();
         let intake = &mut self.intake;
-        let result = self.local.receive(now, |event, client, output| {
-            if let Event::Message(incoming) = event {
-                intake.accept(incoming, &policy, ahead, client, output);
-            }
-        });
+        let result = self
+            .local
+            .receive(now, |event, client, output| match event {
+                Event::Message(incoming) => intake.accept(incoming, &policy, ahead, client, output),
+                Event::Published { packet_id, reason } => {
+                    intake
+                        .dead_letters()
+                        .on_ack(now.monotonic, packet_id, reason);
+                }
+                _ => {}
+            });
         let connection = self.local.connection();
         let refused = connection.map(|connection| connection.subscriptions.take_refused());
         for (topic, reason) in refused.unwrap_or_default() {
@@ -194,7 +193,7 @@ impl<P: BatchProtocol> BatchTask<P> {
         Some(map_at.max(full_at).max(self.retry_at))
     }
 
-    /// Creates the batch to send next from new messages or half of a rejected batch. Drops messages that can't be
+    /// Creates the batch to send next from new messages or half of a rejected batch. Skips messages that can't be
     /// encoded.
     fn add_batch(&mut self, now: Now, messages: Vec<TransitMessage>) {
         if messages.is_empty() {
@@ -202,7 +201,7 @@ impl<P: BatchProtocol> BatchTask<P> {
         }
         match self.protocol.encode(&messages) {
             Ok(request) => self.batches.push_front(Batch { messages, request }),
-            Err(error) => self.drop_messages(now, messages, &error),
+            Err(error) => self.on_rejected(now, messages, &error, true),
         }
     }
 
@@ -230,14 +229,7 @@ impl<P: BatchProtocol> BatchTask<P> {
             }
             Outcome::Rejected { error, divisible } => {
                 self.backoff.reset();
-                let mut first = batch.messages;
-                if divisible && first.len() > 1 {
-                    let second = first.split_off(first.len() / 2);
-                    self.add_batch(now, second);
-                    self.add_batch(now, first);
-                } else {
-                    self.drop_messages(now, first, &error);
-                }
+                self.on_rejected(now, batch.messages, &error, divisible);
             }
         }
     }
@@ -271,22 +263,25 @@ impl<P: BatchProtocol> BatchTask<P> {
         self.context.status.set_error(format!("{server}: {error}"));
     }
 
-    /// Drops messages that the remote system rejects or that can't be encoded.
-    fn drop_messages(&mut self, now: Now, messages: Vec<TransitMessage>, error: &str) {
-        self.unlogged_drops += messages.len();
-        for message in messages {
-            self.intake.drop_message(message.origin);
+    /// Handles messages that the remote system rejects or that can't be encoded: splits them into two batches if they
+    /// are `divisible`, and otherwise skips them.
+    fn on_rejected(
+        &mut self,
+        now: Now,
+        mut messages: Vec<TransitMessage>,
+        error: &str,
+        divisible: bool,
+    ) {
+        if divisible && messages.len() > 1 {
+            let second = messages.split_off(messages.len() / 2);
+            self.add_batch(now, second);
+            return self.add_batch(now, messages);
         }
-        let server = &self.protocol.address();
+        let server = self.protocol.address();
         self.context.status.set_error(format!("{server}: {error}"));
-        if now.monotonic >= self.next_drop_log_at {
-            self.context.id.log(&LogEvent::MessagesDropped {
-                server,
-                error,
-                messages: self.unlogged_drops,
-            });
-            self.next_drop_log_at = now.monotonic + DROP_LOG_INTERVAL;
-            self.unlogged_drops = 0;
+        for message in &messages {
+            self.intake
+                .skip_message(now.monotonic, message.into(), error);
         }
     }
 }
@@ -301,6 +296,8 @@ impl<P: BatchProtocol> Task for BatchTask<P> {
             self.local.connect_if_due(now, || settings.handshake(id));
         }
         self.send_next(now);
+        self.intake
+            .publish_dead_letters(now, self.local.connection());
         let acknowledgements = self.intake.acknowledgements();
         acknowledgements.send(self.local.connection());
         let unacknowledged = acknowledgements.unacknowledged();
@@ -308,7 +305,9 @@ impl<P: BatchProtocol> Task for BatchTask<P> {
         // messages. Until then, this task queues QoS 0 messages itself, up to `pending_bytes`.
         let is_stuck = self.is_failing && unacknowledged >= self.settings.window().into();
         self.local.update_broker(!is_stuck);
-        self.local.max_wait(now, [self.next_request_at()])
+        let dead_letters = self.intake.dead_letter_deadline(self.local.is_up());
+        self.local
+            .max_wait(now, [self.next_request_at(), dead_letters])
     }
 
     async fn next_event(&mut self) -> BatchEvent {
@@ -331,7 +330,8 @@ impl<P: BatchProtocol> Task for BatchTask<P> {
     }
 
     fn is_drained(&mut self) -> bool {
-        self.open_request.is_none()
+        let has_dead_letters = self.local.is_up() && !self.intake.dead_letters().is_empty();
+        self.open_request.is_none() && !has_dead_letters
     }
 
     async fn disconnect(mut self) {

@@ -14,15 +14,11 @@ pub(crate) struct Capabilities {
     pub maximum_qos: Qos,
     /// Whether the broker supports retained messages.
     pub retain: bool,
-    /// Whether the broker has accepted a connection with these features.
-    pub is_confirmed: bool,
 }
 
 /// A protocol feature that a broker has rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rejection {
-    /// The connection ended before a CONNACK arrived, maybe because the broker closed it.
-    NoConnack,
     /// The broker doesn't support the protocol version.
     Version,
     /// The broker doesn't support the QoS of a published message or of the will.
@@ -50,7 +46,6 @@ impl Capabilities {
         bridge_bit: false,
         maximum_qos: Qos::ExactlyOnce,
         retain: true,
-        is_confirmed: false,
     };
 
     /// Returns all protocol features of a version. `as_bridge` is set if the client should identify itself as a bridge.
@@ -62,18 +57,13 @@ impl Capabilities {
         }
     }
 
-    /// Disables a feature that the broker has rejected. Returns a description of the change for the log, or `None` if
-    /// nothing was disabled. `as_bridge` is set if the client should identify itself as a bridge.
+    /// Disables a feature that the broker has rejected. Returns a description of the change for the log, with the
+    /// setting that makes it permanent, or `None` if nothing was disabled. `as_bridge` is set if the client should
+    /// identify itself as a bridge.
     pub fn downgrade(&mut self, rejection: Rejection, as_bridge: bool) -> Option<&'static str> {
         let (reduced, description) = match (rejection, *self) {
             (
-                Rejection::NoConnack,
-                Capabilities {
-                    is_confirmed: true, ..
-                },
-            ) => return None,
-            (
-                Rejection::NoConnack | Rejection::Version,
+                Rejection::Version,
                 Capabilities {
                     bridge_bit: true, ..
                 },
@@ -82,7 +72,7 @@ impl Capabilities {
                     bridge_bit: false,
                     ..*self
                 },
-                "connecting as a normal client instead of a bridge",
+                "connecting as a normal client instead of a bridge (try_private = false)",
             ),
             (
                 Rejection::Version,
@@ -96,7 +86,7 @@ impl Capabilities {
                     bridge_bit: as_bridge,
                     ..*self
                 },
-                "using MQTT 3.1.1 instead of MQTT 5",
+                "using MQTT 3.1.1 instead of MQTT 5 (protocol_version = \"3.1.1\")",
             ),
             (
                 Rejection::Qos,
@@ -109,7 +99,7 @@ impl Capabilities {
                     maximum_qos: Qos::AtLeastOnce,
                     ..*self
                 },
-                "using at most QoS 1",
+                "using at most QoS 1 (qos = 1 in topics)",
             ),
             (
                 Rejection::Qos,
@@ -122,21 +112,18 @@ impl Capabilities {
                     maximum_qos: Qos::AtMostOnce,
                     ..*self
                 },
-                "using QoS 0 only",
+                "using QoS 0 only (qos = 0 in topics)",
             ),
             (Rejection::Retain, Capabilities { retain: true, .. }) => (
                 Capabilities {
                     retain: false,
                     ..*self
                 },
-                "not retaining messages",
+                "not retaining messages (outgoing_retain = false)",
             ),
             _ => return None,
         };
-        *self = Capabilities {
-            is_confirmed: false,
-            ..reduced
-        };
+        *self = reduced;
         Some(description)
     }
 }
@@ -152,7 +139,6 @@ mod tests {
             let said = std::iter::from_fn(|| capabilities.downgrade(rejection, true));
             said.take(10).count()
         };
-        assert_eq!(lower(Rejection::NoConnack), 0);
         assert_eq!(lower(Rejection::Version), 2);
         assert_eq!(lower(Rejection::Qos), 2);
         assert_eq!(lower(Rejection::Retain), 1);

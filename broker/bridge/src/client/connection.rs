@@ -2,8 +2,9 @@
 
 use bytes::Buf;
 use dunlin_codec::{
-    AckKind, Decoded, Packet, PacketId, PropertiesBuf, Property, Qos, ReasonCode, RetainHandling,
-    SubscribeFiltersBuf, SubscriptionOptions, UnsubscribeFiltersBuf, Version, decode, encode_ack,
+    AckKind, Decoded, Packet, PacketId, PropertiesBuf, Property, Publish, Qos, ReasonCode,
+    RetainHandling, SubscribeFiltersBuf, SubscriptionOptions, UnsubscribeFiltersBuf, Version,
+    decode, encode, encode_ack,
 };
 use dunlin_net::client::BufferedStream;
 use dunlin_session::Client;
@@ -30,6 +31,14 @@ pub(crate) struct Connection {
     /// Number of PUBCOMP packets that must arrive before a message with QoS 1 or 2 can be published. See
     /// [`Connection::release_packet_ids`].
     pub pending_releases: u32,
+    /// Number of PINGREQ packets that were sent.
+    pub pings_sent: u64,
+    /// Number of PINGRESP packets that were received.
+    pub pings_answered: u64,
+    /// Whether the broker has sent a PUBREC or PUBCOMP, which shows that it supports QoS 2.
+    pub has_answered_qos_2: bool,
+    /// Packet ID of the message from [`Connection::publish_control`], until the broker has answered it.
+    pub unanswered_control: Option<PacketId>,
 }
 
 impl Connection {
@@ -51,6 +60,14 @@ impl Connection {
                 break;
             };
             at += length;
+            match packet {
+                Packet::Puback(ack) if self.unanswered_control == Some(ack.packet_id) => {
+                    self.unanswered_control = None;
+                }
+                Packet::Pingresp => self.pings_answered += 1,
+                Packet::Pubrec(_) | Packet::Pubcomp(_) => self.has_answered_qos_2 = true,
+                _ => {}
+            }
             if self.pending_releases > 0 && matches!(packet, Packet::Pubcomp(_)) {
                 self.pending_releases -= 1;
                 continue;
@@ -70,6 +87,36 @@ impl Connection {
         }
         self.wire.input.advance(at);
         Ok(())
+    }
+
+    /// Sends a PINGREQ. Returns its number for [`Connection::has_answered_ping`].
+    pub fn ping(&mut self) -> u64 {
+        // Can't fail: PINGREQ has no content.
+        let _ = encode(&Packet::Pingreq, self.version, &mut self.wire.output);
+        self.pings_sent += 1;
+        self.pings_sent
+    }
+
+    /// Publishes a message with QoS 1, even while the connection is paused, to see whether the broker accepts any
+    /// message. It is never sent again. No other message may be in flight on this connection.
+    pub fn publish_control(&mut self, topic: &str, payload: &[u8], retain: bool) {
+        let packet_id = Some(self.client.reserve_packet_id());
+        let publish = Packet::Publish(Publish {
+            qos: Qos::AtLeastOnce,
+            retain: retain && self.retain,
+            topic,
+            packet_id,
+            payload,
+            ..Publish::default()
+        });
+        let sent = encode(&publish, self.version, &mut self.wire.output);
+        debug_assert!(sent.is_ok(), "the message was sent before");
+        self.unanswered_control = packet_id;
+    }
+
+    /// Whether the broker has answered the PINGREQ with this number.
+    pub fn has_answered_ping(&self, number: u64) -> bool {
+        self.pings_answered >= number
     }
 
     /// Returns the number of messages with QoS 1 or 2 that may be published now.

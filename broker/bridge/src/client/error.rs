@@ -24,6 +24,8 @@ pub(crate) enum ConnectionError {
     NoMqtt5,
     /// The broker refused the connection in its CONNACK.
     Refused(Failure),
+    /// The broker refused the connection with a code that its MQTT version doesn't define.
+    RefusedWithCode(u8),
     /// The broker requires enhanced authentication.
     Challenged,
     /// The broker violated the protocol.
@@ -37,6 +39,8 @@ pub(crate) enum ConnectionError {
     Lost(io::Error),
     /// The broker did not respond to a PINGREQ in time.
     KeepAliveTimeout(Failure),
+    /// The broker answers PINGREQ, but no packet of a QoS 2 exchange.
+    IgnoresQos2,
 }
 
 impl ConnectionError {
@@ -44,13 +48,60 @@ impl ConnectionError {
     /// attempt should do without this feature.
     pub fn rejection(&self) -> Option<Rejection> {
         match self {
-            ConnectionError::NoConnack(_) => Some(Rejection::NoConnack),
             ConnectionError::NoMqtt5 => Some(Rejection::Version),
             ConnectionError::Refused(Failure { reason, .. })
             | ConnectionError::Disconnected { reason, .. } => Rejection::from_reason(*reason),
             _ => None,
         }
     }
+
+    /// Whether a broker may report in this way that it doesn't accept an optional part of CONNECT.
+    pub fn may_reject_connect(&self) -> bool {
+        match self {
+            ConnectionError::NoConnack(error) => is_closed_by_peer(error),
+            ConnectionError::Refused(failure) => may_blame_packet(failure.reason),
+            ConnectionError::RefusedWithCode(_) => true,
+            _ => false,
+        }
+    }
+
+    /// Whether a broker may report in this way that it doesn't accept a message. MQTT 3 has no other way than closing
+    /// the connection [MQTT-3.3.5-2].
+    pub fn may_reject_message(&self) -> bool {
+        match self {
+            ConnectionError::Lost(error) => is_closed_by_peer(error),
+            ConnectionError::Disconnected { reason, .. } => may_blame_packet(*reason),
+            ConnectionError::IgnoresQos2 => true,
+            _ => false,
+        }
+    }
+}
+
+fn is_closed_by_peer(error: &io::Error) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
+    matches!(
+        error.kind(),
+        UnexpectedEof | ConnectionReset | ConnectionAborted | BrokenPipe
+    )
+}
+
+/// Whether the content of a packet can be the cause of this reason code. Other codes describe the state of the broker
+/// or of the session, such as a shutdown, an exceeded quota or a takeover.
+fn may_blame_packet(reason: ReasonCode) -> bool {
+    matches!(
+        reason,
+        ReasonCode::UnspecifiedError
+            | ReasonCode::MalformedPacket
+            | ReasonCode::ProtocolError
+            | ReasonCode::ImplementationSpecificError
+            | ReasonCode::NotAuthorized
+            | ReasonCode::TopicFilterInvalid
+            | ReasonCode::TopicNameInvalid
+            | ReasonCode::PacketTooLarge
+            | ReasonCode::PayloadFormatInvalid
+            | ReasonCode::RetainNotSupported
+            | ReasonCode::QosNotSupported
+    )
 }
 
 impl fmt::Display for ConnectionError {
@@ -65,6 +116,17 @@ impl fmt::Display for ConnectionError {
             ConnectionError::Refused(failure) => {
                 write!(f, "the broker refused the connection: {failure}")
             }
+            ConnectionError::RefusedWithCode(code) => {
+                write!(
+                    f,
+                    "the broker refused the connection with code {code} (0x{code:02x})"
+                )?;
+                if *code == 7 {
+                    f.write_str(", which AWS IoT uses for \"not authorized\"")?;
+                }
+                Ok(())
+            }
+            ConnectionError::IgnoresQos2 => f.write_str("the broker does not answer QoS 2"),
             ConnectionError::Challenged => f.write_str(
                 "the broker requires enhanced authentication (AUTH), which bridges do not support",
             ),
@@ -125,7 +187,7 @@ mod tests {
             (
                 ConnectionError::NoConnack(io::ErrorKind::ConnectionReset.into()),
                 "connection reset, before CONNACK",
-                Some(Rejection::NoConnack),
+                None,
             ),
         ] {
             assert_eq!(

@@ -36,6 +36,8 @@ pub(crate) struct Handshake {
     /// Whether to release packet IDs that a previous process may have left in use, unless this process has already done
     /// so. See [`Connection::release_packet_ids`].
     pub release_packet_ids: bool,
+    /// Whether the connection sends no QoS 1 and 2 messages until [`Client::unpause`] is called.
+    pub starts_paused: bool,
     /// Maximum time from opening the stream until the CONNACK arrives.
     timeout: Duration,
 }
@@ -64,6 +66,7 @@ impl Handshake {
             options,
             capabilities,
             release_packet_ids: false,
+            starts_paused: false,
             timeout,
         }
     }
@@ -108,6 +111,9 @@ impl Handshake {
                 });
             }
         };
+        if self.starts_paused {
+            connecting.pause();
+        }
         if self.capabilities.bridge_bit {
             set_bridge_bit(&mut wire.output, self.options.version);
         }
@@ -135,7 +141,10 @@ impl Handshake {
                 return Err(ConnectionError::NoMqtt5);
             }
             let decoded = decode(&wire.input, self.options.version, maximum);
-            let decoded = decoded.map_err(|error| ConnectionError::Violation(error.into()))?;
+            let decoded = decoded.map_err(|error| match refusal_code(&wire.input) {
+                Some(code) => ConnectionError::RefusedWithCode(code),
+                None => ConnectionError::Violation(error.into()),
+            })?;
             let Decoded::Packet { packet, length } = decoded else {
                 continue;
             };
@@ -157,6 +166,17 @@ impl Handshake {
 /// CONNACK with which a broker that supports only MQTT 3 refuses a connection with MQTT 5. A CONNACK of MQTT 5 is
 /// longer.
 const UNKNOWN_VERSION: &[u8] = &[0x20, 2, 0, 1];
+
+/// Returns the code of a CONNACK that cannot be decoded, unless the code means success. Some brokers refuse connections
+/// with codes that the standard doesn't define.
+fn refusal_code(packet: &[u8]) -> Option<u8> {
+    let rest = packet.strip_prefix(&[0x20])?;
+    // The Remaining Length has up to four bytes. The flags and the code follow it.
+    let length_bytes = 1 + rest.iter().take(4).position(|byte| byte & 0x80 == 0)?;
+    rest.get(length_bytes + 1)
+        .copied()
+        .filter(|code| *code != 0)
+}
 
 /// Values from an accepted handshake that are needed for the connection.
 struct Accepted {
@@ -198,6 +218,10 @@ impl Accepted {
             maximum_packet_size: options.maximum_packet_size.get(),
             subscriptions: PendingSubscriptions::default(),
             pending_releases: 0,
+            pings_sent: 0,
+            pings_answered: 0,
+            has_answered_qos_2: false,
+            unanswered_control: None,
         };
         let resumed = self.session_present || unsure;
         if handshake.release_packet_ids && resumed && connection.maximum_qos == Qos::ExactlyOnce {
@@ -230,7 +254,7 @@ fn set_bridge_bit(output: &mut Vec<u8>, version: Version) {
 #[cfg(test)]
 mod tests {
     use dunlin_time::Now;
-    use tokio::io::duplex;
+    use tokio::io::{AsyncWriteExt, duplex};
     use tokio::time::sleep;
 
     use super::*;
@@ -254,6 +278,27 @@ mod tests {
         for (opening, expected) in [(0, "no CONNACK"), (9, "no CONNACK"), (11, "timed out")] {
             let error = attempt(Duration::from_secs(opening)).await.to_string();
             assert!(error.contains(expected), "{opening}: {error}");
+        }
+    }
+
+    #[tokio::test]
+    async fn unknown_connack_codes_are_refusals() {
+        for (version, connack, expected) in [
+            (Version::Mqtt311, &[0x20, 2, 0, 7][..], "code 7 (0x07)"),
+            (Version::Mqtt311, &[0x20, 2, 0, 200], "code 200 (0xc8)"),
+            (Version::Mqtt5, &[0x20, 3, 0, 0xF0, 0], "code 240 (0xf0)"),
+            (Version::Mqtt5, &[0x20, 2, 0, 5], "code 5 (0x05)"),
+        ] {
+            let capabilities = Capabilities::new(version, false);
+            let limit = Duration::from_secs(60);
+            let handshake = Handshake::new(Options::default(), capabilities, 10, limit);
+            let (near, mut far) = duplex(1024);
+            far.write_all(connack).await.unwrap();
+            let open = async { Ok(Box::new(near) as Box<dyn ReadWrite>) };
+            let attempt = handshake.perform(open, SessionState::default(), Clock::start());
+            let error = attempt.await.err().expect("a refusal").error.to_string();
+            let expected = format!("the broker refused the connection with {expected}");
+            assert!(error.starts_with(&expected), "{error}");
         }
     }
 

@@ -32,7 +32,8 @@ pub(crate) struct Link {
     pub was_connected: bool,
     /// Whether the packet IDs that a previous process left in use on the broker have been released.
     pub has_released_ids: bool,
-    keep_alive_error: Option<ConnectionError>,
+    /// Reason to end the open connection, which is not reported yet.
+    failure: Option<ConnectionError>,
 }
 
 /// Event of a connection to a broker.
@@ -58,13 +59,13 @@ impl Link {
             is_idle: false,
             was_connected: false,
             has_released_ids: false,
-            keep_alive_error: None,
+            failure: None,
         }
     }
 
     /// Waits for the next event of the connection. Reads from the connection only if `read` is set. Cancel safe.
     pub async fn next_event(&mut self, read: bool) -> LinkEvent {
-        if let Some(error) = self.keep_alive_error.take() {
+        if let Some(error) = self.failure.take() {
             return LinkEvent::Lost(error);
         }
         match &mut self.stage {
@@ -128,6 +129,11 @@ impl Link {
         self.stage = Stage::Disconnected { retry_at };
     }
 
+    /// Schedules the next connection attempt for a given time. `state` is the session state to resume.
+    pub fn reconnect_at(&mut self, state: SessionState, retry_at: Monotonic) {
+        self.schedule_reconnect(state, retry_at, false);
+    }
+
     /// Stays disconnected until `is_idle` is set to false. `state` is the session state for the next connection.
     pub fn set_idle(&mut self, state: SessionState) {
         self.schedule_reconnect(state, Monotonic(0), false);
@@ -151,6 +157,13 @@ impl Link {
         }
     }
 
+    pub fn connection_ref(&self) -> Option<&Connection> {
+        match &self.stage {
+            Stage::Connected(connection) => Some(connection),
+            _ => None,
+        }
+    }
+
     /// Whether the broker is connected and has answered all SUBSCRIBE packets.
     pub fn is_subscribed(&self) -> bool {
         matches!(&self.stage, Stage::Connected(connection) if connection.subscriptions.is_complete())
@@ -158,6 +171,7 @@ impl Link {
 
     /// Removes the open connection and returns it, so that the caller can close it.
     pub fn take(&mut self) -> Option<Connection> {
+        self.failure = None;
         let disconnected = Stage::Disconnected {
             retry_at: Monotonic(u64::MAX),
         };
@@ -173,11 +187,20 @@ impl Link {
     /// Sends a PINGREQ if one is due. If the broker hasn't answered the previous PINGREQ in time, the next call of
     /// [`Link::next_event`] returns [`LinkEvent::Lost`].
     pub fn keep_alive(&mut self, now: Now) {
-        if let Stage::Connected(connection) = &mut self.stage
-            && let Err(failure) = connection.client.timeout(now, &mut connection.wire.output)
-        {
-            self.keep_alive_error = Some(ConnectionError::KeepAliveTimeout(failure));
+        let Stage::Connected(connection) = &mut self.stage else {
+            return;
+        };
+        let output = &mut connection.wire.output;
+        let before = output.len();
+        match connection.client.timeout(now, output) {
+            Ok(()) => connection.pings_sent += u64::from(output.len() > before),
+            Err(failure) => self.failure = Some(ConnectionError::KeepAliveTimeout(failure)),
         }
+    }
+
+    /// Makes the next call of [`Link::next_event`] report the open connection as lost.
+    pub fn fail(&mut self, error: ConnectionError) {
+        self.failure = Some(error);
     }
 
     /// Returns the time of the next connection attempt. For an open connection, returns the time of the next keep-alive

@@ -6,23 +6,31 @@ use dunlin_codec::{PacketId, PropertiesBuf, Property, PublishParts, Qos};
 use dunlin_session::{BRIDGE_PROPERTY, Message, MessageParts, SessionId};
 use dunlin_time::{Monotonic, Now};
 
+use super::features::{Feature, Features};
 use crate::client::connection::Connection;
+use crate::session::dead_letters::Skipped;
 use crate::system::mapper::{MessageOrigin, TransitMessage};
 
 /// A message for the destination broker.
 pub(super) struct OutboundMessage {
+    /// Position in the queue for the destination broker. Unlike the number in `origin`, it is unique.
+    pub sequence: u64,
     pub origin: MessageOrigin,
+    /// Topic at the source broker, if it is needed for a dead letter.
+    source_topic: Option<Box<str>>,
     pub message: Message,
     /// Time when the message was last published.
     pub sent_at: Monotonic,
     pub attempts: u8,
     /// Whether the message is a notification about the connection status of the bridge.
     pub is_status: bool,
+    /// Whether the message was counted as dropped while it was in flight. A resumed session still has to complete it.
+    pub is_discarded: bool,
 }
 
 impl OutboundMessage {
     /// Creates a message for the destination broker from the output of the mapper plugin.
-    pub fn new(now: Now, mapped: &TransitMessage, scratch: &mut Vec<u8>) -> Self {
+    pub fn new(now: Now, mapped: TransitMessage, scratch: &mut Vec<u8>) -> Self {
         let lives = |seconds: u32| now.wall + Duration::from_secs(seconds.into());
         let properties = with_bridge_property_first(&mapped.properties);
         let parts = MessageParts {
@@ -35,8 +43,11 @@ impl OutboundMessage {
             payload: &mapped.payload,
         };
         OutboundMessage {
+            sequence: 0,
             origin: mapped.origin,
             message: Message::new(parts, scratch),
+            source_topic: mapped.source_topic,
+            is_discarded: false,
             sent_at: Monotonic::default(),
             attempts: 0,
             is_status: false,
@@ -55,7 +66,10 @@ impl OutboundMessage {
             payload,
         };
         OutboundMessage {
+            sequence: 0,
             origin: MessageOrigin::default(),
+            source_topic: None,
+            is_discarded: false,
             message: Message::new(parts, scratch),
             sent_at: Monotonic::default(),
             attempts: 0,
@@ -68,23 +82,57 @@ impl OutboundMessage {
         size_of::<OutboundMessage>() + self.message.memory_bytes()
     }
 
-    /// Reduces the QoS and the retain flag of the message to what the destination broker supports.
-    pub fn adapt(&mut self, to: &Connection, scratch: &mut Vec<u8>) -> &Message {
-        let message = &self.message;
-        let too_much = message.qos() > to.maximum_qos || (message.retain() && !to.retain);
-        if too_much {
-            let parts = MessageParts {
-                publisher: message.publisher(),
-                qos: message.qos().min(to.maximum_qos),
-                retain: message.retain() && to.retain,
-                expires: message.expires(),
-                topic: message.topic(),
-                forwarded: message.forwarded(),
-                payload: message.payload(),
-            };
-            self.message = Message::new(parts, scratch);
+    /// Whether the message must be counted and acknowledged to its source.
+    pub fn is_counted(&self) -> bool {
+        !self.is_status && !self.is_discarded
+    }
+
+    /// Returns the QoS with which the message is sent on a connection, before any fallback.
+    pub fn qos(&self, to: &Connection) -> Qos {
+        self.message.qos().min(to.maximum_qos)
+    }
+
+    /// Returns the optional features that the message uses on a connection, before any fallback.
+    pub fn features(&self, to: &Connection) -> Features {
+        let first = self.message.properties().iter().next();
+        let has_marks = to.version.has_properties() && first.as_ref().is_some_and(is_loop_mark);
+        Features::NONE
+            .with_if(Feature::Retain, self.message.retain() && to.retain)
+            .with_if(Feature::Qos2, self.qos(to) == Qos::ExactlyOnce)
+            .with_if(Feature::LoopMarks, has_marks)
+    }
+
+    /// Returns the message as it is sent: reduced to what the destination broker supports, and without the features in
+    /// `omitted`.
+    pub fn adapted(&self, to: &Connection, omitted: Features, scratch: &mut Vec<u8>) -> Message {
+        let mut parts = self.message.parts();
+        parts.qos = self.qos(to);
+        if omitted.contains(Feature::Qos2) {
+            parts.qos = parts.qos.min(Qos::AtLeastOnce);
         }
-        &self.message
+        parts.retain &= to.retain && !omitted.contains(Feature::Retain);
+        let mut unmarked = PropertiesBuf::new();
+        if omitted.contains(Feature::LoopMarks) {
+            let all = self.message.properties().iter();
+            for property in all.filter(|it| !is_loop_mark(it)) {
+                // Can't fail: the property was encoded before.
+                let _ = unmarked.push(property);
+            }
+            parts.forwarded = unmarked.as_properties().as_bytes();
+        } else if (parts.qos, parts.retain) == (self.message.qos(), self.message.retain()) {
+            return self.message.clone();
+        }
+        Message::new(parts, scratch)
+    }
+
+    /// Returns the content of the message for its dead letter.
+    pub fn skipped(&self) -> Skipped<'_> {
+        Skipped {
+            origin: self.origin,
+            topic: self.source_topic.as_deref().unwrap_or(self.message.topic()),
+            properties: self.message.properties(),
+            payload: self.message.payload(),
+        }
     }
 }
 
@@ -102,14 +150,17 @@ pub(super) fn packet_bytes(message: &Message, to: &Connection) -> usize {
     parts.encoded_len(to.version)
 }
 
+fn is_loop_mark(property: &Property<'_>) -> bool {
+    matches!(property, Property::UserProperty(BRIDGE_PROPERTY, _))
+}
+
 /// Moves the user properties [`BRIDGE_PROPERTY`] to the front, where the local broker expects them.
 fn with_bridge_property_first(properties: &PropertiesBuf) -> PropertiesBuf {
     let all = || properties.as_properties().iter();
-    let is_bridge = |one: &Property<'_>| matches!(one, Property::UserProperty(BRIDGE_PROPERTY, _));
     let mut sorted = PropertiesBuf::new();
     for property in all()
-        .filter(is_bridge)
-        .chain(all().filter(|one| !is_bridge(one)))
+        .filter(is_loop_mark)
+        .chain(all().filter(|one| !is_loop_mark(one)))
     {
         // Can't fail: the property was encoded before.
         let _ = sorted.push(property);

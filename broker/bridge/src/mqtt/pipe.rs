@@ -6,35 +6,44 @@
 //!     └─PUBACK, PUBREC─┴──────────── finished ◀───────PUBACK, PUBCOMP
 //! ```
 
+mod publishing;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_codec::{PacketId, Qos, ReasonCode};
-use dunlin_session::client::SendError;
+use dunlin_codec::{PacketId, ReasonCode};
 use dunlin_session::{Client, IncomingPublish};
 use dunlin_time::{Monotonic, Now};
 use foldhash::fast::RandomState;
 
-use super::outbound::{OutboundMessage, packet_bytes};
-use crate::client::connection::Connection;
+use super::outbound::OutboundMessage;
 use crate::session::acknowledgements::Acknowledgements;
 use crate::session::intake::Intake;
 use crate::session::policy::IntakePolicy;
+use crate::system::life_cycle::Context;
 use crate::system::mapper::{Mapper, TransitMessage};
-use crate::system::status::TrafficCounters;
 use crate::topics::BrokerSide;
 
 /// Maximum number of attempts for a message that the destination refuses without a specific reason.
 const MAX_ATTEMPTS: u8 = 3;
 /// Delay before temporarily refused messages are published again, counted from the first refusal.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
+/// Reason for skipping a message that exceeds the maximum packet size.
+const TOO_LARGE: &str = "the message exceeds the maximum packet size";
+
+/// The destination broker's acknowledgement of a message.
+pub(super) struct Answer {
+    pub sequence: u64,
+    pub is_accepted: bool,
+    pub is_status: bool,
+    /// Whether the broker has permanently refused the status message of the bridge.
+    pub refuses_status: bool,
+}
 
 /// One direction of a bridge, which forwards messages from a source broker to a destination broker.
-pub(crate) struct Pipe {
+pub(super) struct Pipe {
     intake: Intake,
     /// Messages to publish to the destination broker, in order.
     pending: VecDeque<OutboundMessage>,
@@ -47,21 +56,21 @@ pub(crate) struct Pipe {
     deferred: Vec<OutboundMessage>,
     /// Time when the messages in `deferred` are published again.
     retry_at: Monotonic,
-    traffic: Arc<TrafficCounters>,
+    last_sequence: u64,
     scratch: Vec<u8>,
 }
 
 impl Pipe {
-    /// Creates a pipe for the messages from one of the two brokers, which are counted in `traffic`.
-    pub fn new(from: BrokerSide, traffic: Arc<TrafficCounters>) -> Self {
+    /// Creates a pipe for the messages from one of the two brokers.
+    pub fn new(context: &Context, from: BrokerSide) -> Self {
         Pipe {
-            intake: Intake::new(from, traffic.clone()),
+            intake: Intake::new(context, from),
             pending: VecDeque::new(),
             pending_bytes: 0,
             in_flight: HashMap::default(),
             deferred: Vec::new(),
             retry_at: Monotonic::default(),
-            traffic,
+            last_sequence: 0,
             scratch: Vec::new(),
         }
     }
@@ -83,14 +92,19 @@ impl Pipe {
         self.intake.acknowledgements()
     }
 
+    /// Returns the intake, which has the dead letters of this direction.
+    pub fn intake(&mut self) -> &mut Intake {
+        &mut self.intake
+    }
+
     /// Passes newly received messages to the mapper plugin, and queues the plugin's output for the destination broker.
     pub fn map(&mut self, now: Now, map: &dyn Mapper) {
         for mapped in self.intake.map(now, usize::MAX, map) {
-            self.enqueue(now, &mapped);
+            self.enqueue(now, mapped);
         }
     }
 
-    fn enqueue(&mut self, now: Now, mapped: &TransitMessage) {
+    fn enqueue(&mut self, now: Now, mapped: TransitMessage) {
         let outbound = OutboundMessage::new(now, mapped, &mut self.scratch);
         self.queue(outbound);
     }
@@ -104,62 +118,11 @@ impl Pipe {
         self.pending_bytes = self.pending.iter().map(OutboundMessage::bytes).sum();
     }
 
-    fn queue(&mut self, outbound: OutboundMessage) {
+    fn queue(&mut self, mut outbound: OutboundMessage) {
+        self.last_sequence += 1;
+        outbound.sequence = self.last_sequence;
         self.pending_bytes += outbound.bytes();
         self.pending.push_back(outbound);
-    }
-
-    /// Publishes queued messages until the destination broker accepts no more. `largest` is the maximum packet size in
-    /// bytes.
-    pub fn publish_pending(&mut self, now: Now, to: &mut Connection, largest: Option<u32>) {
-        if self.retry_at <= now.monotonic {
-            let deferred = std::mem::take(&mut self.deferred);
-            self.prepend(deferred);
-        }
-        while let Some(outbound) = self.pending.front_mut() {
-            let message = outbound.adapt(to, &mut self.scratch);
-            let above_0 = message.qos() != Qos::AtMostOnce;
-            let follows =
-                |one: &OutboundMessage| one.message.topic_bytes() == message.topic_bytes();
-            if above_0 && self.deferred.iter().any(follows) {
-                let outbound = self.take_next();
-                self.deferred.extend(outbound);
-                continue;
-            }
-            if (above_0 && to.send_quota() == 0) || !to.wire.has_room() {
-                return;
-            }
-            let fits = largest.is_none_or(|most| packet_bytes(message, to) <= most as usize);
-            let sent = if fits {
-                to.client.publish(now, message.clone(), &mut to.wire.output)
-            } else {
-                Err(SendError::TooLarge)
-            };
-            if sent == Err(SendError::Full) {
-                return;
-            }
-            let Some(outbound) = self.take_next() else {
-                return;
-            };
-            match sent {
-                Ok(Some(id)) => {
-                    let sent_at = now.monotonic;
-                    self.in_flight.insert(
-                        id,
-                        OutboundMessage {
-                            sent_at,
-                            ..outbound
-                        },
-                    );
-                }
-                Ok(None) => self.deliver_message(&outbound),
-                Err(reason) => {
-                    let topic = outbound.message.topic();
-                    tracing::debug!(topic, ?reason, "bridge dropped a message");
-                    self.drop_message(&outbound);
-                }
-            }
-        }
     }
 
     fn take_next(&mut self) -> Option<OutboundMessage> {
@@ -173,70 +136,72 @@ impl Pipe {
     }
 
     fn deliver_message(&mut self, outbound: &OutboundMessage) {
-        // Notifications of the bridge itself are neither counted nor acknowledged.
-        if !outbound.is_status {
+        if outbound.is_counted() {
             let bytes = outbound.message.content_bytes();
             self.intake.deliver_message(outbound.origin, bytes);
         }
     }
 
-    fn drop_message(&mut self, outbound: &OutboundMessage) {
-        if !outbound.is_status {
-            self.intake.drop_message(outbound.origin);
+    fn skip_message(&mut self, now: Now, outbound: &OutboundMessage, reason: &str) {
+        if outbound.is_counted() {
+            self.intake
+                .skip_message(now.monotonic, outbound.skipped(), reason);
         }
     }
 
-    /// Handles the acknowledgement of a message by the destination broker.
-    pub fn on_ack(&mut self, now: Now, id: PacketId, reason: ReasonCode) {
-        let Some(mut outbound) = self.in_flight.remove(&id) else {
-            return;
+    /// Handles the acknowledgement of a message by the destination broker. Returns `None` if the packet ID is unknown.
+    pub fn on_ack(&mut self, now: Now, id: PacketId, reason: ReasonCode) -> Option<Answer> {
+        let mut outbound = self.in_flight.remove(&id)?;
+        let latency = now.monotonic - outbound.sent_at;
+        self.intake.traffic().record_latency(latency);
+        let mut answer = Answer {
+            sequence: outbound.sequence,
+            is_accepted: !reason.is_error(),
+            is_status: outbound.is_status,
+            refuses_status: false,
         };
-        self.traffic
-            .record_latency(now.monotonic - outbound.sent_at);
-        if !reason.is_error() {
-            return self.deliver_message(&outbound);
-        }
         outbound.attempts = outbound.attempts.saturating_add(1);
-        let topic = outbound.message.topic();
-        if is_temporary(reason, outbound.attempts) {
-            if outbound.attempts == 1 {
-                let reason = reason.name();
-                tracing::info!(
-                    topic,
-                    reason,
-                    "the destination of a bridge temporarily refused a message, \
-                 retrying"
-                );
-            }
-            if self.deferred.is_empty() {
-                self.retry_at = now.monotonic + RETRY_DELAY;
-            }
-            return self.deferred.push(outbound);
+        if answer.is_accepted {
+            self.deliver_message(&outbound);
+        } else if is_temporary(reason, outbound.attempts) && !outbound.is_discarded {
+            self.defer(now, outbound, reason);
+        } else {
+            answer.refuses_status = outbound.is_status;
+            let (name, code) = (reason.name(), reason as u8);
+            let reason = format!("the broker refused the message: {name} (0x{code:02x})");
+            self.skip_message(now, &outbound, &reason);
         }
-        tracing::warn!(
-            topic,
-            reason = reason.name(),
-            "the destination of a bridge refused a message, dropping it"
-        );
-        self.drop_message(&outbound);
+        Some(answer)
     }
 
-    /// Handles a new connection to the destination broker. If the broker has resumed the session, the MQTT client has
-    /// already resent the messages in flight, except those in `too_large`, which are dropped. Otherwise all messages in
-    /// flight are published again, including QoS 2 messages that were answered with PUBREC.
-    pub fn destination_connected(&mut self, resumed: bool, too_large: &[u64]) {
+    fn defer(&mut self, now: Now, outbound: OutboundMessage, reason: ReasonCode) {
+        if outbound.attempts == 1 {
+            tracing::info!(
+                topic = outbound.message.topic(),
+                reason = reason.name(),
+                "the destination of a bridge temporarily refused a message, retrying"
+            );
+        }
+        if self.deferred.is_empty() {
+            self.retry_at = now.monotonic + RETRY_DELAY;
+        }
+        self.deferred.push(outbound);
+    }
+
+    /// Handles a new connection to the destination broker. If the broker has resumed the session, the MQTT client
+    /// resends the messages in flight, except those in `too_large`, which are skipped. Otherwise all messages in flight
+    /// are published again, including QoS 2 messages that were answered with PUBREC.
+    pub fn destination_connected(&mut self, now: Now, resumed: bool, too_large: &[u64]) {
         if !resumed {
             return self.resend_in_flight();
         }
-        let intake = &mut self.intake;
-        self.in_flight.retain(|_, outbound| {
-            let is_too_large =
-                outbound.origin.number != 0 && too_large.contains(&outbound.origin.number);
-            if is_too_large {
-                intake.drop_message(outbound.origin);
-            }
-            !is_too_large
-        });
+        let is_too_large = |_: &PacketId, it: &mut OutboundMessage| {
+            it.origin.number != 0 && too_large.contains(&it.origin.number)
+        };
+        let removed: Vec<_> = self.in_flight.extract_if(is_too_large).collect();
+        for (_, outbound) in removed {
+            self.skip_message(now, &outbound, TOO_LARGE);
+        }
     }
 
     /// Queues all messages in flight to be published again.
@@ -245,13 +210,14 @@ impl Pipe {
             .in_flight
             .drain()
             .map(|(_, outbound)| outbound)
+            .filter(|outbound| !outbound.is_discarded)
             .collect();
         self.prepend(in_flight);
     }
 
     /// Puts messages at the front of the queue of messages to publish, in their original order.
     fn prepend(&mut self, mut outbound: Vec<OutboundMessage>) {
-        outbound.sort_by_key(|outbound| outbound.origin.number);
+        outbound.sort_by_key(|outbound| outbound.sequence);
         for outbound in outbound.into_iter().rev() {
             self.pending_bytes += outbound.bytes();
             self.pending.push_front(outbound);
@@ -263,14 +229,16 @@ impl Pipe {
         let intake = &mut self.intake;
         intake.discard_queued();
         let mut stays = |outbound: &OutboundMessage| {
-            if !outbound.is_status {
+            if outbound.is_counted() {
                 intake.drop_message(outbound.origin);
             }
             outbound.is_status
         };
         self.pending.retain(&mut stays);
         self.deferred.retain(&mut stays);
-        self.in_flight.retain(|_, outbound| stays(outbound));
+        for outbound in self.in_flight.values_mut() {
+            outbound.is_discarded = !stays(outbound);
+        }
         self.pending_bytes = self.pending.iter().map(OutboundMessage::bytes).sum();
     }
 
@@ -278,14 +246,26 @@ impl Pipe {
     /// their way to the destination broker aren't forwarded a second time.
     pub fn expect_retained(&mut self) {
         let outbound = self.pending.iter().chain(&self.deferred);
-        let outbound = outbound.chain(self.in_flight.values());
+        let outbound = outbound.chain(self.in_flight.values().filter(|it| !it.is_discarded));
         self.intake
             .expect_retained(outbound.map(|it| it.origin.number));
     }
 
-    /// Whether a status notification was published and the destination broker has not acknowledged it yet.
+    /// Whether a status notification is queued or in flight.
     pub fn has_unconfirmed_status(&self) -> bool {
-        self.in_flight.values().any(|outbound| outbound.is_status)
+        let mut all = self.in_flight.values().chain(&self.pending);
+        all.any(|outbound| outbound.is_status)
+    }
+
+    /// Returns the sorted sequence numbers of the messages in flight to which the broker of `client` has not responded.
+    pub fn unanswered(&self, client: &Client) -> Vec<u64> {
+        let unanswered = self
+            .in_flight
+            .iter()
+            .filter(|(id, _)| client.is_unanswered(**id));
+        let mut sequences: Vec<_> = unanswered.map(|(_, it)| it.sequence).collect();
+        sequences.sort_unstable();
+        sequences
     }
 
     /// Returns the number of messages that wait to be published to the destination broker.
@@ -308,11 +288,15 @@ impl Pipe {
         self.in_flight.len()
     }
 
-    /// Returns when to publish refused messages again, or to call a failed mapper plugin again, whichever is earlier.
-    /// `publishes` is set if the bridge can publish to the destination broker.
-    pub fn deadline(&self, publishes: bool) -> Option<Monotonic> {
+    /// Returns when to publish refused messages again, or to call a failed mapper plugin again, or to handle dead
+    /// letters. `publishes` is set if the bridge can publish to the destination broker.
+    pub fn deadline(&self, publishes: bool, is_local_up: bool) -> Option<Monotonic> {
         let deferred = (publishes && !self.deferred.is_empty()).then_some(self.retry_at);
-        self.intake.deadline().into_iter().chain(deferred).min()
+        let dead_letters = self.intake.dead_letter_deadline(is_local_up);
+        [self.intake.deadline(), deferred, dead_letters]
+            .into_iter()
+            .flatten()
+            .min()
     }
 }
 

@@ -1,20 +1,25 @@
 //! Connection of a bridge to the remote broker. Chooses among the broker's addresses, and does without protocol features
 //! that the broker rejects.
 
+mod failures;
+
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_codec::RetainHandling;
+use dunlin_codec::{ReasonCode, RetainHandling};
 use dunlin_session::client::Event;
-use dunlin_session::{Client, Outbound, SessionState};
+use dunlin_session::{Client, SessionState};
 use dunlin_time::{Clock, Monotonic, Now};
 
 use super::dialer::Dialer;
+use super::fallbacks::Fallbacks;
+use super::features::{Feature, Features};
+use super::negotiation::Negotiation;
 use super::settings::{BridgeSettings, StartMode};
-use crate::client::capabilities::{Capabilities, Rejection};
+use crate::client::capabilities::Capabilities;
 use crate::client::connection::Connection;
-use crate::client::error::{ConnectionError, ConnectionFailure};
+use crate::client::error::ConnectionError;
 use crate::client::link::{Link, LinkEvent};
 use crate::system::life_cycle::{Context, GaveUp};
 use crate::system::status::SystemStatus;
@@ -35,6 +40,14 @@ pub(super) struct RemoteBroker {
     /// Number of addresses that have failed in a row since the last retry delay.
     failed_addresses: usize,
     capabilities: Capabilities,
+    fallbacks: Fallbacks,
+    negotiation: Negotiation,
+    /// Features that the CONNECT of the current attempt or connection omits.
+    omitted_in_connect: Features,
+    /// Features that the last accepted CONNECT omitted.
+    accepted_without: Option<Features>,
+    /// Fallbacks that the status currently shows.
+    reported_fallbacks: Features,
     /// When to check whether the preferred address accepts connections again.
     probe_at: Monotonic,
     probe: Option<Pin<Box<dyn Future<Output = bool> + Send>>>,
@@ -70,6 +83,11 @@ impl RemoteBroker {
             address: 0,
             failed_addresses: 0,
             capabilities: Capabilities::new(settings.version, settings.try_private),
+            fallbacks: Fallbacks::default(),
+            negotiation: Negotiation::default(),
+            omitted_in_connect: Features::NONE,
+            accepted_without: None,
+            reported_fallbacks: Features::NONE,
             probe_at: Monotonic(0),
             probe: None,
             settings,
@@ -104,22 +122,86 @@ impl RemoteBroker {
         self.link.connection()
     }
 
+    pub fn connection_ref(&self) -> Option<&Connection> {
+        self.link.connection_ref()
+    }
+
+    /// Makes [`RemoteBroker::next_event`] report the open connection as lost.
+    pub fn fail(&mut self, error: ConnectionError) {
+        self.link.fail(error);
+    }
+
+    /// Does without features that the broker has rejected. Logs each feature once.
+    pub fn fall_back(&mut self, now: Now, rejected: Features) {
+        for feature in rejected.iter() {
+            if self.fallbacks.add(now.monotonic, feature) {
+                tracing::warn!(
+                    bridge = self.settings.name,
+                    feature = feature.name(),
+                    fallback = feature.fallback(),
+                    setting = feature.setting(),
+                    "remote broker rejects a feature, bridge continues without it and tries it again later: use the setting to turn it off permanently"
+                );
+            }
+        }
+    }
+
+    /// Returns the features that the bridge currently does without, and shows them in the status.
+    pub fn fallbacks(&mut self, now: Now) -> Features {
+        let omitted = self.fallbacks.omitted(now.monotonic);
+        // A fallback that affects CONNECT lasts until the connection ends.
+        let omitted = omitted.union(self.accepted_without.unwrap_or_default());
+        if std::mem::replace(&mut self.reported_fallbacks, omitted) != omitted {
+            self.status
+                .set_fallbacks(omitted.iter().map(Feature::name).collect());
+        }
+        omitted
+    }
+
+    /// Returns the result of the last call of [`RemoteBroker::fallbacks`].
+    pub fn last_fallbacks(&self) -> Features {
+        self.reported_fallbacks
+    }
+
     /// Sends a PINGREQ if one is due.
     pub fn keep_alive(&mut self, now: Now) {
         self.link.keep_alive(now);
     }
 
-    /// Starts a connection attempt if one is due.
-    pub fn connect_if_due(&mut self, now: Now, topics: &Topics) {
+    /// Starts a connection attempt if one is due. `may_release` is `false` if the broker rejects PUBREL.
+    pub fn connect_if_due(&mut self, now: Now, topics: &Topics, may_release: bool) {
         if !self.link.is_due(now) {
             return;
         }
-        let settings = &self.settings;
-        let mut handshake = settings.handshake(BrokerSide::Remote, self.capabilities);
-        handshake.release_packet_ids = topics.uses_exactly_once(BrokerSide::Local);
+        let fallbacks = self.fallbacks.omitted(now.monotonic);
+        let omitted = fallbacks.union(self.negotiation.omitted());
+        let optional = self.optional_in_connect();
+        self.omitted_in_connect = optional.intersection(omitted);
+        let mut handshake = self
+            .settings
+            .handshake(BrokerSide::Remote, self.capabilities, omitted);
+        handshake.release_packet_ids = may_release
+            && !omitted.contains(Feature::Qos2)
+            && topics.uses_exactly_once(BrokerSide::Local);
+        handshake.starts_paused = true;
         let (dialer, address) = (Arc::clone(&self.dialer), self.address);
         let open = async move { dialer.dial(address).await };
         self.link.connect(handshake, open, self.clock);
+    }
+
+    /// Returns the configured parts of CONNECT that the bridge can do without.
+    fn optional_in_connect(&self) -> Features {
+        let settings = &self.settings;
+        Features::NONE
+            .with_if(
+                Feature::ConnectProperty,
+                settings.loop_detection && self.has_properties(),
+            )
+            .with_if(Feature::BridgeBit, self.capabilities.bridge_bit)
+            .with_if(
+                Feature::Status,
+                settings.notifications && !settings.notifications_local_only,
+            )
     }
 
     /// Starts to check the preferred address if the bridge uses another one and the check is due.
@@ -166,13 +248,38 @@ impl RemoteBroker {
         self.link.receive(now, handle_event)
     }
 
-    /// Subscribes on a new connection, and uses it from now on.
+    /// Returns a new connection, unless it was only an experiment. It is then closed, and the bridge connects again.
+    pub fn keep_connection(&mut self, now: Now, mut connection: Connection) -> Option<Connection> {
+        match self.negotiation.on_accepted() {
+            Ok(rejected) => {
+                self.accepted_without = Some(self.omitted_in_connect);
+                self.fall_back(now, rejected);
+                self.fallbacks(now);
+                Some(connection)
+            }
+            Err(pause) => {
+                let output = &mut connection.wire.output;
+                // The next connection sends the PUBREL packets again.
+                output.clear();
+                let state = connection
+                    .client
+                    .disconnect(ReasonCode::Success, None, output);
+                tokio::spawn(connection.wire.close());
+                self.link.reconnect_at(state, now.monotonic + pause);
+                None
+            }
+        }
+    }
+
+    /// Subscribes on a new connection, and uses it from now on. `is_logged` is `false` while the bridge reconnects often
+    /// to find a rejected message.
     pub fn on_connected(
         &mut self,
         now: Now,
         mut connection: Connection,
         resumed: bool,
         topics: &Topics,
+        is_logged: bool,
     ) {
         let retained = if resumed {
             RetainHandling::SendIfNew
@@ -184,73 +291,18 @@ impl RemoteBroker {
         if self.settings.attempt_unsubscribe {
             connection.unsubscribe(now, topics, BrokerSide::Remote);
         }
-        tracing::info!(
-            bridge = self.settings.name,
-            address = self.address(),
-            resumed,
-            "bridge connected to the remote broker"
-        );
+        if is_logged {
+            tracing::info!(
+                bridge = self.settings.name,
+                address = self.address(),
+                resumed,
+                "bridge connected to the remote broker"
+            );
+        }
         self.status.set_connected();
         self.failed_addresses = 0;
-        self.capabilities.is_confirmed = true;
         self.probe_at = now.monotonic + PREFERRED_ADDRESS_INTERVAL;
         self.link.set_connected(connection);
-    }
-
-    /// Handles a failed or lost connection, and schedules the next attempt. `may_give_up` is `false` if the bridge is
-    /// stopping anyway.
-    pub fn on_failed(
-        &mut self,
-        now: Now,
-        failure: ConnectionFailure,
-        may_give_up: bool,
-    ) -> Reaction {
-        let ConnectionFailure { error, mut state } = failure;
-        let (bridge, address) = (self.settings.name.as_str(), self.address());
-        let (rejection, error) = (error.rejection(), error.to_string());
-        tracing::warn!(
-            bridge,
-            address,
-            error,
-            "bridge has no connection to the remote broker, retrying unless start = \"once\""
-        );
-        self.status.set_error(format!("{address}: {error}"));
-        let as_bridge = self.settings.try_private;
-        let downgrade = |rejection| self.capabilities.downgrade(rejection, as_bridge);
-        if let Some(change) = rejection.and_then(downgrade) {
-            tracing::info!(
-                bridge,
-                address,
-                change,
-                "remote broker rejected an option, reconnecting without it"
-            );
-            let resend = matches!(rejection, Some(Rejection::Qos | Rejection::Retain));
-            if resend {
-                // The rejected messages are still in flight. Let the bridge publish them again without the rejected
-                // option.
-                state.outbound = Outbound::default();
-                self.link.has_released_ids = false;
-            }
-            self.link.schedule_reconnect(state, now.monotonic, false);
-            return Reaction::Downgrade { resend };
-        }
-        if !self.link.was_connected {
-            // Disabling protocol features has not led to a connection, so enable all again.
-            self.capabilities = Capabilities::new(self.settings.version, as_bridge);
-        }
-        if self.settings.start == StartMode::Once && may_give_up {
-            self.link.set_idle(state);
-            return Reaction::GiveUp(GaveUp(error));
-        }
-        self.failed_addresses += 1;
-        self.address = (self.address + 1) % self.dialer.address_count();
-        let all_failed = self.failed_addresses >= self.dialer.address_count();
-        if all_failed {
-            self.failed_addresses = 0;
-        }
-        self.link
-            .schedule_reconnect(state, now.monotonic, all_failed);
-        Reaction::Reconnect
     }
 
     /// Removes the open connection and returns it, so that the caller can close it.

@@ -89,7 +89,7 @@ pub struct BridgeSettings {
     /// may have subscribed to them. Mosquitto: `bridge_attempt_unsubscribe`.
     pub attempt_unsubscribe: bool,
     /// Maximum size in bytes of packets to the remote broker, in addition to the broker's own limit. Larger messages
-    /// are dropped. `None` and 0 mean no additional limit. Mosquitto: `bridge_max_packet_size`.
+    /// are skipped. `None` and 0 mean no additional limit. Mosquitto: `bridge_max_packet_size`.
     pub max_outgoing_packet_bytes: Option<u32>,
     /// Maximum size in bytes of packets from either broker. With MQTT 5, brokers skip larger messages. With MQTT 3, the
     /// bridge closes the connection when it receives a larger packet. Default 16 MiB.
@@ -113,6 +113,9 @@ pub struct BridgeSettings {
     /// Whether to record in a user property which bridges a message has crossed, and to drop messages that return.
     /// Needs MQTT 5. Required only against loops of several bridges.
     pub loop_detection: bool,
+    /// Topic on the local broker for messages that are skipped, because they are rejected permanently or can't be
+    /// processed. Without one, they are dropped.
+    pub dead_letter_topic: Option<String>,
 
     /// TLS settings for the remote broker.
     pub tls: Option<TlsSettings>,
@@ -169,6 +172,7 @@ impl Default for BridgeSettings {
             topic_alias_maximum: 10,
             pending_bytes: 8 * 1024 * 1024,
             loop_detection: true,
+            dead_letter_topic: None,
             tls: None,
         }
     }

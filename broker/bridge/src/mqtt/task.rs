@@ -8,21 +8,24 @@
 //! remote broker. So the two connections can't block each other.
 
 mod notifications;
+mod remote_events;
 mod transfer;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_codec::{RetainHandling, Version};
+use dunlin_codec::RetainHandling;
 use dunlin_time::{Monotonic, Now};
 
 use super::dialer::Dialer;
+use super::features::Features;
+use super::isolation::Isolation;
 use super::pipe::Pipe;
-use super::remote::{Reaction, RemoteBroker, RemoteEvent};
+use super::remote::{RemoteBroker, RemoteEvent};
 use super::settings::{BridgeSettings, StartMode};
 use crate::client::capabilities::Capabilities;
 use crate::client::connection::Connection;
-use crate::client::error::{ConnectionError, ConnectionFailure};
+use crate::client::error::ConnectionError;
 use crate::client::handshake::Established;
 use crate::client::link::LinkEvent;
 use crate::session::local::LocalSession;
@@ -45,6 +48,11 @@ pub(super) struct BridgeTask {
     egress: Pipe,
     /// Messages from the remote to the local broker.
     ingress: Pipe,
+    isolation: Isolation,
+    /// Whether the bridge reconnects without backoff, to find out whether a message has ended the last connection.
+    is_reconnecting_fast: bool,
+    /// Whether the log says that the bridge searches for a rejected message, since it last reported a connection.
+    has_logged_search: bool,
     /// Whether the last connection to the remote broker has failed or was lost.
     is_cut_off: bool,
     /// Whether to request retained messages from the local broker again, because the remote broker may have lost them.
@@ -67,15 +75,20 @@ impl BridgeTask {
         topics: Topics,
         dialer: Dialer,
     ) -> Self {
-        let status = &context.status;
         let mut task = BridgeTask {
             identity: settings.remote_id(),
             notification_topic: settings.notification_topic(),
             topics: topics.with_existing_filters(context.broker.subscriptions()),
             local: LocalSession::new(&context),
             remote: RemoteBroker::new(&context, settings.clone(), dialer),
-            egress: Pipe::new(BrokerSide::Local, status.outgoing().clone()),
-            ingress: Pipe::new(BrokerSide::Remote, status.incoming().clone()),
+            egress: Pipe::new(&context, BrokerSide::Local),
+            ingress: Pipe::new(&context, BrokerSide::Remote),
+            isolation: Isolation::new(
+                Duration::from_secs(settings.keep_alive.into()),
+                settings.notification_topic(),
+            ),
+            is_reconnecting_fast: false,
+            has_logged_search: false,
             is_cut_off: false,
             resend_retained: false,
             last_message: Monotonic(0),
@@ -91,7 +104,8 @@ impl BridgeTask {
     fn manage_connections(&mut self, now: Now) {
         let (settings, topics) = (&self.settings, &self.topics);
         self.local.connect_if_due(now, || {
-            let mut handshake = settings.handshake(BrokerSide::Local, Capabilities::ALL);
+            let mut handshake =
+                settings.handshake(BrokerSide::Local, Capabilities::ALL, Features::NONE);
             handshake.release_packet_ids = topics.uses_exactly_once(BrokerSide::Remote);
             handshake
         });
@@ -106,7 +120,8 @@ impl BridgeTask {
         // Connect to the remote broker only while the local broker is connected. In a cluster, another node runs the
         // bridge if this node can't serve clients.
         if self.local.is_up() {
-            self.remote.connect_if_due(now, &self.topics);
+            let may_release = !self.isolation.rejects_releases();
+            self.remote.connect_if_due(now, &self.topics, may_release);
         }
         self.remote.probe_if_due(now);
     }
@@ -131,7 +146,12 @@ impl BridgeTask {
             too_large,
         } = established;
         self.egress.acknowledgements().source_connected(resumed);
-        self.ingress.destination_connected(resumed, &too_large);
+        self.ingress.destination_connected(now, resumed, &too_large);
+        for pipe in [&mut self.egress, &mut self.ingress] {
+            pipe.intake()
+                .dead_letters()
+                .on_local_connected(now.monotonic, resumed);
+        }
         let retained = RetainHandling::DoNotSend;
         self.local
             .on_connected(now, connection, resumed, &self.topics, retained);
@@ -146,64 +166,6 @@ impl BridgeTask {
     fn on_local_lost(&mut self, now: Now, error: ConnectionError) {
         if self.local.on_lost(now, error) {
             self.egress.acknowledgements().source_lost();
-        }
-    }
-
-    fn on_remote_event(&mut self, now: Now, event: LinkEvent) -> Result<(), GaveUp> {
-        match event {
-            LinkEvent::Connected(established) => {
-                self.on_remote_connected(now, *established);
-                Ok(())
-            }
-            LinkEvent::Failed(failure) => self.on_remote_failed(now, failure),
-            LinkEvent::Ready => match self.receive(BrokerSide::Remote, now) {
-                Ok(()) => Ok(()),
-                Err(error) => self.on_remote_lost(now, error),
-            },
-            LinkEvent::Lost(error) => self.on_remote_lost(now, error),
-        }
-    }
-
-    fn on_remote_connected(&mut self, now: Now, established: Established) {
-        let Established {
-            connection,
-            resumed,
-            too_large,
-        } = established;
-        self.ingress.acknowledgements().source_connected(resumed);
-        self.egress.destination_connected(resumed, &too_large);
-        self.resend_retained |= !resumed || connection.version == Version::Mqtt31;
-        self.is_cut_off = false;
-        self.last_message = now.monotonic;
-        self.remote
-            .on_connected(now, connection, resumed, &self.topics);
-        self.notify(true);
-        self.request_retained(now);
-    }
-
-    fn on_remote_lost(&mut self, now: Now, error: ConnectionError) -> Result<(), GaveUp> {
-        let Some(connection) = self.take_remote() else {
-            return Ok(());
-        };
-        let state = connection.client.into_state();
-        self.on_remote_failed(now, ConnectionFailure { error, state })
-    }
-
-    fn on_remote_failed(&mut self, now: Now, failure: ConnectionFailure) -> Result<(), GaveUp> {
-        let reaction = self.remote.on_failed(now, failure, !self.is_stopping);
-        if let Reaction::Downgrade { resend } = reaction {
-            if resend {
-                self.egress.resend_in_flight();
-            }
-            return Ok(());
-        }
-        self.is_cut_off = true;
-        if self.settings.is_local_clean() {
-            self.egress.discard_pending();
-        }
-        match reaction {
-            Reaction::GiveUp(gave_up) => Err(gave_up),
-            _ => Ok(()),
         }
     }
 
@@ -268,13 +230,19 @@ impl BridgeTask {
 
     /// Returns the times at which the bridge must act. Omits actions that aren't possible now, because their time would
     /// stay in the past and wake the task continuously.
-    fn deadlines(&self) -> [Option<Monotonic>; 5] {
+    fn deadlines(&self) -> [Option<Monotonic>; 6] {
         let reads_remote = self.should_read_remote();
         let is_running = !self.is_stopping;
         let connects = self.local.is_up() && is_running;
+        let (is_local_up, remote) = (self.local.is_up(), self.remote.connection_ref());
         [
-            self.egress.deadline(is_running && self.remote.is_up()),
-            self.ingress.deadline(is_running && self.local.is_up()),
+            self.egress
+                .deadline(is_running && self.remote.is_up(), is_local_up),
+            self.ingress
+                .deadline(is_running && is_local_up, is_local_up),
+            remote
+                .and_then(|it| self.isolation.deadline(it))
+                .filter(|_| is_running),
             self.remote.deadline(reads_remote).filter(|_| connects),
             self.remote.probe_deadline().filter(|_| is_running),
             self.idle_at().filter(|_| is_running),
@@ -324,7 +292,12 @@ impl Task for BridgeTask {
 
     fn is_drained(&mut self) -> bool {
         let waits = |is_up: bool, pipe: &Pipe| is_up && pipe.in_flight() > 0;
-        !waits(self.remote.is_up(), &self.egress) && !waits(self.local.is_up(), &self.ingress)
+        let has_dead_letters = |pipe: &mut Pipe| !pipe.intake().dead_letters().is_empty();
+        let has_dead_letters =
+            has_dead_letters(&mut self.egress) || has_dead_letters(&mut self.ingress);
+        let waits_for_local =
+            waits(self.local.is_up(), &self.ingress) || self.local.is_up() && has_dead_letters;
+        !waits(self.remote.is_up(), &self.egress) && !waits_for_local
     }
 
     async fn disconnect(mut self) {

@@ -10,9 +10,10 @@
 //! were dropped. So they are never only in this process's memory. The Receive Maximum announced to the source and
 //! `pending_bytes` limit the memory use.
 
+mod mapping;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
 
 use dunlin_codec::ReasonCode;
 use dunlin_session::{Client, IncomingPublish, ResolvedTopic};
@@ -20,23 +21,27 @@ use dunlin_time::{Monotonic, Now};
 use dunlin_topic::{LEVELS_CEILING, TopicName};
 
 use super::acknowledgements::Acknowledgements;
+use super::dead_letters::{DeadLetters, Skipped, is_dead_letter};
+use super::mapper_failures::MapperFailures;
 use super::policy::IntakePolicy;
 use super::retained::RecentRetained;
-use crate::system::mapper::{Mapper, MapperError, MessageOrigin, TransitMessage};
+use crate::client::connection::Connection;
+use crate::system::kind::SystemId;
+use crate::system::life_cycle::Context;
+use crate::system::mapper::{MessageOrigin, TransitMessage};
 use crate::system::status::TrafficCounters;
 use crate::topics::BrokerSide;
 
-/// Delay before the [`Mapper`], a plugin that changes messages, is called again after it has failed.
-const MAP_RETRY_DELAY: Duration = Duration::from_secs(1);
-
 /// Messages of one direction, from their arrival to the acknowledgement to the source broker.
 pub(crate) struct Intake {
+    id: SystemId,
     source: BrokerSide,
     /// Messages that the mapper plugin has not processed yet, in the order of arrival.
     queue: VecDeque<TransitMessage>,
     /// Size of the messages in `queue` in bytes.
     bytes: usize,
-    map_retry_at: Option<Monotonic>,
+    mapper_failures: MapperFailures,
+    dead_letters: DeadLetters,
     acknowledgements: Acknowledgements,
     /// `None` if the source is the remote broker, from which retained messages aren't requested again.
     retained: Option<RecentRetained>,
@@ -45,13 +50,19 @@ pub(crate) struct Intake {
 }
 
 impl Intake {
-    /// Creates an empty queue for the messages of `source`, which are counted in `traffic`.
-    pub fn new(source: BrokerSide, traffic: Arc<TrafficCounters>) -> Self {
+    /// Creates an empty queue for the messages of `source`.
+    pub fn new(context: &Context, source: BrokerSide) -> Self {
+        let traffic = match source {
+            BrokerSide::Local => context.status.outgoing().clone(),
+            BrokerSide::Remote => context.status.incoming().clone(),
+        };
         Intake {
+            id: context.id.clone(),
             source,
             queue: VecDeque::new(),
             bytes: 0,
-            map_retry_at: None,
+            mapper_failures: MapperFailures::default(),
+            dead_letters: DeadLetters::new(context, traffic.clone()),
             acknowledgements: Acknowledgements::default(),
             retained: (source == BrokerSide::Local).then(RecentRetained::default),
             traffic,
@@ -79,7 +90,11 @@ impl Intake {
             .and_then(|topic| policy.topics.rename(self.source, topic));
         let retained = self.retained.as_mut();
         let is_copy = retained.is_some_and(|it| it.is_copy(incoming.topic.as_str(), publish));
-        let Some(renamed) = renamed.filter(|_| !is_copy && !policy.has_crossed(publish)) else {
+        let dead_letter_topic = self.dead_letters.topic();
+        let is_own_dead_letter =
+            self.source == BrokerSide::Local && dead_letter_topic == Some(incoming.topic.as_str());
+        let is_filtered = is_copy || is_own_dead_letter || policy.has_crossed(publish);
+        let Some(renamed) = renamed.filter(|_| !is_filtered) else {
             self.traffic.count_filtered();
             if let Some(acknowledgement) = incoming.acknowledgement {
                 client.acknowledge(acknowledgement, ReasonCode::Success, out);
@@ -90,7 +105,9 @@ impl Intake {
             number: self.last_number + 1,
             packet_id: None,
             arrived: policy.now,
+            is_dead_letter: dead_letter_topic.is_some() && is_dead_letter(publish),
         };
+        let source_topic = dead_letter_topic.map(|_| incoming.topic.as_str().into());
         if let (Some(acknowledgement), Some(id)) = (incoming.acknowledgement, publish.packet_id) {
             origin.packet_id = Some(id);
             let deferred_ack = client.defer(acknowledgement);
@@ -117,63 +134,10 @@ impl Intake {
             properties: policy.properties(publish),
             expiry: publish.properties.message_expiry_interval(),
             origin,
+            source_topic,
         };
         self.bytes += mapped.memory_bytes();
         self.queue.push_back(mapped);
-    }
-
-    /// Passes up to `count` queued messages to the mapper plugin, which may change them, and returns the messages to
-    /// forward. Returns no messages while the plugin fails.
-    pub fn map(&mut self, now: Now, count: usize, map: &dyn Mapper) -> Vec<TransitMessage> {
-        if self.queue.is_empty() || self.map_retry_at.is_some_and(|at| now.monotonic < at) {
-            return Vec::new();
-        }
-        let mut batch = self.take(count);
-        batch.retain_mut(|mapped| {
-            let alive = mapped.update_expiry(now.monotonic);
-            if !alive {
-                self.drop_message(mapped.origin);
-            }
-            alive
-        });
-        if batch.is_empty() {
-            return batch;
-        }
-        let before: Vec<_> = batch.iter().map(|mapped| mapped.origin).collect();
-        if let Err(MapperError(fault)) = match self.source {
-            BrokerSide::Local => map.egress(&mut batch),
-            BrokerSide::Remote => map.ingress(&mut batch),
-        } {
-            if self.map_retry_at.is_none() {
-                tracing::warn!(
-                    fault,
-                    "the plugin that maps messages of a bridge or webhook failed, keeping the messages in the queue and retrying"
-                );
-            }
-            self.map_retry_at = Some(now.monotonic + MAP_RETRY_DELAY);
-            self.requeue(batch);
-            return Vec::new();
-        }
-        self.map_retry_at = None;
-        // Messages missing from the mapper plugin's output count as removed. The plugin must keep the order: if it
-        // moves a message forward, the messages that this one overtakes count as removed, too.
-        let mut left = before.into_iter().peekable();
-        batch.retain(|mapped| {
-            let number = mapped.origin.number;
-            while let Some(removed) = left.next_if(|origin| number != 0 && origin.number < number) {
-                self.filter_message(removed);
-            }
-            left.next_if(|origin| origin.number == number);
-            let is_name = TopicName::new_bounded(&mapped.topic, LEVELS_CEILING).is_ok();
-            if !is_name {
-                self.drop_message(mapped.origin);
-            }
-            is_name
-        });
-        for removed in left {
-            self.filter_message(removed);
-        }
-        batch
     }
 
     fn take(&mut self, count: usize) -> Vec<TransitMessage> {
@@ -213,6 +177,7 @@ impl Intake {
 
     /// Drops all messages that are queued for the mapper plugin.
     pub fn discard_queued(&mut self) {
+        self.mapper_failures.reset();
         for mapped in self.take(usize::MAX) {
             self.drop_message(mapped.origin);
         }
@@ -228,6 +193,35 @@ impl Intake {
     pub fn drop_message(&mut self, origin: MessageOrigin) {
         self.traffic.count_dropped();
         self.acknowledgements.finish(origin);
+    }
+
+    /// Skips a message that its destination rejects permanently or that can't be processed. It is acknowledged to the
+    /// source broker when its dead letter is accepted, or at once if it gets none.
+    pub fn skip_message(&mut self, now: Monotonic, message: Skipped<'_>, reason: &str) {
+        self.dead_letters.add(now, message, reason);
+    }
+
+    /// Returns the skipped messages that the local broker has not accepted yet.
+    pub fn dead_letters(&mut self) -> &mut DeadLetters {
+        &mut self.dead_letters
+    }
+
+    /// Publishes dead letters on the local broker. Call this before sending acknowledgements.
+    pub fn publish_dead_letters(&mut self, now: Now, local: Option<&mut Connection>) {
+        self.dead_letters.publish(now, local);
+        for origin in self.dead_letters.take_finished() {
+            self.acknowledgements.finish(origin);
+        }
+    }
+
+    /// Returns when [`Intake::publish_dead_letters`] must be called.
+    pub fn dead_letter_deadline(&self, is_local_up: bool) -> Option<Monotonic> {
+        self.dead_letters.deadline(is_local_up)
+    }
+
+    /// Returns the counters of this direction.
+    pub fn traffic(&self) -> &TrafficCounters {
+        &self.traffic
     }
 
     /// Counts a message as filtered, and acknowledges it to the source broker.
@@ -253,7 +247,8 @@ impl Intake {
 
     /// Returns when to call the mapper plugin again after an error, or `None` if it hasn't failed or has no messages.
     pub fn deadline(&self) -> Option<Monotonic> {
-        self.map_retry_at.filter(|_| !self.queue.is_empty())
+        let retry_at = self.mapper_failures.retry_at();
+        retry_at.filter(|_| !self.queue.is_empty())
     }
 }
 
@@ -289,7 +284,7 @@ mod tests {
 
     #[test]
     fn batches_are_limited_by_messages_and_bytes() {
-        let mut intake = Intake::new(BrokerSide::Local, Arc::default());
+        let mut intake = Intake::new(&Context::for_tests(None), BrokerSide::Local);
         let sizes = |intake: &mut Intake, sizes: &[usize]| {
             let messages = sizes.iter().map(|size| vec![0; *size]);
             let messages = messages.map(|payload| TransitMessage::new("t".into(), payload));

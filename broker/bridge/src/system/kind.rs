@@ -50,14 +50,31 @@ pub enum LogEvent<'e> {
         /// Time until the next attempt.
         pause: Duration,
     },
-    /// Messages were dropped because the remote system has rejected them or they can't be encoded.
-    MessagesDropped {
-        /// Address of the remote system, without secrets.
-        server: &'e str,
+    /// A message is skipped, because its destination rejects it permanently or it can't be processed.
+    MessageSkipped {
+        /// Topic of the message.
+        topic: &'e str,
         /// Reason for the log.
-        error: &'e str,
-        /// Number of messages dropped since the last log line about them.
-        messages: usize,
+        reason: &'e str,
+        /// Topic on which the message is published instead, if any.
+        dead_letter_topic: Option<&'e str>,
+    },
+    /// A skipped message cannot be published on the dead-letter topic.
+    DeadLetterDropped {
+        /// Topic of the skipped message.
+        topic: &'e str,
+        /// Reason for the log.
+        reason: &'e str,
+    },
+    /// Log lines about skipped messages were left out, because there were too many.
+    LinesSuppressed {
+        /// Number of lines.
+        lines: u64,
+    },
+    /// The plugin that maps messages has failed, and is called again later.
+    MapperFailed {
+        /// Reason for the log.
+        fault: &'e str,
     },
     /// The remote system has closed its connections, because it was told to stop or has given up.
     Stopped,
@@ -93,9 +110,20 @@ macro_rules! kind {
                     LogEvent::DeliveryFailed { server, error, pause } => {
                         warn!($kind = name, server, error, ?pause, "{KIND} request failed, retrying");
                     }
-                    LogEvent::MessagesDropped { server, error, messages } => {
-                        warn!($kind = name, server, error, messages, "{KIND} dropped messages");
+                    LogEvent::MessageSkipped { topic, reason, dead_letter_topic } => {
+                        warn!($kind = name, topic, reason, dead_letter_topic, "{KIND} skipped a message");
                     }
+                    LogEvent::DeadLetterDropped { topic, reason } => {
+                        warn!($kind = name, topic, reason, "{KIND} cannot publish a dead letter, dropping it");
+                    }
+                    LogEvent::LinesSuppressed { lines } => {
+                        warn!($kind = name, lines, "{KIND} skipped more messages, too many to log individually");
+                    }
+                    LogEvent::MapperFailed { fault } => warn!(
+                        $kind = name,
+                        fault,
+                        "the plugin that maps messages of a bridge or webhook failed, keeping the messages in the queue and retrying"
+                    ),
                     LogEvent::Stopped => info!($kind = name, "{KIND} stopped"),
                 }
             },

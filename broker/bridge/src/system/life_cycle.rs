@@ -37,6 +37,29 @@ pub(crate) struct Context {
     pub broker: Arc<dyn LocalBroker>,
     pub map: Arc<dyn Mapper>,
     pub clock: Clock,
+    /// Topic on the local broker for messages that are skipped.
+    pub dead_letter_topic: Option<String>,
+}
+
+#[cfg(test)]
+impl Context {
+    /// Creates the context of a remote system whose local broker accepts no connections.
+    pub fn for_tests(dead_letter_topic: Option<&str>) -> Self {
+        struct Unreachable;
+        impl LocalBroker for Unreachable {
+            fn connect(&self) -> std::io::Result<std::os::unix::net::UnixStream> {
+                Err(std::io::ErrorKind::Unsupported.into())
+            }
+        }
+        Context {
+            id: SystemId::new(crate::kind!(bridge), "test"),
+            status: Arc::default(),
+            broker: Arc::new(Unreachable),
+            map: Arc::new(super::mapper::IdentityMapper),
+            clock: Clock::start(),
+            dead_letter_topic: dead_letter_topic.map(str::to_owned),
+        }
+    }
 }
 
 /// A running remote system, driven by [`run`].

@@ -12,6 +12,9 @@ use dunlin_time::Monotonic;
 /// messages that a bridge has received since the last call, or those of one webhook request. Messages that the mapper
 /// removes are acknowledged to their source like delivered ones. Messages that it adds with [`TransitMessage::new`]
 /// have no source to acknowledge.
+///
+/// After a failure, the mapper gets messages one at a time, and may get a message again whose result is not used. A
+/// message on which it keeps failing while it accepts another one is skipped.
 pub trait Mapper: Send + Sync {
     /// Processes messages from the local broker to the remote broker or web server. For a bridge, their topics are
     /// already renamed for the remote broker.
@@ -67,6 +70,8 @@ pub struct TransitMessage {
     /// Remaining lifetime in seconds, if the message expires.
     pub expiry: Option<u32>,
     pub(crate) origin: MessageOrigin,
+    /// Topic at the source broker. Only kept if the remote system has a dead-letter topic.
+    pub(crate) source_topic: Option<Box<str>>,
 }
 
 /// Identifies a message at its source broker, so that it can be acknowledged there.
@@ -79,6 +84,8 @@ pub(crate) struct MessageOrigin {
     pub packet_id: Option<PacketId>,
     /// Time when the message arrived, or when its `expiry` was last updated.
     pub arrived: Monotonic,
+    /// Whether the message arrived as a dead letter of any remote system.
+    pub is_dead_letter: bool,
 }
 
 impl TransitMessage {
@@ -92,6 +99,18 @@ impl TransitMessage {
             properties: PropertiesBuf::new(),
             expiry: None,
             origin: MessageOrigin::default(),
+            source_topic: None,
+        }
+    }
+
+    /// Returns a copy that has no source to acknowledge.
+    pub(crate) fn detached_copy(&self) -> Self {
+        TransitMessage {
+            qos: self.qos,
+            retain: self.retain,
+            properties: self.properties.clone(),
+            expiry: self.expiry,
+            ..TransitMessage::new(self.topic.clone(), self.payload.clone())
         }
     }
 

@@ -17,7 +17,8 @@ pub struct SystemStatus {
     incoming: Arc<TrafficCounters>,
 }
 
-/// The part of a [`SystemStatus`] that changes only when a connection is opened, fails or recovers.
+/// The part of a [`SystemStatus`] that changes only when a connection is opened, fails or recovers, or when a message is
+/// skipped.
 #[derive(Debug, Default)]
 struct Links {
     local_connected: bool,
@@ -25,6 +26,8 @@ struct Links {
     was_connected: bool,
     reconnects: u64,
     last_error: Option<String>,
+    last_skipped: Option<SkippedMessage>,
+    fallbacks: Vec<&'static str>,
 }
 
 /// Values of a [`SystemStatus`] at one point in time.
@@ -38,6 +41,10 @@ pub struct StatusSnapshot {
     pub reconnects: u64,
     /// Last error, such as a failed connection, a refused subscription or a rejected batch of messages.
     pub last_error: Option<String>,
+    /// Last message that was skipped.
+    pub last_skipped: Option<SkippedMessage>,
+    /// Names of the MQTT features that a bridge currently does without, because the remote broker has rejected them.
+    pub fallbacks: Vec<&'static str>,
     /// Number of messages that were sent to the remote system or to the local broker, and whose receiver still has to
     /// confirm them. QoS 0 messages to MQTT brokers need no confirmation.
     pub in_flight: u64,
@@ -45,6 +52,15 @@ pub struct StatusSnapshot {
     pub outgoing: TrafficSnapshot,
     /// Messages from the remote system to the local broker.
     pub incoming: TrafficSnapshot,
+}
+
+/// A message that was skipped, because its destination rejects it permanently or it can't be processed.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SkippedMessage {
+    /// Topic of the message.
+    pub topic: String,
+    /// Reason, for display.
+    pub reason: String,
 }
 
 /// Number, size and latency of the messages in one direction.
@@ -58,6 +74,11 @@ pub struct TrafficSnapshot {
     /// Number of dropped messages, for example because they were expired, too large or refused by the receiver, or had
     /// QoS 0 while the receiver was unreachable or too slow.
     pub dropped: u64,
+    /// Number of dropped messages that were skipped, because the receiver rejects them permanently or they can't be
+    /// processed.
+    pub skipped: u64,
+    /// Number of skipped messages that the local broker has accepted on the dead-letter topic.
+    pub dead_letters: u64,
     /// Number of messages removed by the mapper plugin, by the topic rules or by loop detection.
     pub filtered: u64,
     /// Time from sending a message or a batch of messages until the receiver has answered.
@@ -70,6 +91,8 @@ pub(crate) struct TrafficCounters {
     messages: AtomicU64,
     bytes: AtomicU64,
     dropped: AtomicU64,
+    skipped: AtomicU64,
+    dead_letters: AtomicU64,
     filtered: AtomicU64,
     latency: Histogram,
 }
@@ -83,6 +106,8 @@ impl SystemStatus {
             local_connected: links.local_connected,
             reconnects: links.reconnects,
             last_error: links.last_error.clone(),
+            last_skipped: links.last_skipped.clone(),
+            fallbacks: links.fallbacks.clone(),
             in_flight: self.in_flight.load(Ordering::Relaxed),
             outgoing: self.outgoing.snapshot(),
             incoming: self.incoming.snapshot(),
@@ -125,6 +150,14 @@ impl SystemStatus {
         self.links.lock().last_error = Some(error);
     }
 
+    pub(crate) fn set_last_skipped(&self, message: SkippedMessage) {
+        self.links.lock().last_skipped = Some(message);
+    }
+
+    pub(crate) fn set_fallbacks(&self, names: Vec<&'static str>) {
+        self.links.lock().fallbacks = names;
+    }
+
     pub(crate) fn set_in_flight(&self, messages: usize) {
         self.in_flight.store(messages as u64, Ordering::Relaxed);
     }
@@ -138,6 +171,16 @@ impl TrafficCounters {
 
     pub fn count_dropped(&self) {
         add(&self.dropped, 1);
+    }
+
+    /// Counts a skipped message, which is also a dropped one.
+    pub fn count_skipped(&self) {
+        add(&self.dropped, 1);
+        add(&self.skipped, 1);
+    }
+
+    pub fn count_dead_letter(&self) {
+        add(&self.dead_letters, 1);
     }
 
     /// Counts QoS 0 messages that the local broker has refused to queue for the remote system.
@@ -160,6 +203,8 @@ impl TrafficCounters {
             messages: read(&self.messages),
             bytes: read(&self.bytes),
             dropped: read(&self.dropped),
+            skipped: read(&self.skipped),
+            dead_letters: read(&self.dead_letters),
             filtered: read(&self.filtered),
             latencies: self.latency.snapshot(),
         }

@@ -14,8 +14,8 @@ pub(crate) fn interpret(status: u16, retry_after: Option<&str>) -> Outcome {
     match status {
         200..=299 => Outcome::Delivered,
         // Retry after status 401 (Unauthorized), because it is not caused by the messages and the credentials may be
-        // renewed.
-        401 | 408 | 425 | 429 | 500..=599 => Outcome::Retry {
+        // renewed. Status 409 (Conflict) means that the server still processes a request with this Idempotency-Key.
+        401 | 408 | 409 | 425 | 429 | 500..=599 => Outcome::Retry {
             error,
             after: retry_after.and_then(seconds),
         },
@@ -47,7 +47,7 @@ mod tests {
         for status in [200, 201, 202, 204, 299] {
             assert_eq!(interpret(status, None), Outcome::Delivered, "{status}");
         }
-        for status in [401, 408, 425, 429, 500, 502, 503, 504, 599] {
+        for status in [401, 408, 409, 425, 429, 500, 502, 503, 504, 599] {
             let verdict = interpret(status, None);
             assert!(matches!(verdict, Outcome::Retry { .. }), "{status}");
         }
@@ -82,8 +82,8 @@ mod tests {
             ("", None),
             ("Sun, 06 Nov 1994 08:49:37 GMT", None),
         ] {
-            let Outcome::Retry { after, .. } = interpret(503, Some(text)) else {
-                panic!("503 leads to a retry");
+            let Outcome::Retry { after, .. } = interpret(409, Some(text)) else {
+                panic!("409 leads to a retry");
             };
             assert_eq!(after, expected.map(Duration::from_secs), "{text}");
         }

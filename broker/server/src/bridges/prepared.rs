@@ -20,6 +20,8 @@ pub struct SystemSpec {
     pub name: String,
     /// Address of the remote system, without secrets.
     pub address: String,
+    /// Topic on which skipped messages are published.
+    pub dead_letter_topic: Option<String>,
     settings: Box<dyn SystemSettings>,
     /// Modification times of the files that the settings refer to.
     files: Vec<Option<SystemTime>>,
@@ -89,6 +91,7 @@ impl PreparedSystem {
             spec: SystemSpec {
                 name: system.name().to_owned(),
                 address: system.address(),
+                dead_letter_topic: system.dead_letter_topic().cloned(),
                 files: system.referenced_files().iter().map(modified).collect(),
                 settings,
             },

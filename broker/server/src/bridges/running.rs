@@ -120,6 +120,7 @@ impl RunningSystem {
             name: self.spec.name.clone(),
             address: self.spec.address.clone(),
             topics: self.spec.topics(),
+            dead_letter_topic: self.spec.dead_letter_topic.clone(),
             status,
         })
     }

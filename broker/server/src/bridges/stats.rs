@@ -11,6 +11,8 @@ pub struct BridgeStats {
     pub address: String,
     /// Topic filters in this broker on which messages are exchanged.
     pub topics: Vec<String>,
+    /// Topic on which skipped messages are published.
+    pub dead_letter_topic: Option<String>,
     /// Connections and traffic.
     pub status: StatusSnapshot,
 }

@@ -34,6 +34,10 @@ impl SystemConfig for BridgeConfig {
         self.map.as_ref()
     }
 
+    fn dead_letter_topic(&self) -> Option<&String> {
+        self.dead_letter_topic.as_ref()
+    }
+
     fn referenced_files(&self) -> Vec<PathBuf> {
         let mut files: Vec<_> = self.remote_password_file.iter().cloned().collect();
         if let Some(tls) = &self.tls {

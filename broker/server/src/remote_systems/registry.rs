@@ -2,6 +2,8 @@
 
 use std::iter;
 
+use dunlin_bridge::check_dead_letter_topic;
+
 use super::mqtt::BridgeConfig;
 use super::system_config::SystemConfig;
 use super::webhook::WebhookConfig;
@@ -54,6 +56,10 @@ impl RemoteSystems {
         let mut earlier = Vec::new();
         for (path, system) in self.iter() {
             check_name(system.name(), &earlier, &path, checker);
+            let topic = system.dead_letter_topic();
+            if let Some(Err(text)) = topic.map(|topic| check_dead_letter_topic(topic)) {
+                checker.report_error(&format!("{path}.dead_letter_topic"), text);
+            }
             system.check(&path, checker);
             earlier.push(system.name());
         }

@@ -23,6 +23,9 @@ pub trait SystemConfig {
     /// Returns the name of the plugin that transforms messages.
     fn map(&self) -> Option<&String>;
 
+    /// Returns the topic on which skipped messages are published.
+    fn dead_letter_topic(&self) -> Option<&String>;
+
     /// Returns the files that the configuration refers to. If one of them changes, the remote system is restarted.
     fn referenced_files(&self) -> Vec<PathBuf>;
 

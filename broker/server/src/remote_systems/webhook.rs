@@ -34,6 +34,10 @@ impl SystemConfig for WebhookConfig {
         self.map.as_ref()
     }
 
+    fn dead_letter_topic(&self) -> Option<&String> {
+        self.dead_letter_topic.as_ref()
+    }
+
     fn referenced_files(&self) -> Vec<PathBuf> {
         let mut files = self.authorities.clone();
         files.extend(self.headers.referenced_files());

@@ -7,6 +7,7 @@ mod daemon;
 mod support;
 
 mod access;
+mod dead_letters;
 #[cfg(target_os = "linux")]
 mod idle;
 mod mosquitto;
@@ -14,10 +15,12 @@ mod mosquitto;
 mod mosquitto_broker;
 #[path = "../support/ports.rs"]
 mod ports;
+mod rejections;
 mod reloading;
 mod restarts;
 mod retained;
 mod starting;
+mod strict_broker;
 mod trust;
 mod unreachable;
 mod webhook;
@@ -172,10 +175,14 @@ fn refused_subscriptions_are_reported() {
 fn refused_connections_are_reported() {
     // The remote broker rejects the will of the bridge, because its topic has more than two levels.
     let far = Daemon::with("limits.topic_levels = 2\n");
-    let mut near = bridged(far.listener(0).port(), "", BOTH);
-    let line = near.expect_log("bridge has no connection to the remote broker, retrying");
-    assert!(
-        line.contains("error=\"the broker refused the connection: "),
-        "{line}"
-    );
+    let near = bridged(far.listener(0).port(), "", BOTH);
+    // The bridge then connects without a will.
+    near.expect_metric(CONNECTED, 1);
+    let (_, body) = near.http("GET", "/api/v1/bridges", "");
+    for part in [
+        "the broker refused the connection: ",
+        "\"fallbacks\":[\"status\"]",
+    ] {
+        assert!(body.contains(part), "{body}");
+    }
 }

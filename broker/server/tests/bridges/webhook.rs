@@ -6,6 +6,7 @@ use std::net::TcpListener;
 use dunlin_codec::Qos;
 
 use super::daemon::{Daemon, LISTENER};
+use super::dead_letters::expect_dead_letter;
 
 /// An HTTP request that the webhook has sent.
 struct Request {
@@ -104,6 +105,25 @@ fn replacing_a_token_loses_no_message() {
     answer(&server, "204 No Content");
     near.expect_metric("bridge_messages_total{bridge=\"app\",direction=\"out\"}", 1);
     near.expect_log("configuration reloaded");
+}
+
+#[test]
+fn conflicts_are_retried_and_refused_messages_become_dead_letters() {
+    let server = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let near = Daemon::start(&format!(
+        "{LISTENER}[[webhooks]]\nname = \"app\"\nurl = \"http://{}/mqtt\"\ntopics = [\"#\"]\n\
+         batch_delay = \"0s\"\nrestart_pause = \"50ms\"\ndead_letter_topic = \"dead\"\n",
+        server.local_addr().expect("an address")
+    ));
+    let (mut here, mut dead) = (near.client("here"), near.client("dead"));
+    dead.subscribe("dead", Qos::AtLeastOnce);
+    here.publish("a", b"one", Qos::AtLeastOnce);
+    let first = answer(&server, "409 Conflict");
+    assert_eq!(answer(&server, "404 Not Found").head, first.head);
+    expect_dead_letter(&mut dead, "app", "a", b"one", "404");
+    here.publish("a", b"two", Qos::AtLeastOnce);
+    let expected = r#"[{"topic":"a","payload":"two","qos":1,"retain":false}]"#;
+    assert_eq!(answer(&server, "204 No Content").body, expected);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-use dunlin_codec::{Decoded, Packet, decode};
+use dunlin_codec::{Decoded, Packet, Qos, decode};
 use dunlin_net::client::ReadWrite;
 use dunlin_session::SessionState;
 use dunlin_session::client::Options;
@@ -7,7 +7,9 @@ use tokio::io::{AsyncWriteExt, duplex};
 
 use super::*;
 use crate::client::capabilities::Capabilities;
+use crate::client::connection::Connection;
 use crate::client::handshake::Handshake;
+use crate::mqtt::send_rules::SendRules;
 
 /// Returns an MQTT connection that the broker has accepted.
 async fn connection() -> Connection {
@@ -41,7 +43,7 @@ fn published(connection: &mut Connection) -> (Vec<Vec<u8>>, Option<PacketId>) {
 #[tokio::test]
 async fn messages_keep_their_order_behind_a_temporarily_refused_one() {
     let (mut pipe, mut connection) = (
-        Pipe::new(BrokerSide::Local, Arc::default()),
+        Pipe::new(&Context::for_tests(None), BrokerSide::Local),
         connection().await,
     );
     let mut now = Now::default();
@@ -53,18 +55,18 @@ async fn messages_keep_their_order_behind_a_temporarily_refused_one() {
         mapped.origin.number = number;
         mapped
     };
-    pipe.enqueue(now, &message("valve", b"open"));
-    pipe.publish_pending(now, &mut connection, None);
+    pipe.enqueue(now, message("valve", b"open"));
+    pipe.publish_pending(now, &mut connection, SendRules::default());
     let (_, id) = published(&mut connection);
     pipe.on_ack(now, id.unwrap(), ReasonCode::QuotaExceeded);
 
-    pipe.enqueue(now, &message("valve", b"close"));
-    pipe.enqueue(now, &message("lamp", b"on"));
-    pipe.publish_pending(now, &mut connection, None);
+    pipe.enqueue(now, message("valve", b"close"));
+    pipe.enqueue(now, message("lamp", b"on"));
+    pipe.publish_pending(now, &mut connection, SendRules::default());
     assert_eq!(published(&mut connection).0, [b"on"]);
     assert_eq!(pipe.queued(), 2);
     now.monotonic = now.monotonic + RETRY_DELAY;
-    pipe.publish_pending(now, &mut connection, None);
+    pipe.publish_pending(now, &mut connection, SendRules::default());
     assert_eq!(published(&mut connection).0, [&b"open"[..], b"close"]);
     assert_eq!((pipe.queued(), pipe.queued_bytes()), (0, 0));
 }

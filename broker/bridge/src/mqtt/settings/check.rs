@@ -1,6 +1,7 @@
 //! Validation of the settings of a bridge.
 
 use super::{BridgeSettings, StartMode};
+use crate::session::dead_letters::check_dead_letter_topic;
 
 impl BridgeSettings {
     /// Checks the settings of the bridge.
@@ -14,6 +15,9 @@ impl BridgeSettings {
             _ => true,
         };
         let v5 = self.version.has_properties();
+        if let Some(topic) = &self.dead_letter_topic {
+            check_dead_letter_topic(topic).map_err(|text| format!("dead_letter_topic {text}"))?;
+        }
         let checks = [
             (self.name.is_empty(), "has no name"),
             (self.addresses.is_empty(), "has no address"),

@@ -9,6 +9,7 @@ use dunlin_session::client::{Options, Will};
 use super::{BridgeSettings, StartMode};
 use crate::client::capabilities::Capabilities;
 use crate::client::handshake::Handshake;
+use crate::mqtt::features::{Feature, Features};
 use crate::session::local::CONNECT_TIMEOUT;
 use crate::topics::BrokerSide;
 
@@ -16,8 +17,14 @@ use crate::topics::BrokerSide;
 const MQTT3_WINDOW: u16 = 20;
 
 impl BridgeSettings {
-    /// Returns the MQTT handshake parameters for the local or remote broker.
-    pub(crate) fn handshake(&self, side: BrokerSide, capabilities: Capabilities) -> Handshake {
+    /// Returns the MQTT handshake parameters for the local or remote broker, without the features in `omitted`.
+    pub(crate) fn handshake(
+        &self,
+        side: BrokerSide,
+        mut capabilities: Capabilities,
+        omitted: Features,
+    ) -> Handshake {
+        capabilities.bridge_bit &= !omitted.contains(Feature::BridgeBit);
         let clean = match side {
             BrokerSide::Local => self.is_local_clean(),
             BrokerSide::Remote => self.clean_session,
@@ -42,15 +49,16 @@ impl BridgeSettings {
                 .unwrap_or(NonZeroU32::MAX),
             ..Options::default()
         };
-        if self.loop_detection {
+        if self.loop_detection && !omitted.contains(Feature::ConnectProperty) {
             // The local broker shows the user property [`BRIDGE_PROPERTY`] only to clients that send it in CONNECT.
             // Adding it can't fail, because the name of the bridge is short.
             let bridge = Property::UserProperty(BRIDGE_PROPERTY, &self.name);
             let _ = options.properties.push(bridge);
         }
-        let offline_will = self.notifications.then(|| Will {
+        let has_will = self.notifications && !omitted.contains(Feature::Status);
+        let offline_will = has_will.then(|| Will {
             qos: Qos::AtLeastOnce,
-            retain: true,
+            retain: !omitted.contains(Feature::Retain),
             topic: self.notification_topic(),
             payload: b"0".to_vec(),
             properties: PropertiesBuf::new(),

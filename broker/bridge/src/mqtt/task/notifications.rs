@@ -6,6 +6,7 @@ use dunlin_session::{Message, MessageParts, SessionId, SessionState};
 
 use super::BridgeTask;
 use crate::client::connection::Connection;
+use crate::mqtt::features::Feature;
 use crate::topics::BrokerSide;
 
 impl BridgeTask {
@@ -33,7 +34,9 @@ impl BridgeTask {
 
     fn publishes_status(&self, side: BrokerSide) -> bool {
         let settings = &self.settings;
-        settings.notifications && !(side == BrokerSide::Remote && settings.notifications_local_only)
+        let is_local_only = settings.notifications_local_only
+            || self.remote.last_fallbacks().contains(Feature::Status);
+        settings.notifications && !(side == BrokerSide::Remote && is_local_only)
     }
 
     /// Closes a connection to the remote broker in the background, and returns the session state for the next one.
@@ -53,10 +56,12 @@ impl BridgeTask {
         if self.publishes_status(side) {
             // DISCONNECT discards the will, so publish its content here. QoS 0 is enough, because nothing waits for the
             // acknowledgement.
+            let omits_retain = side == BrokerSide::Remote
+                && self.remote.last_fallbacks().contains(Feature::Retain);
             let parts = MessageParts {
                 publisher: SessionId::SERVER,
                 qos: Qos::AtMostOnce,
-                retain: connection.retain,
+                retain: connection.retain && !omits_retain,
                 expires: None,
                 topic: &self.notification_topic,
                 forwarded: &[],

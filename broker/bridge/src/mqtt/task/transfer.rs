@@ -6,6 +6,8 @@ use dunlin_time::Now;
 
 use super::BridgeTask;
 use crate::client::error::ConnectionError;
+use crate::mqtt::features::Feature;
+use crate::mqtt::send_rules::SendRules;
 use crate::mqtt::settings::StartMode;
 use crate::session::policy::IntakePolicy;
 use crate::topics::BrokerSide;
@@ -35,20 +37,40 @@ impl BridgeTask {
             BrokerSide::Local => (&mut self.egress, &mut self.ingress),
             BrokerSide::Remote => (&mut self.ingress, &mut self.egress),
         };
-        let last_message = &mut self.last_message;
+        let (last_message, isolation) = (&mut self.last_message, &mut self.isolation);
+        let mut refuses_status = false;
         let handle_event = |event: Event<'_>, client: &mut Client, output: &mut Vec<u8>| match event
         {
             Event::Message(message) => {
                 *last_message = now.monotonic;
                 outgoing.accept(message, &policy, client, output);
             }
-            Event::Published { packet_id, reason } => incoming.on_ack(now, packet_id, reason),
+            Event::Published { packet_id, reason } if is_out => {
+                // The packet ID belongs to an incoming message, or to a dead letter of either direction.
+                incoming.on_ack(now, packet_id, reason);
+                for pipe in [&mut *outgoing, &mut *incoming] {
+                    let dead_letters = pipe.intake().dead_letters();
+                    dead_letters.on_ack(now.monotonic, packet_id, reason);
+                }
+            }
+            Event::Published { packet_id, reason } => {
+                if let Some(answer) = incoming.on_ack(now, packet_id, reason) {
+                    isolation.on_answer(now.monotonic, answer.sequence, answer.is_accepted);
+                    if answer.is_status && answer.is_accepted {
+                        isolation.on_status_accepted();
+                    }
+                    refuses_status |= answer.refuses_status;
+                }
+            }
             _ => {}
         };
         let result = match side {
             BrokerSide::Local => self.local.receive(now, handle_event),
             BrokerSide::Remote => self.remote.receive(now, handle_event),
         };
+        if refuses_status {
+            self.remote.fall_back(now, Feature::Status.into());
+        }
         self.report_refused_subscriptions(side);
         result
     }
@@ -86,15 +108,15 @@ impl BridgeTask {
         self.egress.map(now, map);
         self.ingress.map(now, map);
         if !self.is_stopping {
-            if let Some(remote) = self.remote.connection() {
-                let configured = self.settings.max_outgoing_packet_bytes;
-                let largest = configured.filter(|most| *most > 0);
-                self.egress.publish_pending(now, remote, largest);
-            }
+            self.publish_to_remote(now);
+            // Dead letters come first, so that incoming messages can't use up the send quota.
+            self.publish_dead_letters(now);
             if let Some(local) = self.local.connection() {
-                self.ingress.publish_pending(now, local, None);
+                self.ingress
+                    .publish_pending(now, local, SendRules::default());
             }
         }
+        self.publish_dead_letters(now);
         self.egress.acknowledgements().send(self.local.connection());
         self.ingress
             .acknowledgements()
@@ -103,11 +125,38 @@ impl BridgeTask {
         self.context.status.set_in_flight(in_flight);
     }
 
-    /// Whether QoS 0 messages may be queued: the remote broker is connected, or the bridge connects on demand and its
-    /// last connection hasn't failed.
+    fn publish_to_remote(&mut self, now: Now) {
+        if let Some(remote) = self.remote.connection()
+            && !self.isolation.advance(now.monotonic, remote)
+        {
+            return self.remote.fail(ConnectionError::IgnoresQos2);
+        }
+        self.remote.fall_back(now, self.isolation.take_rejected());
+        let rules = SendRules {
+            largest: self
+                .settings
+                .max_outgoing_packet_bytes
+                .filter(|most| *most > 0),
+            fallbacks: self.remote.fallbacks(now),
+            isolation: Some(&mut self.isolation),
+        };
+        if let Some(remote) = self.remote.connection() {
+            self.egress.publish_pending(now, remote, rules);
+        }
+    }
+
+    fn publish_dead_letters(&mut self, now: Now) {
+        for pipe in [&mut self.egress, &mut self.ingress] {
+            pipe.intake()
+                .publish_dead_letters(now, self.local.connection());
+        }
+    }
+
+    /// Whether QoS 0 messages may be queued: the remote broker is connected or about to be, or the bridge connects on
+    /// demand and its last connection hasn't failed.
     pub(super) fn accepts_qos_0(&self) -> bool {
         let is_lazy = matches!(self.settings.start, StartMode::Lazy { .. });
-        self.remote.is_up() || is_lazy && !self.is_cut_off
+        self.remote.is_up() || self.is_reconnecting_fast || is_lazy && !self.is_cut_off
     }
 
     pub(super) fn should_read_remote(&self) -> bool {

@@ -84,8 +84,19 @@ pub fn families(bridges: &[BridgeStats]) -> Vec<MetricFamily> {
             |traffic| traffic.dropped,
         ),
         traffic(
+            "bridge_skipped_total",
+            "Messages skipped because their destination rejects them permanently or a plugin always \
+             fails on them. They also count as dropped.",
+            |traffic| traffic.skipped,
+        ),
+        traffic(
+            "bridge_dead_letters_total",
+            "Skipped messages that were published on the dead-letter topic.",
+            |traffic| traffic.dead_letters,
+        ),
+        traffic(
             "bridge_filtered_total",
-            "Messages skipped by a bridge, by its map or to prevent loops.",
+            "Messages removed by a bridge, by its map or to prevent loops.",
             |traffic| traffic.filtered,
         ),
     ]

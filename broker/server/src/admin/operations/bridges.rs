@@ -36,6 +36,7 @@ async fn reconnect(call: Call) -> Reply {
 
 fn list(node: &str, bridges: &[BridgeStats]) -> Reply {
     let bridges = bridges.iter().map(|bridge| {
+        let skipped = bridge.status.last_skipped.as_ref();
         json!({
             "name": bridge.name,
             "node": node,
@@ -43,6 +44,10 @@ fn list(node: &str, bridges: &[BridgeStats]) -> Reply {
             "topics": bridge.topics,
             "connected": bridge.status.connected,
             "last_error": bridge.status.last_error,
+            "last_skipped_topic": skipped.map(|it| &it.topic),
+            "last_skipped_reason": skipped.map(|it| &it.reason),
+            "dead_letter_topic": bridge.dead_letter_topic,
+            "fallbacks": bridge.status.fallbacks,
             "reconnects": bridge.status.reconnects,
             "in_flight": bridge.status.in_flight,
             "out": direction(&bridge.status.outgoing),
@@ -57,6 +62,8 @@ fn direction(traffic: &TrafficSnapshot) -> Value {
         "messages": traffic.messages,
         "bytes": traffic.bytes,
         "dropped": traffic.dropped,
+        "skipped": traffic.skipped,
+        "dead_letters": traffic.dead_letters,
         "filtered": traffic.filtered,
     })
 }

@@ -105,6 +105,9 @@ section! {
         pub loop_detection: bool = true,
         /// Name of a bridge plugin that transforms forwarded messages.
         pub map: Option<String> = None,
+        /// Local topic for messages that are rejected permanently, or on which the plugin in `map`
+        /// always fails. Without one, these messages are dropped. They are logged in either case.
+        pub dead_letter_topic: Option<String> = None,
     }
 }
 

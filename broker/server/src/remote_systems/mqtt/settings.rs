@@ -53,6 +53,7 @@ pub fn bridge_settings(wanted: &BridgeConfig) -> Result<BridgeSettings, String> 
         topic_alias_maximum: wanted.topic_aliases,
         pending_bytes: usize::try_from(wanted.pending_bytes.0).unwrap_or(usize::MAX),
         loop_detection: wanted.loop_detection,
+        dead_letter_topic: wanted.dead_letter_topic.clone(),
         tls: wanted.tls.as_ref().map(tls),
         ..BridgeSettings::default()
     })

@@ -49,6 +49,9 @@ section! {
         pub pending_bytes: ByteSize = ByteSize::mib(8); 65_536..=1_073_741_824,
         /// Name of a bridge plugin that transforms the messages before they are sent.
         pub map: Option<String> = None,
+        /// Local topic for messages that are rejected permanently, or on which the plugin in `map`
+        /// always fails. Without one, these messages are dropped. They are logged in either case.
+        pub dead_letter_topic: Option<String> = None,
     }
 }
 

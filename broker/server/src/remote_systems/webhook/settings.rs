@@ -32,6 +32,7 @@ pub fn webhook_settings(config: &WebhookConfig) -> Result<WebhookSettings, Strin
             local_client_id: Some(local_client_id(&config.name)),
             local_username: config.local_username.clone(),
             pending_bytes: bytes(config.pending_bytes.0),
+            dead_letter_topic: config.dead_letter_topic.clone(),
             ..BatchSettings::default()
         },
     })

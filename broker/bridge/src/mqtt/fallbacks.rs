@@ -1,0 +1,67 @@
+//! Features that a bridge does without, because the remote broker has rejected them.
+//!
+//! A broker that closes the connection doesn't say why, so a temporary problem can look like a missing feature.
+//! Therefore each fallback ends after some time. It lasts longer each time that the broker rejects the feature again.
+
+use std::time::Duration;
+
+use dunlin_time::Monotonic;
+
+use super::features::{Feature, Features};
+
+/// Duration of the first fallback for a feature.
+const FIRST_DURATION: Duration = Duration::from_secs(600);
+const MAX_DURATION: Duration = Duration::from_secs(24 * 3600);
+/// Factor by which each fallback for a feature lasts longer than the previous one.
+const GROWTH: u32 = 4;
+
+/// The fallbacks of a bridge.
+#[derive(Default)]
+pub(super) struct Fallbacks([Option<Fallback>; Feature::ALL.len()]);
+
+#[derive(Clone, Copy)]
+struct Fallback {
+    until: Monotonic,
+    duration: Duration,
+}
+
+impl Fallbacks {
+    /// Turns a feature off. Returns whether this is the first time.
+    pub fn add(&mut self, now: Monotonic, feature: Feature) -> bool {
+        let fallback = &mut self.0[feature as usize];
+        let duration = match *fallback {
+            Some(last) if now < last.until => return false,
+            Some(last) => (last.duration * GROWTH).min(MAX_DURATION),
+            None => FIRST_DURATION,
+        };
+        let until = now + duration;
+        fallback.replace(Fallback { until, duration }).is_none()
+    }
+
+    /// Returns the features that are turned off.
+    pub fn omitted(&self, now: Monotonic) -> Features {
+        Feature::ALL
+            .into_iter()
+            .fold(Features::NONE, |all, feature| {
+                let fallback = self.0[feature as usize];
+                all.with_if(feature, fallback.is_some_and(|it| now < it.until))
+            })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fallbacks_end_and_last_longer_each_time() {
+        let (mut fallbacks, mut now) = (Fallbacks::default(), Monotonic(0));
+        for minutes in [10, 40, 160, 640, 1440, 1440] {
+            assert_eq!(fallbacks.add(now, Feature::Retain), minutes == 10);
+            now = now + Duration::from_secs(minutes * 60 - 1);
+            assert_eq!(fallbacks.omitted(now), Feature::Retain.into());
+            now = now + Duration::from_secs(1);
+            assert_eq!(fallbacks.omitted(now), Features::NONE);
+        }
+    }
+}

@@ -1,0 +1,362 @@
+//! Finds the messages that a remote broker rejects by closing the connection.
+//!
+//! After repeated losses, the unanswered messages are sent one at a time. Each of these trials follows an answer of the
+//! broker, which shows that the connection works. A trial fails if the broker then closes the connection, and accepts
+//! the next one. A message that fails three trials in a row is tried without its optional features. If the broker
+//! accepts one of these forms, the bridge keeps it as a fallback. Otherwise the message is skipped.
+//!
+//! ```text
+//!  Idle ─▶ Waiting ─▶ Pinging ─▶ Sent ──answer──▶ Idle
+//!                                  ╰────closed──▶ reconnect ─▶ next trial, or skip
+//! ```
+//!
+//! QoS 0 messages have no acknowledgement, so a PINGREQ after the message takes its place.
+
+mod control;
+mod evidence;
+mod history;
+mod qos_2_watch;
+mod search;
+mod suspect;
+
+use std::time::Duration;
+
+use dunlin_codec::Qos;
+use dunlin_session::Message;
+use dunlin_time::Monotonic;
+
+use super::features::{Feature, Features};
+use super::outbound::OutboundMessage;
+use crate::client::connection::Connection;
+use control::Control;
+use history::TopicHistory;
+use qos_2_watch::Qos2Watch;
+use search::Search;
+use suspect::{FailedTrial, Suspect};
+
+/// Time within which a broker is expected to answer a packet, unless the Keep Alive is shorter.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Limit for the timeout of a trial, which doubles after each timeout, because a large message on a slow connection
+/// needs more time.
+const MAX_TRIAL_TIMEOUT: Duration = Duration::from_secs(600);
+/// Time for which the answer to a trial shows that the connection works, so that the next trial needs no PINGREQ.
+const PROOF_LIFETIME: Duration = Duration::from_millis(100);
+
+/// Decision about the next message for the remote broker.
+pub(super) enum Admission {
+    /// Send the message without these features.
+    Send(Features),
+    /// Send the QoS 0 message without these features, but keep it at the front of the queue.
+    SendAndKeep(Features),
+    /// Remove the message that was kept, because the broker has accepted it.
+    Delivered,
+    /// Skip the message for this reason.
+    Skip(String),
+    /// Send nothing now.
+    Wait,
+}
+
+enum Step {
+    Idle,
+    /// A message waits until the earlier ones are answered and the quiet period is over.
+    Waiting,
+    /// A message waits for the answer to the PINGREQ with this number.
+    Pinging(u64),
+    /// A message waits for the acknowledgement of the [`Control`] message.
+    Controlling,
+    Sent(Trial),
+}
+
+/// A message that was sent alone.
+struct Trial {
+    sequence: u64,
+    message: Message,
+    is_status: bool,
+    /// Optional features that the message would use without the trial.
+    features: Features,
+    /// Features that the trial omits.
+    omitted: Features,
+    confirmation: Confirmation,
+}
+
+/// Packet that shows that the broker has accepted a trial.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Confirmation {
+    Acknowledgement,
+    /// The answer to a PINGREQ that is sent at this time.
+    PingAt(Monotonic),
+    /// The answer to the PINGREQ with this number.
+    Ping(u64),
+}
+
+/// State of the search for messages that the remote broker rejects.
+pub(super) struct Isolation {
+    search: Search,
+    control: Control,
+    history: TopicHistory,
+    qos_2: Qos2Watch,
+    step: Step,
+    /// Time at which the step or the connection began.
+    step_since: Monotonic,
+    connected_at: Monotonic,
+    /// Time before which no trial starts.
+    quiet_until: Option<Monotonic>,
+    /// Time of the answer to the last trial, if no other message was sent since.
+    proven_at: Option<Monotonic>,
+    /// Time at which the last QoS 0 message was sent outside a trial on this connection.
+    qos_0_sent_at: Option<Monotonic>,
+    suspect: Option<Suspect>,
+    /// Trial that ended the last connection, with the error. It only counts if the next connection attempt succeeds.
+    failed: Option<(Trial, FailedTrial, String)>,
+    /// Sequence number of a message whose trials are over, and the decision about it.
+    decided: Option<(u64, Admission)>,
+    /// Features that the broker was found to reject, until the bridge takes them.
+    rejected: Features,
+    answer_timeout: Duration,
+    trial_timeout: Duration,
+    /// Whether a trial on this connection has timed out. No more trials start, so that they can't block messages.
+    is_suspended: bool,
+}
+
+impl Isolation {
+    /// Creates the state for a bridge that publishes its status on `status_topic`.
+    pub fn new(keep_alive: Duration, status_topic: String) -> Self {
+        let answer_timeout = ANSWER_TIMEOUT.min(keep_alive);
+        Isolation {
+            search: Search::default(),
+            control: Control::new(status_topic),
+            history: TopicHistory::default(),
+            qos_2: Qos2Watch::default(),
+            step: Step::Idle,
+            step_since: Monotonic(0),
+            connected_at: Monotonic(0),
+            quiet_until: None,
+            proven_at: None,
+            qos_0_sent_at: None,
+            suspect: None,
+            failed: None,
+            decided: None,
+            rejected: Features::NONE,
+            answer_timeout,
+            trial_timeout: answer_timeout,
+            is_suspended: false,
+        }
+    }
+
+    /// Whether the message with this sequence number was unanswered when a connection ended, and must be sent alone.
+    pub fn isolates(&self, sequence: u64) -> bool {
+        !self.is_suspended && sequence <= self.search.alone_through
+    }
+
+    /// Decides about the next message. `fallbacks` are the features that all messages omit.
+    pub fn admit(
+        &mut self,
+        now: Monotonic,
+        outbound: &OutboundMessage,
+        fallbacks: Features,
+        to: &mut Connection,
+    ) -> Admission {
+        let decided = self.decided.take_if(|(it, _)| *it == outbound.sequence);
+        if let Some((_, admission)) = decided {
+            return admission;
+        }
+        if matches!(self.step, Step::Sent(_)) {
+            return Admission::Wait;
+        }
+        let (message, is_qos_0) = (&outbound.message, outbound.qos(to) == Qos::AtMostOnce);
+        let was_rejected = self.history.was_rejected(message);
+        if is_qos_0 && was_rejected && self.history.is_forbidden(now, message) {
+            self.step = Step::Idle;
+            let reason = "the broker closed the connection at the previous messages on this topic";
+            return Admission::Skip(reason.into());
+        }
+        let is_untested = is_qos_0
+            && !self.search.qos_0_time.is_zero()
+            && (self.search.is_thorough() || !self.history.was_accepted(message));
+        if self.isolates(outbound.sequence) || !self.is_suspended && (was_rejected || is_untested) {
+            if !self.is_ready_for_trial(now, outbound, fallbacks, to) {
+                return Admission::Wait;
+            }
+            return self.start_trial(now, outbound, fallbacks, to);
+        }
+        (self.step, self.proven_at) = (Step::Idle, None);
+        if is_qos_0 {
+            self.qos_0_sent_at = Some(now);
+        }
+        self.on_sent(now, outbound, fallbacks, to);
+        Admission::Send(fallbacks)
+    }
+
+    /// Notes that a message is sent without the features in `omitted`.
+    pub fn on_sent(
+        &mut self,
+        now: Monotonic,
+        outbound: &OutboundMessage,
+        omitted: Features,
+        to: &Connection,
+    ) {
+        if outbound.qos(to) == Qos::ExactlyOnce && !omitted.contains(Feature::Qos2) {
+            self.qos_2.on_sent(now, self.answer_timeout);
+        }
+    }
+
+    /// Ends the trial of a message that was admitted, but could not be sent.
+    pub fn on_not_sent(&mut self) {
+        self.step = Step::Idle;
+    }
+
+    /// Handles the broker's acknowledgement of the message with this sequence number.
+    pub fn on_answer(&mut self, now: Monotonic, sequence: u64, is_accepted: bool) {
+        let Step::Sent(trial) = &self.step else {
+            return;
+        };
+        if trial.sequence != sequence {
+            return;
+        }
+        if is_accepted {
+            self.history.add_accepted(&trial.message);
+            self.rejected = self.rejected.union(trial.omitted);
+            if trial.omitted != Features::NONE {
+                self.search.on_result();
+            }
+        }
+        // A QoS 0 message doesn't show that the broker accepts messages with a higher QoS.
+        let is_proof = trial.confirmation == Confirmation::Acknowledgement;
+        self.proven_at = is_proof.then_some(now);
+        self.suspect.take_if(|it| it.sequence == sequence);
+        (self.step, self.step_since, self.control.has_failed) = (Step::Idle, now, false);
+    }
+
+    /// Notes that the broker has accepted the status message of the bridge.
+    pub fn on_status_accepted(&mut self) {
+        self.control.was_accepted = true;
+    }
+
+    /// Performs the actions that are due. Returns `false` if the broker ignores QoS 2 and the connection must be closed.
+    pub fn advance(&mut self, now: Monotonic, to: &mut Connection) -> bool {
+        self.search.end_if_stable(self.connected_at, now);
+        if self.quiet_until.take_if(|until| *until <= now).is_some() {
+            self.step_since = now;
+        }
+        let is_overdue = self.timeout_at(to).is_some_and(|at| at <= now);
+        if let Step::Sent(trial) = &mut self.step {
+            if matches!(trial.confirmation, Confirmation::PingAt(at) if at <= now) {
+                trial.confirmation = Confirmation::Ping(to.ping());
+            }
+            if let Confirmation::Ping(number) = trial.confirmation
+                && (is_overdue || to.has_answered_ping(number))
+            {
+                let sequence = trial.sequence;
+                let spent = (now - self.step_since).max(Duration::from_millis(1));
+                self.search.qos_0_time = self.search.qos_0_time.saturating_sub(spent);
+                self.decided = Some((sequence, Admission::Delivered));
+                self.on_answer(now, sequence, to.has_answered_ping(number));
+            }
+        }
+        if is_overdue {
+            (self.step, self.suspect, self.is_suspended) = (Step::Idle, None, true);
+            self.trial_timeout = (self.trial_timeout * 2).min(MAX_TRIAL_TIMEOUT);
+        }
+        !self.qos_2.advance(now, to)
+    }
+
+    /// Returns when [`Isolation::advance`] must be called for this connection.
+    pub fn deadline(&self, to: &Connection) -> Option<Monotonic> {
+        let ping_at = match self.step {
+            Step::Sent(Trial {
+                confirmation: Confirmation::PingAt(at),
+                ..
+            }) => Some(at),
+            _ => None,
+        };
+        let all = [
+            ping_at,
+            self.quiet_until,
+            self.timeout_at(to),
+            self.qos_2.deadline(),
+        ];
+        all.into_iter().flatten().min()
+    }
+
+    /// Returns the features that the broker was found to reject since the last call.
+    pub fn take_rejected(&mut self) -> Features {
+        std::mem::take(&mut self.rejected)
+    }
+
+    /// Whether the broker rejects the PUBREL packets that release the packet IDs of a previous process.
+    pub fn rejects_releases(&self) -> bool {
+        self.qos_2.rejects_releases()
+    }
+
+    /// Returns when to stop the trials on this connection, because the broker doesn't answer.
+    fn timeout_at(&self, to: &Connection) -> Option<Monotonic> {
+        let is_blocking = to.client.is_paused() || !matches!(self.step, Step::Idle);
+        let has_other_timer = self.quiet_until.is_some() || self.qos_2.is_waiting();
+        (is_blocking && !has_other_timer && !self.is_suspended)
+            .then(|| self.step_since + self.trial_timeout)
+    }
+
+    /// Prepares the connection for a trial. Returns whether nothing else is in flight and the broker has just answered.
+    fn is_ready_for_trial(
+        &mut self,
+        now: Monotonic,
+        outbound: &OutboundMessage,
+        fallbacks: Features,
+        to: &mut Connection,
+    ) -> bool {
+        if matches!(self.step, Step::Controlling) {
+            return to.unanswered_control.is_none();
+        }
+        if let Step::Pinging(number) = self.step {
+            return to.has_answered_ping(number);
+        }
+        if matches!(self.step, Step::Idle) {
+            (self.step, self.step_since) = (Step::Waiting, now);
+        }
+        let is_drained = to.client.is_paused() || to.client.unacknowledged() == 0;
+        if !is_drained || !to.has_released_ids() || self.quiet_until.is_some() {
+            return false;
+        }
+        let is_proven = self.proven_at.is_some_and(|at| now - at < PROOF_LIFETIME);
+        if is_proven {
+            return true;
+        }
+        let needs_control = !outbound.is_status && outbound.qos(to) != Qos::AtMostOnce;
+        self.step = if needs_control && self.control.publish(fallbacks, to) {
+            Step::Controlling
+        } else {
+            Step::Pinging(to.ping())
+        };
+        false
+    }
+
+    fn start_trial(
+        &mut self,
+        now: Monotonic,
+        outbound: &OutboundMessage,
+        fallbacks: Features,
+        to: &Connection,
+    ) -> Admission {
+        let suspect = self.suspect.as_ref();
+        let suspect = suspect.filter(|it| it.sequence == outbound.sequence);
+        let omitted = suspect.map_or(Features::NONE, Suspect::omitted);
+        let all_omitted = fallbacks.union(omitted);
+        let (confirmation, admission) = if outbound.qos(to) == Qos::AtMostOnce {
+            let ping = Confirmation::PingAt(now + self.search.settle_time);
+            (ping, Admission::SendAndKeep(all_omitted))
+        } else {
+            (Confirmation::Acknowledgement, Admission::Send(all_omitted))
+        };
+        self.step = Step::Sent(Trial {
+            sequence: outbound.sequence,
+            message: outbound.message.clone(),
+            is_status: outbound.is_status,
+            features: outbound.features(to).without(fallbacks),
+            omitted,
+            confirmation,
+        });
+        (self.step_since, self.proven_at) = (now, None);
+        self.on_sent(now, outbound, all_omitted, to);
+        admission
+    }
+}

@@ -1,0 +1,36 @@
+//! Tells a broker that rejects one message from one that temporarily rejects all, for example because its disk is full.
+//!
+//! If the broker has accepted the status message of the bridge, this message is repeated before a trial. After it has
+//! failed, the next trial does without it, so that the status can't block other messages. That trial doesn't count.
+
+use crate::client::connection::Connection;
+use crate::mqtt::features::{Feature, Features};
+
+/// The status message of a bridge as a control for trials.
+pub(super) struct Control {
+    topic: String,
+    /// Whether the broker has ever accepted the status message.
+    pub was_accepted: bool,
+    /// Whether a connection has ended at the status message, and no trial has ended since.
+    pub has_failed: bool,
+}
+
+impl Control {
+    pub fn new(topic: String) -> Self {
+        Control {
+            topic,
+            was_accepted: false,
+            has_failed: false,
+        }
+    }
+
+    /// Publishes the status message if it can serve as a control. Returns whether it was published.
+    pub fn publish(&self, fallbacks: Features, to: &mut Connection) -> bool {
+        let is_usable =
+            self.was_accepted && !self.has_failed && !fallbacks.contains(Feature::Status);
+        if is_usable {
+            to.publish_control(&self.topic, b"1", !fallbacks.contains(Feature::Retain));
+        }
+        is_usable
+    }
+}

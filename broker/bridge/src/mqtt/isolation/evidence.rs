@@ -1,0 +1,124 @@
+//! Draws conclusions from lost connections and from the attempts to reconnect.
+
+use std::time::Duration;
+
+use dunlin_time::Monotonic;
+
+use super::suspect::{FailedTrial, Suspect};
+use super::{Admission, Confirmation, Isolation, Step, Trial};
+use crate::client::connection::Connection;
+use crate::client::error::ConnectionError;
+use crate::mqtt::features::Feature;
+
+impl Isolation {
+    /// Handles a lost connection. `unanswered` contains the sorted sequence numbers of the messages that the broker has
+    /// not answered. Returns a delay if the bridge should reconnect without backoff.
+    pub fn on_lost(
+        &mut self,
+        now: Monotonic,
+        error: &ConnectionError,
+        connection: &Connection,
+        unanswered: &[u64],
+    ) -> Option<Duration> {
+        let trial = match std::mem::replace(&mut self.step, Step::Idle) {
+            Step::Sent(trial) => {
+                Some(trial).filter(|_| !std::mem::take(&mut self.control.has_failed))
+            }
+            Step::Controlling => {
+                self.control.has_failed = true;
+                None
+            }
+            _ => None,
+        };
+        let is_qos_0 = |it: &Trial| it.confirmation != Confirmation::Acknowledgement;
+        let trial = trial.filter(|it| is_qos_0(it) || unanswered.contains(&it.sequence));
+        let has_qos_0 = self
+            .qos_0_sent_at
+            .is_some_and(|at| now - at < self.answer_timeout);
+        let is_ignored = matches!(error, ConnectionError::IgnoresQos2);
+        let has_failed_release = !connection.has_released_ids() && !connection.has_answered_qos_2;
+        let has_cause = trial.is_some()
+            || !unanswered.is_empty()
+            || has_qos_0
+            || has_failed_release
+            || self.control.has_failed;
+        let suspect = self.suspect.take();
+        if !error.may_reject_message() || !has_cause {
+            return None;
+        }
+        if has_failed_release {
+            self.qos_2.on_release_failed(is_ignored);
+        }
+        let lifetime = now - self.connected_at;
+        if !self.search.on_lost(lifetime) && !is_ignored && trial.is_none() {
+            return None;
+        }
+        self.suspect =
+            suspect.filter(|it| trial.as_ref().is_some_and(|t| t.sequence == it.sequence));
+        if self.suspect.is_none() {
+            self.search.on_unexplained_loss();
+        }
+        if let Some(trial) = trial {
+            if self.suspect.is_none() && is_qos_0(&trial) {
+                // The broker may have closed the connection because of an earlier message that seemed accepted.
+                self.history.forget_accepted();
+            }
+            self.search.isolate(&[trial.sequence], false);
+            let failed = FailedTrial {
+                sequence: trial.sequence,
+                features: trial.features,
+                is_ignored,
+                lifetime,
+            };
+            self.failed = Some((trial, failed, error.to_string()));
+        } else {
+            self.history.forget_accepted();
+            self.search.isolate(unanswered, has_qos_0 && !is_ignored);
+        }
+        self.search.fast_reconnect()
+    }
+
+    /// Discards the evidence against a message, because a connection attempt has failed. The last connection may have
+    /// ended for the same reason.
+    pub fn on_connect_failed(&mut self) {
+        self.suspect = None;
+        if self.failed.take().is_some() {
+            self.search.on_reconnect_failed();
+        }
+    }
+
+    /// Handles a new connection, which shows that the broker was available when the last trial failed.
+    pub fn on_connected(&mut self, now: Monotonic, connection: &Connection) {
+        if let Some((trial, failed, error)) = self.failed.take() {
+            self.count_failure(now, &trial, &failed, &error);
+        }
+        let quiet = self.suspect.as_ref().map(|it| it.quiet);
+        self.quiet_until = quiet.filter(|it| !it.is_zero()).map(|it| now + it);
+        (self.step, self.step_since, self.connected_at) = (Step::Idle, now, now);
+        (self.proven_at, self.qos_0_sent_at, self.is_suspended) = (None, None, false);
+        self.qos_2.cancel();
+        if !connection.has_released_ids() {
+            self.qos_2.on_sent(now, self.answer_timeout);
+        }
+    }
+
+    fn count_failure(&mut self, now: Monotonic, trial: &Trial, failed: &FailedTrial, error: &str) {
+        // On a forbidden topic, the previous messages have already failed all trials.
+        let is_forbidden = !failed.is_ignored && self.history.is_forbidden(now, &trial.message);
+        let suspect = self
+            .suspect
+            .get_or_insert_with(|| Suspect::new(failed.sequence));
+        if !is_forbidden && suspect.on_failed(failed) {
+            return;
+        }
+        self.suspect = None;
+        self.search.on_result();
+        if trial.is_status {
+            self.rejected = self.rejected.union(Feature::Status.into());
+        } else {
+            self.history.add_rejected(now, &trial.message);
+        }
+        let reason = format!("the connection ends whenever this message is sent: {error}");
+        self.decided = Some((trial.sequence, Admission::Skip(reason)));
+    }
+}

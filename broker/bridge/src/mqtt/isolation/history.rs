@@ -1,0 +1,81 @@
+//! Results of earlier trials by topic.
+
+use std::collections::{HashMap, HashSet};
+use std::hash::BuildHasher;
+use std::time::Duration;
+
+use dunlin_session::Message;
+use dunlin_time::Monotonic;
+use foldhash::fast::RandomState;
+
+/// Maximum number of remembered topics of each kind. Above it, all of them are forgotten.
+const MAX_TOPICS: usize = 16_384;
+/// Number of messages in a row that must be rejected before their topic counts as forbidden.
+const FORBIDDEN_AFTER: u32 = 3;
+/// Time after the last rejected message for which a topic counts as forbidden.
+const FORBIDDEN_FOR: Duration = Duration::from_secs(60);
+
+/// Topics on which the remote broker has rejected or accepted messages that were sent alone.
+#[derive(Default)]
+pub(super) struct TopicHistory {
+    /// Rejections since the last accepted message, by the hash of the topic.
+    rejected: HashMap<u64, Rejections, RandomState>,
+    /// Hashes of the topics, RETAIN flags and approximate sizes of accepted messages.
+    accepted: HashSet<u64, RandomState>,
+    hasher: RandomState,
+}
+
+struct Rejections {
+    count: u32,
+    last: Monotonic,
+}
+
+impl TopicHistory {
+    /// Whether the last message on the topic of this one was rejected.
+    pub fn was_rejected(&self, message: &Message) -> bool {
+        !self.rejected.is_empty() && self.rejected.contains_key(&self.topic_key(message))
+    }
+
+    /// Whether the broker has recently rejected several messages in a row on the topic of this one.
+    pub fn is_forbidden(&self, now: Monotonic, message: &Message) -> bool {
+        let rejections = self.rejected.get(&self.topic_key(message));
+        rejections.is_some_and(|it| it.count >= FORBIDDEN_AFTER && now - it.last < FORBIDDEN_FOR)
+    }
+
+    /// Whether the broker has accepted a message like this one.
+    pub fn was_accepted(&self, message: &Message) -> bool {
+        self.accepted.contains(&self.similarity_key(message))
+    }
+
+    pub fn add_rejected(&mut self, now: Monotonic, message: &Message) {
+        if self.rejected.len() >= MAX_TOPICS {
+            self.rejected.clear();
+        }
+        let key = self.topic_key(message);
+        let earlier = self.rejected.get(&key).map_or(0, |it| it.count);
+        let count = earlier.saturating_add(1);
+        self.rejected.insert(key, Rejections { count, last: now });
+    }
+
+    pub fn add_accepted(&mut self, message: &Message) {
+        if self.accepted.len() >= MAX_TOPICS {
+            self.accepted.clear();
+        }
+        self.accepted.insert(self.similarity_key(message));
+        self.rejected.remove(&self.topic_key(message));
+    }
+
+    pub fn forget_accepted(&mut self) {
+        self.accepted.clear();
+    }
+
+    fn topic_key(&self, message: &Message) -> u64 {
+        self.hasher.hash_one(message.topic_bytes())
+    }
+
+    fn similarity_key(&self, message: &Message) -> u64 {
+        let size = (message.payload().len() / 1024).leading_zeros();
+        let similar = (message.topic_bytes(), message.retain(), size);
+        self.hasher.hash_one(similar)
+    }
+}

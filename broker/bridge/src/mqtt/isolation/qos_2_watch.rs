@@ -1,0 +1,80 @@
+//! Detects a remote broker that ignores QoS 2, as AWS IoT does.
+
+use std::time::Duration;
+
+use dunlin_time::Monotonic;
+
+use crate::client::connection::Connection;
+
+/// Number of connections in a row that the broker must end without answering a PUBREL, before the bridge stops to
+/// release packet IDs.
+const MAX_RELEASE_FAILURES: u8 = 3;
+
+/// Waits for the first answer of the remote broker to a packet of a QoS 2 exchange.
+#[derive(Default)]
+pub(super) struct Qos2Watch {
+    /// Whether the broker has ever answered.
+    is_supported: bool,
+    wait: Option<Wait>,
+    release_failures: u8,
+}
+
+#[derive(Clone, Copy)]
+enum Wait {
+    /// A packet was sent, whose answer is due at this time.
+    Answer(Monotonic),
+    /// The answer is overdue. The PINGREQ with this number shows whether the connection works.
+    Ping(u64),
+}
+
+impl Qos2Watch {
+    /// Notes that a packet of a QoS 2 exchange was sent.
+    pub fn on_sent(&mut self, now: Monotonic, timeout: Duration) {
+        if !self.is_supported {
+            self.wait.get_or_insert(Wait::Answer(now + timeout));
+        }
+    }
+
+    /// Stops waiting, because the connection has ended or the packet was not sent after all.
+    pub fn cancel(&mut self) {
+        self.wait = None;
+    }
+
+    /// Returns whether the broker ignores QoS 2.
+    pub fn advance(&mut self, now: Monotonic, to: &mut Connection) -> bool {
+        self.is_supported |= to.has_answered_qos_2;
+        if self.is_supported || to.client.unacknowledged() == 0 && to.has_released_ids() {
+            self.wait = None;
+        }
+        match self.wait {
+            Some(Wait::Answer(due)) if due <= now => self.wait = Some(Wait::Ping(to.ping())),
+            Some(Wait::Ping(number)) => return to.has_answered_ping(number),
+            _ => {}
+        }
+        false
+    }
+
+    /// Notes that a connection has ended while the broker had answered no PUBREL. `is_ignored` is set if the broker has
+    /// kept the connection open.
+    pub fn on_release_failed(&mut self, is_ignored: bool) {
+        let weight = if is_ignored { MAX_RELEASE_FAILURES } else { 1 };
+        self.release_failures = self.release_failures.saturating_add(weight);
+    }
+
+    /// Whether the broker rejects PUBREL, so that it can't have packet IDs to release.
+    pub fn rejects_releases(&self) -> bool {
+        !self.is_supported && self.release_failures >= MAX_RELEASE_FAILURES
+    }
+
+    pub fn is_waiting(&self) -> bool {
+        self.wait.is_some()
+    }
+
+    /// Returns when [`Qos2Watch::advance`] must be called.
+    pub fn deadline(&self) -> Option<Monotonic> {
+        match self.wait? {
+            Wait::Answer(due) => Some(due),
+            Wait::Ping(_) => None,
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! Decides which messages are sent alone after lost connections, and how fast the bridge reconnects.
+
+use std::time::Duration;
+
+use dunlin_time::Monotonic;
+
+/// A connection that ends within this time starts a search at once.
+const YOUNG_CONNECTION: Duration = Duration::from_secs(10);
+/// A connection that lasts this long ends a search.
+const STABLE_CONNECTION: Duration = Duration::from_secs(600);
+/// Maximum number of reconnects without backoff that may pass without a result.
+const MAX_FAST_RECONNECTS: u32 = 32;
+/// Delay before a reconnect without backoff, which limits the rate of connections.
+const MIN_PAUSE: Duration = Duration::from_millis(100);
+/// Limit for the delay, which doubles when a reconnect fails, because some brokers limit the rate of connections.
+const MAX_PAUSE: Duration = Duration::from_millis(3200);
+/// Maximum number of unanswered messages that are sent alone after a lost connection.
+const MAX_ISOLATED: u64 = 1000;
+/// Maximum time that trials of QoS 0 messages may take after a lost connection.
+const QOS_0_TIME: Duration = Duration::from_secs(10);
+/// Number of lost connections without a result, after which trials of QoS 0 messages become more thorough.
+const THOROUGH_AFTER: u32 = 3;
+const MIN_SETTLE_TIME: Duration = Duration::from_millis(50);
+const MAX_SETTLE_TIME: Duration = Duration::from_millis(400);
+
+/// State of the search for rejected messages.
+#[derive(Default)]
+pub(super) struct Search {
+    /// Whether a connection has recently ended while messages were unconfirmed.
+    has_recent_loss: bool,
+    /// Messages up to this sequence number are sent alone.
+    pub alone_through: u64,
+    /// Remaining time for trials of QoS 0 messages.
+    pub qos_0_time: Duration,
+    /// Delay from a QoS 0 message to the PINGREQ that confirms it. Some brokers check messages in the background, and
+    /// answer a PINGREQ before they close the connection.
+    pub settle_time: Duration,
+    /// Number of lost connections since the last result that don't continue the trials of a suspect.
+    unexplained_losses: u32,
+    fast_reconnects: u32,
+    pause: Duration,
+}
+
+impl Search {
+    /// Ends the search if the current connection has lasted long enough.
+    pub fn end_if_stable(&mut self, connected_at: Monotonic, now: Monotonic) {
+        if self.has_recent_loss && now - connected_at >= STABLE_CONNECTION {
+            *self = Search::default();
+        }
+    }
+
+    /// Handles a connection that has ended after `lifetime`, maybe because of a message. Returns whether to search for
+    /// the message. A single loss is usually a failure of the network or the broker.
+    pub fn on_lost(&mut self, lifetime: Duration) -> bool {
+        std::mem::replace(&mut self.has_recent_loss, true) || lifetime < YOUNG_CONNECTION
+    }
+
+    /// Isolates the unanswered messages with these sequence numbers, which are sorted. If `has_qos_0` is set, also
+    /// isolates future QoS 0 messages, because the one that may have caused the loss is not sent again.
+    pub fn isolate(&mut self, unanswered: &[u64], has_qos_0: bool) {
+        if let (Some(first), Some(last)) = (unanswered.first(), unanswered.last()) {
+            self.alone_through = self.alone_through.max(*last.min(&(first + MAX_ISOLATED)));
+        }
+        if has_qos_0 {
+            self.qos_0_time = QOS_0_TIME;
+        }
+    }
+
+    /// Counts a lost connection that doesn't continue the trials of a suspect.
+    pub fn on_unexplained_loss(&mut self) {
+        self.unexplained_losses = self.unexplained_losses.saturating_add(1);
+        if self.unexplained_losses >= THOROUGH_AFTER {
+            self.settle_time = (self.settle_time * 2).clamp(MIN_SETTLE_TIME, MAX_SETTLE_TIME);
+        }
+    }
+
+    /// Whether QoS 0 messages are sent alone even if the broker has accepted similar ones.
+    pub fn is_thorough(&self) -> bool {
+        self.unexplained_losses > THOROUGH_AFTER
+    }
+
+    /// Notes that a rejected message or feature was found.
+    pub fn on_result(&mut self) {
+        (self.fast_reconnects, self.unexplained_losses) = (0, 0);
+    }
+
+    /// Returns the delay before a reconnect without backoff, or `None` if too many have led to no result.
+    pub fn fast_reconnect(&mut self) -> Option<Duration> {
+        self.fast_reconnects = self.fast_reconnects.saturating_add(1);
+        (self.fast_reconnects <= MAX_FAST_RECONNECTS).then_some(self.pause.max(MIN_PAUSE))
+    }
+
+    /// Notes that the reconnect after a trial has failed.
+    pub fn on_reconnect_failed(&mut self) {
+        self.pause = (self.pause.max(MIN_PAUSE) * 2).min(MAX_PAUSE);
+    }
+}

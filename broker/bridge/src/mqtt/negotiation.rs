@@ -1,0 +1,126 @@
+//! Finds the optional parts of CONNECT that a remote broker rejects without naming them.
+//!
+//! After a refusal, the bridge tries to connect without each combination of these parts. A success may be a
+//! coincidence, for example because the broker has just finished a restart. So the bridge closes that connection and
+//! repeats the experiment: it does without a part only if the complete CONNECT fails again, and the reduced one succeeds
+//! again.
+
+use std::time::Duration;
+
+use super::features::Features;
+
+/// Delay between the attempts of the first search.
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
+/// Delay between the attempts of later searches, for brokers that limit the rate of connections.
+const LATER_PAUSE: Duration = Duration::from_secs(2);
+/// Number of refusals from one search to the next. Most refusals have other causes, such as a wrong password, and
+/// additional attempts can get a client banned. A prime number, so that searches reach each of several addresses.
+const SEARCH_INTERVAL: u32 = 7;
+
+/// State of the search for a CONNECT that the remote broker accepts.
+#[derive(Default)]
+pub(super) struct Negotiation {
+    /// Features that the current attempt omits as an experiment.
+    omitted: Features,
+    /// Combinations to omit in the next attempts, the next one last.
+    untried: Vec<Features>,
+    /// Combination without which one attempt has succeeded.
+    candidate: Option<Features>,
+    /// Number of refusals of the complete CONNECT since the last connection.
+    refusals: u32,
+}
+
+impl Negotiation {
+    /// Returns the features to omit in the next attempt.
+    pub fn omitted(&self) -> Features {
+        self.omitted
+    }
+
+    /// Whether the current attempt is part of a search.
+    pub fn is_searching(&self) -> bool {
+        self.omitted != Features::NONE || self.candidate.is_some()
+    }
+
+    /// Handles a refusal that the `optional` parts of CONNECT may have caused. Returns the delay before the next
+    /// attempt, or `None` if no search is going on.
+    pub fn on_refused(&mut self, optional: Features) -> Option<Duration> {
+        if self.omitted == Features::NONE {
+            self.untried = if let Some(candidate) = self.candidate {
+                vec![candidate]
+            } else {
+                self.refusals += 1;
+                let is_due = self.refusals == 1 || self.refusals % SEARCH_INTERVAL == 3;
+                let subsets = optional.subsets().into_iter().skip(1).rev();
+                subsets.filter(|_| is_due).collect()
+            };
+        }
+        let Some(next) = self.untried.pop() else {
+            self.cancel();
+            return None;
+        };
+        self.omitted = next;
+        Some(self.pause())
+    }
+
+    /// Ends the search, because an attempt has failed for another reason.
+    pub fn cancel(&mut self) {
+        (self.omitted, self.candidate) = (Features::NONE, None);
+    }
+
+    /// Handles an accepted connection. Returns the features that the broker rejects.
+    ///
+    /// # Errors
+    /// The result needs confirmation. Close the connection, and connect again after this delay.
+    pub fn on_accepted(&mut self) -> Result<Features, Duration> {
+        if self.omitted != Features::NONE && self.candidate.is_none() {
+            self.candidate = Some(std::mem::take(&mut self.omitted));
+            return Err(self.pause());
+        }
+        Ok(std::mem::take(self).omitted)
+    }
+
+    fn pause(&self) -> Duration {
+        if self.refusals <= 1 {
+            FIRST_PAUSE
+        } else {
+            LATER_PAUSE
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mqtt::features::Feature;
+
+    /// Returns the rejected features and the number of attempts. `accepts` gets the number of an attempt and the
+    /// features that it omits.
+    fn negotiate(accepts: impl Fn(u32, Features) -> bool) -> (Features, u32) {
+        let optional = Features::from(Feature::ConnectProperty).with_if(Feature::Status, true);
+        let mut negotiation = Negotiation::default();
+        for attempt in 1..100 {
+            if !accepts(attempt, negotiation.omitted()) {
+                negotiation.on_refused(optional);
+            } else if let Ok(rejected) = negotiation.on_accepted() {
+                return (rejected, attempt);
+            }
+        }
+        panic!("no connection");
+    }
+
+    #[test]
+    fn only_rejected_features_are_omitted() {
+        let both = Features::from(Feature::ConnectProperty).with_if(Feature::Status, true);
+        for (rejected, attempts) in both.subsets().into_iter().zip([1, 4, 5, 6]) {
+            let accepts = |_, omitted| rejected.without(omitted) == Features::NONE;
+            assert_eq!(negotiate(accepts), (rejected, attempts));
+        }
+    }
+
+    #[test]
+    fn an_outage_of_any_length_causes_no_fallback() {
+        for outage in 0..50 {
+            assert_eq!(negotiate(|attempt, _| attempt > outage).0, Features::NONE);
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! Reactions to failed and lost connections to the remote broker.
+
+use std::time::Duration;
+
+use dunlin_codec::Qos;
+use dunlin_session::{Outbound, SessionState};
+use dunlin_time::Now;
+
+use super::{Reaction, RemoteBroker};
+use crate::client::capabilities::{Capabilities, Rejection};
+use crate::client::error::{ConnectionError, ConnectionFailure};
+use crate::mqtt::settings::StartMode;
+use crate::system::life_cycle::GaveUp;
+
+impl RemoteBroker {
+    /// Handles a failed or lost connection, and schedules the next attempt. `may_give_up` is `false` if the bridge is
+    /// stopping anyway.
+    pub fn on_failed(
+        &mut self,
+        now: Now,
+        failure: ConnectionFailure,
+        may_give_up: bool,
+    ) -> Reaction {
+        let ConnectionFailure { error, mut state } = failure;
+        // The failures of experiments would hide the actual error.
+        if !self.negotiation.is_searching() || !error.may_reject_connect() {
+            self.report(&error);
+        }
+        if let Some(rejection) = error.rejection().filter(|it| self.downgrade(*it)) {
+            // Messages in flight keep their packet IDs, unless they must now be sent with QoS 0.
+            let resend =
+                rejection == Rejection::Qos && self.capabilities.maximum_qos == Qos::AtMostOnce;
+            if resend {
+                state.outbound = Outbound::default();
+            }
+            self.link.reconnect_at(state, now.monotonic);
+            return Reaction::Downgrade { resend };
+        }
+        if let Some(pause) = self.negotiate(&error) {
+            self.link.reconnect_at(state, now.monotonic + pause);
+            return Reaction::Downgrade { resend: false };
+        }
+        if !self.link.was_connected {
+            // Disabling protocol features has not led to a connection, so enable all again.
+            self.capabilities = Capabilities::new(self.settings.version, self.settings.try_private);
+        }
+        if self.settings.start == StartMode::Once && may_give_up {
+            self.link.set_idle(state);
+            return Reaction::GiveUp(GaveUp(error.to_string()));
+        }
+        self.try_next_address(now, state);
+        Reaction::Reconnect
+    }
+
+    /// Reconnects to the same address after `pause`, to find out whether a message has ended the connection.
+    pub fn reconnect_fast(&mut self, now: Now, failure: ConnectionFailure, pause: Duration) {
+        let (address, error) = (self.address(), failure.error);
+        self.status.set_error(format!("{address}: {error}"));
+        self.link.reconnect_at(failure.state, now.monotonic + pause);
+    }
+
+    /// Whether the error names a feature that the bridge can still turn off.
+    pub fn can_downgrade(&self, error: &ConnectionError) -> bool {
+        let mut capabilities = self.capabilities;
+        let downgrade = |it| capabilities.downgrade(it, self.settings.try_private);
+        error.rejection().and_then(downgrade).is_some()
+    }
+
+    fn report(&self, error: &ConnectionError) {
+        let (address, error) = (self.address(), error.to_string());
+        tracing::warn!(
+            bridge = self.settings.name,
+            address,
+            error,
+            "bridge has no connection to the remote broker, retrying unless start = \"once\""
+        );
+        self.status.set_error(format!("{address}: {error}"));
+    }
+
+    /// Turns off a feature that the broker has named in a reason code. Returns whether it was on.
+    fn downgrade(&mut self, rejection: Rejection) -> bool {
+        let as_bridge = self.settings.try_private;
+        let Some(change) = self.capabilities.downgrade(rejection, as_bridge) else {
+            return false;
+        };
+        tracing::info!(
+            bridge = self.settings.name,
+            address = self.address(),
+            change,
+            "remote broker rejected an option, reconnecting without it"
+        );
+        true
+    }
+
+    /// Returns the delay before an attempt with another CONNECT, if the broker may have rejected a part of this one.
+    fn negotiate(&mut self, error: &ConnectionError) -> Option<Duration> {
+        let was_accepted = self.accepted_without == Some(self.omitted_in_connect);
+        if !error.may_reject_connect() || was_accepted && !self.negotiation.is_searching() {
+            self.negotiation.cancel();
+            return None;
+        }
+        let optional = self.optional_in_connect().without(self.omitted_in_connect);
+        self.negotiation.on_refused(optional)
+    }
+
+    fn try_next_address(&mut self, now: Now, state: SessionState) {
+        self.failed_addresses += 1;
+        self.address = (self.address + 1) % self.dialer.address_count();
+        let all_failed = self.failed_addresses >= self.dialer.address_count();
+        if all_failed {
+            self.failed_addresses = 0;
+        }
+        self.link
+            .schedule_reconnect(state, now.monotonic, all_failed);
+    }
+}

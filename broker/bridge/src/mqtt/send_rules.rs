@@ -1,0 +1,37 @@
+//! Decides whether and in which form a bridge sends its next message.
+
+use dunlin_time::Now;
+
+use super::features::{Feature, Features};
+use super::isolation::{Admission, Isolation};
+use super::outbound::OutboundMessage;
+use crate::client::connection::Connection;
+
+/// Restrictions for the messages to the remote broker. The default value allows everything.
+#[derive(Default)]
+pub(super) struct SendRules<'i> {
+    /// Maximum packet size in bytes.
+    pub largest: Option<u32>,
+    /// Features that all messages omit.
+    pub fallbacks: Features,
+    pub isolation: Option<&'i mut Isolation>,
+}
+
+impl SendRules<'_> {
+    /// Decides about the next message.
+    pub fn admit(
+        &mut self,
+        now: Now,
+        outbound: &OutboundMessage,
+        to: &mut Connection,
+    ) -> Admission {
+        if outbound.is_status && self.fallbacks.contains(Feature::Status) {
+            // Skipped status messages are not reported, so they need no reason.
+            return Admission::Skip(String::new());
+        }
+        match &mut self.isolation {
+            Some(isolation) => isolation.admit(now.monotonic, outbound, self.fallbacks, to),
+            None => Admission::Send(self.fallbacks),
+        }
+    }
+}

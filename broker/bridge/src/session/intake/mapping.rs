@@ -1,0 +1,227 @@
+//! Passes queued messages to the mapper plugin.
+
+use dunlin_time::{Monotonic, Now};
+use dunlin_topic::{LEVELS_CEILING, TopicName};
+
+use super::Intake;
+use crate::system::kind::LogEvent;
+use crate::system::mapper::{Mapper, MapperError, MessageOrigin, TransitMessage};
+use crate::topics::BrokerSide;
+
+impl Intake {
+    /// Passes up to `count` queued messages to the mapper plugin, which may change them, and returns the messages to
+    /// forward. Messages on which the plugin fails stay in the queue until they are skipped.
+    pub fn map(&mut self, now: Now, count: usize, map: &dyn Mapper) -> Vec<TransitMessage> {
+        let (now, mut remaining, mut mapped) = (now.monotonic, count, Vec::new());
+        while remaining > 0
+            && self.mapper_failures.retry_at().is_none_or(|at| at <= now)
+            && let Some(oldest) = self.queue.front()
+        {
+            let is_alone = self.mapper_failures.isolates(oldest);
+            let mut batch = self.take(if is_alone { 1 } else { remaining });
+            let taken = batch.len();
+            self.drop_expired(now, &mut batch);
+            match self.map_batch(now, &mut batch, map) {
+                Ok(()) if mapped.is_empty() => mapped = batch,
+                Ok(()) => mapped.append(&mut batch),
+                Err(MapperError(fault)) => {
+                    self.on_mapper_failed(now, batch, is_alone, &fault, map);
+                    continue;
+                }
+            }
+            remaining -= taken;
+        }
+        mapped
+    }
+
+    fn drop_expired(&mut self, now: Monotonic, batch: &mut Vec<TransitMessage>) {
+        batch.retain_mut(|message| {
+            let is_alive = message.update_expiry(now);
+            if !is_alive {
+                self.drop_message(message.origin);
+            }
+            is_alive
+        });
+    }
+
+    /// Replaces a batch by the messages to forward.
+    ///
+    /// # Errors
+    /// The plugin failed. The batch is unchanged.
+    fn map_batch(
+        &mut self,
+        now: Monotonic,
+        batch: &mut Vec<TransitMessage>,
+        map: &dyn Mapper,
+    ) -> Result<(), MapperError> {
+        if batch.is_empty() {
+            self.mapper_failures.reset();
+            return Ok(());
+        }
+        let before = batch.iter().map(|message| message.origin).collect();
+        let control = self.mapper_failures.next_control(now, batch);
+        self.call_mapper(batch, map)?;
+        self.mapper_failures.on_success(now, control);
+        self.check_output(now, before, batch);
+        Ok(())
+    }
+
+    fn call_mapper(
+        &self,
+        batch: &mut Vec<TransitMessage>,
+        map: &dyn Mapper,
+    ) -> Result<(), MapperError> {
+        match self.source {
+            BrokerSide::Local => map.egress(batch),
+            BrokerSide::Remote => map.ingress(batch),
+        }
+    }
+
+    /// Acknowledges the messages that the plugin has removed, and skips those with an invalid topic. The plugin must
+    /// keep the order: if it moves a message forward, the messages that this one overtakes count as removed, too.
+    fn check_output(
+        &mut self,
+        now: Monotonic,
+        before: Vec<MessageOrigin>,
+        batch: &mut Vec<TransitMessage>,
+    ) {
+        let mut left = before.into_iter().peekable();
+        batch.retain(|mapped| {
+            let number = mapped.origin.number;
+            while let Some(removed) = left.next_if(|origin| number != 0 && origin.number < number) {
+                self.filter_message(removed);
+            }
+            left.next_if(|origin| origin.number == number);
+            let is_name = TopicName::new_bounded(&mapped.topic, LEVELS_CEILING).is_ok();
+            if !is_name {
+                self.skip_message(now, mapped.into(), "its topic is invalid after mapping");
+            }
+            is_name
+        });
+        for removed in left {
+            self.filter_message(removed);
+        }
+    }
+
+    /// Queues a failed batch again, or skips its only message.
+    fn on_mapper_failed(
+        &mut self,
+        now: Monotonic,
+        batch: Vec<TransitMessage>,
+        is_alone: bool,
+        fault: &str,
+        map: &dyn Mapper,
+    ) {
+        let failures = &self.mapper_failures;
+        if failures.retry_at().is_none() && !failures.has_skipped_recently(now) {
+            self.id.log(&LogEvent::MapperFailed { fault });
+        }
+        if let ([message], true) = (&batch[..], is_alone) {
+            let control = failures.control(self.queue.iter());
+            let is_accepted =
+                |it: &TransitMessage| self.call_mapper(&mut vec![it.detached_copy()], map).is_ok();
+            let accepted = control.filter(is_accepted);
+            let has_dead_letters = self.dead_letters.topic().is_some();
+            let failures = &mut self.mapper_failures;
+            if failures.on_message_failed(now, accepted, has_dead_letters) {
+                return self.skip_message(now, message.into(), fault);
+            }
+        } else {
+            let last_number = batch.last().map_or(0, |it| it.origin.number);
+            self.mapper_failures.on_batch_failed(now, last_number);
+        }
+        self.requeue(batch);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+    use std::time::Duration;
+
+    use super::*;
+    use crate::system::life_cycle::Context;
+
+    /// Mapper that fails on the payload `bad`, and on all messages while its flag is set.
+    struct Picky(AtomicBool);
+
+    impl Mapper for Picky {
+        fn egress(&self, batch: &mut Vec<TransitMessage>) -> Result<(), MapperError> {
+            if self.0.load(Ordering::Relaxed) || batch.iter().any(|it| it.payload == b"bad") {
+                return Err(MapperError("trap".into()));
+            }
+            Ok(())
+        }
+
+        fn ingress(&self, batch: &mut Vec<TransitMessage>) -> Result<(), MapperError> {
+            self.egress(batch)
+        }
+    }
+
+    struct Fixture {
+        intake: Intake,
+        mapper: Picky,
+        now: Now,
+    }
+
+    impl Fixture {
+        fn new(dead_letter_topic: Option<&str>) -> Self {
+            Fixture {
+                intake: Intake::new(&Context::for_tests(dead_letter_topic), BrokerSide::Local),
+                mapper: Picky(AtomicBool::new(false)),
+                now: Now::default(),
+            }
+        }
+
+        /// Queues messages, and returns the payloads that are mapped within some seconds.
+        fn run(&mut self, payloads: &[&str], seconds: u64) -> Vec<String> {
+            for payload in payloads {
+                let mut message = TransitMessage::new("t".into(), payload.as_bytes().into());
+                self.intake.last_number += 1;
+                message.origin.number = self.intake.last_number;
+                self.intake.bytes += message.memory_bytes();
+                self.intake.queue.push_back(message);
+            }
+            let mut mapped = Vec::new();
+            for _ in 0..seconds * 100 {
+                mapped.extend(self.intake.map(self.now, 100, &self.mapper));
+                self.now = self.now + Duration::from_millis(10);
+            }
+            let payloads = mapped.into_iter().map(|it| String::from_utf8(it.payload));
+            payloads.map(Result::unwrap).collect()
+        }
+
+        fn skipped(&self) -> u64 {
+            self.intake.traffic.snapshot().skipped
+        }
+    }
+
+    #[test]
+    fn only_messages_on_which_the_plugin_fails_are_skipped() {
+        let mut test = Fixture::new(None);
+        assert_eq!(test.run(&["bad", "bad", "1", "bad", "2"], 8), ["1", "2"]);
+        assert_eq!(test.skipped(), 3);
+        assert_eq!(test.run(&[&["bad"; 20][..], &["3"]].concat(), 1), ["3"]);
+        assert_eq!(test.skipped(), 23);
+    }
+
+    #[test]
+    fn an_outage_of_the_plugin_causes_no_loss() {
+        let mut test = Fixture::new(Some("dead"));
+        assert_eq!(test.run(&["1"], 1), ["1"]);
+        test.mapper.0.store(true, Ordering::Relaxed);
+        assert!(test.run(&["2", "3"], 120).is_empty());
+        test.mapper.0.store(false, Ordering::Relaxed);
+        assert_eq!(test.run(&["4"], 2), ["2", "3", "4"]);
+        assert_eq!(test.skipped(), 0);
+    }
+
+    #[test]
+    fn without_a_control_message_only_dead_letters_are_skipped() {
+        for (topic, skipped) in [(None, 0), (Some("dead"), 1)] {
+            let mut test = Fixture::new(topic);
+            assert!(test.run(&["bad"], 15).is_empty());
+            assert_eq!(test.skipped(), skipped);
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! Decides whether a mapper plugin fails because of one message, or fails in general.
+//!
+//! After a batch has failed twice, its messages are mapped one at a time. A message is skipped if it keeps failing
+//! although the plugin accepts a control message in between. So a plugin that is out of order causes no loss.
+
+use std::time::Duration;
+
+use dunlin_time::Monotonic;
+
+use crate::system::mapper::TransitMessage;
+
+/// Delay before the mapper plugin is called again after it has failed.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Delay between the attempts for a message shortly after another one was skipped, so that a series of such messages
+/// doesn't hold up the others.
+const SHORT_RETRY_DELAY: Duration = Duration::from_millis(10);
+/// Time after a skipped message in which [`SHORT_RETRY_DELAY`] applies.
+const RECENT_SKIP: Duration = Duration::from_secs(60);
+/// Number of times in a row that a message must fail although the plugin accepts the control message.
+const REQUIRED_FAILURES: u32 = 3;
+/// Number of failures after which a message becomes a dead letter if the plugin has never accepted any message.
+const MAX_FAILURES_WITHOUT_CONTROL: u32 = 10;
+/// Interval at which the control message is replaced by a newer one.
+const CONTROL_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Failures of the mapper plugin in one direction.
+#[derive(Default)]
+pub(super) struct MapperFailures {
+    /// Time of the next attempt, while the plugin fails.
+    retry_at: Option<Monotonic>,
+    /// Messages up to this sequence number are mapped one at a time.
+    alone_through: u64,
+    /// Number of failures in a row.
+    failures: u32,
+    /// Number of failures in a row after which the plugin has accepted the control message.
+    confirmed_failures: u32,
+    /// Copy of a message that the plugin has accepted, and the time of the copy.
+    control: Option<(TransitMessage, Monotonic)>,
+    last_skip: Option<Monotonic>,
+}
+
+impl MapperFailures {
+    /// Returns when to call the plugin again, if its last call has failed.
+    pub fn retry_at(&self) -> Option<Monotonic> {
+        self.retry_at
+    }
+
+    /// Whether a message must be mapped without others.
+    pub fn isolates(&self, message: &TransitMessage) -> bool {
+        message.origin.number <= self.alone_through
+    }
+
+    /// Returns a copy of the smallest message in a batch, if a new control message is due. Pass it to
+    /// [`MapperFailures::on_success`].
+    pub fn next_control(&self, now: Monotonic, batch: &[TransitMessage]) -> Option<TransitMessage> {
+        let control = self.control.as_ref();
+        if control.is_some_and(|(_, at)| now - *at < CONTROL_INTERVAL) {
+            return None;
+        }
+        let smallest = batch.iter().min_by_key(|it| it.payload.len());
+        smallest.map(TransitMessage::detached_copy)
+    }
+
+    pub fn on_success(&mut self, now: Monotonic, control: Option<TransitMessage>) {
+        self.reset();
+        if let Some(control) = control {
+            self.control = Some((control, now));
+        }
+    }
+
+    /// Handles the failure of a batch that ends with this sequence number.
+    pub fn on_batch_failed(&mut self, now: Monotonic, last_number: u64) {
+        if self.retry_at.is_some() || self.has_skipped_recently(now) {
+            self.alone_through = last_number;
+            self.retry_at = Some(now);
+        } else {
+            self.retry_at = Some(now + RETRY_DELAY);
+        }
+    }
+
+    /// Returns a message that shows whether the plugin works at all. Alternates between the last accepted message and
+    /// the queued ones, because the plugin may have accepted none yet, or may have been replaced.
+    pub fn control<'m>(
+        &self,
+        mut queued: impl ExactSizeIterator<Item = &'m TransitMessage>,
+    ) -> Option<TransitMessage> {
+        let unconfirmed = (self.failures - self.confirmed_failures) as usize;
+        let accepted = self.control.as_ref().map(|(message, _)| message);
+        let accepted = accepted.filter(|_| unconfirmed.is_multiple_of(2) || queued.len() == 0);
+        if let Some(accepted) = accepted {
+            return Some(accepted.detached_copy());
+        }
+        let at = (unconfirmed / 2).checked_rem(queued.len())?;
+        queued.nth(at).map(TransitMessage::detached_copy)
+    }
+
+    /// Handles the failure of a single message. `accepted` is the control message, if the plugin has accepted it
+    /// afterwards. Returns whether to skip the message.
+    pub fn on_message_failed(
+        &mut self,
+        now: Monotonic,
+        accepted: Option<TransitMessage>,
+        has_dead_letters: bool,
+    ) -> bool {
+        let is_confirmed = accepted.is_some();
+        self.failures = self.failures.saturating_add(1);
+        if let Some(accepted) = accepted {
+            self.confirmed_failures += 1;
+            self.failures = self.confirmed_failures;
+            self.control = Some((accepted, now));
+        } else {
+            self.confirmed_failures = 0;
+        }
+        let has_no_control = has_dead_letters && self.control.is_none();
+        if self.confirmed_failures >= REQUIRED_FAILURES
+            || has_no_control && self.failures >= MAX_FAILURES_WITHOUT_CONTROL
+        {
+            self.reset();
+            self.last_skip = Some(now);
+            return true;
+        }
+        let is_short = is_confirmed && self.has_skipped_recently(now);
+        let delay = if is_short {
+            SHORT_RETRY_DELAY
+        } else {
+            RETRY_DELAY
+        };
+        self.retry_at = Some(now + delay);
+        false
+    }
+
+    /// Whether a message was skipped a short time ago.
+    pub fn has_skipped_recently(&self, now: Monotonic) -> bool {
+        self.last_skip.is_some_and(|at| now - at < RECENT_SKIP)
+    }
+
+    /// Forgets the failures of the oldest message.
+    pub fn reset(&mut self) {
+        (self.retry_at, self.failures, self.confirmed_failures) = (None, 0, 0);
+    }
+}
