@@ -10,11 +10,15 @@ mod session;
 mod starting;
 mod stats;
 
+use std::cell::RefCell;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use dunlin_auth::{AccessPolicy, AllowAnonymous};
 use dunlin_router::Router;
+use tokio::time::sleep;
 
 use crate::cluster::Cluster;
 use crate::config::Config;
@@ -27,6 +31,9 @@ use session::{SystemSession, systems_with_sessions};
 pub use starting::StartingBridges;
 pub use stats::BridgeStats;
 
+/// Interval at which a process checks whether it may end the sessions of remote systems that are no longer configured.
+const ORPHAN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The remote systems of this broker.
 pub struct Bridges {
     router: Arc<Router>,
@@ -35,6 +42,8 @@ pub struct Bridges {
     running: Vec<RunningSystem>,
     /// Names and threads of remote systems that are stopping.
     stopping: Vec<(String, JoinHandle<()>)>,
+    /// Whether the store may have sessions of remote systems that only a previous process ran.
+    may_have_orphans: bool,
 }
 
 impl Bridges {
@@ -46,6 +55,7 @@ impl Bridges {
             cluster,
             running: Vec::new(),
             stopping: Vec::new(),
+            may_have_orphans: true,
         }
     }
 
@@ -93,12 +103,33 @@ impl Bridges {
         starting
     }
 
-    /// Ends the sessions of remote systems that a previous process ran and that are no longer configured. Keeps
-    /// sessions with queued messages.
-    pub fn end_orphaned_sessions(&mut self, config: &Config) {
+    /// Ends the sessions of remote systems that a previous process ran and that are no longer configured, once per
+    /// process. Never returns. Cancel safe.
+    ///
+    /// A failover instance waits until the node that the sessions belong to has left the cluster, because that node may
+    /// have bridges that are not configured on this machine.
+    pub async fn end_orphaned_sessions(bridges: &RefCell<Self>, config: &Config) -> Infallible {
+        let cluster = bridges.borrow().cluster.clone();
+        while bridges.borrow().may_have_orphans {
+            if cluster.owns_sessions_permanently().await {
+                bridges.borrow_mut().end_orphans(config);
+            } else {
+                sleep(ORPHAN_CHECK_INTERVAL).await;
+            }
+        }
+        std::future::pending().await
+    }
+
+    fn end_orphans(&mut self, config: &Config) {
+        self.may_have_orphans = false;
         for name in systems_with_sessions(&self.router) {
-            if !self.running.iter().any(|running| running.spec.name == name) {
-                self.end_removed(config, name, None);
+            if !config
+                .remote_systems
+                .iter()
+                .any(|(_, it)| it.name() == name)
+            {
+                let earlier = self.take_stopping(&name);
+                self.end_removed(config, name, earlier);
             }
         }
     }

@@ -53,6 +53,10 @@ impl Cluster {
         true
     }
 
+    pub async fn owns_sessions_permanently(&self) -> bool {
+        true
+    }
+
     pub async fn release_bridge(&self, _: &str) {}
 
     pub async fn wait_until_ready(&self, _: &LoadedConfig) -> Result<(), String> {

@@ -128,6 +128,20 @@ impl Cluster {
         }
     }
 
+    /// Whether this process is ready, and the sessions in its store won't return to another node. They do if it is a
+    /// failover instance for a node that is still a member.
+    pub async fn owns_sessions_permanently(&self) -> bool {
+        let Some(node) = &self.0 else {
+            return true;
+        };
+        let (Some(view), Some(store)) = (node.view().await, node.store_id()) else {
+            return false;
+        };
+        let is_instance = view.state.failover_parent(node.id()).is_some();
+        let may_return = is_instance && view.state.preferred_owner(store).is_some();
+        !may_return && node.not_ready_reason().is_none()
+    }
+
     /// Lets other nodes run a bridge after the bridge's session on this node has ended.
     pub async fn release_bridge(&self, client_id: &str) {
         if let Some(node) = &self.0 {

@@ -8,6 +8,7 @@ use super::parent::Parent;
 use super::reload::reload;
 use super::shutdown::shut_down;
 use crate::admin::{Admin, ReloadRequest, exchange_conditions};
+use crate::bridges::Bridges;
 use crate::config::{self, ConfigRequest};
 use crate::housekeeping;
 use crate::process::signals::{SignalRequest, Signals};
@@ -108,6 +109,7 @@ async fn next_event(
         cluster,
         listeners,
         dispatch,
+        bridges,
         ..
     } = &*broker.admin;
     let (config, restored) = (&broker.loaded.config, broker.restored_memory);
@@ -122,6 +124,7 @@ async fn next_event(
         () = cluster.wait_for_failback(router), if broker.loaded.is_failover => Event::Stop,
         Some(reply) = broker.reloads.recv() => Event::Reload(Some(reply)),
         never = housekeeping::watch_memory(router, config, restored, dispatch) => match never {},
+        never = Bridges::end_orphaned_sessions(bridges, config) => match never {},
         never = topics.run(router, config.sys.interval, listeners, dispatch) => match never {},
     }
 }

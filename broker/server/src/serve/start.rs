@@ -135,7 +135,6 @@ pub async fn start(
     let staged = listeners.stage(config, &plugins)?;
     let prepared = bridges::prepare(config, &plugins, listeners.generation() + 1)?;
     let starting = remote_systems.apply(config, &plugins, prepared);
-    remote_systems.end_orphaned_sessions(config);
     let mut ready = Box::pin(async {
         cluster.wait_until_ready(&loaded).await?;
         // Bridges must be subscribed before clients can publish, or they would miss messages.

@@ -2,6 +2,7 @@
 
 mod access;
 mod api;
+mod bridges;
 #[path = "../support/daemon.rs"]
 #[allow(dead_code, reason = "every test binary uses its part of it")]
 mod daemon;

@@ -1,0 +1,70 @@
+//! Bridges of nodes that fail or leave the cluster.
+
+use std::fs;
+use std::net::TcpListener;
+
+use dunlin_codec::Qos;
+
+use crate::daemon::Daemon;
+use crate::failover::{eventually, follower, instances};
+use crate::nodes::{cluster_command, three_nodes_with};
+use crate::replication::expect_replicas;
+
+const DELETED: &str = "deleted the queued messages of a bridge or webhook";
+
+/// Adds a bridge to the configuration of a node. Returns the previous configuration.
+fn add_bridge(node: &mut Daemon, far: &TcpListener) -> String {
+    let original = fs::read_to_string(node.file("dunlin.toml")).expect("a file");
+    let bridge = format!(
+        "bridges = [{{ name = \"cloud\", addresses = [\"{}\"], topics = [{{ filter = \"t\", qos = 1 }}] }}]\n",
+        far.local_addr().expect("an address")
+    );
+    node.write("dunlin.toml", &format!("{bridge}{original}"));
+    node.expect_log("configuration reloaded");
+    original
+}
+
+/// Starts a cluster whose first node has a bridge with a queued message. Returns the index of that node's follower.
+fn cluster_with_a_queue(far: &TcpListener) -> ([Daemon; 3], usize) {
+    let mut nodes = three_nodes_with("cluster.takeover = \"1s\"\ncluster.name = \"n{node}\"\n");
+    expect_replicas(&nodes[0], 3);
+    add_bridge(&mut nodes[0], far);
+    nodes[0].expect_status("/api/v1/clients/%24bridge.cloud", 200);
+    nodes[0].expect_metric_at_least("subscriptions", 1);
+    nodes[0].client("here").publish("t", b"1", Qos::AtLeastOnce);
+    let at = follower(&nodes, 0);
+    (nodes, at)
+}
+
+fn expect_deletion(parent: &mut Daemon, messages: usize) {
+    let line = parent.expect_log(DELETED);
+    assert!(line.contains(&format!("messages={messages}")), "{line}");
+    eventually("the instance exits", || {
+        instances(parent).is_empty().then_some(())
+    });
+}
+
+#[test]
+fn a_removed_bridge_stops_after_its_node_has_left() {
+    let far = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let (mut nodes, at) = cluster_with_a_queue(&far);
+    let original = add_bridge(&mut nodes[at], &far);
+    nodes[0].crash();
+    nodes[at].expect_log("bridge connected to the local broker");
+    cluster_command(&nodes[at], &["remove", "--with-sessions", "n0"]);
+    nodes[at].write("dunlin.toml", &original);
+    expect_deletion(&mut nodes[at], 1);
+}
+
+#[test]
+fn the_queue_of_a_bridge_that_only_a_failed_node_has_is_kept_until_the_node_is_removed() {
+    let far = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let (mut nodes, at) = cluster_with_a_queue(&far);
+    nodes[0].crash();
+    nodes[at].expect_log("ready for clients");
+    nodes[at]
+        .client("here")
+        .publish("t", b"2", Qos::AtLeastOnce);
+    cluster_command(&nodes[at], &["remove", "--with-sessions", "n0"]);
+    expect_deletion(&mut nodes[at], 2);
+}
