@@ -53,7 +53,9 @@ impl Cluster {
             self.log(|| format!("node {index} shuts down"));
             let since = self.now.saturating_sub(GRACE_TIME);
             let is_only_fault = self.incidents.during(since, self.now).next().is_none();
-            let planned_stop = is_only_fault.then(|| PlannedStop {
+            // In a cluster of two nodes, the other node may be left without a majority, and then refuses clients.
+            let keeps_majority = self.machines.iter().filter(|it| it.is_running()).count() > 2;
+            let planned_stop = (is_only_fault && keeps_majority).then(|| PlannedStop {
                 node: index,
                 started_at: self.now,
                 client_ids: process.stored_client_ids(),
