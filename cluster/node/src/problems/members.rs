@@ -105,8 +105,8 @@ fn reported(health: ClusterHealth<'_>) -> Vec<ClusterProblem> {
         }
         if !error.is_empty() {
             let text = format!(
-                "{name} has rejected its configuration and keeps the previous one. Correct it before the node restarts: \
-                 {error}"
+                "{name} has rejected its configuration and keeps the previous one, with which it only restarts if it has \
+                 --fallback-config. Correct this error: {error}"
             );
             problems.push(problem(ClusterProblemKind::Configuration, name, text));
         }

@@ -86,7 +86,7 @@ fn resources(admin: &Admin) -> Vec<Problem> {
     }
     if let Some(error) = admin.config.rejection() {
         let text = format!(
-            "{error}. The broker keeps its previous configuration. Correct the error before the broker restarts."
+            "{error}. The broker keeps its previous configuration. Correct the error: without --fallback-config, it prevents a restart."
         );
         problems.push(Problem::new("Configuration rejected", text, &["settings"]));
     }
