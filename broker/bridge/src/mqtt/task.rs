@@ -57,6 +57,8 @@ pub(super) struct BridgeTask {
     is_cut_off: bool,
     /// Whether to request retained messages from the local broker again, because the remote broker may have lost them.
     resend_retained: bool,
+    /// Whether the remote broker has resumed the session on the last connection.
+    was_resumed: bool,
     /// Time when the last message arrived from either broker.
     last_message: Monotonic,
     is_stopping: bool,
@@ -91,6 +93,7 @@ impl BridgeTask {
             has_logged_search: false,
             is_cut_off: false,
             resend_retained: false,
+            was_resumed: false,
             last_message: Monotonic(0),
             is_stopping: false,
             settings,

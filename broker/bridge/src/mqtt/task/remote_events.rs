@@ -43,10 +43,12 @@ impl BridgeTask {
         } = established;
         self.ingress.acknowledgements().source_connected(resumed);
         self.egress.destination_connected(now, resumed, &too_large);
-        // The broker can't have restarted during a fast reconnect. Sending the retained messages again would also repeat
-        // the rejected ones without end.
         let is_fast = std::mem::take(&mut self.is_reconnecting_fast);
-        self.resend_retained |= !is_fast && (!resumed || connection.version == Version::Mqtt31);
+        let has_lost_session = std::mem::replace(&mut self.was_resumed, resumed) && !resumed;
+        // A broker that never resumes sessions is not assumed to have restarted during a fast reconnect. Sending the
+        // retained messages again each time would repeat the rejected ones without end.
+        let may_have_restarted = !is_fast && (!resumed || connection.version == Version::Mqtt31);
+        self.resend_retained |= has_lost_session || may_have_restarted;
         let Some(connection) = self.remote.keep_connection(now, connection) else {
             return;
         };
