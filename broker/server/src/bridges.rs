@@ -21,11 +21,12 @@ use dunlin_router::Router;
 use tokio::time::sleep;
 
 use crate::cluster::Cluster;
-use crate::config::Config;
+use crate::config::{Config, LoadedConfig};
 use crate::internal_connections::ConnectorFactory;
 use crate::plugins::Plugins;
 use crate::remote_systems;
 pub use prepared::{PreparedSystem, prepare};
+use removed::QueuedMessages;
 use running::RunningSystem;
 use session::{SystemSession, systems_with_sessions};
 pub use starting::StartingBridges;
@@ -44,6 +45,7 @@ pub struct Bridges {
     stopping: Vec<(String, JoinHandle<()>)>,
     /// Whether the store may have sessions of remote systems that only a previous process ran.
     may_have_orphans: bool,
+    queues_of_removed: QueuedMessages,
 }
 
 impl Bridges {
@@ -56,6 +58,7 @@ impl Bridges {
             running: Vec::new(),
             stopping: Vec::new(),
             may_have_orphans: true,
+            queues_of_removed: QueuedMessages::Keep,
         }
     }
 
@@ -108,11 +111,14 @@ impl Bridges {
     ///
     /// A failover instance waits until the node that the sessions belong to has left the cluster, because that node may
     /// have bridges that are not configured on this machine.
-    pub async fn end_orphaned_sessions(bridges: &RefCell<Self>, config: &Config) -> Infallible {
+    pub async fn end_orphaned_sessions(
+        bridges: &RefCell<Self>,
+        loaded: &LoadedConfig,
+    ) -> Infallible {
         let cluster = bridges.borrow().cluster.clone();
         while bridges.borrow().may_have_orphans {
             if cluster.owns_sessions_permanently().await {
-                bridges.borrow_mut().end_orphans(config);
+                bridges.borrow_mut().end_orphans(loaded);
             } else {
                 sleep(ORPHAN_CHECK_INTERVAL).await;
             }
@@ -120,7 +126,11 @@ impl Bridges {
         std::future::pending().await
     }
 
-    fn end_orphans(&mut self, config: &Config) {
+    fn end_orphans(&mut self, loaded: &LoadedConfig) {
+        let config = &loaded.config;
+        if loaded.is_failover {
+            self.queues_of_removed = QueuedMessages::Delete;
+        }
         self.may_have_orphans = false;
         for name in systems_with_sessions(&self.router) {
             if !config
@@ -139,7 +149,13 @@ impl Bridges {
         let access = AccessPolicy::new(AllowAnonymous::Yes);
         let connector = self.connectors.create(config, &label, 0, access);
         let session = SystemSession::new(&name, self.router.clone(), connector);
-        let ending = removed::end_session(name.clone(), earlier, session, self.cluster.clone());
+        let ending = removed::end_session(
+            name.clone(),
+            earlier,
+            session,
+            self.cluster.clone(),
+            self.queues_of_removed,
+        );
         self.stopping.extend(ending.map(|thread| (name, thread)));
     }
 

@@ -8,8 +8,17 @@ use tokio::runtime::Builder;
 use super::session::SystemSession;
 use crate::cluster::Cluster;
 
-/// Ends the session of a removed remote system after the thread `earlier`, which runs the system, has ended. This
-/// deletes its queued messages. Returns the thread that does this.
+/// What happens to a removed remote system's session if it has queued messages.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum QueuedMessages {
+    /// The session stays, because the system may have been renamed or removed by mistake.
+    Keep,
+    /// The session ends, because it would keep the failover instance of a removed node running.
+    Delete,
+}
+
+/// Ends the session of a removed remote system after the thread `earlier`, which runs the system, has ended. Returns the
+/// thread that does this.
 ///
 /// # Errors
 /// The thread cannot be started.
@@ -18,11 +27,21 @@ pub fn end_session(
     earlier: Option<JoinHandle<()>>,
     session: SystemSession,
     cluster: Cluster,
+    queued: QueuedMessages,
 ) -> io::Result<JoinHandle<()>> {
     let end = move || {
         let _ = earlier.map(JoinHandle::join);
         let client_id = session.client_id();
         let messages = session.queued_messages();
+        if messages > 0 && queued == QueuedMessages::Keep {
+            tracing::warn!(
+                bridge = name,
+                messages,
+                "messages are queued for a bridge that is no longer configured; configure it again, or end \
+                 its session with `dunlin disconnect --session '{client_id}'`"
+            );
+            return;
+        }
         match end_and_release(&session, &cluster) {
             Ok(()) if messages == 0 => {}
             Ok(()) => tracing::warn!(

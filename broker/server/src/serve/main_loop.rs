@@ -124,7 +124,7 @@ async fn next_event(
         () = cluster.wait_for_failback(router), if broker.loaded.is_failover => Event::Stop,
         Some(reply) = broker.reloads.recv() => Event::Reload(Some(reply)),
         never = housekeeping::watch_memory(router, config, restored, dispatch) => match never {},
-        never = Bridges::end_orphaned_sessions(bridges, config) => match never {},
+        never = Bridges::end_orphaned_sessions(bridges, &broker.loaded) => match never {},
         never = topics.run(router, config.sys.interval, listeners, dispatch) => match never {},
     }
 }

@@ -133,7 +133,7 @@ fn a_readded_bridge_waits_until_the_previous_one_has_stopped() {
 }
 
 #[test]
-fn the_session_of_a_removed_bridge_is_deleted_with_its_messages() {
+fn the_session_of_a_removed_bridge_is_deleted_unless_it_has_messages() {
     let far = Daemon::with("");
     let mut near = Daemon::with("");
     reload(&mut near, &bridge(far.listener(0).port(), "", BOTH));
@@ -145,15 +145,16 @@ fn the_session_of_a_removed_bridge_is_deleted_with_its_messages() {
 
     let (mut near, _here, _far) = hanging();
     reload(&mut near, "");
-    let line = near.expect_log("deleted the queued messages of a bridge or webhook");
+    let line = near.expect_log("messages are queued for a bridge that is no longer configured");
     assert!(line.contains("messages=1"), "{line}");
-    near.expect_status(session, 404);
+    near.expect_status(session, 200);
 
     let (mut near, _here, _far) = hanging();
     near.crash();
     near.configure(LISTENER);
     near.start_again();
-    near.expect_status(session, 404);
+    near.expect_log("messages are queued for a bridge that is no longer configured");
+    near.expect_status(session, 200);
 }
 
 /// Starts a broker with a message in flight on its bridge that the remote broker never acknowledges.
