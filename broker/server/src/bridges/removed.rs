@@ -8,7 +8,7 @@ use tokio::runtime::Builder;
 use super::session::SystemSession;
 use crate::cluster::Cluster;
 
-/// What happens to a removed remote system's session if it has queued messages.
+/// Handling of the session of a removed remote system that has queued messages.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum QueuedMessages {
     /// The session stays, because the system may have been renamed or removed by mistake.

@@ -30,7 +30,7 @@ pub(crate) struct ClaimRequest {
     pub reply: oneshot::Sender<ClaimOutcome>,
 }
 
-/// What a request does if it would close a connection on another node.
+/// Behaviour of a request that would close a connection on another node.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Contest {
     /// Confirms that its client still waits, so that the other connection is closed.
