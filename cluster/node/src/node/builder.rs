@@ -196,6 +196,9 @@ impl NodeBuilder {
             is_draining: AtomicBool::new(false),
         });
         router.join_cluster(node.clone());
+        // Until this node has a lease, it must not publish stored wills or let sessions expire. It doesn't know the
+        // subscribers on other nodes yet, nor whether another node has taken over its sessions.
+        member.stop_serving();
         let metadata = Metadata::new(consensus, member, transport, self.credentials, inbox.events);
         Ok(NodeParts {
             node,
