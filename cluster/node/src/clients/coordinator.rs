@@ -4,6 +4,9 @@
 //! reports the client IDs that it owns to their coordinators. A coordinator grants no claims before
 //! it has the reports of all nodes that are up.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use dunlin_meta::NodeId;
@@ -18,6 +21,9 @@ pub(crate) type Replies = Vec<(NodeId, ClaimFrame)>;
 pub(crate) struct ClaimCoordinator {
     members: LiveMembers,
     holders: HashMap<String, Holder, RandomState>,
+    /// Further nodes that have reported a client ID, for example because each has adopted one of the client's wills.
+    /// Claims of the ID wait until these nodes have given it up.
+    extra_holders: HashMap<String, BTreeSet<NodeId>, RandomState>,
     /// Latest report of each node about its client IDs. It may refer to older or newer members than
     /// `members`.
     reports: BTreeMap<NodeId, Report>,
@@ -75,6 +81,7 @@ impl ClaimCoordinator {
         ClaimCoordinator {
             members,
             holders: HashMap::default(),
+            extra_holders: HashMap::default(),
             reports: BTreeMap::new(),
             changes: 0,
         }
@@ -84,6 +91,7 @@ impl ClaimCoordinator {
     pub fn set_members(&mut self, members: LiveMembers) -> Replies {
         self.members = members;
         self.holders.clear();
+        self.extra_holders.clear();
         self.grant_claims()
     }
 
@@ -117,11 +125,21 @@ impl ClaimCoordinator {
         request: u64,
         claim: Claim,
     ) -> Replies {
+        // Extra holders are asked again, because the first request may have been lost.
+        let extra_holders = self
+            .extra_holders
+            .get(&claim.client_id)
+            .into_iter()
+            .flatten();
+        let mut replies: Replies = extra_holders
+            .map(|node| yield_request(*node, &claim.client_id))
+            .collect();
         let report = self.reports.get_mut(&from);
         if let Some(report) = report.filter(|report| report.members == members) {
             report.claims.insert(request, claim);
         }
-        self.grant_claims()
+        replies.extend(self.grant_claims());
+        replies
     }
 
     /// Returns whether the latest report of a node refers to this list of live nodes.
@@ -159,7 +177,11 @@ impl ClaimCoordinator {
                 .current(node)
                 .map(|report| std::mem::take(&mut report.claims));
             for (request, claim) in claims.unwrap_or_default() {
-                self.grant(node, request, claim, &mut replies);
+                if !self.extra_holders.contains_key(&claim.client_id) {
+                    self.grant(node, request, claim, &mut replies);
+                } else if let Some(report) = self.current(node) {
+                    report.claims.insert(request, claim);
+                }
             }
         }
         replies
@@ -174,8 +196,24 @@ impl ClaimCoordinator {
         };
         let holder = self.holders.entry(client_id.clone()).or_insert(holder).node;
         if holder != from {
-            replies.push((from, ClaimFrame::Yield { client_id }));
+            replies.push(yield_request(from, &client_id));
+            self.extra_holders
+                .entry(client_id)
+                .or_default()
+                .insert(from);
         }
+    }
+
+    /// Records that a node no longer needs a client ID. Returns whether the node was an extra holder.
+    fn remove_extra_holder(&mut self, node: NodeId, client_id: &str) -> bool {
+        let Some(nodes) = self.extra_holders.get_mut(client_id) else {
+            return false;
+        };
+        let is_removed = nodes.remove(&node);
+        if nodes.is_empty() {
+            self.extra_holders.remove(client_id);
+        }
+        is_removed
     }
 
     fn grant(&mut self, from: NodeId, request: u64, claim: Claim, replies: &mut Replies) {
@@ -229,6 +267,9 @@ impl ClaimCoordinator {
         if self.current(from).is_none() {
             return Replies::new();
         }
+        if self.remove_extra_holder(from, client_id) {
+            return self.grant_claims();
+        }
         let holder = self.holders.get_mut(client_id);
         let holder = holder.filter(|holder| holder.node == from);
         let Some((node, request)) = holder.and_then(|holder| holder.hand_over(from)) else {
@@ -248,7 +289,8 @@ impl ClaimCoordinator {
     pub fn handle_kept(&mut self, from: NodeId, client_id: &str) -> Replies {
         let holder = self.holders.get_mut(client_id);
         let Some(holder) = holder.filter(|holder| holder.node == from) else {
-            return Replies::new();
+            // The client can't be sent to two nodes, so an extra holder loses the ID.
+            return self.handle_yielded(from, client_id);
         };
         match holder.next.take_if(|(node, _)| *node != from) {
             Some((to, request)) => vec![(
@@ -271,6 +313,9 @@ impl ClaimCoordinator {
         }
         if self.current(from).is_none() {
             return Replies::new();
+        }
+        if self.remove_extra_holder(from, client_id) {
+            return self.grant_claims();
         }
         let holder = self.holders.get(client_id);
         if holder.is_some_and(|holder| holder.node == from && holder.request > last) {
@@ -296,133 +341,15 @@ impl ClaimCoordinator {
         let mut yields: Vec<_> = yields.map(|(client_id, _)| client_id.clone()).collect();
         // Sorted, so that simulations are reproducible.
         yields.sort_unstable();
-        let yields = yields.into_iter();
+        let yields = yields.iter();
         yields
-            .map(|client_id| (node, ClaimFrame::Yield { client_id }))
+            .map(|client_id| yield_request(node, client_id))
             .collect()
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn node(id: u64) -> NodeId {
-        NodeId(id.try_into().expect("not 0"))
-    }
-
-    fn claim(client_id: &str) -> Claim {
-        Claim {
-            client_id: client_id.into(),
-            confirmed_as_of: Some(u64::MAX),
-        }
-    }
-
-    fn granted(to: NodeId, request: u64, is_takeover: bool) -> Replies {
-        vec![(
-            to,
-            ClaimFrame::Granted {
-                request,
-                is_takeover,
-            },
-        )]
-    }
-
-    /// Returns the coordinator of a cluster of two nodes, after both have reported their client
-    /// IDs.
-    fn coordinator(members: u64) -> ClaimCoordinator {
-        let nodes = vec![node(1), node(2)];
-        let id = members;
-        let mut coordinator = ClaimCoordinator::new(LiveMembers { nodes, id });
-        coordinator.handle_holds(node(1), members, Vec::new(), true);
-        coordinator.handle_holds(node(2), members, Vec::new(), true);
-        coordinator
-    }
-
-    #[test]
-    fn a_delayed_claim_does_not_replace_a_newer_report() {
-        let (mut coordinator, peer) = (coordinator(2), node(2));
-        assert_eq!(coordinator.handle_claim(peer, 1, 7, claim("one")), []);
-        let replies = coordinator.handle_claim(peer, 2, 7, claim("one"));
-        assert_eq!(replies, granted(peer, 7, false));
-    }
-
-    #[test]
-    fn a_claim_does_not_displace_one_that_is_newer_than_its_confirmation() {
-        let (mut coordinator, [first, second]) = (coordinator(1), [node(1), node(2)]);
-        let confirmed = |confirmed_as_of| Claim {
-            confirmed_as_of,
-            ..claim("id")
-        };
-        let contested = |as_of| {
-            let (request, client_id, ends_session) = (7, "id".into(), false);
-            vec![(
-                second,
-                ClaimFrame::Contested {
-                    request,
-                    as_of,
-                    client_id,
-                    ends_session,
-                },
-            )]
-        };
-        coordinator.handle_claim(first, 1, 1, confirmed(None));
-        assert_eq!(
-            coordinator.handle_claim(second, 1, 7, confirmed(None)),
-            contested(1)
-        );
-        // The client gives up and connects to the first node again, while the confirmation is on its way.
-        coordinator.handle_claim(first, 1, 2, confirmed(None));
-        assert_eq!(
-            coordinator.handle_claim(second, 1, 7, confirmed(Some(1))),
-            contested(2)
-        );
-    }
-
-    #[test]
-    fn a_client_id_stays_with_its_owner_until_the_session_of_this_owner_has_ended() {
-        let (mut coordinator, [first, second]) = (coordinator(1), [node(1), node(2)]);
-        coordinator.handle_claim(first, 1, 1, claim("id"));
-        coordinator.handle_claim(second, 1, 1, claim("id"));
-        let moved = coordinator.handle_yielded(first, "id");
-        assert_eq!(moved, granted(second, 1, true));
-        coordinator.handle_claim(first, 1, 2, claim("id"));
-        // The first node has received the request to end its session twice, so it responds twice.
-        assert_eq!(coordinator.handle_yielded(first, "id"), []);
-        let moved = coordinator.handle_yielded(second, "id");
-        assert_eq!(moved, granted(first, 2, true));
-    }
-
-    #[test]
-    fn a_node_that_knows_newer_members_does_not_hand_over_a_client_id() {
-        let (mut coordinator, [first, second]) = (coordinator(1), [node(1), node(2)]);
-        coordinator.handle_claim(second, 1, 1, claim("id"));
-        coordinator.handle_claim(first, 1, 1, claim("id"));
-        coordinator.handle_holds(second, 2, vec!["id".into()], true);
-        assert_eq!(coordinator.handle_yielded(second, "id"), []);
-        assert_eq!(coordinator.handle_released(second, "id", 1), []);
-
-        let nodes = vec![first, second];
-        coordinator.set_members(LiveMembers { nodes, id: 2 });
-        coordinator.handle_holds(first, 2, Vec::new(), true);
-        let replies = coordinator.handle_claim(first, 2, 2, claim("id"));
-        assert_eq!(replies, granted(first, 2, false), "the ID was released");
-    }
-
-    #[test]
-    fn the_end_of_a_session_does_not_release_a_newer_claim_of_the_same_node() {
-        let (mut coordinator, [first, second]) = (coordinator(1), [node(1), node(2)]);
-        for request in [7, 8] {
-            let replies = coordinator.handle_claim(second, 1, request, claim("id"));
-            assert_eq!(replies, granted(second, request, false));
-        }
-        assert_eq!(coordinator.handle_released(second, "id", 7), []);
-        let client_id = "id".to_owned();
-        let yields = vec![(second, ClaimFrame::Yield { client_id })];
-        assert_eq!(coordinator.handle_claim(first, 1, 1, claim("id")), yields);
-        assert_eq!(
-            coordinator.handle_released(second, "id", 8),
-            granted(first, 1, true)
-        );
-    }
+/// Returns the request to a node to give up a client ID.
+fn yield_request(node: NodeId, client_id: &str) -> (NodeId, ClaimFrame) {
+    let client_id = client_id.to_owned();
+    (node, ClaimFrame::Yield { client_id })
 }
