@@ -1,6 +1,7 @@
 //! Records what clients do, and checks the delivery guarantees of the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use dunlin_codec::Qos;
@@ -40,8 +41,7 @@ pub struct Checker {
     /// Recently acknowledged QoS 1 messages with the time of their acknowledgement, oldest first.
     recently_acknowledged: Vec<(SimTime, u64)>,
     sessions: Vec<Session>,
-    /// When persistent sessions subscribed or unsubscribed, and their filters.
-    changes: Vec<(u64, &'static str)>,
+    changes: Vec<SubscriptionChange>,
     /// Last time at which at least half of the nodes were down, in a cluster of more than three. Nodes may then serve
     /// clients without having all retained messages.
     many_nodes_down_at: u64,
@@ -52,6 +52,23 @@ pub struct Checker {
     /// Members of the shared subscription that have disconnected, while their node still considers them connected.
     unnoticed_disconnects: BTreeSet<SessionIndex>,
     pub counts: EventCounts,
+}
+
+/// SUBSCRIBE or UNSUBSCRIBE of a persistent session, which takes effect between the request and its acknowledgement.
+struct SubscriptionChange {
+    session: SessionIndex,
+    filter: &'static str,
+    requested_at: u64,
+    /// When the broker acknowledged the change. `u64::MAX` if it hasn't.
+    acknowledged_at: u64,
+}
+
+impl SubscriptionChange {
+    fn may_affect(&self, topic: &str, times: &RangeInclusive<u64>) -> bool {
+        self.requested_at <= *times.end()
+            && self.acknowledged_at >= *times.start()
+            && matches(self.filter, topic)
+    }
 }
 
 struct Published {
@@ -141,14 +158,26 @@ impl Checker {
             requested_at: self.event_count,
             acknowledged_at: None,
         };
-        self.changed(index, filter);
+        self.change_requested(index, filter);
         let subscriptions = &mut self.sessions[index].subscriptions;
         subscriptions.insert(filter, subscription);
     }
 
-    fn changed(&mut self, index: SessionIndex, filter: &'static str) {
-        if self.sessions[index].is_persistent {
-            self.changes.push((self.event_count, filter));
+    fn change_requested(&mut self, session: SessionIndex, filter: &'static str) {
+        if self.sessions[session].is_persistent {
+            self.changes.push(SubscriptionChange {
+                session,
+                filter,
+                requested_at: self.event_count,
+                acknowledged_at: u64::MAX,
+            });
+        }
+    }
+
+    fn change_acknowledged(&mut self, session: SessionIndex, filter: &str) {
+        let changes = self.changes.iter_mut();
+        for change in changes.filter(|it| it.session == session && it.filter == filter) {
+            change.acknowledged_at = change.acknowledged_at.min(self.event_count);
         }
     }
 
@@ -162,7 +191,7 @@ impl Checker {
 
     pub fn subscribed(&mut self, index: SessionIndex, filter: &'static str) {
         self.event_count += 1;
-        self.changed(index, filter);
+        self.change_acknowledged(index, filter);
         self.counts.add("subscriptions");
         if let Some(subscription) = self.sessions[index].subscriptions.get_mut(filter) {
             subscription.acknowledged_at = Some(self.event_count);
@@ -170,7 +199,7 @@ impl Checker {
     }
 
     pub fn unsubscribing(&mut self, index: SessionIndex, filter: &'static str) {
-        self.changed(index, filter);
+        self.change_requested(index, filter);
         if filter == SHARED {
             self.leave_group(index);
         }
@@ -179,7 +208,7 @@ impl Checker {
 
     /// Records UNSUBACK. Other nodes may have routed messages for the subscription until then.
     pub fn unsubscribed(&mut self, index: SessionIndex, filter: &'static str) {
-        self.changed(index, filter);
+        self.change_acknowledged(index, filter);
     }
 
     /// Records a published message and returns its number.
@@ -323,8 +352,8 @@ impl Checker {
             // change when the first persistent subscriber subscribes or the last one unsubscribes.
             let between = message.published_at..=self.messages[*newest as usize].published_at;
             let mut changes = self.changes.iter();
-            let is_allowed = qos == Qos::ExactlyOnce
-                && changes.any(|(at, filter)| between.contains(at) && matches(filter, topic));
+            let is_allowed =
+                qos == Qos::ExactlyOnce && changes.any(|change| change.may_affect(topic, &between));
             let newest = *newest;
             // A node with a full disk refuses a message. If the refusal is lost, a persistent session sends the message
             // again, after newer ones were accepted.

@@ -32,9 +32,11 @@ impl DeviceLog {
     }
 
     /// Records that a device received CONNACK, and that its session is on node `owner`.
-    pub fn accepted(&mut self, index: ConnectionIndex, owner: MachineIndex, now: SimTime) {
+    pub fn accepted(&mut self, index: ConnectionIndex, owner: Option<MachineIndex>, now: SimTime) {
         let connection = &mut self.0.connections[index];
-        (connection.accepted_at, connection.owner) = (Some(now), owner);
+        connection.accepted_at = Some(now);
+        connection.owner = owner.unwrap_or(connection.node);
+        connection.is_owner_known = owner.is_some();
     }
 
     /// Records the end of a connection. `owner_serves` tells whether the node with the session could still act on it.

@@ -196,6 +196,10 @@ impl Process {
             metadata,
             confirmations,
         } = builder.build(inbox, log)?;
+        assert!(
+            !router.may_serve(router.now().monotonic),
+            "a node serves only with a lease"
+        );
 
         let runtime = Builder::new_current_thread()
             .enable_time()
@@ -307,6 +311,11 @@ impl Process {
     pub fn stores(&self, client_id: &str) -> bool {
         let session = self.router.session(client_id);
         session.is_some_and(|session| session.is_stored())
+    }
+
+    /// Returns whether the node has a session of a client, persistent or not.
+    pub fn has_session(&self, client_id: &str) -> bool {
+        self.router.session(client_id).is_some()
     }
 
     /// Returns the client IDs of the persistent sessions on the node.

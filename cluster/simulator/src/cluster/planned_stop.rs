@@ -8,8 +8,8 @@ use crate::incidents::{GRACE_TIME, Incidents, MachineIndex};
 use crate::time::SimTime;
 use crate::violation::{Violation, ViolationKind};
 
-/// Time after a planned stop during which other nodes hold CONNECTs.
-const EXPECTED_BACK_WITHIN: Duration = Duration::from_secs(30);
+/// Time after the start of a planned stop during which other nodes hold CONNECTs: 30 s, less a margin for fast clocks.
+const EXPECTED_BACK_WITHIN: Duration = Duration::from_millis(29_500);
 /// Minimum time for which a CONNECT is held: the default of `limits.connect_timeout`, less a margin for the refusal.
 const MIN_HOLD_TIME: Duration = Duration::from_secs(9);
 

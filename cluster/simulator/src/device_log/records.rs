@@ -26,6 +26,8 @@ pub struct Connection {
     pub node: MachineIndex,
     /// Node with the session. It differs from `node` if the connection is relayed.
     pub owner: MachineIndex,
+    /// Whether `owner` is certain. It isn't without CONNACK, or if the session ended before CONNACK arrived.
+    pub is_owner_known: bool,
     pub opened_at: SimTime,
     /// When the device received CONNACK.
     pub accepted_at: Option<SimTime>,
@@ -86,6 +88,7 @@ impl Connection {
             is_persistent,
             node,
             owner: node,
+            is_owner_known: false,
             opened_at: now,
             accepted_at: None,
             end: None,
@@ -97,9 +100,9 @@ impl Connection {
         self.accepted_at.is_some()
     }
 
-    /// Returns whether `node` may have had the session. An attempt without CONNACK may have been relayed to any node.
+    /// Returns whether `node` may have had the session. A connection can be relayed to any node.
     pub fn may_be_owned_by(&self, node: MachineIndex) -> bool {
-        node == self.owner || !self.is_accepted()
+        node == self.owner || !self.is_owner_known
     }
 }
 

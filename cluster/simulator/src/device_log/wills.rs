@@ -1,11 +1,16 @@
 //! Checks the wills of devices. Each exception of a guarantee is a function whose name starts with `may_`.
 
+use std::time::Duration;
+
 use dunlin_codec::Qos;
 
 use super::records::{Connection, Content, End, Ending, Received, Records};
 use crate::incidents::{GRACE_TIME, IncidentKind, Incidents, MachineIndex};
 use crate::time::SimTime;
 use crate::violation::{Violation, ViolationKind, Violations};
+
+/// Time for which an adopted will can wait for an unresponsive node, until that node is marked as down.
+const MAX_ADOPTION_TIME: Duration = Duration::from_secs(13);
 
 /// Checks that a watcher has received each will as often as it should, and not after its device was online again.
 pub fn check(
@@ -51,6 +56,7 @@ pub fn check(
         }
         if let [first, _, ..] = times[..]
             && !will.may_be_published_twice(first)
+            && !will.may_be_adopted_after(end.at)
             && !records
                 .first_delivery(number)
                 .is_some_and(|at| will.may_be_adopted_after(at))
@@ -151,22 +157,27 @@ struct EndedConnection<'a> {
 }
 
 impl EndedConnection<'_> {
-    /// The will of a clean session may be lost if its node has an outage before the will is safe, and another node,
-    /// which may have the backup, has an outage at about the same time.
-    fn may_be_lost(&self) -> bool {
-        let (owner, incidents) = (self.connection.owner, self.incidents);
-        let safe_at = if self.connection.is_left_open {
+    /// Returns the time by which all nodes must have the will, if its node has no outage.
+    fn safe_at(&self) -> SimTime {
+        if self.connection.is_left_open {
             SimTime::MAX
         } else {
-            incidents.settled_after(self.end.at)
-        };
-        let mut outages = incidents.outages(self.connection.opened_at, safe_at);
+            self.incidents.settled_after(self.end.at)
+        }
+    }
+
+    /// The will of a clean session may be lost if its node has an outage before the will is safe, and another node,
+    /// which may have the only other copy, has an outage at about the same time or before it could publish the will.
+    fn may_be_lost(&self) -> bool {
+        let (owner, incidents) = (self.connection.owner, self.incidents);
+        let mut outages = incidents.outages(self.connection.opened_at, self.safe_at());
         let has_second_outage = outages.any(|outage| {
             // A node that is cut off cannot replace a backup, although it still has a lease.
             let faults = incidents.during(outage.start, outage.start);
             let since = faults.filter(|it| it.node == owner).map(|it| it.start);
             let since = since.min().unwrap_or(outage.start);
-            let until = outage.end.saturating_add(GRACE_TIME);
+            let until = outage.end.saturating_add(MAX_ADOPTION_TIME);
+            let until = until.min(incidents.settled_after(outage.start));
             let mut others = incidents.outages(since.saturating_sub(GRACE_TIME), until);
             outage.node == owner && others.any(|other| other.node != owner)
         });
@@ -176,8 +187,7 @@ impl EndedConnection<'_> {
     /// The QoS 1 will of a persistent session leaves the store when it is sent. It is lost if its node has an outage before
     /// the subscriber's node has received it.
     fn may_be_lost_unconfirmed(&self, qos: Qos) -> bool {
-        let safe_at = self.incidents.settled_after(self.end.at);
-        let mut outages = self.incidents.outages(self.end.at, safe_at);
+        let mut outages = self.incidents.outages(self.end.at, self.safe_at());
         self.connection.is_persistent
             && qos == Qos::AtLeastOnce
             && outages.any(|it| {

@@ -75,11 +75,11 @@ impl Clients {
             let connected = &mut self.connected[at];
             has_progress |= world.poll_client(connected.node, &mut connected.client, &mut events);
             let (node, session) = (connected.node, connected.session);
-            let persistent_id = connected.is_persistent.then_some(&*connected.client_id);
             for event in &events {
                 world.observe(
                     format_args!("session {session}"),
-                    persistent_id,
+                    &connected.client_id,
+                    connected.is_persistent,
                     node,
                     event,
                 )?;

@@ -225,10 +225,10 @@ impl Device {
                 let node = world.devices.connection(index).node;
                 let has_progress = world.poll_client(node, client, &mut events);
                 for event in events {
-                    let persistent_id = self.is_persistent.then_some(self.client_id.as_str());
                     world.observe(
                         format_args!("{}", self.client_id),
-                        persistent_id,
+                        &self.client_id,
+                        self.is_persistent,
                         node,
                         &event,
                     )?;
@@ -254,7 +254,6 @@ impl Device {
                         }
                     })
                 });
-                let owner = owner.unwrap_or(world.devices.connection(index).node);
                 world.devices.accepted(index, owner, world.cluster.now);
                 self.publish(world, Content::Online, self.status_qos);
             }

@@ -65,7 +65,7 @@ impl Watchers {
             has_progress |= world.poll_client(*node, client, &mut events);
             for event in &events {
                 let client_id = format!("watcher-{index}");
-                world.observe(format_args!("{client_id}"), Some(&client_id), *node, event)?;
+                world.observe(format_args!("{client_id}"), &client_id, true, *node, event)?;
                 match *event {
                     ClientEvent::Connected if !watcher.is_subscribed => {
                         if let Some(process) = &world.cluster.machines[*node].process {

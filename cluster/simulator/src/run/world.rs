@@ -52,21 +52,22 @@ impl World {
     pub fn observe(
         &mut self,
         client: fmt::Arguments<'_>,
-        persistent_id: Option<&str>,
+        client_id: &str,
+        is_persistent: bool,
         node: MachineIndex,
         event: &ClientEvent,
     ) -> Result<(), Violation> {
         let description = format!("{client} at node {node}: {event:?}");
         self.trace.add(description.as_bytes());
         self.cluster.log(|| description.clone());
-        if let Some(client_id) = persistent_id {
+        if is_persistent {
             self.check_holding(client_id, node, event);
         }
         let machine = &self.cluster.machines[node];
         // A node that relays a connection only passes on what the node with the session has sent.
         let is_relayed = || {
-            let session = persistent_id.zip(machine.process.as_ref());
-            session.is_some_and(|(client_id, process)| !process.stores(client_id))
+            let process = machine.process.as_ref();
+            process.is_some_and(|process| !process.has_session(client_id))
         };
         match event {
             ClientEvent::ProtocolError(_) => Err(ViolationKind::ProtocolError.because(description)),
