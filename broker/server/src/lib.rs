@@ -3,6 +3,7 @@
 //! ```text
 //!  cli  commands                                command line
 //!  serve                                        starts, reloads and stops the broker
+//!  referenced_files                             validates the files that a configuration refers to
 //!  admin                                        dashboard, API and metrics
 //!  housekeeping  bridges  listeners  cluster    parts of the running broker
 //!  clients  storage  internal_connections
@@ -38,6 +39,7 @@ mod plugins;
 #[cfg(feature = "plugins")]
 mod plugins;
 mod process;
+mod referenced_files;
 mod remote_systems;
 mod schema;
 pub mod serve;

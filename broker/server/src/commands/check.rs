@@ -15,9 +15,9 @@ use crate::commands::output::print;
 use crate::commands::owner::become_owner;
 use crate::config::{ConfigRequest, ConfigSource};
 use crate::logging::log_warnings_to_stderr;
-use crate::plugins::Plugins;
-use crate::wiring::{check_listeners, has_logins};
-use crate::{bridges, config, machine};
+use crate::referenced_files::check_referenced_files;
+use crate::wiring::has_logins;
+use crate::{config, machine};
 pub use report::{Findings, describe_limits, report};
 
 /// Runs `dunlin check`. Without options, it checks the configuration of the installed service, if
@@ -47,9 +47,7 @@ pub fn check(options: ServeOptions) -> Result<(), String> {
         ));
     }
     let loaded = config::load(&request).map_err(|invalid| invalid.to_string())?;
-    let plugins = Plugins::check(&loaded.config)?;
-    let rules = check_listeners(&loaded.config, &plugins)?;
-    bridges::prepare(&loaded.config, &plugins, 0)?;
+    let (plugins, rules) = check_referenced_files(&loaded.config)?;
     let findings = Findings {
         plugins: plugins.describe(),
         anonymous: rules.iter().map(AccessPolicy::anonymous).collect(),

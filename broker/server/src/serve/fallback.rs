@@ -2,9 +2,8 @@
 
 use tokio::task::spawn_blocking;
 
-use crate::config::{self, AcceptedConfig, Config, ConfigRequest, FileCopies, LoadedConfig};
-use crate::plugins::Plugins;
-use crate::{bridges, wiring};
+use crate::config::{self, AcceptedConfig, ConfigRequest, FileCopies, LoadedConfig};
+use crate::referenced_files::check_referenced_files;
 
 /// Configuration with which a broker starts.
 pub struct InitialConfig {
@@ -73,13 +72,6 @@ impl From<LoadedConfig> for InitialConfig {
             rejection: None,
         }
     }
-}
-
-/// Loads the plugins, certificates, users and access rules of a configuration, to find their errors.
-fn check_referenced_files(config: &Config) -> Result<(), String> {
-    let plugins = Plugins::check(config)?;
-    wiring::check_listeners(config, &plugins)?;
-    bridges::prepare(config, &plugins, 0).map(drop)
 }
 
 /// Saves a configuration that the broker has accepted, for its next start.

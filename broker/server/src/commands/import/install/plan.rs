@@ -5,14 +5,12 @@ use std::path::{Path, PathBuf};
 
 use super::copies::Copies;
 use super::layout::Layout;
-use crate::bridges;
 use crate::config::print::to_toml_with_addresses;
 use crate::config::{Config, Diagnostic, ListenAddress, LogDestination, load};
 use crate::mosquitto::lines;
 use crate::mosquitto::stored_state::StoredState;
-use crate::plugins::Plugins;
+use crate::referenced_files::check_referenced_files;
 use crate::text::printable::printable;
-use crate::wiring::check_listeners;
 
 /// Directives whose warnings are omitted, because the service or the migration fulfils their purpose.
 const REPLACED_DIRECTIVES: [&str; 10] = [
@@ -66,9 +64,7 @@ impl Plan {
             .filter(|warning| !is_replaced(warning));
         let mut warnings: Vec<_> = warnings.map(Diagnostic::to_string).collect();
         let mut config = loaded.config;
-        let plugins = Plugins::check(&config)?;
-        check_listeners(&config, &plugins)?;
-        bridges::prepare(&config, &plugins, 0)?;
+        check_referenced_files(&config)?;
 
         config.data_dir = layout.data_dir();
         let omitted = omit_process_files(&mut config);

@@ -1,0 +1,20 @@
+//! Validates the files that a configuration refers to, without starting the broker.
+
+use dunlin_auth::AccessPolicy;
+
+use crate::bridges;
+use crate::config::Config;
+use crate::plugins::Plugins;
+use crate::wiring::check_listeners;
+
+/// Loads the plugins, certificates, users and access rules of a configuration, to find their errors. Returns the plugins
+/// and the access policy of each listener.
+///
+/// # Errors
+/// A file is invalid or cannot be read.
+pub fn check_referenced_files(config: &Config) -> Result<(Plugins, Vec<AccessPolicy>), String> {
+    let plugins = Plugins::check(config)?;
+    let policies = check_listeners(config, &plugins)?;
+    bridges::prepare(config, &plugins, 0)?;
+    Ok((plugins, policies))
+}
