@@ -5,6 +5,7 @@ mod machine;
 use std::fs;
 use std::net::TcpListener;
 use std::os::unix::fs::{PermissionsExt, symlink};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::Command;
 
 use self::machine::{Machine, PACKAGED};
@@ -389,4 +390,45 @@ fn without_systemd_the_remaining_steps_are_printed() {
         &["start Mosquitto yourself"],
     );
     assert_eq!(machine.read("etc/dunlin/dunlin.toml"), PACKAGED);
+}
+
+#[test]
+fn a_dunlin_service_that_cannot_start_does_not_prevent_the_next_migration() {
+    let machine = Machine::new();
+    start_with_message(&machine);
+    machine.write("run/units/dunlin.service.active", "");
+    machine.write("run/units/dunlin.service.start.fails", "");
+    assert_contains(
+        &machine.import("--install").fail(),
+        &["rolled back", "Only dunlin.service is not as before"],
+    );
+    assert_eq!(machine.units(), MOSQUITTO_ON);
+    fs::remove_file(machine.path("run/units/dunlin.service.start.fails")).expect("a file");
+    machine.import("--install").succeed();
+    assert_queued(&machine.port, &[], &["open"]);
+}
+
+#[test]
+fn signals_do_not_leave_both_brokers_stopped() {
+    let machine = Machine::new();
+    start_with_message(&machine);
+    // This systemctl sends signals to the `dunlin` command that has called it, after each stop of a unit.
+    let systemctl = machine.path("usr/bin/systemctl");
+    fs::rename(&systemctl, machine.path("usr/bin/real")).expect("a link");
+    machine.write(
+        "usr/bin/systemctl",
+        "#!/bin/sh\nROOT/usr/bin/real \"$@\" || exit\n\
+         [ \"$1\" != stop ] || for name in HUP INT TERM; do kill -s $name $PPID; done\n",
+    );
+    fs::set_permissions(&systemctl, fs::Permissions::from_mode(0o755)).expect("a file");
+    // The machine's own calls must use the original again, even if the test fails.
+    let run = AssertUnwindSafe(|| {
+        machine.import("--install").succeed();
+        assert_eq!(machine.units(), DUNLIN_ON);
+        machine.import("--undo").succeed();
+    });
+    let result = catch_unwind(run);
+    fs::rename(machine.path("usr/bin/real"), &systemctl).expect("a link");
+    assert!(result.is_ok());
+    assert_eq!(machine.units(), MOSQUITTO_ON);
 }

@@ -11,6 +11,7 @@
 //!  plan      validated configuration for the service
 //!  copies    files that the configuration refers to
 //!  units     systemctl
+//!  signals   protection against interruptions
 //!  layout    paths and user of the package
 //! ```
 
@@ -18,6 +19,7 @@ mod copies;
 mod layout;
 mod plan;
 mod record;
+mod signals;
 mod summary;
 mod undo;
 mod units;
@@ -62,6 +64,7 @@ pub fn install(file: Option<&Path>, root: Option<&Path>) -> Result<String, Strin
     let root = layout.path("/");
     std::env::set_current_dir(&root).map_err(at(&root))?;
     let plan = Plan::new(&file, &layout).map_err(unchanged)?;
+    signals::ignore_interruptions().map_err(unchanged)?;
     let systemd = Systemd::find(&layout);
     let mut record = match earlier {
         Some(record) => record,

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::layout::{Layout, unused_path};
 use super::record::{Record, Stage};
+use super::signals::ignore_interruptions;
 use super::units::{MOSQUITTO, SERVICE, SOCKET, Systemd};
 
 /// Name of directories with the configuration and data of an undone migration.
@@ -37,11 +38,14 @@ pub fn undo(root: Option<&Path>) -> Result<String, String> {
             "{MOSQUITTO} is missing or masked; install Mosquitto again, or unmask the unit\nNothing was changed."
         ));
     }
-    let aside = restore(&layout, &record).map_err(|error| format!("{error}\n{RETRY}"))?;
+    ignore_interruptions()?;
+    let (aside, warnings) =
+        restore(&layout, &record).map_err(|error| format!("{error}\n{RETRY}"))?;
     let mut lines = vec![format!(
         "The migration is undone. {}",
         mosquitto_state(&record)
     )];
+    lines.extend(warnings);
     if record.stage != Stage::AwaitingData {
         lines.push(
             "Mosquitto has its sessions and messages from before the migration, so it may repeat messages that Dunlin \
@@ -69,8 +73,8 @@ pub fn undo(root: Option<&Path>) -> Result<String, String> {
 
 /// Restores the state before a migration that has just failed. Returns a description of the result.
 pub fn roll_back(layout: &Layout, record: &Record) -> String {
-    let aside = match restore(layout, record) {
-        Ok(aside) => aside,
+    let (aside, warnings) = match restore(layout, record) {
+        Ok(restored) => restored,
         Err(error) => return format!("The rollback failed, too: {error}\n{RETRY}"),
     };
     // These files are copies of Mosquitto's, so it does no harm if they remain.
@@ -81,6 +85,9 @@ pub fn roll_back(layout: &Layout, record: &Record) -> String {
         let _ = fs::remove_dir_all(&aside.data);
     }
     let mut text = format!("All changes were rolled back. {}", mosquitto_state(record));
+    for warning in warnings {
+        text += &format!("\n{warning}");
+    }
     for kept in [aside.configuration, aside.data] {
         if kept.exists() {
             text += &format!("\nFiles of this attempt are kept in {}.", kept.display());
@@ -89,13 +96,14 @@ pub fn roll_back(layout: &Layout, record: &Record) -> String {
     text
 }
 
-fn restore(layout: &Layout, record: &Record) -> Result<SetAside, String> {
+/// Restores the recorded state. Also returns a warning for each of Dunlin's units that could not be restored.
+fn restore(layout: &Layout, record: &Record) -> Result<(SetAside, Vec<String>), String> {
     let Some(systemd) = Systemd::find(layout) else {
         if record.stage == Stage::Complete {
             layout.check_data_dir_is_unused()?;
         }
         let aside = restore_files(layout, record)?;
-        return Record::delete(layout).map(|()| aside);
+        return Record::delete(layout).map(|()| (aside, Vec::new()));
     };
     let restore_unit = |unit: &str| {
         let earlier = record.units.get(unit);
@@ -113,10 +121,15 @@ fn restore(layout: &Layout, record: &Record) -> Result<SetAside, String> {
         (Err(first), Err(second)) => return Err(format!("{first}\n{second}")),
         (Err(error), _) | (_, Err(error)) => return Err(error),
     };
-    restore_unit(SOCKET)?;
-    restore_unit(SERVICE)?;
+    // A unit that was restarting because Mosquitto has its port can never start. An error would keep the record, which
+    // prevents all further migrations.
+    let warnings = [SOCKET, SERVICE].into_iter().filter_map(|unit| {
+        let error = restore_unit(unit).err()?;
+        Some(format!("Only {unit} is not as before: {error}"))
+    });
+    let warnings = warnings.collect();
     Record::delete(layout)?;
-    Ok(aside)
+    Ok((aside, warnings))
 }
 
 fn restore_files(layout: &Layout, record: &Record) -> Result<SetAside, String> {
