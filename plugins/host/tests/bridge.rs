@@ -172,6 +172,8 @@ fn messages_too_large_for_the_memory_are_dropped() {
         assert_eq!(as_bridge(&plugin).egress("b", &batch), passes([0, 2]));
     }
     assert_eq!(fault_count(&plugin, FaultKind::Oversized), 10);
+    assert_eq!(as_bridge(&plugin).check_size(&batch[0]), Ok(()));
+    assert!(as_bridge(&plugin).check_size(&batch[1]).is_err());
     assert_eq!(plugin.status().breaker_state, BreakerState::Closed);
 }
 

@@ -38,6 +38,9 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Maximum memory use of the dead letters of one direction. The last one may exceed it.
 const MAX_BYTES: usize = 32 << 20;
+/// Number of dead letters up to which those of QoS 1 and 2 messages may exceed [`MAX_BYTES`]. With the default Receive
+/// Maximum, the bridge has this many messages in memory anyway, and may skip them at once.
+const MIN_LETTERS: usize = 100;
 /// Maximum number of characters of a reason, which can contain text from the remote system.
 const MAX_REASON_CHARS: usize = 1024;
 
@@ -176,7 +179,9 @@ impl DeadLetters {
             original_topic: topic,
             message,
         };
-        let is_full = self.bytes >= MAX_BYTES;
+        let waiting = self.queue.len() + self.in_flight.len();
+        let is_full =
+            self.bytes >= MAX_BYTES && (origin.packet_id.is_none() || waiting >= MIN_LETTERS);
         self.bytes += letter.bytes();
         if is_full {
             self.drop_letter(now, &letter, "too many dead letters are waiting");

@@ -28,6 +28,14 @@ pub trait Mapper: Send + Sync {
     /// # Errors
     /// The mapper failed. It must leave `batch` unchanged, because it gets the same messages again later.
     fn ingress(&self, batch: &mut Vec<TransitMessage>) -> Result<(), MapperError>;
+
+    /// Checks a message before it becomes part of a batch.
+    ///
+    /// # Errors
+    /// The mapper can never process the message, for example because of its size. The message is skipped at once.
+    fn check(&self, _message: &TransitMessage) -> Result<(), MapperError> {
+        Ok(())
+    }
 }
 
 /// A mapper that doesn't change any messages.

@@ -29,4 +29,8 @@ impl Mapper for ReplaceableMapper {
     fn ingress(&self, batch: &mut Vec<TransitMessage>) -> Result<(), MapperError> {
         self.0.load_full().ingress(batch)
     }
+
+    fn check(&self, message: &TransitMessage) -> Result<(), MapperError> {
+        self.0.load().check(message)
+    }
 }

@@ -21,6 +21,11 @@ impl Mapper for PluginMapper {
     fn ingress(&self, batch: &mut Vec<TransitMessage>) -> Result<(), MapperError> {
         map(batch, |shown| self.plugin.ingress(&self.bridge, shown))
     }
+
+    fn check(&self, mapped: &TransitMessage) -> Result<(), MapperError> {
+        let checked = self.plugin.check_size(&message(mapped));
+        checked.map_err(MapperError)
+    }
 }
 
 /// Passes a batch of messages to the plugin, and replaces the batch by the plugin's output. If the plugin fails, the

@@ -27,6 +27,7 @@ use crate::{
 /// and try again. Two kinds of messages are dropped instead, because retrying them would block the
 /// bridge forever: messages too large for the plugin's memory, and messages returned by the plugin
 /// that no MQTT packet can hold. Both are counted as faults, but don't affect the circuit breaker.
+/// Bridges find the first kind with [`check_size`](Self::check_size), to publish them as dead letters.
 pub struct BridgePlugin {
     pub(crate) core: PluginCore<BridgeWorld>,
     /// Maximum number of messages per plugin call. After a fault, it becomes half the number of
@@ -112,6 +113,20 @@ impl BridgePlugin {
         batch: &[BridgeMessage<'_>],
     ) -> Result<Vec<BridgeOutput>, String> {
         self.map(Direction::Ingress, bridge, batch)
+    }
+
+    /// Checks that a message fits into the plugin's memory, and records a fault if it doesn't.
+    ///
+    /// # Errors
+    /// The message is too large. The error text is meant for the log.
+    pub fn check_size(&self, message: &BridgeMessage<'_>) -> Result<(), String> {
+        if self.is_oversized(std::slice::from_ref(message)) {
+            return Err(format!(
+                "plugin {}: the message is too large for the plugin's memory; increase limits.memory",
+                self.core.context.name
+            ));
+        }
+        Ok(())
     }
 
     fn map(

@@ -21,6 +21,7 @@ impl Intake {
             let mut batch = self.take(if is_alone { 1 } else { remaining });
             let taken = batch.len();
             self.drop_expired(now, &mut batch);
+            self.skip_unmappable(now, &mut batch, map);
             match self.map_batch(now, &mut batch, map) {
                 Ok(()) if mapped.is_empty() => mapped = batch,
                 Ok(()) => mapped.append(&mut batch),
@@ -41,6 +42,21 @@ impl Intake {
                 self.drop_message(message.origin);
             }
             is_alive
+        });
+    }
+
+    fn skip_unmappable(
+        &mut self,
+        now: Monotonic,
+        batch: &mut Vec<TransitMessage>,
+        map: &dyn Mapper,
+    ) {
+        batch.retain(|message| {
+            let Err(MapperError(reason)) = map.check(message) else {
+                return true;
+            };
+            self.skip_message(now, message.into(), &reason);
+            false
         });
     }
 
@@ -120,7 +136,9 @@ impl Intake {
             let control = failures.control(self.queue.iter());
             let is_accepted =
                 |it: &TransitMessage| self.call_mapper(&mut vec![it.detached_copy()], map).is_ok();
-            let accepted = control.filter(is_accepted);
+            let accepted = control
+                .filter(|it| map.check(it).is_ok())
+                .filter(is_accepted);
             let has_dead_letters = self.dead_letters.topic().is_some();
             let failures = &mut self.mapper_failures;
             if failures.on_message_failed(now, accepted, has_dead_letters) {
@@ -142,12 +160,15 @@ mod tests {
     use super::*;
     use crate::system::life_cycle::Context;
 
-    /// Mapper that fails on the payload `bad`, and on all messages while its flag is set.
+    /// Mapper that fails on the payload `bad`, and on all messages while its flag is set. It has no room
+    /// for payloads of more than 4 bytes, and removes them from a batch like the plugin host.
     struct Picky(AtomicBool);
 
     impl Mapper for Picky {
         fn egress(&self, batch: &mut Vec<TransitMessage>) -> Result<(), MapperError> {
-            if self.0.load(Ordering::Relaxed) || batch.iter().any(|it| it.payload == b"bad") {
+            batch.retain(|it| self.check(it).is_ok());
+            let is_broken = self.0.load(Ordering::Relaxed) && !batch.is_empty();
+            if is_broken || batch.iter().any(|it| it.payload == b"bad") {
                 return Err(MapperError("trap".into()));
             }
             Ok(())
@@ -155,6 +176,13 @@ mod tests {
 
         fn ingress(&self, batch: &mut Vec<TransitMessage>) -> Result<(), MapperError> {
             self.egress(batch)
+        }
+
+        fn check(&self, message: &TransitMessage) -> Result<(), MapperError> {
+            if message.payload.len() > 4 {
+                return Err(MapperError("too large".into()));
+            }
+            Ok(())
         }
     }
 
@@ -179,6 +207,7 @@ mod tests {
                 let mut message = TransitMessage::new("t".into(), payload.as_bytes().into());
                 self.intake.last_number += 1;
                 message.origin.number = self.intake.last_number;
+                message.origin.packet_id = Some(dunlin_codec::PacketId::MIN);
                 self.intake.bytes += message.memory_bytes();
                 self.intake.queue.push_back(message);
             }
@@ -203,6 +232,28 @@ mod tests {
         assert_eq!(test.skipped(), 3);
         assert_eq!(test.run(&[&["bad"; 20][..], &["3"]].concat(), 1), ["3"]);
         assert_eq!(test.skipped(), 23);
+    }
+
+    #[test]
+    fn messages_too_large_for_the_plugin_become_dead_letters_at_once() {
+        let mut test = Fixture::new(Some("dead"));
+        let large = "x".repeat(17 << 20);
+        assert_eq!(test.run(&["1", &large, &large, &large, "2"], 1), ["1", "2"]);
+        assert_eq!(test.skipped(), 3);
+        let dead_letters = test.intake.dead_letters();
+        assert!(!dead_letters.is_empty());
+        assert!(dead_letters.take_finished().is_empty(), "none is dropped");
+    }
+
+    #[test]
+    fn a_message_that_is_too_large_is_no_control_message() {
+        let mut test = Fixture::new(None);
+        test.mapper.0.store(true, Ordering::Relaxed);
+        assert!(test.run(&["1"], 2).is_empty());
+        assert!(test.run(&["large"], 30).is_empty());
+        test.mapper.0.store(false, Ordering::Relaxed);
+        assert_eq!(test.run(&[], 2), ["1"]);
+        assert_eq!(test.skipped(), 1);
     }
 
     #[test]
