@@ -3,7 +3,8 @@
 //! After repeated losses, the unanswered messages are sent one at a time. Each of these trials follows an answer of the
 //! broker, which shows that the connection works. A trial fails if the broker then closes the connection, and accepts
 //! the next one. A message that fails three trials in a row is tried without its optional features. If the broker
-//! accepts one of these forms, the bridge keeps it as a fallback. Otherwise the message is skipped.
+//! accepts one of these forms, the bridge keeps it as a fallback. Otherwise the message is skipped, as far as
+//! [`SkipLimit`] allows.
 //!
 //! ```text
 //!  Idle ─▶ Waiting ─▶ Pinging ─▶ Sent ──answer──▶ Idle
@@ -17,6 +18,7 @@ mod evidence;
 mod history;
 mod qos_2_watch;
 mod search;
+mod skip_limit;
 mod suspect;
 
 use std::time::Duration;
@@ -32,6 +34,7 @@ use control::Control;
 use history::TopicHistory;
 use qos_2_watch::Qos2Watch;
 use search::Search;
+use skip_limit::SkipLimit;
 use suspect::{FailedTrial, Suspect};
 
 /// Time within which a broker is expected to answer a packet, unless the Keep Alive is shorter.
@@ -94,6 +97,7 @@ pub(super) struct Isolation {
     search: Search,
     control: Control,
     history: TopicHistory,
+    skip_limit: SkipLimit,
     qos_2: Qos2Watch,
     step: Step,
     /// Time at which the step or the connection began.
@@ -126,6 +130,7 @@ impl Isolation {
             search: Search::default(),
             control: Control::new(status_topic),
             history: TopicHistory::default(),
+            skip_limit: SkipLimit::default(),
             qos_2: Qos2Watch::default(),
             step: Step::Idle,
             step_since: Monotonic(0),
@@ -227,11 +232,6 @@ impl Isolation {
         (self.step, self.step_since, self.control.has_failed) = (Step::Idle, now, false);
     }
 
-    /// Notes that the broker has accepted the status message of the bridge.
-    pub fn on_status_accepted(&mut self) {
-        self.control.was_accepted = true;
-    }
-
     /// Performs the actions that are due. Returns `false` if the broker ignores QoS 2 and the connection must be closed.
     pub fn advance(&mut self, now: Monotonic, to: &mut Connection) -> bool {
         self.search.end_if_stable(self.connected_at, now);
@@ -250,6 +250,9 @@ impl Isolation {
                 let spent = (now - self.step_since).max(Duration::from_millis(1));
                 self.search.qos_0_time = self.search.qos_0_time.saturating_sub(spent);
                 self.decided = Some((sequence, Admission::Delivered));
+                if to.has_answered_ping(number) {
+                    self.skip_limit.on_qos_0_accepted();
+                }
                 self.on_answer(now, sequence, to.has_answered_ping(number));
             }
         }
@@ -305,10 +308,18 @@ impl Isolation {
         to: &mut Connection,
     ) -> bool {
         if matches!(self.step, Step::Controlling) {
-            return to.unanswered_control.is_none();
+            let is_answered = to.unanswered_control.is_none();
+            if is_answered {
+                self.skip_limit.on_accepted();
+            }
+            return is_answered;
         }
         if let Step::Pinging(number) = self.step {
-            return to.has_answered_ping(number);
+            let is_answered = to.has_answered_ping(number);
+            if is_answered && self.qos_0_sent_at.is_some() {
+                self.skip_limit.on_qos_0_accepted();
+            }
+            return is_answered;
         }
         if matches!(self.step, Step::Idle) {
             (self.step, self.step_since) = (Step::Waiting, now);

@@ -14,7 +14,7 @@ use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
 use dunlin_codec::{PacketId, ReasonCode};
-use dunlin_session::{Client, IncomingPublish};
+use dunlin_session::{Client, IncomingPublish, Message};
 use dunlin_time::{Monotonic, Now};
 use foldhash::fast::RandomState;
 
@@ -36,6 +36,7 @@ const TOO_LARGE: &str = "the message exceeds the maximum packet size";
 /// The destination broker's acknowledgement of a message.
 pub(super) struct Answer {
     pub sequence: u64,
+    pub message: Message,
     pub is_accepted: bool,
     pub is_status: bool,
     /// Whether the broker has permanently refused the status message of the bridge.
@@ -156,6 +157,7 @@ impl Pipe {
         self.intake.traffic().record_latency(latency);
         let mut answer = Answer {
             sequence: outbound.sequence,
+            message: outbound.message.clone(),
             is_accepted: !reason.is_error(),
             is_status: outbound.is_status,
             refuses_status: false,
@@ -255,6 +257,16 @@ impl Pipe {
     pub fn has_unconfirmed_status(&self) -> bool {
         let mut all = self.in_flight.values().chain(&self.pending);
         all.any(|outbound| outbound.is_status)
+    }
+
+    /// Whether the messages that are queued or in flight have different topics. Ignores status notifications.
+    pub fn has_several_topics(&self) -> bool {
+        let all = self.in_flight.values().chain(&self.pending);
+        let mut topics = all
+            .filter(|it| !it.is_status)
+            .map(|it| it.message.topic_bytes());
+        let first = topics.next();
+        topics.any(|topic| Some(topic) != first)
     }
 
     /// Returns the sorted sequence numbers of the messages in flight to which the broker of `client` has not responded.

@@ -1,5 +1,7 @@
 //! Bridges to brokers that reject messages and features by closing the connection.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use dunlin_codec::{Packet, Qos, Version};
@@ -233,4 +235,49 @@ fn rejected_qos_0_messages_stop_causing_reconnects() {
     }
     let now = near.metric("bridge_reconnects_total{bridge=\"cloud\"}");
     assert_eq!(now, reconnects);
+}
+
+#[test]
+fn an_outage_without_a_status_message_does_not_empty_the_queue() {
+    for topics in [["t", "t"], ["a", "b"]] {
+        let is_down = Arc::new(AtomicBool::new(true));
+        let flag = is_down.clone();
+        let far = StrictBroker::start(Version::Mqtt311, true, move |packet| match packet {
+            Packet::Publish(_) if flag.load(Ordering::Relaxed) => Reaction::Close,
+            _ => Reaction::Accept,
+        });
+        let mut near = bridged_without_backoff(&far, Version::Mqtt311, "");
+        let mut here = near.client("here");
+        for number in 0..30 {
+            let payload = number.to_string();
+            here.publish(topics[number % 2], payload.as_bytes(), Qos::AtLeastOnce);
+        }
+        near.expect_log("closes the connection at every message");
+        is_down.store(false, Ordering::Relaxed);
+        // On a slow machine, the first pauses may pass during the trials.
+        let first: u64 = far.next().0.parse().expect("a number");
+        assert!(first <= 5, "{first}");
+        for number in first + 1..30 {
+            assert_eq!(far.next().0, number.to_string());
+        }
+        assert_eq!(near.metric(SKIPPED), first);
+    }
+}
+
+#[test]
+fn a_forbidden_topic_blocks_nothing_without_a_status_message() {
+    let rule = on_topic("forbidden", Reaction::Close);
+    let far = StrictBroker::start(Version::Mqtt311, true, rule);
+    let more = "notifications = false\nreceive_maximum = 20";
+    let near = bridged_without_backoff(&far, Version::Mqtt311, more);
+    let mut here = near.client("here");
+    // The second series exceeds the Receive Maximum, so the bridge doesn't see the message that follows it.
+    for count in [15, 35] {
+        for _ in 0..count {
+            here.publish("forbidden", b"no", Qos::AtLeastOnce);
+        }
+        here.publish("allowed", b"yes", Qos::AtLeastOnce);
+        assert_eq!(far.next().0, "yes");
+    }
+    near.expect_metric(SKIPPED, 50);
 }

@@ -88,10 +88,17 @@ impl Isolation {
     }
 
     /// Handles a new connection, which shows that the broker was available when the last trial failed.
-    pub fn on_connected(&mut self, now: Monotonic, connection: &Connection) {
-        if let Some((trial, failed, error)) = self.failed.take() {
-            self.count_failure(now, &trial, &failed, &error);
-        }
+    /// `blocks_others` is set if messages on several topics are waiting. Returns a pause if a rejected message is kept,
+    /// because the broker may reject all messages.
+    pub fn on_connected(
+        &mut self,
+        now: Monotonic,
+        connection: &Connection,
+        blocks_others: bool,
+    ) -> Option<Duration> {
+        let pause = self.failed.take().and_then(|(trial, failed, error)| {
+            self.count_failure(now, &trial, &failed, &error, blocks_others)
+        });
         let quiet = self.suspect.as_ref().map(|it| it.quiet);
         self.quiet_until = quiet.filter(|it| !it.is_zero()).map(|it| now + it);
         (self.step, self.step_since, self.connected_at) = (Step::Idle, now, now);
@@ -100,19 +107,49 @@ impl Isolation {
         if !connection.has_released_ids() {
             self.qos_2.on_sent(now, self.answer_timeout);
         }
+        pause
     }
 
-    fn count_failure(&mut self, now: Monotonic, trial: &Trial, failed: &FailedTrial, error: &str) {
+    /// Notes that the broker has accepted a message with QoS 1 or 2, in a trial or not.
+    pub fn on_acknowledged(&mut self, topic: &[u8], is_status: bool) {
+        self.control.was_accepted |= is_status;
+        self.history.add_acknowledged(topic);
+        self.skip_limit.on_accepted();
+    }
+
+    /// Chooses the next trial or skips the message. Returns a pause if the message is kept although it has failed all
+    /// trials.
+    fn count_failure(
+        &mut self,
+        now: Monotonic,
+        trial: &Trial,
+        failed: &FailedTrial,
+        error: &str,
+        blocks_others: bool,
+    ) -> Option<Duration> {
         // On a forbidden topic, the previous messages have already failed all trials.
-        let is_forbidden = !failed.is_ignored && self.history.is_forbidden(now, &trial.message);
+        let is_forbidden = self.history.is_forbidden(now, &trial.message);
         let suspect = self
             .suspect
             .get_or_insert_with(|| Suspect::new(failed.sequence));
-        if !is_forbidden && suspect.on_failed(failed) {
-            return;
+        let is_last_trial = !failed.is_ignored && (is_forbidden || suspect.is_kept);
+        if !is_last_trial && suspect.on_failed(failed) {
+            return None;
         }
         self.suspect = None;
         self.search.on_result();
+        // QoS 0 messages are not kept during other outages either.
+        if !trial.is_status && trial.confirmation == Confirmation::Acknowledgement {
+            let topic = self.history.topic_key(&trial.message);
+            let state = self.history.state(topic);
+            if let Some(pause) = self
+                .skip_limit
+                .on_rejected(now, topic, state, blocks_others)
+            {
+                self.suspect = Some(Suspect::kept(trial.sequence, pause));
+                return Some(pause);
+            }
+        }
         if trial.is_status {
             self.rejected = self.rejected.union(Feature::Status.into());
         } else {
@@ -120,5 +157,6 @@ impl Isolation {
         }
         let reason = format!("the connection ends whenever this message is sent: {error}");
         self.decided = Some((trial.sequence, Admission::Skip(reason)));
+        None
     }
 }

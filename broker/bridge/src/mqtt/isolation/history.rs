@@ -8,6 +8,8 @@ use dunlin_session::Message;
 use dunlin_time::Monotonic;
 use foldhash::fast::RandomState;
 
+use super::skip_limit::TopicState;
+
 /// Maximum number of remembered topics of each kind. Above it, all of them are forgotten.
 const MAX_TOPICS: usize = 16_384;
 /// Number of messages in a row that must be rejected before their topic counts as forbidden.
@@ -22,12 +24,18 @@ pub(super) struct TopicHistory {
     rejected: HashMap<u64, Rejections, RandomState>,
     /// Hashes of the topics, RETAIN flags and approximate sizes of accepted messages.
     accepted: HashSet<u64, RandomState>,
+    /// Hashes of the topics of acknowledged messages, including those that were not sent alone.
+    acknowledged: HashSet<u64, RandomState>,
+    /// Number of messages that the broker has acknowledged.
+    acknowledgements: u64,
     hasher: RandomState,
 }
 
 struct Rejections {
     count: u32,
     last: Monotonic,
+    /// Value of [`TopicHistory::acknowledgements`] at the first rejection.
+    acknowledgements: u64,
 }
 
 impl TopicHistory {
@@ -52,9 +60,35 @@ impl TopicHistory {
             self.rejected.clear();
         }
         let key = self.topic_key(message);
-        let earlier = self.rejected.get(&key).map_or(0, |it| it.count);
-        let count = earlier.saturating_add(1);
-        self.rejected.insert(key, Rejections { count, last: now });
+        let rejections = self.rejected.entry(key).or_insert(Rejections {
+            count: 0,
+            last: now,
+            acknowledgements: self.acknowledgements,
+        });
+        (rejections.count, rejections.last) = (rejections.count.saturating_add(1), now);
+    }
+
+    /// Notes that the broker has accepted a message with QoS 1 or 2 on this topic.
+    pub fn add_acknowledged(&mut self, topic: &[u8]) {
+        if self.acknowledged.len() >= MAX_TOPICS {
+            self.acknowledged.clear();
+        }
+        let key = self.hasher.hash_one(topic);
+        self.acknowledged.insert(key);
+        self.rejected.remove(&key);
+        self.acknowledgements += 1;
+    }
+
+    /// Returns what is known about the topic with this hash.
+    pub fn state(&self, key: u64) -> TopicState {
+        let rejections = self.rejected.get(&key);
+        if rejections.is_some_and(|it| it.acknowledgements < self.acknowledgements) {
+            TopicState::Forbidden
+        } else if self.acknowledged.contains(&key) {
+            TopicState::Accepted
+        } else {
+            TopicState::Untested
+        }
     }
 
     pub fn add_accepted(&mut self, message: &Message) {
@@ -69,7 +103,8 @@ impl TopicHistory {
         self.accepted.clear();
     }
 
-    fn topic_key(&self, message: &Message) -> u64 {
+    /// Returns the hash of the topic of a message.
+    pub fn topic_key(&self, message: &Message) -> u64 {
         self.hasher.hash_one(message.topic_bytes())
     }
 

@@ -33,6 +33,8 @@ pub(super) struct Suspect {
     /// Time that a new connection must last before the next trial. It is longer than the previous connection has
     /// lasted, which shows that the broker doesn't close all connections after some time.
     pub quiet: Duration,
+    /// Whether the message has failed all trials, and is only kept because the broker may reject all messages.
+    pub is_kept: bool,
 }
 
 impl Suspect {
@@ -43,6 +45,16 @@ impl Suspect {
             weakened: Features::NONE,
             failures: 0,
             quiet: Duration::ZERO,
+            is_kept: false,
+        }
+    }
+
+    /// Creates a suspect that has failed all trials, and gets one more in its original form after `pause`.
+    pub fn kept(sequence: u64, pause: Duration) -> Self {
+        Suspect {
+            quiet: pause + QUIET_MARGIN,
+            is_kept: true,
+            ..Suspect::new(sequence)
         }
     }
 

@@ -55,7 +55,18 @@ impl BridgeTask {
         self.is_cut_off = false;
         self.has_logged_search &= is_fast;
         self.last_message = now.monotonic;
-        self.isolation.on_connected(now.monotonic, &connection);
+        let blocks_others = self.egress.has_several_topics();
+        if let Some(pause) = self
+            .isolation
+            .on_connected(now.monotonic, &connection, blocks_others)
+        {
+            tracing::warn!(
+                bridge = self.settings.name,
+                address = self.remote.address(),
+                ?pause,
+                "remote broker closes the connection at every message, pausing before the next one is skipped: check its quota and access rules, or set a notification_topic that it accepts"
+            );
+        }
         self.remote
             .on_connected(now, connection, resumed, &self.topics, !is_fast);
         self.notify(true);

@@ -56,8 +56,8 @@ impl BridgeTask {
             Event::Published { packet_id, reason } => {
                 if let Some(answer) = incoming.on_ack(now, packet_id, reason) {
                     isolation.on_answer(now.monotonic, answer.sequence, answer.is_accepted);
-                    if answer.is_status && answer.is_accepted {
-                        isolation.on_status_accepted();
+                    if answer.is_accepted {
+                        isolation.on_acknowledged(answer.message.topic_bytes(), answer.is_status);
                     }
                     refuses_status |= answer.refuses_status;
                 }

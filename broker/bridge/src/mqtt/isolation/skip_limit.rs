@@ -1,0 +1,176 @@
+//! Limits the loss if a remote broker closes the connection at every message.
+//!
+//! Such a broker can't be told from one that forbids the topics of all these messages. Keeping the messages could block
+//! the queue forever, and skipping them would empty it during an outage. So the bridge pauses between skipped messages
+//! until the broker accepts one.
+
+use std::time::Duration;
+
+use dunlin_time::Monotonic;
+
+/// Pause after the first skipped message. Each further pause is twice as long.
+const FIRST_PAUSE: Duration = Duration::from_secs(2);
+const MAX_PAUSE: Duration = Duration::from_secs(60);
+/// Maximum number of messages on one topic that are skipped without a pause to reach a message on another topic.
+const MAX_TO_REACH_OTHERS: u32 = 100;
+
+/// Knowledge about the topic of a rejected message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum TopicState {
+    /// The broker has rejected a message on the topic, and has since accepted messages only on other topics.
+    Forbidden,
+    /// The broker has accepted a message on the topic, so a rejection suggests an outage.
+    Accepted,
+    /// The broker has accepted no message on the topic.
+    Untested,
+}
+
+/// Decides when a rejected message with QoS 1 or 2 may be skipped.
+#[derive(Default)]
+pub(super) struct SkipLimit {
+    /// Whether the broker has ever accepted a message with QoS 1 or 2.
+    has_accepted: bool,
+    series: Option<Series>,
+}
+
+/// Messages that were skipped since the broker has last accepted one with QoS 1 or 2.
+struct Series {
+    /// Hash of the topic, if all messages have the same one.
+    topic: Option<u64>,
+    /// Number of messages that were skipped to reach a message on another topic.
+    to_reach_others: u32,
+    /// Whether the broker has accepted a QoS 0 message during the series.
+    accepts_qos_0: bool,
+    pause: Duration,
+    pause_ends: Monotonic,
+    /// Number of additional messages that the last pause has allowed to skip.
+    extra: u32,
+    extra_left: u32,
+}
+
+impl SkipLimit {
+    /// Notes that the broker has accepted a message with QoS 1 or 2.
+    pub fn on_accepted(&mut self) {
+        (self.has_accepted, self.series) = (true, None);
+    }
+
+    /// Notes that the connection has stayed open after a QoS 0 message. A broker with a full disk may accept these,
+    /// too, so this is only evidence against untested topics.
+    pub fn on_qos_0_accepted(&mut self) {
+        if let Some(series) = &mut self.series {
+            series.accepts_qos_0 = true;
+        }
+    }
+
+    /// Handles a message that has failed its trials. `topic` is the hash of its topic, and `blocks_others` is set if
+    /// messages on other topics are waiting. Returns how long to keep the message, or `None` to skip it now.
+    pub fn on_rejected(
+        &mut self,
+        now: Monotonic,
+        topic: u64,
+        state: TopicState,
+        blocks_others: bool,
+    ) -> Option<Duration> {
+        if state == TopicState::Forbidden {
+            return None;
+        }
+        let Some(series) = &mut self.series else {
+            self.series = Some(Series::new(now, topic));
+            return None;
+        };
+        series.topic.take_if(|it| *it != topic);
+        let is_untested = state == TopicState::Untested;
+        if is_untested && series.accepts_qos_0 {
+            return None;
+        }
+        let is_only_suspect = is_untested && series.topic.is_some();
+        if is_only_suspect && blocks_others && series.to_reach_others < MAX_TO_REACH_OTHERS {
+            series.to_reach_others += 1;
+            return None;
+        }
+        if is_only_suspect && series.extra_left > 0 {
+            series.extra_left -= 1;
+            return None;
+        }
+        if now < series.pause_ends {
+            return Some(series.pause_ends - now);
+        }
+        if is_only_suspect && self.has_accepted && series.pause == MAX_PAUSE {
+            series.extra = series.extra.saturating_add(1);
+            series.extra_left = series.extra;
+        }
+        series.pause = (series.pause * 2).min(MAX_PAUSE);
+        series.pause_ends = now + series.pause;
+        None
+    }
+}
+
+impl Series {
+    fn new(now: Monotonic, topic: u64) -> Self {
+        Series {
+            topic: Some(topic),
+            to_reach_others: 0,
+            accepts_qos_0: false,
+            pause: FIRST_PAUSE,
+            pause_ends: now + FIRST_PAUSE,
+            extra: 0,
+            extra_left: 0,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::TopicState::{Accepted, Forbidden, Untested};
+    use super::*;
+
+    /// Returns how many of 10,000 rejected messages on `topics` alternating topics are skipped within an hour.
+    fn skipped(limit: &mut SkipLimit, topics: u64, state: TopicState, blocks_others: bool) -> u64 {
+        let (mut now, mut count) = (Monotonic(0), 0);
+        while now - Monotonic(0) < Duration::from_secs(3600) && count < 10_000 {
+            match limit.on_rejected(now, count % topics, state, blocks_others) {
+                Some(pause) => now = now + pause,
+                None => count += 1,
+            }
+        }
+        count
+    }
+
+    #[test]
+    fn the_loss_depends_on_the_evidence() {
+        for (has_accepted, topics, state, blocks_others, expected) in [
+            (false, 1, Untested, false, 64),
+            (false, 2, Untested, true, 64),
+            (true, 2, Untested, true, 64),
+            (true, 1, Accepted, true, 64),
+            (false, 1, Untested, true, 164),
+            (true, 1, Untested, false, 64 + (1..=58).sum::<u64>()),
+            (true, 2, Forbidden, false, 10_000),
+        ] {
+            let mut limit = SkipLimit::default();
+            if has_accepted {
+                limit.on_accepted();
+            }
+            assert_eq!(
+                skipped(&mut limit, topics, state, blocks_others),
+                expected,
+                "{has_accepted} {topics} {state:?} {blocks_others}"
+            );
+        }
+    }
+
+    #[test]
+    fn accepted_messages_end_the_pause() {
+        let mut limit = SkipLimit::default();
+        let reject =
+            |limit: &mut SkipLimit, state| limit.on_rejected(Monotonic(0), 0, state, false);
+        limit.on_qos_0_accepted();
+        assert_eq!(reject(&mut limit, Untested), None);
+        assert_eq!(reject(&mut limit, Untested), Some(FIRST_PAUSE));
+        limit.on_qos_0_accepted();
+        assert_eq!(reject(&mut limit, Untested), None);
+        assert_eq!(reject(&mut limit, Accepted), Some(FIRST_PAUSE));
+        limit.on_accepted();
+        assert_eq!(reject(&mut limit, Accepted), None);
+    }
+}
