@@ -22,6 +22,8 @@ pub(super) struct OutboundMessage {
     /// Time when the message was last published.
     pub sent_at: Monotonic,
     pub attempts: u8,
+    /// Number of messages that the destination broker had accepted when it first refused this one.
+    pub accepted_before: Option<u64>,
     /// Whether the message is a notification about the connection status of the bridge.
     pub is_status: bool,
     /// Whether the message was counted as dropped while it was in flight. A resumed session still has to complete it.
@@ -50,6 +52,7 @@ impl OutboundMessage {
             is_discarded: false,
             sent_at: Monotonic::default(),
             attempts: 0,
+            accepted_before: None,
             is_status: false,
         }
     }
@@ -73,6 +76,7 @@ impl OutboundMessage {
             message: Message::new(parts, scratch),
             sent_at: Monotonic::default(),
             attempts: 0,
+            accepted_before: None,
             is_status: true,
         }
     }

@@ -7,6 +7,7 @@
 //! ```
 
 mod publishing;
+mod refusals;
 #[cfg(test)]
 mod tests;
 
@@ -18,6 +19,7 @@ use dunlin_session::{Client, IncomingPublish, Message};
 use dunlin_time::{Monotonic, Now};
 use foldhash::fast::RandomState;
 
+use self::refusals::Refusals;
 use super::outbound::OutboundMessage;
 use crate::session::acknowledgements::Acknowledgements;
 use crate::session::intake::Intake;
@@ -26,8 +28,6 @@ use crate::system::life_cycle::Context;
 use crate::system::mapper::{Mapper, TransitMessage};
 use crate::topics::BrokerSide;
 
-/// Maximum number of attempts for a message that the destination refuses without a specific reason.
-const MAX_ATTEMPTS: u8 = 3;
 /// Delay before temporarily refused messages are published again, counted from the first refusal.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Reason for skipping a message that exceeds the maximum packet size.
@@ -57,6 +57,7 @@ pub(super) struct Pipe {
     deferred: Vec<OutboundMessage>,
     /// Time when the messages in `deferred` are published again.
     retry_at: Monotonic,
+    refusals: Refusals,
     last_sequence: u64,
     scratch: Vec<u8>,
 }
@@ -71,6 +72,7 @@ impl Pipe {
             in_flight: HashMap::default(),
             deferred: Vec::new(),
             retry_at: Monotonic::default(),
+            refusals: Refusals::default(),
             last_sequence: 0,
             scratch: Vec::new(),
         }
@@ -164,8 +166,13 @@ impl Pipe {
         };
         outbound.attempts = outbound.attempts.saturating_add(1);
         if answer.is_accepted {
+            self.refusals.on_accepted();
             self.deliver_message(&outbound);
-        } else if is_temporary(reason, outbound.attempts) && !outbound.is_discarded {
+        } else if !outbound.is_discarded
+            && self
+                .refusals
+                .is_temporary(now.monotonic, reason, &mut outbound)
+        {
             self.defer(now, outbound, reason);
         } else {
             answer.refuses_status = outbound.is_status;
@@ -309,15 +316,5 @@ impl Pipe {
             .into_iter()
             .flatten()
             .min()
-    }
-}
-
-/// Whether a broker that has refused a message may accept it later. A full queue, a full disk or a failing plugin at
-/// the destination say nothing about the message, so it is retried without limit.
-fn is_temporary(reason: ReasonCode, attempts: u8) -> bool {
-    match reason {
-        ReasonCode::QuotaExceeded | ReasonCode::ImplementationSpecificError => true,
-        ReasonCode::UnspecifiedError => attempts < MAX_ATTEMPTS,
-        _ => false,
     }
 }
