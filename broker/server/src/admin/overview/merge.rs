@@ -27,13 +27,27 @@ pub fn merge(given: Vec<NodeReply>, missing: Vec<String>) -> Value {
             // Several nodes may report the same problem, which is then listed once.
             let of = |value: &Value| value[name].as_array().cloned().unwrap_or_default();
             let (mut all, more) = (of(&whole), of(&part));
-            all.extend(more.into_iter().filter(|entry| !of(&whole).contains(entry)));
+            for entry in more {
+                if !all.iter().any(|known| is_same(known, &entry)) {
+                    all.push(entry);
+                }
+            }
             whole[name] = all.into();
         }
         add_history(&mut whole["figures"], &part["figures"]);
     }
     whole["missing"] = missing.into();
     whole
+}
+
+/// Returns whether two entries of a list describe the same item. Nodes may word the same problem differently, and those
+/// of version 0.1 don't report its kind and subject.
+fn is_same(one: &Value, other: &Value) -> bool {
+    if one["kind"].is_string() && other["kind"].is_string() {
+        one["kind"] == other["kind"] && one["subject"] == other["subject"]
+    } else {
+        one == other
+    }
 }
 
 /// Merges a node's value of a statistic (second argument) into the value for the whole cluster (first argument).
@@ -81,6 +95,14 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn problems_are_identified_by_kind_and_subject() {
+        let problem =
+            |subject, text| json!({ "kind": "disk_full", "subject": subject, "text": text });
+        assert!(is_same(&problem("a", "1 MiB"), &problem("a", "2 MiB")));
+        assert!(!is_same(&problem("a", "1 MiB"), &problem("b", "1 MiB")));
+    }
 
     #[test]
     fn overviews_of_nodes_are_merged() {

@@ -1,5 +1,6 @@
 //! Problems that require an operator, each with a description and a remedy.
 
+use std::cmp::Reverse;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -23,6 +24,11 @@ const MAX_LAG: u64 = 1000;
 /// Problem shown to operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
+    /// Category, such as `disk_full`. Kinds are public: they appear in the API and on `$SYS`.
+    pub kind: String,
+    /// Name of the affected node, client, bridge or other item; empty if there is none. Together with `kind`, it
+    /// identifies a problem for as long as it lasts, while the title and the text may change.
+    pub subject: String,
     pub title: String,
     /// Cause and effect of the problem, and a remedy.
     pub text: String,
@@ -33,7 +39,14 @@ pub struct Problem {
 }
 
 impl Problem {
-    fn new(title: impl Into<String>, text: impl Into<String>, page: &[&str]) -> Self {
+    /// Creates a problem that links to a page of the dashboard.
+    pub fn new(
+        kind: &str,
+        subject: &str,
+        title: impl Into<String>,
+        text: impl Into<String>,
+        page: &[&str],
+    ) -> Self {
         let action = match page {
             ["clients", _] => "View client",
             ["clients"] => "View clients",
@@ -42,6 +55,8 @@ impl Problem {
             _ => "View settings",
         };
         Problem {
+            kind: kind.to_owned(),
+            subject: subject.to_owned(),
             title: title.into(),
             text: text.into(),
             page: page.iter().map(|part| (*part).to_owned()).collect(),
@@ -51,7 +66,14 @@ impl Problem {
 
     /// Returns the problem in the format of the API.
     pub fn to_json(&self) -> Value {
-        json!({ "title": self.title, "text": self.text, "page": self.page, "action": self.action })
+        json!({
+            "kind": self.kind,
+            "subject": self.subject,
+            "title": self.title,
+            "text": self.text,
+            "page": self.page,
+            "action": self.action,
+        })
     }
 }
 
@@ -82,13 +104,25 @@ fn resources(admin: &Admin) -> Vec<Problem> {
             "{why}. Retained messages and messages above QoS 0 are rejected. Free some space, or \
              lower limits.disk_reserve."
         );
-        problems.push(Problem::new("Disk full", text, &["settings"]));
+        problems.push(Problem::new(
+            "disk_full",
+            &admin.name,
+            "Disk full",
+            text,
+            &["settings"],
+        ));
     }
     if let Some(error) = admin.config.rejection() {
         let text = format!(
             "{error}. The broker keeps its previous configuration. Correct the error: without --fallback-config, it prevents a restart."
         );
-        problems.push(Problem::new("Configuration rejected", text, &["settings"]));
+        problems.push(Problem::new(
+            "configuration_rejected",
+            &admin.name,
+            "Configuration rejected",
+            text,
+            &["settings"],
+        ));
     }
     let pressure = admin.router.memory_pressure();
     if pressure >= MemoryPressure::High {
@@ -96,7 +130,13 @@ fn resources(admin: &Admin) -> Vec<Problem> {
             "{pressure}. Raise limits.memory, delete unused sessions and retained messages, or check \
              which clients have long queues."
         );
-        problems.push(Problem::new("Memory low", text, &["clients"]));
+        problems.push(Problem::new(
+            "memory_low",
+            &admin.name,
+            "Memory low",
+            text,
+            &["clients"],
+        ));
     }
     problems
 }
@@ -120,6 +160,8 @@ fn nodes(status: &Value) -> Vec<Problem> {
                  permanently: dunlin cluster remove {name}."
             );
             return Some(Problem::new(
+                "node_unreachable",
+                name,
                 format!("{name} is unreachable"),
                 text,
                 &["cluster"],
@@ -132,7 +174,7 @@ fn nodes(status: &Value) -> Vec<Problem> {
                  persists, its disk or CPU is too slow.",
                 format_thousands(behind)
             );
-            Problem::new(format!("{name} is lagging"), text, &["cluster"])
+            Problem::new("node_lagging", name, format!("{name} is lagging"), text, &["cluster"])
         })
     };
     // Each node reports its own disk and configuration, and unreachable voters are listed as nodes.
@@ -143,8 +185,12 @@ fn nodes(status: &Value) -> Vec<Problem> {
         )
     };
     let troubles = troubles().filter(|it| !is_listed(it));
-    let troubles = troubles.filter_map(|it| it["text"].as_str());
-    let troubles = troubles.map(|text| Problem::new("Cluster problem", text, &["cluster"]));
+    let troubles = troubles.filter_map(|it| {
+        let kind = format!("cluster_{}", it["kind"].as_str()?);
+        let title = format!("Cluster: {}", it["title"].as_str()?);
+        let (subject, text) = (it["subject"].as_str()?, it["text"].as_str()?);
+        Some(Problem::new(&kind, subject, title, text, &["cluster"]))
+    });
     nodes.filter_map(problem).chain(troubles).collect()
 }
 
@@ -163,7 +209,13 @@ fn expiring_certificate(listener: &str, file: &Path, left: Option<Duration>) -> 
         "Listener {listener}, file {}. Replace the file; the broker loads it without a restart.",
         file.display()
     );
-    Some(Problem::new(title, text, &["settings"]))
+    Some(Problem::new(
+        "certificate_expiring",
+        listener,
+        title,
+        text,
+        &["settings"],
+    ))
 }
 
 /// Finds bridges, webhooks and plugins that fail.
@@ -175,14 +227,15 @@ fn links(admin: &Admin) -> Vec<Problem> {
             "{error}. The broker keeps reconnecting and queues messages above QoS 0, up to limits.queued_messages."
         );
         let title = format!("Bridge {} is not connected", bridge.name);
-        Some(Problem::new(title, text, &["bridges"]))
+        Some(Problem::new("bridge_disconnected", &bridge.name, title, text, &["bridges"]))
     });
     let plugins = admin.listeners.borrow().plugins().stats();
     let plugins = plugins.into_iter().filter_map(|plugin| {
         let text = "The plugin failed repeatedly and is paused. Requests that it decides are refused \
                     until then. See the log for the errors. A changed file is loaded immediately.";
         let fails = plugin.breaker != "closed";
-        fails.then(|| Problem::new(format!("Plugin {} is failing", plugin.name), text, &["bridges"]))
+        let title = format!("Plugin {} is failing", plugin.name);
+        fails.then(|| Problem::new("plugin_failing", &plugin.name, title, text, &["bridges"]))
     });
     bridges.chain(plugins).collect()
 }
@@ -196,7 +249,8 @@ fn queues(sessions: &[Arc<Session>], limits: &QueueLimits) -> Vec<Problem> {
         (full >= MIN_QUEUE_PERCENT).then_some((full, messages, session))
     });
     let mut nearly_full_queues: Vec<_> = nearly_full.collect();
-    nearly_full_queues.sort_by_key(|(full, _, _)| std::cmp::Reverse(*full));
+    // Equally full queues are sorted by client ID, so that each check names the same ones.
+    nearly_full_queues.sort_by_key(|&(full, _, session)| (Reverse(full), &*session.client_id));
     let named = nearly_full_queues.iter().take(MAX_NAMED).map(|(full, messages, session)| {
         let why = if session.is_connected() { "The client reads too slowly." } else { "The client is offline." };
         let then = match full {
@@ -210,7 +264,7 @@ fn queues(sessions: &[Arc<Session>], limits: &QueueLimits) -> Vec<Problem> {
             full.min(&100),
         );
         let id = &*session.client_id;
-        Problem::new(format!("Queue of {id} is nearly full"), text, &["clients", id])
+        Problem::new("queue_nearly_full", id, format!("Queue of {id} is nearly full"), text, &["clients", id])
     });
     let mut problems: Vec<_> = named.collect();
     if nearly_full_queues.len() > MAX_NAMED {
@@ -220,7 +274,13 @@ fn queues(sessions: &[Arc<Session>], limits: &QueueLimits) -> Vec<Problem> {
         );
         let text = "If this affects many clients, look for a common cause, such as the network or a topic \
                     with too many messages.";
-        problems.push(Problem::new(title, text, &["clients"]));
+        problems.push(Problem::new(
+            "more_queues_nearly_full",
+            "",
+            title,
+            text,
+            &["clients"],
+        ));
     }
     problems
 }
@@ -254,16 +314,20 @@ mod tests {
             { "name": "b", "applied": 10, "error": null },
             { "name": "c", "applied": null, "error": "no answer from 10.0.0.3:7883" },
         ], "problems": [
-            { "kind": "clock", "subject": "b", "text": "the clock of b is 3 hours behind that of this node" },
+            { "kind": "clock", "subject": "b", "title": "the clock of b differs", "text": "3 hours behind" },
             { "kind": "voters", "subject": "c", "text": "voter c is unreachable" },
         ] });
         let titles: Vec<_> = nodes(&status)
             .into_iter()
-            .map(|problem| problem.title)
+            .map(|it| format!("{} {}: {}", it.kind, it.subject, it.title))
             .collect();
         assert_eq!(
             titles,
-            ["b is lagging", "c is unreachable", "Cluster problem"]
+            [
+                "node_lagging b: b is lagging",
+                "node_unreachable c: c is unreachable",
+                "cluster_clock b: Cluster: the clock of b differs"
+            ]
         );
     }
 }
