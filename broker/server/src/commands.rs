@@ -11,6 +11,7 @@ mod output;
 pub(crate) mod owner;
 mod passwd;
 mod plugin;
+mod screen;
 mod store;
 mod table;
 

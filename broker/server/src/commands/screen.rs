@@ -1,0 +1,179 @@
+//! Full-screen output of live commands, such as `dunlin top`: pages that fit the terminal, and the key `q` to quit.
+
+use std::io::{self, IsTerminal, Read};
+use std::sync::Arc;
+use std::thread;
+
+use parking_lot::Mutex;
+use rustix::process::getpgrp;
+use rustix::termios::{
+    LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcgetpgrp, tcgetwinsize,
+    tcsetattr,
+};
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::output::print;
+
+/// Escape sequence that clears the terminal and moves the cursor to the top.
+const CLEAR: &str = "\x1b[H\x1b[J";
+/// Escape sequences that turn automatic line wrapping off and on. Lines are cut by their number of characters, so
+/// lines with wide characters would still wrap.
+const NO_WRAP: &str = "\x1b[?7l";
+const WRAP: &str = "\x1b[?7h";
+/// Columns and lines of a terminal that doesn't report its size.
+const DEFAULT_SIZE: (usize, usize) = (80, 24);
+
+/// Terminal that shows one page at a time. While it exists, the key `q` ends the process.
+pub struct Screen {
+    /// Input settings to restore at the end; `None` if the keyboard isn't read.
+    original: Arc<Mutex<Option<Termios>>>,
+}
+
+impl Screen {
+    /// Starts to read the keyboard. Returns `None` if standard output is not a terminal.
+    pub fn open() -> Option<Screen> {
+        if !io::stdout().is_terminal() {
+            return None;
+        }
+        let original = tcgetattr(io::stdin()).ok().filter(|_| is_in_foreground());
+        let has_keyboard = original.is_some();
+        let screen = Screen {
+            original: Arc::new(Mutex::new(original)),
+        };
+        if has_keyboard {
+            match screen.quit_on_signal() {
+                Ok(()) => screen.quit_on_key(),
+                // Without signal handlers, Ctrl-C would leave the terminal without echo.
+                Err(_) => *screen.original.lock() = None,
+            }
+        }
+        screen.disable_line_input();
+        Some(screen)
+    }
+
+    /// Replaces the content of the terminal. Cuts long lines and leaves out the last lines if they don't fit, so that
+    /// the top of the page stays visible.
+    ///
+    /// # Errors
+    /// The text cannot be written.
+    pub fn show(&self, page: &str) -> Result<(), String> {
+        // The shell resets the input settings when the command is suspended.
+        self.disable_line_input();
+        let size = tcgetwinsize(io::stdout()).ok();
+        let size = size.filter(|size| size.ws_col > 0 && size.ws_row > 0);
+        let (columns, lines) = size.map_or(DEFAULT_SIZE, |size| {
+            (size.ws_col.into(), size.ws_row.into())
+        });
+        // The lock keeps the process from ending in the middle of a page.
+        let original = self.original.lock();
+        let footer = match *original {
+            Some(_) => "Press q to quit.",
+            None => "Press Ctrl-C to quit.",
+        };
+        let page = fit(page, footer, columns, lines);
+        print(&format!("{CLEAR}{NO_WRAP}{page}{WRAP}"))
+    }
+
+    /// Makes the terminal pass on each key immediately, without showing it.
+    fn disable_line_input(&self) {
+        let original = self.original.lock();
+        let Some(mut settings) = original.clone().filter(|_| is_in_foreground()) else {
+            return;
+        };
+        settings.local_modes -= LocalModes::ICANON | LocalModes::ECHO;
+        settings.special_codes[SpecialCodeIndex::VMIN] = 1;
+        settings.special_codes[SpecialCodeIndex::VTIME] = 0;
+        // If this fails, `q` needs the Enter key.
+        let _ = tcsetattr(io::stdin(), OptionalActions::Now, &settings);
+    }
+
+    fn quit_on_key(&self) {
+        let original = self.original.clone();
+        thread::spawn(move || {
+            let mut keys = io::stdin().lock().bytes().map_while(Result::ok);
+            if keys.any(|key| key.eq_ignore_ascii_case(&b'q')) {
+                quit(&original, 0);
+            }
+        });
+    }
+
+    fn quit_on_signal(&self) -> io::Result<()> {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_io()
+            .build()?;
+        let (mut interrupt, mut terminate) = {
+            let _context = runtime.enter();
+            (
+                signal(SignalKind::interrupt())?,
+                signal(SignalKind::terminate())?,
+            )
+        };
+        let original = self.original.clone();
+        thread::spawn(move || {
+            let kind = runtime.block_on(async {
+                tokio::select! {
+                    _ = interrupt.recv() => SignalKind::interrupt(),
+                    _ = terminate.recv() => SignalKind::terminate(),
+                }
+            });
+            // Shells report the same status for a process that a signal has ended.
+            quit(&original, 128 + kind.as_raw_value());
+        });
+        Ok(())
+    }
+}
+
+impl Drop for Screen {
+    fn drop(&mut self) {
+        restore(self.original.lock().take());
+    }
+}
+
+fn quit(original: &Mutex<Option<Termios>>, status: i32) -> ! {
+    let mut original = original.lock();
+    restore(original.take());
+    std::process::exit(status)
+}
+
+fn restore(original: Option<Termios>) {
+    if let Some(original) = original.filter(|_| is_in_foreground()) {
+        // This fails only if the terminal is gone.
+        let _ = tcsetattr(io::stdin(), OptionalActions::Now, &original);
+    }
+}
+
+/// Returns whether this process may use the keyboard. The system stops background jobs that try to.
+fn is_in_foreground() -> bool {
+    tcgetpgrp(io::stdin()).is_ok_and(|group| group == getpgrp())
+}
+
+/// Cuts a page to the size of a terminal, and appends a footer. The last line of the terminal is left for the cursor.
+fn fit(page: &str, footer: &str, columns: usize, lines: usize) -> String {
+    const MARK: &str = "...";
+    let shown = page.trim_end().lines().take(lines.saturating_sub(2).max(1));
+    let mut fitted = String::new();
+    for line in shown.chain([footer]) {
+        if line.chars().nth(columns).is_some() {
+            fitted.extend(line.chars().take(columns.saturating_sub(MARK.len())));
+            fitted.push_str(MARK);
+        } else {
+            fitted.push_str(line);
+        }
+        fitted.push('\n');
+    }
+    fitted
+}
+
+#[cfg(test)]
+mod tests {
+    use super::fit;
+
+    #[test]
+    fn a_page_keeps_its_header_and_fits_the_terminal() {
+        let page = "HEADER\n12345678\n\u{e4}23456789\nhidden\n";
+        assert_eq!(
+            fit(page, "quit", 8, 5),
+            "HEADER\n12345678\n\u{e4}2345...\nquit\n"
+        );
+    }
+}
