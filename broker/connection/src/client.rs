@@ -7,6 +7,7 @@ pub(crate) mod publish_check;
 pub(crate) mod publish_refusal;
 pub(crate) mod rate_limits;
 mod record;
+pub(crate) mod spans;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

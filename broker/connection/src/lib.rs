@@ -24,7 +24,7 @@
 //!  read_access                  read permissions of a session, which the router checks before it queues a message
 //!  session_locator · worker     what all connections of a thread share, and the context of a turn
 //!  rate · listener · admission  rate limits · settings of a listener · connection limits and bans
-//!  close_reason                 reasons for the end of a connection
+//!  close_reason · spans         reasons for the end of a connection · spans for OpenTelemetry
 //! ```
 //!
 //! Start reading at `connection/turn.rs`.
@@ -42,6 +42,7 @@ mod rate;
 mod read_access;
 mod reauthentication;
 mod session_locator;
+mod spans;
 mod subscriber;
 mod worker;
 
@@ -57,5 +58,6 @@ pub use rate::RateLimit;
 pub use read_access::listeners::apply_read_permissions;
 pub use read_access::session_principal;
 pub use session_locator::{PreAuthenticated, SessionLocation, SessionLocator, SessionRequest};
+pub use spans::{Span, SpanBuffer, SpanOperation, TraceParent};
 pub use worker::trace::{Trace, TraceFilter, TracedPacket, Traces};
 pub use worker::{Worker, WorkerSettings};

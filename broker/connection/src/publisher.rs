@@ -13,6 +13,7 @@ use dunlin_topic::TopicName;
 use crate::client::Client;
 use crate::client::filters::MessageChanges;
 use crate::client::publish_refusal::PublishRefusal;
+use crate::client::spans::{self, PublishResult};
 use crate::close_reason::CloseReason;
 use crate::listener::ClientKind;
 use crate::worker::turn::Turn;
@@ -191,6 +192,12 @@ impl Publisher {
         let published = dispatch.publish(publication);
         let has_done_much = dispatch.should_yield();
         drop(dispatch);
+        if !properties.is_empty() && worker.spans.is_some() {
+            let result = published
+                .as_ref()
+                .map_or(PublishResult::WaitsForDisk, PublishResult::Routed);
+            spans::record_processed(worker, client, topic.as_str(), publish, result);
+        }
         match published {
             Ok(published) => self.finish_publish(client, turn, published, acknowledgement),
             Err(message) => {
@@ -251,6 +258,10 @@ fn refuse(
     acknowledgement: Option<Acknowledgement>,
 ) -> Result<bool, CloseReason> {
     client.report_refused(&turn.worker.counters, refusal, topic.as_str());
+    if turn.worker.spans.is_some() {
+        let result = PublishResult::Refused(refusal);
+        spans::record_processed(turn.worker, client, topic.as_str(), publish, result);
+    }
     let has_reason_codes = client.mqtt.version().has_reason_codes();
     if refusal.is_server_fault()
         && let Some(message) = refusal.cause()

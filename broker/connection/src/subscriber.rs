@@ -14,7 +14,7 @@ use dunlin_router::{CheckScope, ScanOutcome};
 use dunlin_session::{Delivery, SendOutcome};
 use dunlin_time::Monotonic;
 
-use crate::client::Client;
+use crate::client::{Client, spans};
 use crate::output::Output;
 use crate::publisher::back_pressure::BackPressure;
 use crate::worker::turn::{MAX_TURN_BYTES, Turn};
@@ -211,6 +211,10 @@ impl Subscriber {
             delivery.message.arrival()
         };
         let for_node = client.is_node().then(|| delivery.message.clone());
+        let span = match turn.worker.spans {
+            Some(_) => spans::start_sending(turn.worker, client, &delivery),
+            None => None,
+        };
         let sent = if delivery.stored {
             let sent = output.write_message(&mut client.mqtt, turn, delivery.clone());
             client.record_sent(turn, &sent, &delivery);
@@ -218,6 +222,9 @@ impl Subscriber {
         } else {
             output.write_message(&mut client.mqtt, turn, delivery)
         };
+        if let Some(span) = span {
+            spans::finish_sending(turn.worker, *span, &sent);
+        }
         let counters = &turn.worker.counters;
         match sent {
             SendOutcome::Sent => {

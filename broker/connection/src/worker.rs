@@ -18,6 +18,7 @@ use dunlin_session::{Delivery, Failure};
 use dunlin_time::{Clock, Now};
 
 use crate::session_locator::SessionLocator;
+use crate::spans::SpanBuffer;
 use crate::worker::timer::Timers;
 use crate::worker::trace::Traces;
 
@@ -36,6 +37,8 @@ pub struct WorkerSettings {
     pub session_locator: Option<Arc<dyn SessionLocator>>,
     /// Active packet traces.
     pub traces: Arc<Traces>,
+    /// Buffer for the spans of messages; `None` if traces aren't exported.
+    pub spans: Option<Arc<SpanBuffer>>,
 }
 
 /// Resources that all connections of a worker thread share. They are borrowed for at most one poll of a connection,
@@ -48,6 +51,7 @@ pub struct Worker {
     pub(crate) counters: Arc<WorkerCounters>,
     pub(crate) session_locator: Option<Arc<dyn SessionLocator>>,
     pub(crate) traces: Arc<Traces>,
+    pub(crate) spans: Option<Arc<SpanBuffer>>,
     pub(crate) dispatch: RefCell<Dispatch>,
     pub(crate) timers: Timers,
     /// Buffer for reading from sockets.
@@ -72,6 +76,7 @@ impl Worker {
             counters,
             session_locator,
             traces,
+            spans,
         } = settings;
         Rc::new(Worker {
             number,
@@ -81,6 +86,7 @@ impl Worker {
             counters,
             session_locator,
             traces,
+            spans,
             timers: Timers::new(clock),
             input: RefCell::new(vec![0; READ_BUFFER_BYTES].into()),
             output: RefCell::default(),

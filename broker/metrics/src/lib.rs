@@ -106,6 +106,8 @@ counters! {
     RelaysOpened "relays_opened_total" "Clients relayed to the node that has their session."
     RelaysClosed "relays_closed_total" "Relayed clients that disconnected."
     WillsPublished "wills_published_total" "Will messages published."
+    SpansExported "spans_exported_total" "Spans sent to the OpenTelemetry collector."
+    SpansDropped "spans_dropped_total" "Spans dropped because the OpenTelemetry collector refused them, was unreachable or too slow."
 }
 
 /// Latencies measured by worker threads.

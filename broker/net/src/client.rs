@@ -13,7 +13,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::net::{TcpSocket, TcpStream, lookup_host};
 use tokio::time::{Instant, timeout};
@@ -22,6 +21,7 @@ use tokio_rustls::TlsConnector;
 pub use buffered_stream::BufferedStream;
 pub use failure::TlsFailure;
 pub use read_write::ReadWrite;
+pub use rustls::ClientConfig;
 pub use settings::TlsSettings;
 pub use trust::{load_ca_certificates, tls_config};
 

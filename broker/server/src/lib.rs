@@ -6,7 +6,7 @@
 //!  referenced_files                             validates the files that a configuration refers to
 //!  admin                                        dashboard, API and metrics
 //!  housekeeping  bridges  listeners  cluster    parts of the running broker
-//!  clients  storage  internal_connections
+//!  clients  storage  internal_connections  telemetry
 //!  wiring                                       converts the configuration into the settings of other crates
 //!  plugins  process  logging                    plugins · worker threads, memory and signals · log
 //!  config  mosquitto  remote_systems  schema    configuration
@@ -44,6 +44,7 @@ mod remote_systems;
 mod schema;
 pub mod serve;
 mod storage;
+mod telemetry;
 mod text;
 pub mod version;
 mod wiring;

@@ -5,6 +5,7 @@ use dunlin_auth::AccessPolicy;
 use crate::bridges;
 use crate::config::Config;
 use crate::plugins::Plugins;
+use crate::telemetry::Collector;
 use crate::wiring::check_listeners;
 
 /// Loads the plugins, certificates, users and access rules of a configuration, to find their errors. Returns the plugins
@@ -16,5 +17,6 @@ pub fn check_referenced_files(config: &Config) -> Result<(Plugins, Vec<AccessPol
     let plugins = Plugins::check(config)?;
     let policies = check_listeners(config, &plugins)?;
     bridges::prepare(config, &plugins, 0)?;
+    Collector::from_config(&config.opentelemetry)?;
     Ok((plugins, policies))
 }

@@ -218,6 +218,7 @@ impl Process {
             counters: metrics.register_thread(),
             session_locator: Some(locator),
             traces: Arc::default(),
+            spans: None,
         });
         tasks.spawn_local(worker.clone().run());
         tasks.spawn_local(confirmations);

@@ -149,6 +149,7 @@ impl Broker {
             counters: metrics.register_thread(),
             session_locator: None,
             traces: Arc::default(),
+            spans: None,
         });
         let settings = ListenerSettings::new(ListenAddress::Tcp(([127, 0, 0, 1], 0).into()));
         let server_options = ServerOptions {

@@ -79,6 +79,7 @@ impl Broker {
             counters: metrics.register_thread(),
             session_locator: None,
             traces: Arc::default(),
+            spans: None,
         });
         spawn_local(worker.clone().run());
         Ok(Broker {

@@ -10,6 +10,7 @@ use super::sections::cluster::ClusterConfig;
 use super::sections::limits::LimitsConfig;
 use super::sections::listener::ListenerConfig;
 use super::sections::logging::LoggingConfig;
+use super::sections::opentelemetry::OpenTelemetryConfig;
 use super::sections::plugin::PluginConfig;
 use super::sections::storage::{Durability, StoreKind};
 use crate::remote_systems::RemoteSystems;
@@ -59,6 +60,8 @@ section! {
         pub sessions: SessionsConfig = SessionsConfig::default(),
         /// Log settings.
         pub logging: LoggingConfig = LoggingConfig::default(),
+        /// Export of OpenTelemetry traces.
+        pub opentelemetry: OpenTelemetryConfig = OpenTelemetryConfig::default(),
         /// Settings for the statistics topics under `$SYS/broker`.
         pub sys: SysConfig = SysConfig::default(),
         /// Settings for the dashboard, metrics, health checks and HTTP API.
@@ -67,14 +70,15 @@ section! {
 }
 
 impl Config {
-    /// Returns a copy for display, in which plugin settings and the secrets of remote systems are
-    /// masked.
+    /// Returns a copy for display, in which plugin settings, HTTP headers and the secrets of remote
+    /// systems are masked.
     #[must_use]
     pub fn masked(&self) -> Config {
         let mut config = self.clone();
         for plugin in &mut config.plugins {
             plugin.config = plugin.config.masked();
         }
+        config.opentelemetry.headers = config.opentelemetry.headers.masked();
         config.remote_systems.mask();
         config
     }

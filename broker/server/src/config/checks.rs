@@ -17,4 +17,7 @@ pub fn check(config: &Config, checker: &mut Checker<'_>) {
     listeners::check(config, checker);
     plugins::check(config, checker);
     config.remote_systems.check(checker);
+    if let Err(problem) = config.opentelemetry.traces_url() {
+        checker.report_error("opentelemetry.endpoint", problem);
+    }
 }

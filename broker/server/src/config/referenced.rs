@@ -20,6 +20,8 @@ pub fn referenced_files(config: &Config) -> Vec<PathBuf> {
     }
     let remote_systems = config.remote_systems.iter();
     files.extend(remote_systems.flat_map(|(_, system)| system.referenced_files()));
+    files.extend(config.opentelemetry.headers.referenced_files());
+    files.extend(config.opentelemetry.authorities.iter().cloned());
     for plugin in &config.plugins {
         files.push(plugin.path.clone());
         files.extend(plugin.config.referenced_files());

@@ -18,6 +18,7 @@ const AT_START: &[&str] = &[
     "logging.format",
     "logging.destination",
     "logging.timestamps",
+    "opentelemetry.",
     "admin.address",
     "cluster.address",
     "cluster.advertise",

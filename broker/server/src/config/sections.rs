@@ -7,5 +7,6 @@ pub mod cluster;
 pub mod limits;
 pub mod listener;
 pub mod logging;
+pub mod opentelemetry;
 pub mod plugin;
 pub mod storage;

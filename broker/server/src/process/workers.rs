@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use dunlin_connection::{NewConnection, SessionLocator, Traces, Worker, WorkerSettings, serve};
+use dunlin_connection::{
+    NewConnection, SessionLocator, SpanBuffer, Traces, Worker, WorkerSettings, serve,
+};
 use dunlin_metrics::Registry;
 use dunlin_router::{MemoryPressure, Router};
 use dunlin_time::Clock;
@@ -58,6 +60,7 @@ impl Workers {
         metrics: &Registry,
         sessions: Option<Arc<dyn SessionLocator>>,
         traces: &Arc<Traces>,
+        spans: Option<&Arc<SpanBuffer>>,
     ) -> io::Result<(Workers, Vec<Heartbeat>)> {
         let mut senders = Vec::new();
         let mut heartbeats = Vec::new();
@@ -71,6 +74,7 @@ impl Workers {
                 counters: metrics.register_thread(),
                 session_locator: sessions.clone(),
                 traces: traces.clone(),
+                spans: spans.cloned(),
             };
             let heartbeat = Heartbeat::default();
             heartbeats.push(heartbeat.clone());

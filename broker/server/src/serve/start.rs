@@ -38,6 +38,7 @@ use crate::process::usage::{CpuUsage, resident_memory_bytes};
 use crate::process::workers::{Heartbeat, Workers};
 use crate::storage::restore::{Restored, restore};
 use crate::storage::{Storage, StoreThreads};
+use crate::telemetry::{self, Collector, Resource};
 use crate::{housekeeping, mosquitto, version, wiring};
 
 /// Maximum number of reload requests from the API that are queued.
@@ -224,6 +225,7 @@ async fn start_core(
     startup: &Startup,
     preload: Preload,
 ) -> Result<Core, String> {
+    let collector = Collector::from_config(&loaded.config.opentelemetry)?;
     let metrics = Arc::new(Registry::default());
     let Restored {
         storage,
@@ -240,10 +242,18 @@ async fn start_core(
     let traces = Arc::default();
     let gate = cluster.sessions().map(ClientGate::new);
     let locator = gate.clone().map(|gate| gate as Arc<dyn SessionLocator>);
-    let (workers, heartbeats) = Workers::start(&router, clock, &metrics, locator, &traces)
-        .await
-        .map_err(|error| format!("cannot start the workers: {error}"))?;
     let counters = metrics.register_thread();
+    let spans = collector.map(|collector| {
+        let resource = Resource {
+            service_name: loaded.config.opentelemetry.service_name.clone(),
+            node_name: cluster::node_name(&loaded.config),
+        };
+        telemetry::start_export(collector, resource, clock, counters.clone())
+    });
+    let (workers, heartbeats) =
+        Workers::start(&router, clock, &metrics, locator, &traces, spans.as_ref())
+            .await
+            .map_err(|error| format!("cannot start the workers: {error}"))?;
     let dispatch = Rc::new(RefCell::new(router.dispatch(None, counters.clone())));
     Ok(Core {
         storage,

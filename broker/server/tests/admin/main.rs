@@ -12,6 +12,7 @@ mod explain;
 mod families;
 mod metrics;
 mod mqtt;
+mod opentelemetry;
 mod problems;
 #[path = "../clients/program.rs"]
 #[allow(dead_code, reason = "every test binary uses its part of it")]

@@ -1,0 +1,208 @@
+//! Export of traces to an OpenTelemetry collector.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpListener;
+use std::sync::mpsc::{Receiver, channel};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use dunlin_codec::{PropertiesBuf, Property, Publish, Qos};
+use serde_json::Value;
+
+use crate::daemon::Daemon;
+use crate::support::Client;
+
+const TRACE_ID: &str = "0123456789abcdef0123456789abcdef";
+const PARENT_ID: &str = "00000000000000ab";
+
+/// Collector that responds with the given statuses, and afterwards with 200.
+struct Collector {
+    config: String,
+    /// Heads and bodies of the accepted requests.
+    accepted: Receiver<(String, Value)>,
+}
+
+impl Collector {
+    fn start(failures: &'static [u16]) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let address = listener.local_addr().expect("an address");
+        let (sender, accepted) = channel();
+        std::thread::spawn(move || {
+            let mut failures = failures.iter();
+            for stream in listener.incoming() {
+                let mut stream = BufReader::new(stream.expect("a connection"));
+                while let Some(request) = read_request(&mut stream) {
+                    let status = failures.next().unwrap_or(&200);
+                    let response = format!("HTTP/1.1 {status} X\r\ncontent-length: 2\r\n\r\n{{}}");
+                    stream
+                        .get_mut()
+                        .write_all(response.as_bytes())
+                        .expect("the broker reads");
+                    if *status == 200 && sender.send(request).is_err() {
+                        return;
+                    }
+                }
+            }
+        });
+        let config = format!(
+            "opentelemetry = {{ endpoint = \"http://{address}\", headers = {{ X-Key = \"secret-key\" }} }}\n"
+        );
+        Collector { config, accepted }
+    }
+
+    /// Waits for `count` spans.
+    fn spans(&self, count: usize) -> Vec<Value> {
+        let mut spans = Vec::new();
+        while spans.len() < count {
+            let (head, body) = self
+                .accepted
+                .recv_timeout(Duration::from_secs(30))
+                .expect("a request");
+            assert!(
+                head.starts_with("POST /v1/traces ") && head.contains("x-key: secret-key"),
+                "{head}"
+            );
+            let of_broker = &body["resourceSpans"][0];
+            assert_eq!(attribute(&of_broker["resource"], "service.name"), "dunlin");
+            spans.extend_from_slice(
+                of_broker["scopeSpans"][0]["spans"]
+                    .as_array()
+                    .expect("spans"),
+            );
+        }
+        spans
+    }
+}
+
+fn read_request(stream: &mut impl BufRead) -> Option<(String, Value)> {
+    let mut head = String::new();
+    while !head.ends_with("\r\n\r\n") {
+        stream
+            .read_line(&mut head)
+            .ok()
+            .filter(|bytes| *bytes > 0)?;
+    }
+    let length = head
+        .lines()
+        .find_map(|line| line.strip_prefix("content-length: "))?;
+    let body = serde_json::from_reader(stream.take(length.parse().ok()?)).ok()?;
+    Some((head, body))
+}
+
+fn attribute<'v>(owner: &'v Value, key: &str) -> &'v str {
+    let mut attributes = owner["attributes"].as_array().expect("attributes").iter();
+    let value = &attributes.find(|it| it["key"] == key).expect(key)["value"];
+    value["stringValue"]
+        .as_str()
+        .or(value["intValue"].as_str())
+        .expect(key)
+}
+
+fn publish_with_flags(client: &mut Client, topic: &str, flags: &str) {
+    let parent = format!("00-{TRACE_ID}-{PARENT_ID}-{flags}");
+    let mut properties = PropertiesBuf::default();
+    properties
+        .push(Property::UserProperty("traceparent", &parent))
+        .expect("a property");
+    client.publish_packet(&Publish {
+        properties: properties.as_properties(),
+        topic,
+        payload: b"21.5",
+        ..Publish::default()
+    });
+}
+
+#[test]
+fn sampled_messages_have_spans_for_publisher_and_subscribers() {
+    let collector = Collector::start(&[]);
+    let daemon = Daemon::with(&collector.config);
+    let (mut sensor, mut display) = (daemon.client("sensor"), daemon.client("display"));
+    display.subscribe("#", Qos::AtMostOnce);
+    sensor.publish("without-context", b"21.5", Qos::AtMostOnce);
+    publish_with_flags(&mut sensor, "not-sampled", "00");
+    publish_with_flags(&mut sensor, "$SYS/refused", "01");
+    publish_with_flags(&mut sensor, "sampled", "01");
+    display.expect_message("without-context", b"21.5");
+    display.expect_message("not-sampled", b"21.5");
+    let frame = display.expect_message("sampled", b"21.5");
+    let properties: Vec<_> = frame.publish().properties.user_properties().collect();
+    assert_eq!(
+        properties,
+        [("traceparent", &*format!("00-{TRACE_ID}-{PARENT_ID}-01"))]
+    );
+
+    let spans = collector.spans(3);
+    let now = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .expect("a time")
+        .as_nanos();
+    let mut found = Vec::new();
+    for span in &spans {
+        assert_eq!(
+            (&span["traceId"], &span["parentSpanId"]),
+            (&TRACE_ID.into(), &PARENT_ID.into())
+        );
+        let time = |key: &str| {
+            span[key]
+                .as_str()
+                .and_then(|it| it.parse::<u128>().ok())
+                .expect(key)
+        };
+        assert!(
+            [
+                now - 60_000_000_000,
+                time("startTimeUnixNano"),
+                time("endTimeUnixNano"),
+                now
+            ]
+            .is_sorted(),
+            "{span}"
+        );
+        let (client, topic) = (
+            attribute(span, "messaging.client.id"),
+            attribute(span, "messaging.destination.name"),
+        );
+        found.push((
+            span["name"].as_str().expect("a name"),
+            client,
+            topic,
+            span["status"]["code"] == 2,
+        ));
+    }
+    found.sort_unstable();
+    assert_eq!(
+        found,
+        [
+            ("process", "sensor", "$SYS/refused", true),
+            ("process", "sensor", "sampled", false),
+            ("send", "display", "sampled", false)
+        ]
+    );
+    assert_ne!(spans[0]["spanId"], spans[1]["spanId"]);
+    daemon.expect_metric("spans_exported_total", 3);
+    assert!(
+        !daemon
+            .http("GET", "/api/v1/config", "")
+            .1
+            .contains("secret-key")
+    );
+}
+
+#[test]
+fn refused_batches_are_dropped_and_postponed_ones_repeated() {
+    let collector = Collector::start(&[400, 503]);
+    let mut daemon = Daemon::with(&collector.config);
+    let mut sensor = daemon.client("sensor");
+    publish_with_flags(&mut sensor, "refused", "01");
+    assert!(
+        daemon
+            .expect_log("cannot export traces")
+            .contains("400 Bad Request")
+    );
+    daemon.expect_metric("spans_dropped_total", 1);
+    publish_with_flags(&mut sensor, "postponed", "01");
+    assert_eq!(
+        attribute(&collector.spans(1)[0], "messaging.destination.name"),
+        "postponed"
+    );
+    daemon.expect_log("exporting traces again");
+}
