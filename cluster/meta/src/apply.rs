@@ -159,6 +159,13 @@ impl Transition<'_> {
             } => self.set_route(from, store, filter, interest),
             Command::BeginSession { client, store } => self.begin_session(from, client, store),
             Command::EndSession { client, generation } => self.end_session(client, generation),
+            Command::EditAccess { version, entries } => state.access.edit(version, entries),
+            Command::ImportAccess {
+                version,
+                offset,
+                total,
+                entries,
+            } => state.access.import(from, version, offset..total, entries),
         }
     }
 }

@@ -55,6 +55,8 @@ wire_enum! {
         16 StartFailover { node store parent }
         17 Replace { node token now replaced }
         18 FailBack { store }
+        19 EditAccess { version entries } since 3
+        20 ImportAccess { version offset total entries } since 3
     }
     RaftRole { 0 Learner {} 1 Voter {} }
     RetainedState { 0 Loading {} 1 Ready {} 2 Stale {} }

@@ -22,6 +22,7 @@
 //! - the store that has a client's persistent session: [`ClusterState::session`]. If two nodes create a session for the
 //!   same client, the first one in the log wins.
 //! - the owner and the follower of each session store, the cluster version, and hashes of join tokens
+//! - the users and access rules that operators manage through the API: [`ClusterState::access`]
 //!
 //! The log never contains messages, retained messages, queues, connections or clean sessions. Each entry costs a disk
 //! sync on a majority of the voters, and work and memory on all nodes. Data that comes with each CONNECT or PUBLISH is
@@ -134,6 +135,7 @@ pub use proposal::{Command, MAX_BATCH_BYTES, Proposal, next_batch};
 pub use refusal::Refusal;
 pub use snapshot::SnapshotDecoder;
 pub use state::ClusterState;
+pub use state::access::AccessDocument;
 pub use state::members::{Member, MemberStatus, NodeInfo, RaftRole, Versions};
 pub use state::routes::{Interest, Routes};
 pub use state::sessions::PersistentSession;

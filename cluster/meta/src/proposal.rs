@@ -188,6 +188,26 @@ pub enum Command {
         /// Generation of the session, which distinguishes it from other sessions of the client.
         generation: Generation,
     },
+    /// Changes the managed users and access rules, and increments their version. Of two commands with the same version,
+    /// the second one is refused with [`Refusal::AccessChanged`](crate::Refusal).
+    EditAccess {
+        /// Version of the [`AccessDocument`](crate::AccessDocument) on which the change is based.
+        version: u64,
+        /// New values by key. An empty value deletes the entry.
+        entries: BTreeMap<String, String>,
+    },
+    /// Adds a part of the managed users and access rules that a node had before it belonged to this cluster. They take
+    /// effect with the last part. Refused if the cluster has its own.
+    ImportAccess {
+        /// Version of the imported [`AccessDocument`](crate::AccessDocument).
+        version: u64,
+        /// Number of entries in the earlier parts. With 0, an incomplete import of any node is discarded.
+        offset: u64,
+        /// Number of entries in all parts.
+        total: u64,
+        /// Values by key.
+        entries: BTreeMap<String, String>,
+    },
 }
 
 impl Proposal {

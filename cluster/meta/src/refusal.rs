@@ -39,7 +39,7 @@ pub enum Refusal {
         /// The current cluster version.
         version: u16,
     },
-    /// All IDs for session stores are used up, or the cluster has the maximum number of join tokens.
+    /// All IDs for session stores are used up, or the cluster has the maximum number of join tokens, users and rules.
     LimitReached,
     /// The number of voters is not 1, 3 or 5.
     InvalidVoterCount,
@@ -56,6 +56,8 @@ pub enum Refusal {
     },
     /// The client has no persistent session, or another one than the command refers to.
     NoSuchSession,
+    /// The managed users and access rules were changed after the command was created.
+    AccessChanged,
 }
 
 impl fmt::Display for Refusal {
@@ -82,7 +84,7 @@ impl fmt::Display for Refusal {
                 f,
                 "cluster version {version} does not support this command: install the latest release on all nodes"
             ),
-            Refusal::LimitReached => f.write_str("the cluster has the maximum number of nodes or join tokens"),
+            Refusal::LimitReached => f.write_str("the cluster has the maximum number of nodes, join tokens, users or rules"),
             Refusal::InvalidVoterCount => f.write_str("the number of voters must be 1, 3 or 5"),
             Refusal::NotOwner => f.write_str("another node owns the session store, or it was removed"),
             Refusal::WrongStatus => f.write_str("the status of the node (up or down) does not allow this command"),
@@ -90,6 +92,7 @@ impl fmt::Display for Refusal {
                 write!(f, "the client already has a session in store {store}")
             }
             Refusal::NoSuchSession => f.write_str("the session has already ended"),
+            Refusal::AccessChanged => f.write_str("users or rules were changed at the same time"),
         }
     }
 }

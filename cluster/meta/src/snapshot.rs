@@ -1,8 +1,11 @@
 //! Encoding of a cluster state as a sequence of chunks. They replace old entries of the metadata log, on disk and for
 //! nodes that have missed these entries.
 
+use std::sync::Arc;
+
 use crate::ids::{ClientHash, ClusterIdentity, Incarnation, NodeId, StoreId, TokenHash, UnixTime};
 use crate::state::ClusterState;
+use crate::state::access::Access;
 use crate::state::invariants;
 use crate::state::members::{Member, MemberStatus};
 use crate::state::routes::Interest;
@@ -64,6 +67,15 @@ enum Item {
     },
     /// Marks the number of voters in [`Item::Head`] as set by an operator.
     ExplicitVoters,
+    /// Version of the managed users and access rules. Their entries follow as [`Item::AccessEntry`].
+    Access {
+        version: u64,
+        importer: Option<NodeId>,
+    },
+    AccessEntry {
+        key: String,
+        value: String,
+    },
 }
 
 wire_enum! {
@@ -79,6 +91,8 @@ wire_enum! {
         9 Failover { node parent }
         10 Ended { store client }
         40 ExplicitVoters {} since 2
+        41 Access { version importer } since 3
+        42 AccessEntry { key value } since 3
     }
     MemberStatus { 0 Down {} 1 Starting {} 2 Ready {} }
 }
@@ -138,7 +152,22 @@ impl ClusterState {
                     .map(|(client, session)| Item::Session { client, session }),
             )
             .chain(ended.map(|(store, client)| Item::Ended { store, client }))
+            .chain(self.access.items())
             .chain(end)
+    }
+}
+
+impl Access {
+    fn items(&self) -> impl Iterator<Item = Item> {
+        let (version, importer) = (self.document.version, self.importer);
+        let is_used = version > 0 || importer.is_some();
+        let entries = self.document.entries.iter();
+        let entries = entries.map(|(key, value)| Item::AccessEntry {
+            key: key.clone(),
+            value: value.clone(),
+        });
+        let head = is_used.then_some(Item::Access { version, importer });
+        head.into_iter().chain(entries)
     }
 }
 
@@ -280,6 +309,13 @@ impl SnapshotDecoder {
                 state.sessions.ended.insert((store, client), ());
             }
             Item::ExplicitVoters => state.has_explicit_voters = true,
+            Item::Access { version, importer } => {
+                state.access.document.version = version;
+                state.access.importer = importer;
+            }
+            Item::AccessEntry { key, value } => {
+                Arc::make_mut(&mut state.access.document.entries).insert(key, value);
+            }
             Item::End => self.complete = true,
         }
         Ok(())

@@ -1,5 +1,6 @@
 //! Replicated state: the result of applying all entries of the metadata log.
 
+pub(crate) mod access;
 pub(crate) mod invariants;
 pub(crate) mod members;
 pub(crate) mod routes;
@@ -10,6 +11,7 @@ pub(crate) mod tokens;
 
 use crate::ids::{ClientHash, ClusterIdentity, Epoch, NodeId, StoreId, TokenHash, UnixTime};
 use crate::refusal::Refusal;
+use crate::state::access::{Access, AccessDocument};
 use crate::state::members::{Member, Members};
 use crate::state::sessions::{PersistentSession, Sessions};
 use crate::state::stores::{SessionStore, Stores};
@@ -40,6 +42,7 @@ pub struct ClusterState {
     pub(crate) stores: Stores,
     pub(crate) sessions: Sessions,
     pub(crate) tokens: Tokens,
+    pub(crate) access: Access,
 }
 
 impl ClusterState {
@@ -135,6 +138,11 @@ impl ClusterState {
     /// expiry.
     pub fn token_expiry(&self, token: TokenHash) -> Option<UnixTime> {
         self.tokens.0.get(&token).copied()
+    }
+
+    /// Returns the managed users and access rules, or `None` if the cluster never had any.
+    pub fn access(&self) -> Option<&AccessDocument> {
+        Some(&self.access.document).filter(|document| document.version > 0)
     }
 
     /// Returns a hash of the topic filters that all session stores subscribe to. Nodes that have applied the log up to

@@ -75,7 +75,7 @@ pub use clients::placement::{PlacementError, SessionPlacement};
 pub use clients::requests::ClaimError;
 pub use control::event_loop::Metadata;
 pub use control::service::ReadyError;
-pub use dunlin_meta::{Command, MemberStatus, NodeId, StoreId, Versions};
+pub use dunlin_meta::{AccessDocument, Command, MemberStatus, NodeId, Refusal, StoreId, Versions};
 pub use dunlin_peer::{JoinToken, exit_notice};
 pub use frames::control::NodeCondition;
 pub use joining::authority::{AuthorityError, NodeCredentials};

@@ -13,7 +13,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime};
 
 use dunlin_connection::SessionRequest;
-use dunlin_meta::{Command, NodeId, StoreId};
+use dunlin_meta::{AccessDocument, Command, NodeId, StoreId};
 use dunlin_peer::exit_notice::ExitSecret;
 use dunlin_peer::{JoinToken, LinkStream, PeerStatus, REMOVED_MESSAGE, Transport};
 use dunlin_router::{NODE_ISOLATED, Router};
@@ -47,6 +47,7 @@ pub struct Node {
     transport: Arc<dyn Transport>,
     metadata: MetadataHandle,
     node_state: watch::Receiver<NodeState>,
+    access: watch::Receiver<AccessDocument>,
     credentials: Arc<NodeCredentials>,
     routing: Arc<RoutingTable>,
     interests: Arc<InterestTable>,
@@ -327,6 +328,11 @@ impl Node {
     /// Returns an error if the command was refused or the node is stopping.
     pub async fn propose(&self, command: Command) -> Result<(), ProposeError> {
         self.metadata.propose(command).await
+    }
+
+    /// Returns the managed users and access rules of the cluster, and their later versions.
+    pub fn access(&self) -> watch::Receiver<AccessDocument> {
+        self.access.clone()
     }
 
     /// Makes another voter the leader of the metadata log. The current leader chooses it.

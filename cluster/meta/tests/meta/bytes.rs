@@ -130,6 +130,22 @@ fn commands() -> Vec<(Command, &'static str)> {
         ),
         (Command::FailBack { store }, "12 02"),
         (
+            Command::EditAccess {
+                version: 7,
+                entries: [("a".into(), "b".into()), ("c".into(), String::new())].into(),
+            },
+            "13 07 02 'a' 'b' 'c' 00",
+        ),
+        (
+            Command::ImportAccess {
+                version: 7,
+                offset: 2,
+                total: 3,
+                entries: [("a".into(), "b".into())].into(),
+            },
+            "14 07 02 03 01 'a' 'b'",
+        ),
+        (
             Command::StartFailover {
                 node: crate::arbitrary::node(2),
                 store,
@@ -296,9 +312,9 @@ fn snapshots_of_a_failover_have_the_bytes_of_version_1() {
     let mut restore = SnapshotDecoder::default();
     restore.add(&written).expect("version 1");
     assert_eq!(restore.finish(), Ok(state));
-    // Together with the snapshots in `snapshots_have_the_bytes_of_version_1` and `voters.rs`, this one contains all
-    // kinds of items.
-    expect_numbers((1..=10).chain([40]).collect(), |kind| {
+    // Together with the snapshots in `snapshots_have_the_bytes_of_version_1`, `voters.rs` and `access.rs`, this one
+    // contains all kinds of items.
+    expect_numbers((1..=10).chain(40..=42).collect(), |kind| {
         SnapshotDecoder::default().add(&[1, 0, kind])
     });
 }

@@ -1,5 +1,6 @@
 //! Tests of the public API: encoding, rules, and equality of states.
 
+mod access;
 mod arbitrary;
 mod bytes;
 #[path = "../support/golden.rs"]

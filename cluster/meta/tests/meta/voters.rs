@@ -6,7 +6,7 @@ use crate::arbitrary::{cluster, node, node_id};
 use crate::golden::golden;
 
 /// Returns a cluster of this version after its only node has proposed `commands`.
-fn state(version: u16, commands: Vec<Command>) -> ClusterState {
+pub fn state(version: u16, commands: Vec<Command>) -> ClusterState {
     let mut node = node(1);
     node.versions.newest = version;
     let bootstrap = Proposal::Bootstrap {

@@ -9,11 +9,13 @@ use std::time::Instant;
 
 use dunlin_codec::ReasonCode;
 use dunlin_meta::{
-    Change, ClusterState, Command, DecodeError, MemberStatus, NodeId, Proposal, UnixTime,
+    AccessDocument, Change, ClusterState, Command, DecodeError, MemberStatus, NodeId, Proposal,
+    UnixTime,
 };
 use dunlin_peer::Transport;
 use dunlin_router::{NODE_ISOLATED, Router};
 use dunlin_time::{ClockSample, Monotonic};
+use tokio::sync::watch;
 
 use crate::control::channel::ControlChannel;
 use crate::control::effects::{Effects, live_peers};
@@ -41,6 +43,8 @@ pub(crate) struct LocalMember {
     pub snapshots: SnapshotTransfers,
     pub barriers: SubscriptionBarriers,
     pub retained_sync: RetainedSync,
+    /// Publishes the managed users and access rules to the broker.
+    pub access: watch::Sender<AccessDocument>,
     service: Service,
     pauses: Pauses,
     router: Arc<Router>,
@@ -71,6 +75,7 @@ impl LocalMember {
             barriers: SubscriptionBarriers::new(effects.interests.clone()),
             effects,
             retained_sync: RetainedSync::new(router.clone(), transport.clone()),
+            access: watch::Sender::default(),
             service: Service::new(),
             pauses: Pauses::default(),
             router,
@@ -124,6 +129,12 @@ impl LocalMember {
 
     fn perform(&mut self, changes: Vec<Change>) {
         let state = self.state_machine.state();
+        // The broker must know of changed users and rules before this node becomes ready.
+        if let Some(document) = state.access()
+            && document.version != self.access.borrow().version
+        {
+            self.access.send_replace(document.clone());
+        }
         for change in &changes {
             match *change {
                 Change::Joined { node, .. } | Change::Up { node, .. } => {

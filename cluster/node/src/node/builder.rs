@@ -178,6 +178,7 @@ impl NodeBuilder {
             transport: transport.clone(),
             metadata,
             node_state,
+            access: member.access.subscribe(),
             credentials: self.credentials.clone(),
             routing,
             interests,

@@ -1,0 +1,98 @@
+//! Users and access rules that operators manage through the API.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use crate::ids::NodeId;
+use crate::refusal::Refusal;
+
+/// Maximum number of entries. The broker has lower limits for users and rules.
+const MAX_ENTRIES: usize = 65_536;
+/// Maximum size of the key and value of an entry.
+const MAX_ENTRY_BYTES: usize = 4_096;
+
+/// Managed users and access rules. The broker defines the meaning of the entries.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AccessDocument {
+    /// Number of changes so far.
+    pub version: u64,
+    /// Values by key.
+    pub entries: Arc<BTreeMap<String, String>>,
+}
+
+/// The document, or the parts of an incomplete import while its version is 0.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Access {
+    pub document: AccessDocument,
+    /// Node whose import is incomplete.
+    pub importer: Option<NodeId>,
+}
+
+impl Access {
+    /// Sets entries and deletes those with an empty value, if the document has this version.
+    pub fn edit(&mut self, version: u64, entries: BTreeMap<String, String>) -> Result<(), Refusal> {
+        if version != self.document.version {
+            return Err(Refusal::AccessChanged);
+        }
+        let next = version.checked_add(1).ok_or(Refusal::LimitReached)?;
+        self.check_size(&entries)?;
+        // An import stays incomplete if its node fails, and must not block changes.
+        if self.importer.is_some() {
+            *self = Access::default();
+        }
+        self.write(entries);
+        self.document.version = next;
+        Ok(())
+    }
+
+    /// Adds a part of an import. `remaining` has the positions of the entries in this part and all later ones.
+    pub fn import(
+        &mut self,
+        from: NodeId,
+        version: u64,
+        remaining: Range<u64>,
+        entries: BTreeMap<String, String>,
+    ) -> Result<(), Refusal> {
+        let count = |access: &Access| access.document.entries.len() as u64;
+        let is_next = self.importer == Some(from) && remaining.start == count(self);
+        if self.document.version > 0 || !(remaining.start == 0 || is_next) {
+            return Err(Refusal::AccessChanged);
+        }
+        self.check_size(&entries)?;
+        if remaining.start == 0 {
+            *self = Access::default();
+        }
+        self.write(entries);
+        self.importer = Some(from);
+        if count(self) >= remaining.end {
+            self.document.version = version.max(1);
+            self.importer = None;
+        }
+        Ok(())
+    }
+
+    fn check_size(&self, entries: &BTreeMap<String, String>) -> Result<(), Refusal> {
+        let stored = &self.document.entries;
+        let is_new =
+            |(key, value): &(&String, &String)| !value.is_empty() && !stored.contains_key(*key);
+        let is_long = |(key, value): (&String, &String)| key.len() + value.len() > MAX_ENTRY_BYTES;
+        let count = stored.len() + entries.iter().filter(is_new).count();
+        if count > MAX_ENTRIES || entries.iter().any(is_long) {
+            Err(Refusal::LimitReached)
+        } else {
+            Ok(())
+        }
+    }
+
+    fn write(&mut self, entries: BTreeMap<String, String>) {
+        let stored = Arc::make_mut(&mut self.document.entries);
+        for (key, value) in entries {
+            if value.is_empty() {
+                stored.remove(&key);
+            } else {
+                stored.insert(key, value);
+            }
+        }
+    }
+}
