@@ -1,17 +1,18 @@
 //! Access policy of one listener.
 
 mod plugin_names;
+mod sources;
 
-use std::{any::Any, sync::Arc};
+use std::{any::Any, path::PathBuf, sync::Arc};
 
 use bytes::Bytes;
 use dunlin_topic::{TopicFilter, TopicName};
 use tracing::debug;
 
 use crate::{
-    AccessRequest, AccessResponse, Action, Authenticator, AuthenticatorOutcome, Authorizer,
-    Certificate, ConnectRequest, Coverage, Decision, Denial, Explanation, Grant, PeerIdentity,
-    Principal, PublishFilter, RequestedSubscription, Validity,
+    AccessRequest, AccessResponse, AclFile, Action, Authenticator, AuthenticatorOutcome,
+    Authorizer, Certificate, ConnectRequest, Coverage, Decision, Denial, Explanation, Grant,
+    PasswordAuthenticator, PeerIdentity, Principal, PublishFilter, RequestedSubscription, Validity,
 };
 
 /// Maximum length of a refused user name that is logged although an authenticator may accept tokens as user names. JSON
@@ -33,6 +34,7 @@ const MAX_PLAIN_USERNAME_BYTES: usize = 64;
 /// rules, every action is allowed.
 ///
 /// **Filtering:** messages that a client may publish pass through the publish filters in order.
+#[derive(Clone)]
 pub struct AccessPolicy {
     anonymous: AllowAnonymous,
     certificate_username: Option<CertificateUsername>,
@@ -42,6 +44,24 @@ pub struct AccessPolicy {
     wants_details: bool,
     checks_retain_source: bool,
     generation: u32,
+    sources: Sources,
+}
+
+/// Origins of the users and rules of a policy. A change of the managed ones then needs no file to be read again.
+#[derive(Clone, Default)]
+struct Sources {
+    /// Path and users of the password file, which is the first authenticator.
+    password_file: Option<(PathBuf, Arc<PasswordAuthenticator>)>,
+    /// ACL file, which is the first authorizer.
+    acl_file: Option<Arc<AclFile>>,
+    uses_managed_users: bool,
+    uses_managed_rules: bool,
+    /// Whether managed users end anonymous access.
+    is_anonymous_automatic: bool,
+    /// The policy without managed users and rules. `None` if none were added.
+    configured: Option<Arc<AccessPolicy>>,
+    /// Revision of the managed users and rules.
+    revision: u64,
 }
 
 /// Which clients may connect without authentication.
@@ -102,6 +122,7 @@ impl AccessPolicy {
             wants_details: false,
             checks_retain_source: true,
             generation: 0,
+            sources: Sources::default(),
         }
     }
 
@@ -397,10 +418,10 @@ impl AccessPolicy {
     /// Returns a number that changes whenever cached decisions and coverages become invalid.
     ///
     /// Compare it for equality only. The upper 32 bits contain the version number of the policy, and the lower bits the
-    /// sum of the authorizers' epochs.
+    /// sum of the authorizers' epochs and the revision of the managed users and rules.
     pub fn epoch(&self) -> u64 {
         let authorizers: u64 = self.authorizers.iter().map(|rules| rules.epoch()).sum();
-        (u64::from(self.generation) << 32).wrapping_add(authorizers)
+        (u64::from(self.generation) << 32).wrapping_add(authorizers + self.sources.revision)
     }
 
     /// Returns whether the policy has no authorizers. Every action is then allowed, unless authentication has granted

@@ -1,6 +1,7 @@
 //! ACL files in Mosquitto's format.
 
 mod line;
+mod rule;
 
 use std::path::{Path, PathBuf};
 
@@ -8,6 +9,7 @@ use dunlin_topic::TopicFilter;
 use hashbrown::HashMap;
 
 use self::line::{Directive, parse_line};
+pub use self::rule::{AclRule, RuleAccess, RuleClients};
 use crate::{
     AccessRequest, AccessResponse, Action, Authorizer, Coverage, Explanation, FileError, Principal,
     client_names::is_level,
@@ -42,9 +44,10 @@ const MAX_FILE_BYTES: u64 = 16 << 20;
 /// An allow pattern with a placeholder in its first level never matches topics that start with `$`.
 ///
 /// Every subscription is accepted. `read` rules apply when messages are delivered.
-#[derive(Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct AclFile {
-    file: PathBuf,
+    /// Path of the file. `None` if there are only managed rules.
+    file: Option<PathBuf>,
     anonymous: RuleSet,
     users: HashMap<Box<str>, RuleSet, foldhash::fast::RandomState>,
     patterns: RuleSet,
@@ -65,10 +68,8 @@ impl AclFile {
     /// Returns an error for the first invalid line.
     pub fn parse(file: &Path, text: &str) -> Result<Self, FileError> {
         let mut acl = Self {
-            file: file.to_owned(),
-            anonymous: RuleSet::default(),
-            users: HashMap::default(),
-            patterns: RuleSet::default(),
+            file: Some(file.to_owned()),
+            ..Self::default()
         };
         let mut user: Option<&str> = None;
         for (number, line) in meaningful_lines(text) {
@@ -86,6 +87,45 @@ impl AclFile {
             }
         }
         Ok(acl)
+    }
+
+    /// Returns the path of the file.
+    pub fn path(&self) -> Option<&Path> {
+        self.file.as_deref()
+    }
+
+    /// Returns all rules with their line numbers, in no particular order.
+    pub fn rules(&self) -> impl Iterator<Item = (u32, AclRule)> {
+        let users = self.users.iter();
+        let users = users.map(|(name, rules)| (RuleClients::User(name.to_string()), rules));
+        let others = [
+            (RuleClients::Anonymous, &self.anonymous),
+            (RuleClients::All, &self.patterns),
+        ];
+        users.chain(others).flat_map(|(clients, rules)| {
+            let rules = rules.iter();
+            rules.map(move |rule| (rule.line(), AclRule::describe(clients.clone(), rule)))
+        })
+    }
+
+    /// Adds a managed rule, which is evaluated like a rule at the end of the file.
+    pub(crate) fn add_managed(&mut self, id: u32, clients: &RuleClients, rule: Rule) {
+        let rules = match clients {
+            RuleClients::All => &mut self.patterns,
+            RuleClients::Anonymous => &mut self.anonymous,
+            RuleClients::User(name) => self.rules_to_extend(Some(name)),
+        };
+        rules.add(rule.into_managed(), id as usize);
+    }
+
+    /// Creates an explanation that refers to a rule, or to the whole file.
+    fn explanation(&self, rule: Option<&Rule>, text: &str) -> Explanation {
+        let file = self.file.clone();
+        let file = file.filter(|_| !rule.is_some_and(Rule::is_managed));
+        Explanation {
+            location: file.map(|file| (file, rule.map(Rule::line))),
+            text: text.into(),
+        }
     }
 
     fn rules_to_extend(&mut self, user: Option<&str>) -> &mut RuleSet {
@@ -154,26 +194,28 @@ impl Authorizer for AclFile {
         if matching_rule.is_none()
             && let Some(excluded) = self.pattern_excluded_by_name(principal, request)
         {
-            return Explanation {
-                location: Some((self.file.clone(), Some(excluded.line()))),
-                text: "this pattern does not apply, since a user name or client id with \"/\", \"+\" or \"#\" cannot \
-                       stand for %u or %c: write a topic rule for this user"
-                    .into(),
-            };
+            let text = format!(
+                "{} does not apply, since a user name or client id with \"/\", \"+\" or \"#\" cannot stand for %u or \
+                 %c: write a topic rule for this user",
+                name_of(excluded, "this pattern")
+            );
+            return self.explanation(Some(excluded), &text);
         }
+        let has_file = self.file.is_some();
         let text = match (matching_rule, principal.username()) {
-            (Some(rule), _) if rule.denies() => "this rule denies it".into(),
-            (Some(_), _) => "this rule allows it".into(),
-            (None, Some(_)) => format!("no rule allows this user to {action} it"),
-            (None, None) => format!(
+            (Some(rule), _) if rule.denies() => format!("{} denies it", name_of(rule, "this rule")),
+            (Some(rule), _) => format!("{} allows it", name_of(rule, "this rule")),
+            (None, Some(_)) if has_file => format!("no rule allows this user to {action} it"),
+            (None, Some(_)) => format!("no managed rule allows this user to {action} it"),
+            (None, None) if has_file => format!(
                 "no rule allows clients without a user name to {action} it; put such rules before the \
                  first `user`"
             ),
+            (None, None) => {
+                format!("no managed rule allows clients without a user name to {action} it")
+            }
         };
-        Explanation {
-            location: Some((self.file.clone(), matching_rule.map(Rule::line))),
-            text,
-        }
+        self.explanation(matching_rule, &text)
     }
 
     fn coverage(&self, principal: &Principal, filter: TopicFilter<'_>) -> Coverage {
@@ -182,6 +224,15 @@ impl Authorizer for AclFile {
 
     fn is_name_based(&self) -> bool {
         true
+    }
+}
+
+/// Returns the name of a managed rule, or `in_file` for a rule that is identified by its line.
+fn name_of(rule: &Rule, in_file: &str) -> String {
+    if rule.is_managed() {
+        format!("managed rule {}", rule.line())
+    } else {
+        in_file.into()
     }
 }
 

@@ -29,6 +29,7 @@
 //!
 //! The crate includes authenticators and authorizers for password files ([`PasswordFile`], [`PasswordAuthenticator`])
 //! and ACL files ([`AclFile`]) in Mosquitto's formats. Plugins implement the same traits in another crate.
+//! [`ManagedAccess`] adds users and rules that operators edit while the broker runs.
 //!
 //! The crate doesn't handle packets, reason codes or connections. The caller maps a [`Denial`] to a reason code, treats
 //! [`Decision::Unavailable`] as a denial, and replaces the [`AccessPolicy`] when the configuration is reloaded.
@@ -45,13 +46,14 @@ mod decision_cache;
 mod encoding;
 mod file;
 mod filter;
+mod managed;
 mod password;
 mod principal;
 mod request;
 mod rules;
 
 pub use access::{AccessPolicy, AllowAnonymous, AuthExchange, AuthOutcome, CertificateUsername};
-pub use acl::AclFile;
+pub use acl::{AclFile, AclRule, RuleAccess, RuleClients};
 pub use authenticate::{Authenticator, AuthenticatorOutcome, BoxFuture, Denial, Grant};
 pub use authorize::{AccessResponse, Authorizer, Explanation, Validity};
 pub use connect::{Certificate, ConnectRequest, EnhancedAuthentication, PeerIdentity, network_of};
@@ -60,9 +62,10 @@ pub use decision_cache::{CachedDecision, DecisionCache};
 pub use encoding::DecodedText;
 pub use file::FileError;
 pub use filter::{FilterOutcome, PublishFilter, PublishedMessage, Replacement};
+pub use managed::ManagedAccess;
 pub use password::{
     HashError, HashingPool, PasswordAuthenticator, PasswordFile, PasswordFileChange, PasswordHash,
-    delete_user, hash_password, set_password,
+    check_user_name, delete_user, hash_password, set_password,
 };
 pub use principal::{Principal, PrincipalDetails};
 pub use request::{AccessRequest, Action, RequestedSubscription};

@@ -2,13 +2,15 @@
 
 mod authenticator;
 mod cache;
+mod combined;
 mod edit;
 mod file;
 mod hash;
 mod pool;
 
 pub use authenticator::PasswordAuthenticator;
-pub use edit::{PasswordFileChange, delete_user, set_password};
+pub(crate) use combined::CombinedPasswords;
+pub use edit::{PasswordFileChange, check_user_name, delete_user, set_password};
 pub use file::PasswordFile;
 pub use hash::{HashError, PasswordHash, hash_password};
 pub use pool::HashingPool;

@@ -56,6 +56,11 @@ impl PasswordAuthenticator {
         Self { had_users, ..self }
     }
 
+    /// Returns the users.
+    pub fn file(&self) -> &PasswordFile {
+        &self.file
+    }
+
     async fn authenticate_request(&self, request: &ConnectRequest) -> AuthenticatorOutcome {
         let (Some(username), None) = (&request.username, &request.authentication) else {
             return AuthenticatorOutcome::Next;

@@ -36,7 +36,7 @@ pub fn set_password(
     user: &str,
     password: &[u8],
 ) -> Result<PasswordFileChange, FileError> {
-    check_user(user).map_err(|problem| FileError::new(file, problem))?;
+    check_user_name(user).map_err(|problem| FileError::new(file, problem))?;
     let hash = hash_password(password).map_err(|error| FileError::new(file, error.to_string()))?;
     let old = match file.try_exists() {
         Ok(false) => String::new(),
@@ -68,7 +68,11 @@ pub fn delete_user(file: &Path, user: &str) -> Result<PasswordFileChange, FileEr
     Ok(PasswordFileChange::Deleted)
 }
 
-fn check_user(user: &str) -> Result<(), &'static str> {
+/// Checks that a name can be the user name in a password file.
+///
+/// # Errors
+/// Returns the requirement that the name violates.
+pub fn check_user_name(user: &str) -> Result<(), &'static str> {
     if user.is_empty() || user.len() > usize::from(u16::MAX) {
         return Err("a user name must have 1 to 65535 bytes");
     }

@@ -95,6 +95,19 @@ impl PasswordFile {
         }
     }
 
+    /// Creates a list of users from pairs of user name and password hash.
+    pub(crate) fn from_hashes(list: Vec<(&str, PasswordHash)>) -> Self {
+        let (names, mut hashes): (Vec<_>, Vec<_>) = list.into_iter().unzip();
+        if hashes.is_empty() {
+            hashes.push(PasswordHash::dummy());
+        }
+        Self {
+            users: names.into_iter().map(Box::from).zip(0..).collect(),
+            hashes,
+            problems: Vec::new(),
+        }
+    }
+
     /// Returns the problems found in the password file, in line order. Only the first ones are reported in detail.
     pub fn problems(&self) -> &[FileError] {
         &self.problems

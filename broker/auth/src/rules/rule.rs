@@ -35,17 +35,19 @@ impl AccessMode {
 }
 
 /// Topic filter with optional placeholders `%c` and `%u`, and the access that it gives.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Rule {
     access: AccessMode,
-    /// Line number in the ACL file, or position among the rules granted to a client. Starts at 1.
+    /// Whether an operator has created the rule through the API.
+    is_managed: bool,
+    /// Line number in the ACL file, ID of a managed rule, or position among the rules granted to a client. Starts at 1.
     line: u32,
     /// Levels of the topic filter. Consecutive literal levels are one part.
     parts: Box<[Part]>,
 }
 
 /// One level of a topic filter, or several consecutive literal levels.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 enum Part {
     Text(Box<str>),
     /// Placeholder `%c`, which stands for the client ID.
@@ -103,6 +105,7 @@ impl Rule {
         }
         Ok(Self {
             access,
+            is_managed: false,
             line: 0,
             parts: parts.into(),
         })
@@ -116,6 +119,29 @@ impl Rule {
 
     pub(crate) fn line(&self) -> u32 {
         self.line
+    }
+
+    pub(crate) fn into_managed(self) -> Self {
+        Self {
+            is_managed: true,
+            ..self
+        }
+    }
+
+    pub(crate) fn is_managed(&self) -> bool {
+        self.is_managed
+    }
+
+    /// Returns the topic filter as it was written.
+    pub(crate) fn filter(&self) -> String {
+        let levels = self.parts.iter().map(|part| match part {
+            Part::Text(text) | Part::Mixed(text) => &**text,
+            Part::ClientId => "%c",
+            Part::Username => "%u",
+            Part::SingleLevel => "+",
+            Part::MultiLevel => "#",
+        });
+        levels.collect::<Vec<_>>().join("/")
     }
 
     pub(crate) fn denies(&self) -> bool {

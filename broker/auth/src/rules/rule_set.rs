@@ -7,7 +7,7 @@ use crate::client_names::ClientNames;
 use crate::{Action, Coverage, Decision};
 
 /// Deny and allow rules for the same clients, for example for one user.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct RuleSet {
     deny: Vec<Rule>,
     allow: Vec<Rule>,
@@ -21,6 +21,11 @@ impl RuleSet {
         } else {
             self.allow.push(rule);
         }
+    }
+
+    /// Returns all rules, in the order of evaluation.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Rule> {
+        self.deny.iter().chain(&self.allow)
     }
 
     /// Returns the rules that allow an action, in the order of evaluation.

@@ -125,6 +125,15 @@ impl ConnectingClient {
                         ReachedSession::Local(claim) => claim,
                         ReachedSession::Remote(relay) => return Ok(ConnectOutcome::Remote(relay)),
                     };
+                    // A node that was cut off from its cluster may have learned meanwhile that the user was deleted.
+                    let current = self.listener.access.load_full();
+                    let is_changed = !Arc::ptr_eq(&current, &access);
+                    if is_changed
+                        && !current.still_admits(username.as_deref(), self.peer.is_loopback)
+                    {
+                        let failure = denial_failure(&Denial::NotAuthorized);
+                        return Err(Refusal::new(&negotiated, failure));
+                    }
                     let mut principal = Principal::new(&*negotiated.client_id, username);
                     let details = PrincipalDetails {
                         attributes: std::mem::take(&mut grant.attributes),

@@ -1,0 +1,198 @@
+//! Combines the configured files of an access policy with managed users and rules.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::{AccessPolicy, AllowAnonymous};
+use crate::password::CombinedPasswords;
+use crate::{AclFile, ManagedAccess, PasswordAuthenticator};
+
+impl AccessPolicy {
+    /// Makes the password file at `path` the first authenticator.
+    #[must_use]
+    pub fn with_password_file(mut self, path: PathBuf, users: PasswordAuthenticator) -> Self {
+        let users = Arc::new(users);
+        self.authenticators.insert(0, users.clone());
+        self.sources.password_file = Some((path, users));
+        self
+    }
+
+    /// Makes an ACL file the first authorizer.
+    #[must_use]
+    pub fn with_acl_file(mut self, rules: AclFile) -> Self {
+        let rules = Arc::new(rules);
+        self.authorizers.insert(0, rules.clone());
+        self.sources.acl_file = Some(rules);
+        self
+    }
+
+    /// Lets [`with_managed`](Self::with_managed) add users. With `ends_anonymous`, these users also end anonymous
+    /// access.
+    #[must_use]
+    pub fn accepting_managed_users(mut self, ends_anonymous: bool) -> Self {
+        self.sources.uses_managed_users = true;
+        self.sources.is_anonymous_automatic = ends_anonymous;
+        self
+    }
+
+    /// Lets [`with_managed`](Self::with_managed) add rules.
+    #[must_use]
+    pub fn accepting_managed_rules(mut self) -> Self {
+        self.sources.uses_managed_rules = true;
+        self
+    }
+
+    /// Returns a copy of this policy with these managed users and rules in place of earlier ones. They work like lines
+    /// at the end of the password file and the ACL file, except that a user of the password file keeps its password.
+    /// Call this after all other methods that build the policy.
+    #[must_use]
+    pub fn with_managed(&self, managed: &ManagedAccess) -> Self {
+        let configured = self.sources.configured.clone();
+        let configured = configured.unwrap_or_else(|| Arc::new(self.clone()));
+        let (mut policy, sources) = (Self::clone(&configured), &configured.sources);
+        if sources.uses_managed_users
+            && let Some(users) = &managed.users
+        {
+            let file = sources.password_file.as_ref().map(|(_, file)| file.clone());
+            policy.authenticators.drain(..usize::from(file.is_some()));
+            let combined = CombinedPasswords::new(file, users.clone());
+            policy.authenticators.insert(0, Arc::new(combined));
+            if sources.is_anonymous_automatic {
+                policy.anonymous = AllowAnonymous::No;
+            }
+        }
+        let file = sources.acl_file.as_deref();
+        if sources.uses_managed_rules
+            && let Some(rules) = managed.extend(file)
+        {
+            policy.authorizers.drain(..usize::from(file.is_some()));
+            policy.authorizers.insert(0, Arc::new(rules));
+        }
+        policy.sources.revision = managed.revision;
+        policy.sources.configured = Some(configured);
+        policy
+    }
+
+    /// Returns the path and the users of the password file.
+    pub fn password_file(&self) -> Option<(&Path, &PasswordAuthenticator)> {
+        let (path, users) = self.sources.password_file.as_ref()?;
+        Some((path, users))
+    }
+
+    /// Returns the ACL file, without managed rules.
+    pub fn acl_file(&self) -> Option<&AclFile> {
+        self.sources.acl_file.as_deref()
+    }
+
+    /// Returns whether managed users can log in with this policy.
+    pub fn uses_managed_users(&self) -> bool {
+        self.sources.uses_managed_users && self.certificate_username.is_none()
+    }
+
+    /// Returns whether managed rules apply to the clients of this policy.
+    pub fn uses_managed_rules(&self) -> bool {
+        self.sources.uses_managed_rules
+    }
+
+    /// Returns whether the first managed user would end the anonymous access that this policy allows.
+    pub fn is_anonymous_until_first_user(&self) -> bool {
+        self.uses_managed_users()
+            && self.sources.is_anonymous_automatic
+            && self.anonymous != AllowAnonymous::No
+    }
+
+    /// Returns whether a client with this user name logs in with the password of a managed user, if there is one.
+    pub fn checks_managed_password(&self, user: &str) -> bool {
+        let file = self.password_file();
+        self.uses_managed_users()
+            && !file.is_some_and(|(_, users)| users.file().contains_user(user))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dunlin_topic::{TopicFilter, TopicName};
+
+    use super::*;
+    use crate::{
+        AccessRequest, AclRule, Action, Coverage, Decision, Principal, RuleAccess, RuleClients,
+    };
+
+    fn rule(clients: RuleClients, access: RuleAccess, topic: &str) -> AclRule {
+        let topic = topic.into();
+        AclRule {
+            clients,
+            access,
+            topic,
+        }
+    }
+
+    fn managed(revision: u64, rules: &[AclRule]) -> ManagedAccess {
+        let managed = ManagedAccess::new(revision).with_rules((1..).zip(rules));
+        managed.unwrap()
+    }
+
+    fn publish(policy: &AccessPolicy, topic: &str) -> (Decision, String) {
+        let ada = Principal::new("phone", Some("ada".into()));
+        let request = AccessRequest::new(Action::Publish, TopicName::new(topic).unwrap());
+        let decision = policy.authorize(&ada, &request).decision;
+        (decision, policy.explain(&ada, &request).to_string())
+    }
+
+    #[test]
+    fn managed_rules_work_like_lines_at_the_end_of_the_file() {
+        let text = "user ada\ntopic a/#\ntopic deny b/secret\n";
+        let file = AclFile::parse(Path::new("acl"), text).unwrap();
+        let configured = AccessPolicy::allow_all().with_acl_file(file);
+        let ada = || RuleClients::User("ada".into());
+        let rules = [
+            rule(ada(), RuleAccess::Deny, "a/secret"),
+            rule(ada(), RuleAccess::ReadWrite, "b/#"),
+            rule(RuleClients::All, RuleAccess::Write, "home/%u"),
+        ];
+        let ignoring = configured.with_managed(&managed(1, &rules));
+        assert_eq!(publish(&ignoring, "b/1").0, Decision::Deny);
+        let configured = configured.accepting_managed_rules();
+        let policy = configured.with_managed(&managed(1, &rules));
+        for (topic, decision, text) in [
+            ("a/1", Decision::Allow, "acl:2: this rule allows it"),
+            ("a/secret", Decision::Deny, "managed rule 1 denies it"),
+            ("b/1", Decision::Allow, "managed rule 2 allows it"),
+            ("b/secret", Decision::Deny, "acl:3: this rule denies it"),
+            ("home/ada", Decision::Allow, "managed rule 3 allows it"),
+        ] {
+            assert_eq!(publish(&policy, topic), (decision, text.into()));
+        }
+        let client = Principal::new("phone", Some("ada".into()));
+        let filter = TopicFilter::new("a/#").unwrap();
+        assert_eq!(policy.coverage(&client, filter), Coverage::Mixed);
+        let without = policy.with_managed(&managed(2, &[]));
+        assert_eq!(without.coverage(&client, filter), Coverage::All);
+        assert_ne!(without.epoch(), policy.epoch());
+    }
+
+    #[test]
+    fn without_a_file_the_first_rule_denies_all_other_topics() {
+        let open = AccessPolicy::allow_all().accepting_managed_rules();
+        let rules = [rule(RuleClients::All, RuleAccess::Write, "a")];
+        let policy = open.with_managed(&managed(1, &rules));
+        let text = "no managed rule allows this user to write it";
+        assert_eq!(publish(&policy, "b"), (Decision::Deny, text.into()));
+        assert!(policy.with_managed(&managed(2, &[])).allows_every_topic());
+    }
+
+    #[test]
+    fn the_rules_of_a_file_are_listed_as_written() {
+        let text = "topic read a//+/b\nuser ada\ntopic deny #\npattern write x/%u/id-%c\n";
+        let file = AclFile::parse(Path::new("acl"), text).unwrap();
+        let mut rules: Vec<_> = file.rules().collect();
+        rules.sort_by_key(|(line, _)| *line);
+        let ada = RuleClients::User("ada".into());
+        let expected = [
+            (1, rule(RuleClients::Anonymous, RuleAccess::Read, "a//+/b")),
+            (3, rule(ada, RuleAccess::Deny, "#")),
+            (4, rule(RuleClients::All, RuleAccess::Write, "x/%u/id-%c")),
+        ];
+        assert_eq!(rules, expected);
+    }
+}

@@ -1,0 +1,94 @@
+//! ACL rules as operators write and read them.
+
+use crate::Action;
+use crate::rules::{AccessMode, Rule};
+
+/// Rule of an ACL file, or a managed rule.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AclRule {
+    /// Clients to which the rule applies.
+    pub clients: RuleClients,
+    /// Access that the rule gives.
+    pub access: RuleAccess,
+    /// Topic filter. In rules for all clients, `%u` and `%c` stand for the user name and client ID.
+    pub topic: String,
+}
+
+/// Clients to which a rule applies.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RuleClients {
+    /// All clients, like a `pattern` line.
+    All,
+    /// Clients without a user name.
+    Anonymous,
+    /// Clients with this user name.
+    User(String),
+}
+
+/// Access that a rule gives to matching topics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RuleAccess {
+    /// Clients may receive messages.
+    Read,
+    /// Clients may publish messages.
+    Write,
+    /// Clients may receive and publish messages.
+    ReadWrite,
+    /// Clients may neither receive nor publish messages.
+    Deny,
+}
+
+impl RuleAccess {
+    /// Parses the word that ACL files use.
+    pub fn from_word(word: &str) -> Option<Self> {
+        let all = [Self::Read, Self::Write, Self::ReadWrite, Self::Deny];
+        all.into_iter().find(|access| access.as_str() == word)
+    }
+
+    /// Returns the word that ACL files use.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Read => "read",
+            Self::Write => "write",
+            Self::ReadWrite => "readwrite",
+            Self::Deny => "deny",
+        }
+    }
+}
+
+impl AclRule {
+    /// Checks that the topic is a valid filter.
+    ///
+    /// # Errors
+    /// Returns the problem of the filter.
+    pub fn check(&self) -> Result<(), String> {
+        self.compile().map(drop)
+    }
+
+    pub(crate) fn compile(&self) -> Result<Rule, String> {
+        let access = match self.access {
+            RuleAccess::Read => AccessMode::READ,
+            RuleAccess::Write => AccessMode::WRITE,
+            RuleAccess::ReadWrite => AccessMode::READ_WRITE,
+            RuleAccess::Deny => AccessMode::DENY,
+        };
+        match self.clients {
+            RuleClients::All => Rule::pattern(access, &self.topic),
+            RuleClients::Anonymous | RuleClients::User(_) => Rule::topic(access, &self.topic),
+        }
+    }
+
+    pub(crate) fn describe(clients: RuleClients, rule: &Rule) -> Self {
+        let access = match (rule.grants(Action::Receive), rule.grants(Action::Publish)) {
+            (true, true) => RuleAccess::ReadWrite,
+            (true, false) => RuleAccess::Read,
+            (false, true) => RuleAccess::Write,
+            (false, false) => RuleAccess::Deny,
+        };
+        AclRule {
+            clients,
+            access,
+            topic: rule.filter(),
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! Users and rules that operators edit while the broker runs.
+
+use std::sync::Arc;
+
+use crate::rules::Rule;
+use crate::{
+    AclFile, AclRule, HashingPool, PasswordAuthenticator, PasswordFile, PasswordHash, RuleClients,
+};
+
+/// Managed users and rules, which [`AccessPolicy::with_managed`](crate::AccessPolicy::with_managed) adds to those of
+/// the configured files. Cheap to clone.
+#[derive(Clone, Default)]
+pub struct ManagedAccess {
+    pub(crate) revision: u64,
+    pub(crate) users: Option<Arc<PasswordAuthenticator>>,
+    rules: Arc<[(u32, RuleClients, Rule)]>,
+}
+
+impl ManagedAccess {
+    /// Creates a set without users and rules. `revision` must be higher than that of all earlier sets, because it
+    /// invalidates cached decisions.
+    pub fn new(revision: u64) -> Self {
+        Self {
+            revision,
+            ..Self::default()
+        }
+    }
+
+    /// Sets the users, as pairs of name and password hash. Even without a user, user names are verified from now on.
+    ///
+    /// # Errors
+    /// A hash is invalid, or the operating system provides no random bytes.
+    pub fn with_users<'a>(
+        self,
+        users: impl Iterator<Item = (&'a str, &'a str)>,
+        pool: Arc<HashingPool>,
+    ) -> Result<Self, String> {
+        let parse = |(name, hash)| match PasswordHash::parse(hash) {
+            Ok(hash) => Ok((name, hash)),
+            Err(problem) => Err(format!("user {name:?}: {problem}")),
+        };
+        let users = PasswordFile::from_hashes(users.map(parse).collect::<Result<_, _>>()?);
+        let users = PasswordAuthenticator::new(users, pool).map_err(|error| error.to_string())?;
+        Ok(Self {
+            users: Some(Arc::new(users)),
+            ..self
+        })
+    }
+
+    /// Sets the rules, each with its ID.
+    ///
+    /// # Errors
+    /// The topic of a rule is invalid.
+    pub fn with_rules<'a>(
+        self,
+        rules: impl Iterator<Item = (u32, &'a AclRule)>,
+    ) -> Result<Self, String> {
+        let compile = |(id, rule): (u32, &AclRule)| match rule.compile() {
+            Ok(compiled) => Ok((id, rule.clients.clone(), compiled)),
+            Err(problem) => Err(format!("rule {id}: {problem}")),
+        };
+        Ok(Self {
+            rules: rules.map(compile).collect::<Result<_, _>>()?,
+            ..self
+        })
+    }
+
+    /// Returns whether there is any managed user.
+    pub fn has_users(&self) -> bool {
+        let users = self.users.as_ref();
+        users.is_some_and(|users| users.file().users().next().is_some())
+    }
+
+    /// Returns whether there is a managed user with this name.
+    pub fn has_user(&self, name: &str) -> bool {
+        let users = self.users.as_ref();
+        users.is_some_and(|users| users.file().contains_user(name))
+    }
+
+    /// Returns the rules of `file` followed by the managed rules, or `None` if there are no managed rules.
+    pub(crate) fn extend(&self, file: Option<&AclFile>) -> Option<AclFile> {
+        if self.rules.is_empty() {
+            return None;
+        }
+        let mut all = file.cloned().unwrap_or_default();
+        for (id, clients, rule) in self.rules.iter() {
+            all.add_managed(*id, clients, rule.clone());
+        }
+        Some(all)
+    }
+}
