@@ -24,6 +24,7 @@
 //! The server runs on the main thread, which also accepts MQTT connections, and never on a worker thread. The number
 //! and lifetime of its connections and the size of requests are limited.
 
+mod access;
 mod api;
 mod call;
 mod clients;

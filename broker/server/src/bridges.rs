@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use dunlin_auth::{AccessPolicy, AllowAnonymous};
+use dunlin_auth::{AccessPolicy, AllowAnonymous, ManagedAccess};
 use dunlin_router::Router;
 use tokio::time::sleep;
 
@@ -41,6 +41,7 @@ pub struct Bridges {
     connectors: ConnectorFactory,
     cluster: Cluster,
     running: Vec<RunningSystem>,
+    managed: ManagedAccess,
     /// Names and threads of remote systems that are stopping.
     stopping: Vec<(String, JoinHandle<()>)>,
     /// Whether the store may have sessions of remote systems that only a previous process ran.
@@ -56,6 +57,7 @@ impl Bridges {
             connectors,
             cluster,
             running: Vec::new(),
+            managed: ManagedAccess::default(),
             stopping: Vec::new(),
             may_have_orphans: true,
             queues_of_removed: QueuedMessages::Keep,
@@ -76,6 +78,7 @@ impl Bridges {
             let name = instance.spec.name.clone();
             let label = remote_systems::label(&name);
             let access = plugins.extend_bridge_policy(access, &label);
+            let access = access.with_managed(&self.managed);
             let at = before.iter().position(|running| running.spec.name == name);
             let earlier = match at.map(|at| before.remove(at)) {
                 Some(running) if running.can_continue_as(&instance) => {
@@ -104,6 +107,14 @@ impl Bridges {
             self.end_removed(config, name, Some(thread));
         }
         starting
+    }
+
+    /// Replaces the managed access rules of all remote systems.
+    pub fn set_managed(&mut self, managed: &ManagedAccess) {
+        self.managed = managed.clone();
+        for running in &self.running {
+            running.set_managed(managed);
+        }
     }
 
     /// Ends the sessions of remote systems that a previous process ran and that are no longer configured, once per

@@ -1,5 +1,6 @@
 //! Command line definition.
 
+mod access;
 mod api;
 mod cluster;
 mod hidden_token;
@@ -15,6 +16,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use dunlin_client::{Publish, Subscribe};
 use dunlin_load::scenario::Scenario;
 
+pub use self::access::{AclCommand, ChangeOptions, ListOptions, PasswordOptions, UsersCommand};
 pub use self::api::ApiOptions;
 pub use self::cluster::ClusterCommand;
 pub use self::hidden_token::hide_token;
@@ -68,6 +70,18 @@ pub enum Command {
         /// Cluster command
         #[command(subcommand)]
         command: ClusterCommand,
+    },
+    /// List, add and delete the users of a running broker or cluster
+    Users {
+        /// User command
+        #[command(subcommand)]
+        command: UsersCommand,
+    },
+    /// List, add and delete the access rules of a running broker or cluster
+    Acl {
+        /// Rule command
+        #[command(subcommand)]
+        command: AclCommand,
     },
     /// Create, build and test plugins
     Plugin {

@@ -10,14 +10,17 @@
 //!  failover                        `Failover`, the interface for moving sessions between machines
 //!    takeover   handover           after a node has failed, and when it stops
 //!    instances   instance          child processes that serve the sessions of other nodes
+//!  access_log                      managed users and rules in the metadata log
 //!  returning   copier              take the sessions of this node back before it starts
 //! ```
 //!
 //! Raft, links and routing between nodes are implemented in the crates below `cluster/`. Builds without the feature
 //! `cluster` use `disabled.rs` instead, which has the same interface.
 
+mod access_log;
 mod bootstrap;
 mod commands;
+mod commit_error;
 mod copier;
 mod exit_notifier;
 mod failback;
@@ -44,7 +47,9 @@ mod status;
 mod takeover;
 mod view;
 
+pub use access_log::AccessLog;
 pub use bootstrap::{init, recover};
+pub use commit_error::CommitError;
 pub use copier::{is_copier, run as run_copier};
 pub use dunlin_node::{MAX_TOKEN_NODES, name_of_node, with_node_names};
 pub use exit_notifier::run as run_exit_notifier;

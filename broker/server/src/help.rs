@@ -37,7 +37,15 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Diagnose", &["explain", "drops", "trace"]),
     (
         "Manage",
-        &["disconnect", "reload", "drain", "cluster", "plugin"],
+        &[
+            "users",
+            "acl",
+            "disconnect",
+            "reload",
+            "drain",
+            "cluster",
+            "plugin",
+        ],
     ),
     ("MQTT clients", &["pub", "sub", "bench"]),
     ("Shell integration", &["completions", "man"]),

@@ -6,7 +6,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use dunlin_auth::AccessPolicy;
+use dunlin_auth::{AccessPolicy, ManagedAccess};
 use dunlin_connection::{
     Admissions, ConnectionLimits, ListenerAdmissions, ListenerContext, NewConnection,
 };
@@ -126,6 +126,12 @@ impl Connector {
             pre_authenticated: None,
         };
         self.workers.try_assign(self.number, connection)
+    }
+
+    /// Replaces the managed rules in the access policy.
+    pub fn set_managed(&self, managed: &ManagedAccess) {
+        let access = &self.context.access;
+        access.store(Arc::new(access.load().with_managed(managed)));
     }
 
     /// Applies a new configuration and access policy to the connections that this connector has opened.

@@ -5,6 +5,7 @@
 //!  serve                                        starts, reloads and stops the broker
 //!  referenced_files                             validates the files that a configuration refers to
 //!  admin                                        dashboard, API and metrics
+//!  managed_access                               users and rules that operators edit while the broker runs
 //!  housekeeping  bridges  listeners  cluster    parts of the running broker
 //!  clients  storage  internal_connections  telemetry
 //!  wiring                                       converts the configuration into the settings of other crates
@@ -32,6 +33,7 @@ mod housekeeping;
 mod internal_connections;
 mod listeners;
 mod logging;
+mod managed_access;
 pub mod mosquitto;
 #[cfg(not(feature = "plugins"))]
 #[path = "plugins/disabled.rs"]

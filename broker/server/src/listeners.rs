@@ -7,6 +7,7 @@
 mod acceptor;
 mod inherited;
 mod logins;
+mod managed;
 mod open_listener;
 mod running;
 mod staged;
@@ -18,7 +19,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::SystemTime;
 
 use arc_swap::ArcSwap;
-use dunlin_auth::{AccessPolicy, Principal};
+use dunlin_auth::{AccessPolicy, HashingPool, ManagedAccess, Principal};
 use dunlin_codec::ReasonCode;
 use dunlin_connection::{ListenerContext, PreAuthenticated, apply_read_permissions};
 use dunlin_net::{AcceptedConnection, ListenerSettings};
@@ -31,6 +32,7 @@ use crate::wiring::{self, LoginState};
 pub use acceptor::{AcceptLimits, AcceptorState, HandshakeLimiter};
 pub use inherited::InheritedSockets;
 use logins::AnonymousNotice;
+use managed::ManagedPolicies;
 pub use open_listener::OpenListener;
 use running::{BoundListener, RunningListener, SocketPlan};
 use staged::{StagedListener, StagedListeners, match_listeners};
@@ -44,6 +46,7 @@ pub struct Listeners {
     closed: Vec<RunningListener>,
     plugins: Plugins,
     logins: LoginState,
+    managed: ManagedPolicies,
     /// Last logged notice about clients without a user name.
     anonymous: Option<AnonymousNotice>,
     /// Number of configurations applied so far. Access decisions cached under an earlier configuration are invalid.
@@ -59,6 +62,7 @@ impl Listeners {
             closed: Vec::new(),
             plugins,
             logins: LoginState::default(),
+            managed: ManagedPolicies::default(),
             anonymous: None,
             generation: 0,
         }
@@ -104,6 +108,39 @@ impl Listeners {
     pub fn find_context(&self, name: &str) -> Option<Arc<ListenerContext>> {
         let mut contexts = self.running.iter().filter_map(RunningListener::context);
         contexts.find(|context| *context.name == *name)
+    }
+
+    /// Returns the names and access policies of the open listeners.
+    pub fn policies(&self) -> Vec<(String, Arc<AccessPolicy>)> {
+        let policy =
+            |running: &RunningListener| Some((running.listener.label(), running.access()?));
+        self.running.iter().filter_map(policy).collect()
+    }
+
+    /// Returns the pool that computes the password hashes of all logins.
+    pub fn hashing_pool(&self) -> Arc<HashingPool> {
+        self.logins.pool.clone()
+    }
+
+    /// Replaces the managed users and rules of all listeners, with the same effects on clients as a reload. Reads no
+    /// files, so an invalid file cannot delay the deletion of a user.
+    pub fn set_managed(&mut self, managed: &ManagedAccess, have_rules_changed: bool) {
+        let router = &self.shared.router;
+        self.managed.replace(managed, router);
+        let running = self.running.iter().filter_map(RunningListener::context);
+        let mut contexts: Vec<_> = running.collect();
+        if self.generation == 0 {
+            // The listeners of a starting broker are only staged, but its restored sessions use their rules already.
+            contexts = self.managed.contexts();
+            contexts.dedup_by_key(|context| context.key.clone());
+        }
+        if !contexts.is_empty() {
+            apply_read_permissions(router, &contexts);
+        }
+        self.disconnect_unauthorized();
+        if have_rules_changed {
+            self.withhold_unauthorized();
+        }
     }
 
     /// Whether any listener lets clients authenticate, or requires it.
@@ -218,6 +255,7 @@ impl Listeners {
             let (plugins, logins) = (&self.plugins, &self.logins);
             let access =
                 wiring::load_access_policy(config, listener, plugins, logins, self.generation);
+            let access = access.map(|access| access.with_managed(&self.managed.managed));
             let before = closed.access();
             // The new configuration may have fewer rules and plugins for the closed listener. Its clients must not get
             // more rights that way, so keep the old rules.
@@ -378,14 +416,17 @@ impl Listeners {
         let transport = wiring::load_transport(listener, settings)?;
         let (logins, generation) = (&self.logins, self.generation + 1);
         let access = wiring::load_access_policy(config, listener, plugins, logins, generation)?;
-        Ok(Arc::new(ListenerContext {
+        let access = access.with_managed(&self.managed.managed);
+        let context = Arc::new(ListenerContext {
             name: listener.label().into(),
             key: key(config, listener),
             transport,
             options: ArcSwap::from_pointee(wiring::server_options(config, listener)),
             access: ArcSwap::from_pointee(access),
             limits: ArcSwap::from_pointee(wiring::connection_limits(config, listener)),
-        }))
+        });
+        self.managed.register(&context);
+        Ok(context)
     }
 }
 

@@ -63,6 +63,8 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::ImportMosquitto(options) => import(&options),
         Command::Store { command } => store(&command),
         Command::Cluster { command } => cluster(command),
+        Command::Users { command } => operator::access::users(&command),
+        Command::Acl { command } => operator::access::acl(&command),
         Command::Plugin { command } => plugin(&command),
         Command::Config {
             command: ConfigCommand::Reference,

@@ -107,15 +107,19 @@ fn modified(file: &PathBuf) -> Option<SystemTime> {
 }
 
 /// Returns the access policy of a remote system. Remote systems need no authentication. If a user name is configured,
-/// the ACL file applies to this user.
+/// the ACL file and managed rules apply to this user.
 ///
 /// # Errors
 /// The ACL file cannot be read or is invalid.
 fn access(config: &Config, user: Option<&String>, generation: u32) -> Result<AccessPolicy, String> {
     let access = AccessPolicy::new(AllowAnonymous::Yes).with_generation(generation);
-    let (Some(_), Some(file)) = (user, &config.access.acl_file) else {
+    if user.is_none() {
+        return Ok(access);
+    }
+    let access = access.accepting_managed_rules();
+    let Some(file) = &config.access.acl_file else {
         return Ok(access);
     };
     let rules = AclFile::load(file).map_err(|error| error.to_string())?;
-    Ok(access.with_authorizer(Arc::new(rules)))
+    Ok(access.with_acl_file(rules))
 }

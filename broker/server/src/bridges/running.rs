@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use dunlin_auth::AccessPolicy;
+use dunlin_auth::{AccessPolicy, ManagedAccess};
 use dunlin_bridge::{RemoteSystem, SystemStatus};
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
@@ -102,6 +102,11 @@ impl RunningSystem {
     pub fn update(&self, config: &Config, access: AccessPolicy, mapper: &ReplaceableMapper) {
         self.connector.update(config, access);
         self.mapper.replace(mapper);
+    }
+
+    /// Replaces the managed access rules.
+    pub fn set_managed(&self, managed: &ManagedAccess) {
+        self.connector.set_managed(managed);
     }
 
     /// Tells the remote system to stop. Returns its name and its thread.

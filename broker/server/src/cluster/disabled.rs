@@ -1,11 +1,14 @@
 //! Replaces the `cluster` module in builds without the feature `cluster`. All functions behave as on a broker that
 //! belongs to no cluster, or report that clusters are missing from this build.
 
+#[path = "commit_error.rs"]
+mod commit_error;
 #[path = "view.rs"]
 mod view;
 
 use std::borrow::Cow;
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -23,6 +26,7 @@ use crate::config::{Config, LoadedConfig};
 use crate::internal_connections::ConnectorFactory;
 use crate::process::machine;
 use crate::storage::Storage;
+pub use commit_error::CommitError;
 use view::ClusterNodes;
 pub use view::OwnCondition;
 
@@ -129,6 +133,36 @@ impl Cluster {
 
     pub async fn create_token(&self, _: u16) -> Result<String, String> {
         Err(ABSENT.into())
+    }
+}
+
+/// Managed users and rules of a cluster. Never constructed in this build.
+#[derive(Clone)]
+pub struct AccessLog(());
+
+impl AccessLog {
+    pub fn of(_: &Cluster) -> Option<Self> {
+        None
+    }
+
+    pub fn version(&self) -> u64 {
+        0
+    }
+
+    pub fn document(&self) -> (u64, Arc<BTreeMap<String, String>>) {
+        (0, Arc::default())
+    }
+
+    pub async fn changed(&mut self) -> bool {
+        false
+    }
+
+    pub async fn edit(&self, _: u64, _: BTreeMap<String, String>) -> Result<(), CommitError> {
+        Err(CommitError::Unavailable(ABSENT.into()))
+    }
+
+    pub async fn import(&self, _: u64, _: BTreeMap<String, String>) -> Result<(), CommitError> {
+        Err(CommitError::Unavailable(ABSENT.into()))
     }
 }
 

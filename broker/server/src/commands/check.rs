@@ -17,7 +17,7 @@ use crate::config::{ConfigRequest, ConfigSource};
 use crate::logging::log_warnings_to_stderr;
 use crate::referenced_files::check_referenced_files;
 use crate::wiring::has_logins;
-use crate::{config, machine};
+use crate::{config, machine, managed_access};
 pub use report::{Findings, describe_limits, report};
 
 /// Runs `dunlin check`. Without options, it checks the configuration of the installed service, if
@@ -48,9 +48,12 @@ pub fn check(options: ServeOptions) -> Result<(), String> {
     }
     let loaded = config::load(&request).map_err(|invalid| invalid.to_string())?;
     let (plugins, rules) = check_referenced_files(&loaded.config)?;
+    let managed = managed_access::file::check(&loaded.config)?;
+    let rules: Vec<_> = rules.iter().map(|it| it.with_managed(&managed)).collect();
     let findings = Findings {
         plugins: plugins.describe(),
         anonymous: rules.iter().map(AccessPolicy::anonymous).collect(),
+        has_managed_users: managed.has_users(),
         has_logins: rules.iter().any(has_logins),
     };
     print(&report(&loaded, &findings, &machine::detect()))

@@ -1,6 +1,8 @@
 //! `dunlin status`, `ready`, `clients`, `client`, `disconnect`, `retained`, `reload` and `drain`:
 //! manage a running broker.
 
+pub mod access;
+
 use std::time::{Duration, Instant};
 
 use serde_json::Value;

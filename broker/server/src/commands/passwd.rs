@@ -36,7 +36,8 @@ pub fn passwd(options: &PasswdOptions) -> Result<(), String> {
     Ok(())
 }
 
-fn read_password() -> Result<String, String> {
+/// Reads a password from the first line of standard input.
+pub(super) fn read_password() -> Result<String, String> {
     let mut line = String::new();
     std::io::stdin()
         .lock()
@@ -51,7 +52,8 @@ fn read_password() -> Result<String, String> {
     }
 }
 
-fn prompt_for_password(user: &str) -> Result<String, String> {
+/// Asks twice for a password on the terminal.
+pub(super) fn prompt_for_password(user: &str) -> Result<String, String> {
     let ask = |prompt: &str| {
         rpassword::prompt_password(prompt).map_err(|error| {
             format!("cannot read from the terminal: {error}; use --password-stdin instead")

@@ -1,17 +1,18 @@
-//! Refuses clients while a node is starting.
+//! Refuses clients while a node is starting, and delays them until it has applied missed changes of users and rules.
 
 use std::pin::Pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use dunlin_connection::{SessionLocation, SessionLocator, SessionRequest};
+
+use crate::managed_access::store::AccessBarrier;
 
 /// Searches for sessions only after the node has started.
 pub struct ClientGate {
     locator: Arc<dyn SessionLocator>,
-    /// Whether the start of the node is complete. A node that waits for its cluster already has open listeners, but
+    /// Set when the start of the node is complete. A node that waits for its cluster already has open listeners, but
     /// must not serve clients before its bridges have subscribed.
-    is_open: AtomicBool,
+    barrier: OnceLock<AccessBarrier>,
 }
 
 impl ClientGate {
@@ -19,13 +20,13 @@ impl ClientGate {
     pub fn new(locator: Arc<dyn SessionLocator>) -> Arc<Self> {
         Arc::new(ClientGate {
             locator,
-            is_open: AtomicBool::new(false),
+            barrier: OnceLock::new(),
         })
     }
 
     /// Admits clients from now on.
-    pub fn open(&self) {
-        self.is_open.store(true, Ordering::Release);
+    pub fn open(&self, barrier: AccessBarrier) {
+        self.barrier.get_or_init(|| barrier);
     }
 }
 
@@ -34,10 +35,16 @@ impl SessionLocator for ClientGate {
         &'a self,
         request: SessionRequest<'a>,
     ) -> Pin<Box<dyn Future<Output = Result<SessionLocation, String>> + 'a>> {
-        if self.is_open.load(Ordering::Acquire) {
-            self.locator.locate(request)
-        } else {
-            Box::pin(async { Err("waiting for the cluster".into()) })
-        }
+        Box::pin(async move {
+            let barrier = self.barrier.get().ok_or("waiting for the cluster")?;
+            // A node that was cut off learns of missed changes when it becomes ready, which `locate` may wait for.
+            // Connections check their user again after this call.
+            let location = self.locator.locate(request).await?;
+            if barrier.wait().await {
+                Ok(location)
+            } else {
+                Err("the managed users and rules of this node are outdated".into())
+            }
+        })
     }
 }

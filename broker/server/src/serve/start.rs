@@ -31,6 +31,7 @@ use crate::listeners::{
     AcceptLimits, AcceptorState, HandshakeLimiter, InheritedSockets, Listeners,
 };
 use crate::logging::LogHandle;
+use crate::managed_access::store::AccessStore;
 use crate::plugins::Plugins;
 use crate::process::pid_file::PidFile;
 use crate::process::supervisor::Supervisor;
@@ -118,7 +119,8 @@ pub async fn start(
     cluster.evict_moved_sessions(&router, &dispatch);
     let plugins = Plugins::start(config, &router, &dispatch)?;
     let connectors = || ConnectorFactory::new(workers.clone(), &admissions);
-    let mut remote_systems = Bridges::new(router.clone(), connectors(), cluster.clone());
+    let remote_systems = Bridges::new(router.clone(), connectors(), cluster.clone());
+    let remote_systems = Rc::new(RefCell::new(remote_systems));
     let node_connectors = connectors();
     let terms = wiring::server_options(config, &config::ListenerConfig::default());
     let mqtt_endpoint = MqttEndpoint::new(workers.clone(), &admissions, terms);
@@ -131,13 +133,17 @@ pub async fn start(
         inherited,
         is_draining: AtomicBool::new(false),
     });
-    let mut listeners = Listeners::new(shared, plugins);
-    let plugins = listeners.plugins().load(config)?;
-    let staged = listeners.stage(config, &plugins)?;
-    let prepared = bridges::prepare(config, &plugins, listeners.generation() + 1)?;
-    let starting = remote_systems.apply(config, &plugins, prepared);
+    let listeners = Rc::new(RefCell::new(Listeners::new(shared, plugins)));
+    let access = open_managed_access(&loaded, &cluster, &listeners, &remote_systems)?;
+    let plugins = listeners.borrow().plugins().load(config)?;
+    let staged = listeners.borrow().stage(config, &plugins)?;
+    let prepared = bridges::prepare(config, &plugins, listeners.borrow().generation() + 1)?;
+    let starting = remote_systems
+        .borrow_mut()
+        .apply(config, &plugins, prepared);
     let mut ready = Box::pin(async {
         cluster.wait_until_ready(&loaded).await?;
+        access.catch_up()?;
         // Bridges must be subscribed before clients can publish, or they would miss messages.
         starting.wait_until_subscribed().await;
         Ok::<_, String>(())
@@ -155,16 +161,15 @@ pub async fn start(
     // Write the PID file before the listeners are logged, because scripts wait for these log lines and expect the file
     // to exist.
     let pid_file = config.pid_file.as_deref().and_then(PidFile::write);
-    listeners.apply(staged, plugins)?;
-    listeners.log_anonymous(config);
+    listeners.borrow_mut().apply(staged, plugins)?;
+    listeners.borrow_mut().log_anonymous(config);
     if !is_ready {
         (&mut ready).await?;
     }
     drop(ready);
     if let Some(gate) = &gate {
-        gate.open();
+        gate.open(access.barrier());
     }
-    let listeners = Rc::new(RefCell::new(listeners));
     let accept = accept_from_nodes(listeners.clone(), startup.clone(), failover.clone());
     cluster.serve_nodes(&router, &dispatch, &node_connectors, config, accept);
     cluster.publish_file_digests(config);
@@ -185,7 +190,8 @@ pub async fn start(
         storage,
         recovery_time,
         listeners,
-        bridges: RefCell::new(remote_systems),
+        bridges: remote_systems,
+        access,
         cluster,
         traces,
         live_stats: LiveStats::default(),
@@ -199,7 +205,7 @@ pub async fn start(
     if let Some(accepted) = accepted {
         fallback::save(accepted).await;
     }
-    admin.update_tokens(config);
+    follow_logins(&admin);
     startup.finish(admin.clone());
     tracing::info!("ready for clients");
     supervisor.notify_ready(READY_STATUS);
@@ -269,6 +275,37 @@ async fn start_core(
         dispatch,
         traces,
     })
+}
+
+/// Loads the managed users and rules, and applies them and their changes to listeners and remote systems.
+fn open_managed_access(
+    loaded: &LoadedConfig,
+    cluster: &Cluster,
+    listeners: &Rc<RefCell<Listeners>>,
+    bridges: &Rc<RefCell<Bridges>>,
+) -> Result<Rc<AccessStore>, String> {
+    let store = AccessStore::open(loaded, cluster, listeners.borrow().hashing_pool())?;
+    let (listeners, bridges) = (Rc::downgrade(listeners), Rc::downgrade(bridges));
+    store.observe(move |managed, have_rules_changed| {
+        if let (Some(listeners), Some(bridges)) = (listeners.upgrade(), bridges.upgrade()) {
+            listeners
+                .borrow_mut()
+                .set_managed(managed, have_rules_changed);
+            bridges.borrow_mut().set_managed(managed);
+        }
+    });
+    Ok(store)
+}
+
+/// Applies the admin tokens, now and after each change of the managed users: the first user makes a token necessary.
+fn follow_logins(admin: &Rc<Admin>) {
+    let weak = Rc::downgrade(admin);
+    admin.access.observe(move |_, _| {
+        let Some(admin) = weak.upgrade() else { return };
+        let config = &admin.config.running().current.config;
+        admin.update_tokens(config);
+        admin.listeners.borrow_mut().log_anonymous(config);
+    });
 }
 
 /// Returns a function that serves the API requests, relayed clients and handovers of other nodes.

@@ -51,7 +51,7 @@ pub fn has_logins(rules: &AccessPolicy) -> bool {
 #[derive(Default)]
 pub struct LoginState {
     /// Thread pool for slow password hashes.
-    pool: Arc<HashingPool>,
+    pub pool: Arc<HashingPool>,
     /// Password files that have contained a user since the broker started. If such a file is empty later, saving it may
     /// have failed on a full disk. So logins still count as configured, and `allow_anonymous = "auto"` refuses
     /// anonymous clients.
@@ -104,7 +104,7 @@ pub fn load_access_policy(
         let passwords = PasswordAuthenticator::new(users, logins.pool.clone());
         let passwords = passwords.map_err(|error| error.to_string())?;
         let passwords = passwords.with_earlier_users(with_users.contains(file));
-        access = access.with_authenticator(Arc::new(passwords));
+        access = access.with_password_file(file.clone(), passwords);
     }
     if let Some(file) = &settings.acl_file {
         let rules = AclFile::load(file).map_err(|error| error.to_string())?;
@@ -118,7 +118,15 @@ pub fn load_access_policy(
                  topic rules for these users"
             );
         }
-        access = access.with_authorizer(Arc::new(rules));
+        access = access.with_acl_file(rules);
+    }
+    // Managed users and rules extend the files of `[access]`. They must not give access to a listener with its own files.
+    if settings.password_file == config.access.password_file {
+        let is_automatic = settings.allow_anonymous == config::AnonymousAccess::Auto;
+        access = access.accepting_managed_users(is_automatic);
+    }
+    if settings.acl_file == config.access.acl_file {
+        access = access.accepting_managed_rules();
     }
     if !settings.check_retain_source {
         access = access.without_retain_source_check();

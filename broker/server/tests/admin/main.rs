@@ -10,6 +10,8 @@ mod daemon;
 mod explain;
 #[path = "../support/families.rs"]
 mod families;
+#[path = "../support/users.rs"]
+mod managed;
 mod metrics;
 mod mqtt;
 mod opentelemetry;
@@ -26,6 +28,7 @@ mod streams;
 #[path = "../support/mod.rs"]
 mod support;
 mod tokens;
+mod users;
 
 use std::io::{Read, Write};
 use std::net::TcpListener;

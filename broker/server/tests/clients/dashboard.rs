@@ -33,6 +33,15 @@ fn the_dashboard_of_a_new_broker_shows_first_steps() {
 }
 
 #[test]
+fn the_dashboard_manages_users_and_rules() {
+    let (_broker, url) = Broker::with_dashboard(temp_dir(), "");
+    let mut command = chromium("users.cjs");
+    command.args([SCREENSHOTS, &url]);
+    let output = Program::start(&mut command).succeed();
+    assert_eq!(output, ["ok"]);
+}
+
+#[test]
 fn a_login_link_works() {
     let directory = temp_dir();
     passwd(&directory.path().join("users"), "ada", "secret");

@@ -16,6 +16,8 @@ mod handover;
 mod kill;
 mod live;
 mod load;
+#[path = "../support/users.rs"]
+mod managed;
 mod members;
 mod messages;
 mod metrics;
@@ -53,5 +55,6 @@ mod subscriber;
 mod support;
 mod suspended;
 mod trust;
+mod users;
 mod voters;
 mod wills;

@@ -132,6 +132,7 @@ fn values(kind: ParameterType) -> Value {
         ParameterType::Filter => text(r"^(([^+#/\u0000]*|\+)/)*([^+#/\u0000]*|\+|#)$"),
         ParameterType::Topic => text(r"^[^+#\u0000]+$"),
         ParameterType::Count(most) => json!({ "type": "integer", "minimum": 1, "maximum": most }),
+        ParameterType::Version => json!({ "type": "integer", "minimum": 0, "maximum": u64::MAX }),
         ParameterType::Flag => json!({ "type": "boolean" }),
         ParameterType::OneOf(words) => json!({ "enum": words }),
     }

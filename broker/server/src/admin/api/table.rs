@@ -3,6 +3,7 @@
 use hyper::StatusCode;
 
 use super::openapi;
+use crate::admin::access;
 use crate::admin::clients::{bans, details, list, subscriptions};
 use crate::admin::cluster::{nodes, status};
 use crate::admin::explain;
@@ -28,6 +29,9 @@ const TABLES: &[&[Route]] = &[
     explain::ROUTES,
     trace::ROUTES,
     bans::ROUTES,
+    access::status::ROUTES,
+    access::users::ROUTES,
+    access::rules::ROUTES,
     listeners::ROUTES,
     bridges::ROUTES,
     plugins::ROUTES,

@@ -13,6 +13,7 @@ use crate::bridges::Bridges;
 use crate::cluster::Cluster;
 use crate::config::{Config, LoadedConfig};
 use crate::listeners::Listeners;
+use crate::managed_access::store::AccessStore;
 use crate::process::usage::CpuUsage;
 use crate::storage::Storage;
 
@@ -41,7 +42,9 @@ pub struct Admin {
     /// Open MQTT listeners.
     pub listeners: Rc<RefCell<Listeners>>,
     /// Bridges to other brokers, and webhooks.
-    pub bridges: RefCell<Bridges>,
+    pub bridges: Rc<RefCell<Bridges>>,
+    /// Managed users and access rules.
+    pub access: Rc<AccessStore>,
     /// The cluster that this node belongs to.
     pub cluster: Cluster,
     /// Running traces of MQTT packets, which operators have started.

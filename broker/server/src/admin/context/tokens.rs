@@ -4,7 +4,7 @@ use std::cell::{Ref, RefCell};
 use std::net::SocketAddr;
 
 use crate::admin::local_token::LocalToken;
-use crate::config::{AdminRole, AdminToken, Config, StoreKind};
+use crate::config::{AdminRole, AdminToken, Config, Secret, StoreKind};
 
 /// Name of the token created by the broker, as shown in the log.
 const CREATED_TOKEN: &str = "admin";
@@ -37,6 +37,12 @@ impl AdminTokens {
     /// Returns the accepted tokens. If the list is empty, requests need no token.
     pub fn accepted(&self) -> Ref<'_, [AdminToken]> {
         Ref::map(self.accepted.borrow(), Vec::as_slice)
+    }
+
+    /// Returns the admin token that the broker has created, if it is in use.
+    pub fn created(&self) -> Option<Secret> {
+        let created = self.created.borrow();
+        created.as_ref().map(|created| created.token.clone())
     }
 
     /// Applies the admin tokens of a configuration. As soon as clients can log in on any listener, admin requests need

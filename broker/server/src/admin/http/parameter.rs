@@ -32,6 +32,8 @@ pub enum ParameterType {
     Text,
     /// Integer from 1 to the given maximum.
     Count(u64),
+    /// Version of the managed users and rules: an integer from 0.
+    Version,
     /// `true` or `false`.
     Flag,
     /// One of the given values.
@@ -49,7 +51,7 @@ impl ParameterType {
             "topic" => ParameterType::Topic,
             "kind" => ParameterType::OneOf(&["client", "user", "address", "device"]),
             "voters" => ParameterType::OneOf(&["1", "3", "5"]),
-            "count" => ParameterType::Count(u32::MAX as u64),
+            "count" | "rule" => ParameterType::Count(u32::MAX as u64),
             _ => ParameterType::Text,
         }
     }
@@ -63,6 +65,7 @@ impl ParameterType {
                 let number = value.parse::<u64>().ok().filter(|n| n.to_string() == value);
                 number.is_some_and(|number| (1..=maximum).contains(&number))
             }
+            ParameterType::Version => value == "0" || ParameterType::Count(u64::MAX).accepts(value),
             ParameterType::Flag => matches!(value, "true" | "false"),
             ParameterType::OneOf(words) => words.contains(&value),
             // The limit on topic levels depends on the configuration.
@@ -76,6 +79,7 @@ impl ParameterType {
         match self {
             ParameterType::Text => "non-empty text".into(),
             ParameterType::Count(maximum) => format!("a number from 1 to {maximum}"),
+            ParameterType::Version => "a number from 0".into(),
             ParameterType::Flag => "true or false".into(),
             ParameterType::OneOf(words) => format!("one of {}", words.join(", ")),
             ParameterType::Filter => "a topic filter, such as sensors/%23".into(),

@@ -18,8 +18,9 @@ import { messages } from "./messages.js";
 import { overview } from "./overview.js";
 import { settings } from "./settings.js";
 import { topics } from "./topics.js";
+import { users } from "./users.js";
 
-const pages = { overview, clients, topics, messages, cluster, explain, bridges, settings };
+const pages = { overview, clients, topics, messages, cluster, explain, bridges, users, settings };
 /** Delay in milliseconds before a loading indicator appears. */
 const LOADING_DELAY = 300;
 

@@ -18,6 +18,8 @@ pub struct Findings {
     pub anonymous: Vec<AllowAnonymous>,
     /// Whether clients can log in to any listener, for example with a password.
     pub has_logins: bool,
+    /// Whether the data directory contains managed users.
+    pub has_managed_users: bool,
 }
 
 /// Returns the output of `dunlin check` for a valid configuration: warnings, listeners, plugins,
@@ -30,7 +32,8 @@ pub fn report(loaded: &LoadedConfig, findings: &Findings, machine: &MachineResou
     }
     out.push_str("The configuration is valid. Listeners:\n");
     for (listener, anonymous) in loaded.config.listeners.iter().zip(&findings.anonymous) {
-        writeln!(out, "  {}", describe(&loaded.config, listener, *anonymous)).ok();
+        let line = describe(&loaded.config, listener, *anonymous, findings);
+        writeln!(out, "  {line}").ok();
     }
     if let Some(address) = loaded.config.admin.address {
         let line = describe_admin(&loaded.config, address, findings.has_logins);
@@ -88,7 +91,12 @@ fn describe_admin(config: &Config, address: SocketAddr, has_logins: bool) -> Str
     format!("{address}: dashboard, metrics and API; {access}")
 }
 
-fn describe(config: &Config, listener: &ListenerConfig, anonymous: AllowAnonymous) -> String {
+fn describe(
+    config: &Config,
+    listener: &ListenerConfig,
+    anonymous: AllowAnonymous,
+    findings: &Findings,
+) -> String {
     let protocol = match (listener.protocol, listener.tls.is_some()) {
         (Protocol::Mqtt, false) => "MQTT",
         (Protocol::Mqtt, true) => "MQTT over TLS",
@@ -101,7 +109,11 @@ fn describe(config: &Config, listener: &ListenerConfig, anonymous: AllowAnonymou
         AllowAnonymous::LoopbackOnly => "anonymous clients from this machine only",
         AllowAnonymous::Yes => "anonymous clients from all addresses",
     };
+    let has_managed =
+        findings.has_managed_users && access.password_file == config.access.password_file;
     let users = match access.password_file {
+        Some(path) if has_managed => format!("password file {} and managed users", path.display()),
+        None if has_managed => "managed users".into(),
         Some(path) => format!("password file {}", path.display()),
         None => "no users".into(),
     };

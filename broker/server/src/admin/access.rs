@@ -1,0 +1,7 @@
+//! Routes for users and access rules: managed ones, which operators can change, and those of the configured files.
+
+mod change;
+mod listing;
+pub mod rules;
+pub mod status;
+pub mod users;

@@ -1,0 +1,112 @@
+//! Steps that all changes of users and rules share: the check of the version, the commit and the audit log.
+
+use std::sync::Arc;
+
+use hyper::StatusCode;
+use serde_json::{Value, json};
+
+use crate::admin::call::Call;
+use crate::admin::http::parameter::{Parameter, ParameterType};
+use crate::admin::http::reply::{self, Reply};
+use crate::admin::peers::request::NodeRequest;
+use crate::cluster::CommitError;
+use crate::managed_access::document::Document;
+use crate::managed_access::edit::{Edit, EditError};
+
+/// Parameter with the version on which a change is based.
+pub const VERSION: Parameter = Parameter::new(
+    "version",
+    ParameterType::Version,
+    "Fail with 409 unless users and rules have this version; default: their version when the request arrives",
+);
+
+/// Returns the document on which the requested change is based.
+///
+/// # Errors
+/// An error response, if there is an `obstacle` or the request names another version.
+pub async fn base(call: &Call, obstacle: Option<&str>) -> Result<Arc<Document>, Reply> {
+    if let Some(obstacle) = obstacle {
+        return Err(reply::error(StatusCode::FORBIDDEN, obstacle));
+    }
+    let store = &call.admin.access;
+    let Some(version) = call.text(VERSION.name).and_then(|text| text.parse().ok()) else {
+        return Ok(store.document());
+    };
+    // The caller may have got the version from a node that is ahead of this one.
+    store.wait_for(version).await;
+    let document = store.document();
+    if document.version == version {
+        return Ok(document);
+    }
+    let what = format!(
+        "users and rules have version {}, not {version}, so the change was not applied: check them and try again",
+        document.version
+    );
+    Err(reply::error(StatusCode::CONFLICT, &what))
+}
+
+/// Returns the next version of `base`.
+///
+/// # Errors
+/// An error response, if the change is invalid or not possible.
+pub fn prepare(base: &Document, edit: &Edit) -> Result<Document, Reply> {
+    edit.apply(base).map_err(|error| match error {
+        EditError::Invalid(what) => reply::bad_request(&what),
+        EditError::NotFound(what) => reply::not_found(&what),
+        EditError::Conflict(what) => reply::error(StatusCode::CONFLICT, &what),
+    })
+}
+
+/// Commits a change, and waits until it is in effect on all reachable nodes. Returns the body of the response.
+///
+/// # Errors
+/// An error response, if the change is not possible or cannot be stored.
+pub async fn commit(call: &Call, base: &Document, edit: &Edit) -> Result<Value, Reply> {
+    let next = prepare(base, edit)?;
+    let (version, last_rule) = (next.version, next.head.last_rule);
+    let outcome = call.admin.access.commit(base, next).await;
+    if matches!(outcome, Ok(()) | Err(CommitError::Unconfirmed)) {
+        audit(call, base, edit, last_rule, outcome.is_ok());
+    }
+    outcome.map_err(|error| {
+        let status = match error {
+            CommitError::Conflict => StatusCode::CONFLICT,
+            CommitError::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
+            CommitError::Storage(_) => StatusCode::INSUFFICIENT_STORAGE,
+            CommitError::Unconfirmed => StatusCode::GATEWAY_TIMEOUT,
+        };
+        reply::error(status, &error.to_string())
+    })?;
+    let request = NodeRequest::from_this_node(&format!("/api/v1/access?version={version}"));
+    let (replies, mut missing) = request.send_to_all(&call.admin.cluster).await;
+    let behind = replies.into_iter();
+    let behind = behind.filter(|reply| reply.value["version"].as_u64() < Some(version));
+    missing.extend(behind.map(|reply| reply.node));
+    Ok(json!({ "version": version, "missing": missing }))
+}
+
+/// Writes the audit log entry of a change of `base`. It contains neither the password nor its hash.
+fn audit(call: &Call, base: &Document, edit: &Edit, last_rule: u32, is_confirmed: bool) {
+    let (change, user, rule) = match edit {
+        Edit::CreateUser { name, .. } => ("create user", Some(name), None),
+        Edit::SetPassword { name, .. } => ("set password", Some(name), None),
+        Edit::DeleteUser { name } => ("delete user", Some(name), None),
+        Edit::CreateRule(rule) => ("create rule", None, Some((last_rule, rule))),
+        Edit::DeleteRule(id) => ("delete rule", None, base.rules.get(id).map(|it| (*id, it))),
+    };
+    let (id, rule) = rule.unzip();
+    tracing::info!(
+        target: "audit",
+        caller = call.caller.name,
+        address = call.caller.address.map(tracing::field::display),
+        change,
+        user = user.or(rule.and_then(|rule| rule.user.as_ref())),
+        rule = id,
+        clients = rule.map(|rule| &rule.clients),
+        access = rule.map(|rule| &rule.access),
+        topic = rule.map(|rule| &rule.topic),
+        version = base.version + 1,
+        confirmed = is_confirmed,
+        "users and rules changed"
+    );
+}

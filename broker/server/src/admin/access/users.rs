@@ -1,0 +1,185 @@
+//! `users`: lists users, and creates, changes and deletes managed ones.
+
+use std::collections::BTreeMap;
+
+use dunlin_auth::{AccessPolicy, hash_password};
+use hyper::StatusCode;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
+
+use super::change::{self, VERSION};
+use super::listing::{self, Listing};
+use super::status::Scope;
+use crate::admin::call::Call;
+use crate::admin::http::reply::{self, Reply};
+use crate::admin::route::Route;
+use crate::config::AdminRole;
+use crate::managed_access::edit::Edit;
+
+pub const ROUTES: &[Route] = &[
+    Route::get(
+        "users",
+        "Managed users and the users of password files",
+        |call| Box::pin(Listing::respond(call, list)),
+    )
+    .with_parameters(listing::PARAMETERS),
+    Route::post("users", "Create a managed user", |call| {
+        Box::pin(async move { create(&call).await.unwrap_or_else(|refusal| refusal) })
+    })
+    .with_parameters(&[VERSION])
+    .with_role(AdminRole::Admin),
+    Route::post(
+        "users/{name}/password",
+        "Change the password of a managed user, whose clients stay connected",
+        |call| Box::pin(async move { set_password(&call).await.unwrap_or_else(|refusal| refusal) }),
+    )
+    .with_parameters(&[VERSION])
+    .with_role(AdminRole::Admin),
+    Route::delete(
+        "users/{name}",
+        "Delete a managed user and disconnect its clients; its rules remain",
+        |call| Box::pin(async move { delete(&call).await.unwrap_or_else(|refusal| refusal) }),
+    )
+    .with_parameters(&[VERSION])
+    .with_role(AdminRole::Admin),
+];
+
+const MAX_PASSWORD_BYTES: usize = 1_024;
+
+/// Lets one password be hashed at a time, which takes 19 MiB.
+static HASHING: Semaphore = Semaphore::const_new(1);
+
+// Passwords are parsed as any value, because the error for a value of the wrong type would quote it.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NewUser {
+    name: String,
+    password: Value,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NewPassword {
+    password: Value,
+}
+
+fn list(listing: &Listing) -> Value {
+    let files = listing.policies().filter_map(AccessPolicy::password_file);
+    let files: BTreeMap<_, _> = files
+        .map(|(path, users)| (path.display().to_string(), users))
+        .collect();
+    let configured = files.iter().flat_map(|(path, users)| {
+        let names = users.file().users();
+        names.map(move |name| (name, Some(path.as_str())))
+    });
+    let managed = listing.document.users.keys();
+    let all = managed.map(|name| (name.as_str(), None)).chain(configured);
+    // The space sorts a name before longer names that start with it.
+    let key = |name, file: Option<&str>| format!("{name} :{}", file.unwrap_or_default());
+    let found = all.filter(|(name, _)| listing.matches(name));
+    let found = found.map(|(name, file)| (key(name, file), (name, file)));
+    listing.page("users", found.collect(), |&(name, file)| {
+        let overriding = overriding_file(listing.policies(), name).filter(|_| file.is_none());
+        json!({
+            "name": name,
+            "managed": file.is_none(),
+            "file": file,
+            "overridden_by": overriding,
+        })
+    })
+}
+
+async fn create(call: &Call) -> Result<Reply, Reply> {
+    let NewUser { name, password } = call.json()?;
+    let scope = Scope::of(&call.admin);
+    let base = change::base(call, scope.user_obstacle()).await?;
+    let policies = scope.policies.iter().map(|(_, policy)| &**policy);
+    if let Some(file) = overriding_file(policies, &name) {
+        let what = format!("user {name:?} exists already in {file}");
+        return Err(reply::error(StatusCode::CONFLICT, &what));
+    }
+    let hash = hash(password).await?;
+    let mut answer = change::commit(call, &base, &Edit::CreateUser { name, hash }).await?;
+    answer["effects"] = json!(scope.first_user_effects());
+    // The first user ends access to the API without a token. A caller that had this access must not be locked out.
+    let had_no_token = call.caller.name.is_none() && !call.caller.is_node;
+    if let Some(token) = call.admin.tokens.created().filter(|_| had_no_token) {
+        answer["admin_token"] = token.reveal().into();
+    }
+    Ok(reply::json(&answer))
+}
+
+async fn set_password(call: &Call) -> Result<Reply, Reply> {
+    let NewPassword { password } = call.json()?;
+    let scope = Scope::of(&call.admin);
+    let base = change::base(call, scope.obstacle()).await?;
+    let name = call.text("name").unwrap_or_default().to_owned();
+    if !base.users.contains_key(&name) {
+        refuse_configured(&scope, &name)?;
+    }
+    let hash = hash(password).await?;
+    let answer = change::commit(call, &base, &Edit::SetPassword { name, hash }).await?;
+    Ok(reply::json(&answer))
+}
+
+async fn delete(call: &Call) -> Result<Reply, Reply> {
+    let scope = Scope::of(&call.admin);
+    let base = change::base(call, scope.obstacle()).await?;
+    let name = call.text("name").unwrap_or_default().to_owned();
+    if !base.users.contains_key(&name) {
+        refuse_configured(&scope, &name)?;
+    }
+    let answer = change::commit(call, &base, &Edit::DeleteUser { name }).await?;
+    Ok(reply::json(&answer))
+}
+
+/// Returns an error response if a password file has this user.
+fn refuse_configured(scope: &Scope, name: &str) -> Result<(), Reply> {
+    let mut policies = scope.policies.iter();
+    match policies.find_map(|(_, policy)| file_with(policy, name)) {
+        Some(file) => {
+            let what = format!(
+                "user {name:?} is in {file}, which is read-only here: change it with `dunlin passwd`"
+            );
+            Err(reply::error(StatusCode::FORBIDDEN, &what))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Returns the password file that takes precedence over a managed user with this name.
+fn overriding_file<'a>(
+    policies: impl Iterator<Item = &'a AccessPolicy>,
+    name: &str,
+) -> Option<String> {
+    let mut policies = policies.filter(|policy| policy.uses_managed_users());
+    policies.find_map(|policy| file_with(policy, name))
+}
+
+/// Returns the path of a policy's password file if the file has this user.
+fn file_with(policy: &AccessPolicy, name: &str) -> Option<String> {
+    let (path, users) = policy.password_file()?;
+    let has_user = users.file().contains_user(name);
+    has_user.then(|| path.display().to_string())
+}
+
+/// Hashes a password on another thread.
+async fn hash(password: Value) -> Result<String, Reply> {
+    let password = match password {
+        Value::String(text) if (1..=MAX_PASSWORD_BYTES).contains(&text.len()) => text,
+        _ => {
+            let what = format!("password: must be a text of 1 to {MAX_PASSWORD_BYTES} bytes");
+            return Err(reply::bad_request(&what));
+        }
+    };
+    let failed = |error: String| {
+        let what = format!("cannot hash the password: {error}");
+        reply::error(StatusCode::SERVICE_UNAVAILABLE, &what)
+    };
+    let _permit = HASHING.acquire().await;
+    let hashed = spawn_blocking(move || hash_password(password.as_bytes())).await;
+    let hashed = hashed.map_err(|error| failed(error.to_string()))?;
+    hashed.map_err(|error| failed(error.to_string()))
+}

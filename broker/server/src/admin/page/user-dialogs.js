@@ -1,0 +1,155 @@
+// @ts-check
+// Dialogs that change managed users and access rules.
+
+import { keepToken, post, query, remove } from "./api.js";
+import { fill, h } from "./dom.js";
+import { icon, notify } from "./parts.js";
+import { RequestError, list } from "./words.js";
+
+/**
+ * Response to `GET access`.
+ * @typedef {object} Access
+ * @property {number} version
+ * @property {string[]} user_listeners
+ * @property {string[]} rule_listeners
+ * @property {string | null} cannot_create_users
+ * @property {string | null} cannot_create_rules
+ * @property {string[]} first_user_effects
+ * @property {string | null} first_rule_effect
+ * @property {string | null} last_rule_effect
+ */
+/**
+ * @typedef {object} Rule
+ * @property {number | null} id
+ * @property {string | null} file
+ * @property {number | null} line
+ * @property {string} clients
+ * @property {string | null} user
+ * @property {"read" | "write" | "readwrite" | "deny"} access
+ * @property {string} topic
+ */
+/**
+ * The page that opens a dialog.
+ * @typedef {{ access: () => Access, version: () => number, refresh: () => Promise<unknown> }} Editor
+ */
+/**
+ * @typedef {object} Change
+ * @property {string} title
+ * @property {Element[]} [fields]
+ * @property {(access: Access) => (string | null)[]} effects Consequences that the operator confirms.
+ * @property {string} verb Label of the button.
+ * @property {(values: Record<string, string>, parameters: string) => Promise<Result>} send
+ * @property {string} done Notice after the change.
+ */
+/** @typedef {{ missing: string[], admin_token?: string }} Result */
+
+/** @param {Rule} rule */
+export const describeClients = ({ clients, user }) =>
+  user ?? (clients === "all" ? "All clients" : "Clients without a user name");
+
+/** @param {Editor} editor */
+export const addUser = (editor) => open(editor, {
+  title: "Add user", verb: "Add", done: "User added.",
+  fields: [field("User name", textInput("name")), passwordField("Password")],
+  effects: (access) => access.first_user_effects,
+  send: ({ name, password }, parameters) => post("users" + parameters, { name, password }),
+});
+
+/** @param {Editor} editor @param {string} name */
+export const changePassword = (editor, name) => open(editor, {
+  title: `Change the password of ${name}`, verb: "Change", done: "Password changed.",
+  fields: [passwordField("New password")],
+  effects: () => ["Connected clients stay connected, and need the new password when they reconnect."],
+  send: ({ password }, parameters) => post(`users/${encodeURIComponent(name)}/password${parameters}`, { password }),
+});
+
+/** @param {Editor} editor @param {string} name */
+export const deleteUser = (editor, name) => open(editor, {
+  title: `Delete ${name}?`, verb: "Delete", done: "User deleted.",
+  effects: () => ["Clients of this user are disconnected on all nodes, and their wills are not published.",
+    "The user's sessions and access rules remain."],
+  send: (_, parameters) => remove(`users/${encodeURIComponent(name)}${parameters}`),
+});
+
+/** @param {Editor} editor */
+export function addRule(editor) {
+  const name = textInput("user"), user = field("User name", name);
+  const hint = h("small", { hidden: true }, "%u stands for the user name, and %c for the client ID.");
+  const clients = select("clients", { user: "One user", all: "All clients", anonymous: "Clients without a user name" });
+  clients.onchange = () => {
+    user.hidden = name.disabled = clients.value !== "user";
+    hint.hidden = clients.value !== "all";
+  };
+  const access = select("access", { readwrite: "Read and write", read: "Read", write: "Write", deny: "Deny" });
+  open(editor, {
+    title: "Add rule", verb: "Add", done: "Rule added.",
+    fields: [field("Clients", clients), user, field("Access", access), field("Topic filter", textInput("topic")), hint],
+    effects: (access) => [access.first_rule_effect],
+    send: (rule, parameters) => post("acl" + parameters, rule),
+  });
+}
+
+/** @param {Editor} editor @param {Rule} rule */
+export const deleteRule = (editor, rule) => open(editor, {
+  title: `Delete rule ${rule.id}?`, verb: "Delete", done: "Rule deleted.",
+  effects: (access) => [`${describeClients(rule)}: ${rule.access} ${rule.topic}`, access.last_rule_effect],
+  send: (_, parameters) => remove(`acl/${rule.id}${parameters}`),
+});
+
+/**
+ * Shows a dialog for a change. It stays open with the entered values if the broker refuses the change.
+ * @param {Editor} editor
+ * @param {Change} change
+ */
+function open(editor, { title, fields = [], effects, verb, send, done }) {
+  const consequences = h("ul"), problem = h("p.error", { role: "alert" });
+  const button = /** @type {HTMLButtonElement} */ (h("button.main", verb));
+  let version = 0;
+  // The dialog confirms only the effects that it shows, so it sends the version to which they belong.
+  const showEffects = () => {
+    version = Math.min(editor.version(), editor.access().version);
+    fill(consequences, effects(editor.access()).map((text) => text && h("li", text.replaceAll("`", ""))));
+  };
+  /** @param {SubmitEvent} event */
+  async function onsubmit(event) {
+    event.preventDefault();
+    const values = /** @type {Record<string, string>} */ (Object.fromEntries(new FormData(form)));
+    button.disabled = true;
+    try {
+      const { missing, admin_token: token } = await send(values, query({ version: String(version), confirm: "true" }));
+      // The first user makes a token necessary, which keeps this browser tab logged in.
+      if (token) keepToken(token);
+      dialog.close();
+      notify(missing.length ? `${done} Not yet in effect on ${list(missing)}.` : done);
+    } catch (error) {
+      if (!(error instanceof RequestError)) throw error;
+      if (!dialog.open) notify(error.message);
+      fill(problem, icon("bad"), error.message[0].toUpperCase() + error.message.slice(1));
+    }
+    await editor.refresh().finally(() => {
+      showEffects();
+      button.disabled = false;
+      if (dialog.open) button.focus();
+    });
+  }
+  const cancel = h("button", { type: "button", onclick: () => dialog.close() }, "Cancel");
+  const form = /** @type {HTMLFormElement} */ (
+    h("form.access-form", { onsubmit }, h("h2", title), fields, consequences, problem, h("footer", cancel, button)));
+  const dialog = /** @type {HTMLDialogElement} */ (h("dialog", { "aria-label": title }, form));
+  dialog.addEventListener("close", () => dialog.remove());
+  showEffects();
+  document.body.append(dialog);
+  dialog.showModal();
+}
+
+/** @param {string} label @param {Element} input */
+const field = (label, input) => /** @type {HTMLElement} */ (h("label", h("span", label), input));
+/** @param {string} name */
+const textInput = (name) => /** @type {HTMLInputElement} */ (
+  h("input", { name, required: true, autocomplete: "off", autocapitalize: "off", spellcheck: "false" }));
+/** @param {string} label */
+const passwordField = (label) =>
+  field(label, h("input", { name: "password", type: "password", required: true, autocomplete: "new-password" }));
+/** @param {string} name @param {Record<string, string>} options */
+const select = (name, options) => /** @type {HTMLSelectElement} */ (
+  h("select", { name }, Object.entries(options).map(([value, label]) => h("option", { value }, label))));

@@ -1,0 +1,105 @@
+//! Commands that manage the users and access rules of a running broker.
+
+use clap::{Args, Subcommand};
+
+use super::api::ApiOptions;
+
+/// Subcommands of `dunlin users`.
+#[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
+pub enum UsersCommand {
+    /// List managed users and the users of password files
+    List(ListOptions),
+    /// Create a managed user
+    Add(PasswordOptions),
+    /// Change the password of a managed user
+    Passwd(PasswordOptions),
+    /// Delete a managed user and disconnect its clients
+    Delete {
+        /// User name
+        name: String,
+        #[command(flatten)]
+        change: ChangeOptions,
+    },
+}
+
+/// Subcommands of `dunlin acl`.
+#[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
+pub enum AclCommand {
+    /// List managed rules and the rules of ACL files
+    List(ListOptions),
+    /// Create a managed rule
+    Add {
+        /// Access that the rule gives
+        #[arg(value_parser = ["read", "write", "readwrite", "deny"])]
+        access: String,
+        /// Topic filter; with --all, %u and %c stand for the user name and client ID
+        topic: String,
+        #[command(flatten)]
+        clients: RuleTarget,
+        /// Confirm the first rule without an ACL file, after which all other topics are denied
+        #[arg(long)]
+        yes: bool,
+        #[command(flatten)]
+        change: ChangeOptions,
+    },
+    /// Delete a managed rule
+    Delete {
+        /// ID of the rule, as shown by `dunlin acl list`
+        id: u32,
+        /// Confirm the deletion of the last rule without an ACL file, after which all topics are allowed
+        #[arg(long)]
+        yes: bool,
+        #[command(flatten)]
+        change: ChangeOptions,
+    },
+}
+
+/// Clients to which a new rule applies.
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+#[group(required = true, multiple = false)]
+pub struct RuleTarget {
+    /// Apply the rule to clients with this user name
+    #[arg(long, value_name = "NAME")]
+    pub user: Option<String>,
+    /// Apply the rule to clients without a user name
+    #[arg(long)]
+    pub anonymous: bool,
+    /// Apply the rule to all clients
+    #[arg(long)]
+    pub all: bool,
+}
+
+/// Options of the lists of users and rules.
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub struct ListOptions {
+    /// Only entries with this text in their user name or topic
+    #[arg(long, value_name = "TEXT")]
+    pub search: Option<String>,
+    /// Maximum number of entries to list
+    #[arg(long, default_value_t = 1000, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
+    pub limit: u32,
+    #[command(flatten)]
+    pub api: ApiOptions,
+}
+
+/// Options of commands that set a password. The password is not an argument, because other users could see it.
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub struct PasswordOptions {
+    /// User name
+    pub name: String,
+    /// Read the password from the first line of standard input instead of prompting for it
+    #[arg(long)]
+    pub password_stdin: bool,
+    #[command(flatten)]
+    pub change: ChangeOptions,
+}
+
+/// Options of all changes of users and rules.
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub struct ChangeOptions {
+    /// Fail unless users and rules still have this version, as shown by the list
+    #[arg(long, value_name = "VERSION")]
+    pub if_version: Option<u64>,
+    #[command(flatten)]
+    pub api: ApiOptions,
+}

@@ -1,0 +1,134 @@
+//! Managed users and rules in the metadata log.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dunlin_node::{AccessDocument, Command, Node, ProposeError, Refusal};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::commit_error::CommitError;
+use super::membership::Cluster;
+
+/// Cluster version that introduced managed users and rules.
+const ACCESS_VERSION: u16 = 3;
+/// Maximum time to wait for the result of a command.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Size in bytes at which a part of an import is complete.
+const PART_BYTES: usize = 128 * 1024;
+
+type Entries = BTreeMap<String, String>;
+
+/// Reads and changes the managed users and rules of a cluster.
+#[derive(Clone)]
+pub struct AccessLog {
+    node: Arc<Node>,
+    document: watch::Receiver<AccessDocument>,
+}
+
+impl AccessLog {
+    /// Returns `None` if the broker belongs to no cluster.
+    pub fn of(cluster: &Cluster) -> Option<Self> {
+        let node = cluster.node()?.clone();
+        let document = node.access();
+        Some(AccessLog { node, document })
+    }
+
+    /// Returns the latest version that this node knows, or 0 if the cluster never had managed users or rules.
+    pub fn version(&self) -> u64 {
+        self.document.borrow().version
+    }
+
+    /// Returns the latest version that this node knows, and its entries.
+    pub fn document(&self) -> (u64, Arc<Entries>) {
+        let document = self.document.borrow();
+        (document.version, document.entries.clone())
+    }
+
+    /// Waits for another version. Returns `false` if the node has stopped.
+    pub async fn changed(&mut self) -> bool {
+        self.document.changed().await.is_ok()
+    }
+
+    /// Sets entries and deletes those with an empty value, if the cluster still has this version.
+    ///
+    /// # Errors
+    /// Another change came first, or the cluster is unavailable.
+    pub async fn edit(&self, version: u64, entries: Entries) -> Result<(), CommitError> {
+        self.require_support().await?;
+        self.propose(Command::EditAccess { version, entries }).await
+    }
+
+    /// Sets the first entries of the cluster, with this version.
+    ///
+    /// # Errors
+    /// The cluster has entries already, or is unavailable.
+    pub async fn import(&self, version: u64, all: Entries) -> Result<(), CommitError> {
+        self.require_support().await?;
+        let (mut offset, total) = (0, all.len() as u64);
+        let mut remaining = all.into_iter();
+        while offset < total {
+            let (mut entries, mut bytes) = (Entries::new(), 0);
+            while bytes < PART_BYTES
+                && let Some((key, value)) = remaining.next()
+            {
+                bytes += key.len() + value.len();
+                entries.insert(key, value);
+            }
+            let count = entries.len() as u64;
+            let part = Command::ImportAccess {
+                version,
+                offset,
+                total,
+                entries,
+            };
+            self.propose(part).await?;
+            offset += count;
+        }
+        Ok(())
+    }
+
+    /// Checks that the cluster can store users and rules. A cluster of one node keeps the oldest cluster version, so
+    /// this raises it. Nodes of older releases, which would ignore the users and rules, can then no longer join.
+    async fn require_support(&self) -> Result<(), CommitError> {
+        let unavailable = CommitError::Unavailable;
+        if let Some(reason) = self.node.not_ready_reason() {
+            return Err(unavailable(format!(
+                "changes need a majority of the cluster ({reason})"
+            )));
+        }
+        let view = self.node.view().await;
+        let view = view.ok_or_else(|| unavailable("the broker is stopping".into()))?;
+        if view.state.version() >= ACCESS_VERSION {
+            return Ok(());
+        }
+        let members = view.state.members().map(|member| &member.node);
+        let older = members.filter(|node| node.versions.newest < ACCESS_VERSION);
+        let older: Vec<_> = older.map(|node| node.name.as_str()).collect();
+        if !older.is_empty() {
+            return Err(unavailable(format!(
+                "managed users and rules need a newer release of Dunlin on these nodes: {}",
+                older.join(", ")
+            )));
+        }
+        let version = ACCESS_VERSION;
+        match self.propose(Command::Version { version }).await {
+            Err(CommitError::Unconfirmed) => Err(unavailable(
+                "a majority of the cluster does not respond".into(),
+            )),
+            outcome => outcome,
+        }
+    }
+
+    async fn propose(&self, command: Command) -> Result<(), CommitError> {
+        match timeout(COMMIT_TIMEOUT, self.node.propose(command)).await {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(ProposeError::Refused(Refusal::AccessChanged))) => Err(CommitError::Conflict),
+            // A snapshot has replaced the entry with the command, so its result is unknown.
+            Ok(Err(ProposeError::Refused(Refusal::AlreadyApplied) | ProposeError::Stopping))
+            | Err(_) => Err(CommitError::Unconfirmed),
+            Ok(Err(refused)) => Err(CommitError::Unavailable(refused.to_string())),
+        }
+    }
+}

@@ -1,0 +1,16 @@
+//! Users and access rules that operators manage through the dashboard, the API and the command line.
+//!
+//! ```text
+//!  edit        validates a change and computes the next document
+//!  store       the document in effect: commits changes, and follows the metadata log of a cluster
+//!  file        `access.json` in the data directory
+//!  document    users and rules with their version
+//! ```
+//!
+//! On a single broker, a change takes effect after it is in the file. In a cluster, it takes effect after it is in the
+//! metadata log, and each node then updates its file.
+
+pub mod document;
+pub mod edit;
+pub mod file;
+pub mod store;

@@ -1,0 +1,227 @@
+//! Managed users and rules with their version, and their form in the metadata log.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use dunlin_auth::{AclRule, HashingPool, ManagedAccess, RuleAccess, RuleClients};
+use serde::{Deserialize, Serialize};
+
+/// Keys of the entries in the metadata log. A user name or rule ID follows the prefixes.
+const HEAD_KEY: &str = "head";
+const USER_PREFIX: &str = "user/";
+const RULE_PREFIX: &str = "rule/";
+
+/// Entries of a document in the metadata log, by key.
+pub type Entries = BTreeMap<String, String>;
+
+/// All managed users and rules. Has no `Debug`, so that password hashes cannot end up in the log.
+#[derive(Clone, Default, PartialEq, Eq, Deserialize, Serialize)]
+pub struct Document {
+    /// Number of changes so far.
+    pub version: u64,
+    pub head: Head,
+    /// Password hashes by user name.
+    pub users: BTreeMap<String, String>,
+    /// Rules by ID.
+    pub rules: BTreeMap<u32, RuleRecord>,
+}
+
+/// Properties of a document that outlast its users and rules.
+#[derive(Clone, Default, PartialEq, Eq, Deserialize, Serialize)]
+pub struct Head {
+    /// Random text chosen at the first change. Versions of documents with different origins are not comparable.
+    pub origin: String,
+    /// Whether a user was ever created. Deleting the last user must not open the broker to all user names.
+    pub requires_logins: bool,
+    /// ID of the latest rule. IDs are not reused.
+    pub last_rule: u32,
+}
+
+/// Rule as it is stored, and as the API accepts and returns it.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct RuleRecord {
+    /// `user`, `anonymous` or `all`.
+    pub clients: String,
+    /// User name, if `clients` is `user`.
+    #[serde(default)]
+    pub user: Option<String>,
+    /// `read`, `write`, `readwrite` or `deny`.
+    pub access: String,
+    pub topic: String,
+}
+
+impl RuleRecord {
+    /// Converts the record into a rule.
+    ///
+    /// # Errors
+    /// A field is invalid. The error starts with its name.
+    pub fn parse(&self) -> Result<AclRule, String> {
+        let clients = match (self.clients.as_str(), &self.user) {
+            ("user", Some(name)) => RuleClients::User(name.clone()),
+            ("anonymous", None) => RuleClients::Anonymous,
+            ("all", None) => RuleClients::All,
+            ("user", None) => return Err("user: required if clients is \"user\"".into()),
+            ("anonymous" | "all", Some(_)) => {
+                return Err("user: only allowed if clients is \"user\"".into());
+            }
+            _ => return Err("clients: must be user, anonymous or all".into()),
+        };
+        let access = RuleAccess::from_word(&self.access);
+        let rule = AclRule {
+            clients,
+            access: access.ok_or("access: must be read, write, readwrite or deny")?,
+            topic: self.topic.clone(),
+        };
+        rule.check().map_err(|error| format!("topic: {error}"))?;
+        Ok(rule)
+    }
+}
+
+impl From<AclRule> for RuleRecord {
+    fn from(rule: AclRule) -> Self {
+        let (clients, user) = match rule.clients {
+            RuleClients::All => ("all", None),
+            RuleClients::Anonymous => ("anonymous", None),
+            RuleClients::User(name) => ("user", Some(name)),
+        };
+        RuleRecord {
+            clients: clients.into(),
+            user,
+            access: rule.access.as_str().into(),
+            topic: rule.topic,
+        }
+    }
+}
+
+impl Document {
+    /// Converts the document into the form that access policies use.
+    ///
+    /// # Errors
+    /// A password hash or rule is invalid.
+    pub fn compile(&self, revision: u64, pool: &Arc<HashingPool>) -> Result<ManagedAccess, String> {
+        let mut rules = Vec::new();
+        for (id, record) in &self.rules {
+            let rule = record.parse();
+            rules.push((*id, rule.map_err(|error| format!("rule {id}: {error}"))?));
+        }
+        let rules = rules.iter().map(|(id, rule)| (*id, rule));
+        let managed = ManagedAccess::new(revision).with_rules(rules)?;
+        if !self.head.requires_logins && self.users.is_empty() {
+            return Ok(managed);
+        }
+        let users = self.users.iter();
+        let users = users.map(|(name, hash)| (name.as_str(), hash.as_str()));
+        managed.with_users(users, pool.clone())
+    }
+
+    /// Returns the entries that turn `older` into this document. Deleted entries have an empty value.
+    pub fn entries_since(&self, older: &Document) -> Entries {
+        let mut entries = Entries::from([(HEAD_KEY.into(), to_json(&self.head))]);
+        for (name, hash) in changes(&older.users, &self.users) {
+            let hash = hash.cloned().unwrap_or_default();
+            entries.insert(format!("{USER_PREFIX}{name}"), hash);
+        }
+        for (id, rule) in changes(&older.rules, &self.rules) {
+            let rule = rule.map(to_json).unwrap_or_default();
+            entries.insert(format!("{RULE_PREFIX}{id}"), rule);
+        }
+        entries
+    }
+
+    /// Reads a document from the entries of the metadata log.
+    ///
+    /// # Errors
+    /// An entry is invalid or unknown.
+    pub fn from_entries(version: u64, entries: &Entries) -> Result<Self, String> {
+        let mut document = Document {
+            version,
+            ..Document::default()
+        };
+        for (key, value) in entries {
+            let invalid = |error: serde_json::Error| format!("entry {key:?}: {error}");
+            let rule_id = key.strip_prefix(RULE_PREFIX).and_then(|id| id.parse().ok());
+            if let Some(name) = key.strip_prefix(USER_PREFIX) {
+                document.users.insert(name.into(), value.clone());
+            } else if let Some(id) = rule_id {
+                let rule = serde_json::from_str(value).map_err(invalid)?;
+                document.rules.insert(id, rule);
+            } else if key == HEAD_KEY {
+                document.head = serde_json::from_str(value).map_err(invalid)?;
+            } else {
+                return Err(format!("unknown entry {key:?}"));
+            }
+        }
+        Ok(document)
+    }
+}
+
+/// Returns the keys whose values differ, with the new value or `None` for a deleted one.
+fn changes<'a, K: Ord, V: PartialEq>(
+    old: &'a BTreeMap<K, V>,
+    new: &'a BTreeMap<K, V>,
+) -> impl Iterator<Item = (&'a K, Option<&'a V>)> {
+    let deleted = old.keys().filter(|key| !new.contains_key(key));
+    let set = new
+        .iter()
+        .filter(|(key, value)| old.get(key) != Some(value));
+    let set = set.map(|(key, value)| (key, Some(value)));
+    deleted.map(|key| (key, None)).chain(set)
+}
+
+fn to_json(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("structs of strings and numbers are valid JSON")
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+
+    pub fn example() -> Document {
+        let rule = RuleRecord {
+            clients: "user".into(),
+            user: Some("ada".into()),
+            access: "read".into(),
+            topic: "a/#".into(),
+        };
+        Document {
+            version: 3,
+            head: Head {
+                origin: "1f".into(),
+                requires_logins: true,
+                last_rule: 2,
+            },
+            users: [("ada".into(), "HASH".into())].into(),
+            rules: [(2, rule)].into(),
+        }
+    }
+
+    #[test]
+    fn entries_have_the_bytes_of_cluster_version_3() {
+        let expected = [
+            (
+                "head",
+                r#"{"origin":"1f","requires_logins":true,"last_rule":2}"#,
+            ),
+            (
+                "rule/2",
+                r#"{"clients":"user","user":"ada","access":"read","topic":"a/#"}"#,
+            ),
+            ("user/ada", "HASH"),
+        ];
+        let expected = Entries::from(expected.map(|(key, value)| (key.into(), value.into())));
+        assert_eq!(example().entries_since(&Document::default()), expected);
+        assert!(Document::from_entries(3, &expected) == Ok(example()));
+    }
+
+    #[test]
+    fn a_change_contains_only_the_entries_that_differ() {
+        let mut next = example();
+        next.users = [("bob".into(), "OTHER".into())].into();
+        let mut entries = next.entries_since(&example());
+        entries.remove(HEAD_KEY);
+        let expected = [("user/ada", ""), ("user/bob", "OTHER")];
+        let expected = Entries::from(expected.map(|(key, value)| (key.into(), value.into())));
+        assert_eq!(entries, expected);
+    }
+}

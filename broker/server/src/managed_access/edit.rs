@@ -1,0 +1,191 @@
+//! Changes of managed users and rules, and their validation.
+
+use dunlin_auth::check_user_name;
+
+use super::document::{Document, RuleRecord};
+
+/// Maximum number of managed users. Each change rewrites the file with all of them.
+const MAX_USERS: usize = 10_000;
+/// Maximum number of managed rules.
+const MAX_RULES: usize = 10_000;
+/// Maximum number of managed rules for the same clients. They are checked one by one for a message.
+const MAX_RULES_PER_GROUP: usize = 1_000;
+const MAX_NAME_BYTES: usize = 256;
+const MAX_TOPIC_BYTES: usize = 1_024;
+
+/// Change that an operator requests.
+pub enum Edit {
+    CreateUser { name: String, hash: String },
+    SetPassword { name: String, hash: String },
+    DeleteUser { name: String },
+    CreateRule(RuleRecord),
+    DeleteRule(u32),
+}
+
+/// Reason why a change is not possible.
+#[derive(Debug, PartialEq, Eq)]
+pub enum EditError {
+    /// A value is invalid.
+    Invalid(String),
+    /// The user or rule doesn't exist.
+    NotFound(String),
+    /// The user or rule exists already, or a limit is reached.
+    Conflict(String),
+}
+
+impl Edit {
+    /// Returns the next version of `base`, with this change.
+    ///
+    /// # Errors
+    /// The change is invalid, or not possible in this document.
+    pub fn apply(&self, base: &Document) -> Result<Document, EditError> {
+        let mut next = base.clone();
+        next.version += 1;
+        let no_user = |name| EditError::NotFound(format!("no managed user is named {name:?}"));
+        match self {
+            Edit::CreateUser { name, hash } => create_user(&mut next, name, hash)?,
+            Edit::SetPassword { name, hash } => {
+                let stored = next.users.get_mut(name).ok_or_else(|| no_user(name))?;
+                stored.clone_from(hash);
+            }
+            Edit::DeleteUser { name } => {
+                next.users.remove(name).ok_or_else(|| no_user(name))?;
+            }
+            Edit::CreateRule(rule) => create_rule(&mut next, rule)?,
+            Edit::DeleteRule(id) => {
+                let no_rule = || EditError::NotFound(format!("no managed rule has the ID {id}"));
+                next.rules.remove(id).ok_or_else(no_rule)?;
+            }
+        }
+        Ok(next)
+    }
+}
+
+fn create_user(document: &mut Document, name: &str, hash: &str) -> Result<(), EditError> {
+    let checked = check_name(name).and_then(|()| Ok(check_user_name(name)?));
+    checked.map_err(|problem| EditError::Invalid(format!("name: {problem}")))?;
+    // Browsers remove these segments from the path of a request, so the dashboard could not delete such a user.
+    if matches!(name, "." | "..") {
+        return Err(EditError::Invalid("name: must not be . or ..".into()));
+    }
+    if document.users.contains_key(name) {
+        return Err(EditError::Conflict(format!("user {name:?} exists already")));
+    }
+    if document.users.len() >= MAX_USERS {
+        return Err(EditError::Conflict(format!(
+            "limit of {MAX_USERS} managed users reached: delete some, or use access.password_file"
+        )));
+    }
+    document.users.insert(name.into(), hash.into());
+    document.head.requires_logins = true;
+    Ok(())
+}
+
+fn create_rule(document: &mut Document, rule: &RuleRecord) -> Result<(), EditError> {
+    check_rule(rule).map_err(EditError::Invalid)?;
+    let rules = &document.rules;
+    if let Some((id, _)) = rules.iter().find(|(_, other)| *other == rule) {
+        return Err(EditError::Conflict(format!(
+            "the same rule exists already with the ID {id}"
+        )));
+    }
+    let is_in_group =
+        |other: &&RuleRecord| other.clients == rule.clients && other.user == rule.user;
+    if rules.values().filter(is_in_group).count() >= MAX_RULES_PER_GROUP {
+        return Err(EditError::Conflict(format!(
+            "limit of {MAX_RULES_PER_GROUP} managed rules for the same clients reached: combine some with wildcards"
+        )));
+    }
+    let id = document.head.last_rule.checked_add(1);
+    let Some(id) = id.filter(|_| rules.len() < MAX_RULES) else {
+        return Err(EditError::Conflict(format!(
+            "limit of {MAX_RULES} managed rules reached: delete some, or use access.acl_file"
+        )));
+    };
+    document.head.last_rule = id;
+    document.rules.insert(id, rule.clone());
+    Ok(())
+}
+
+/// Checks a new rule. Also refuses rules that are valid in an ACL file but would not do what they seem to.
+fn check_rule(rule: &RuleRecord) -> Result<(), String> {
+    let topic = &rule.topic;
+    if topic.len() > MAX_TOPIC_BYTES {
+        return Err(format!("topic: must have at most {MAX_TOPIC_BYTES} bytes"));
+    }
+    rule.parse()?;
+    if let Some(user) = &rule.user {
+        check_name(user).map_err(|problem| format!("user: {problem}"))?;
+    }
+    let problem = if topic.contains(char::is_control) {
+        "must not contain control characters"
+    } else if topic.trim() != topic {
+        "must not begin or end with a space"
+    } else if topic.starts_with("$share/") {
+        "leave out $share/GROUP/, because rules apply to the topics of messages"
+    } else if rule.clients != "all" && (topic.contains("%u") || topic.contains("%c")) {
+        "%u and %c are only replaced in rules for all clients"
+    } else {
+        return Ok(());
+    };
+    Err(format!("topic: {problem}"))
+}
+
+fn check_name(name: &str) -> Result<(), String> {
+    if name.is_empty() || name.len() > MAX_NAME_BYTES {
+        Err(format!("must have 1 to {MAX_NAME_BYTES} bytes"))
+    } else if name.contains(char::is_control) {
+        Err("must not contain control characters".into())
+    } else {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rule(user: &str, topic: &str) -> RuleRecord {
+        RuleRecord {
+            clients: "user".into(),
+            user: Some(user.into()),
+            access: "read".into(),
+            topic: topic.into(),
+        }
+    }
+
+    fn expect_conflict(edit: Edit, document: &Document, expected: &str) {
+        match edit.apply(document).err() {
+            Some(EditError::Conflict(text)) => assert!(text.contains(expected), "{text}"),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn the_numbers_of_users_and_rules_are_bounded() {
+        let mut document = Document::default();
+        let users = (0..MAX_USERS).map(|number| (number.to_string(), String::new()));
+        document.users.extend(users);
+        let (name, hash) = ("ada".into(), String::new());
+        expect_conflict(Edit::CreateUser { name, hash }, &document, "10000 managed");
+        let rules = |count| (1..=count).map(|id: u32| (id, rule("ada", &id.to_string())));
+        document.rules.extend(rules(1_000));
+        let create = |user| Edit::CreateRule(rule(user, "new"));
+        expect_conflict(create("ada"), &document, "for the same clients");
+        assert!(create("bob").apply(&document).is_ok());
+        document.rules.extend(rules(10_000));
+        expect_conflict(create("bob"), &document, "10000 managed rules");
+    }
+
+    #[test]
+    fn rule_ids_are_not_reused() {
+        let create = || Edit::CreateRule(rule("ada", "a"));
+        let mut document = Document::default();
+        for edit in [create(), Edit::DeleteRule(1), create()] {
+            document = edit.apply(&document).expect("a valid change");
+        }
+        assert_eq!(document.version, 3);
+        assert_eq!(document.rules.keys().collect::<Vec<_>>(), [&2]);
+        expect_conflict(create(), &document, "the ID 2");
+    }
+}

@@ -1,0 +1,231 @@
+//! Managed users and rules in a cluster.
+
+use std::process::Command;
+use std::thread::{scope, sleep};
+use std::time::{Duration, Instant};
+
+use dunlin_codec::{Connect, Qos, ReasonCode, Version};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use crate::daemon::{BINARY, Daemon};
+use crate::managed::{
+    delete, expect_refusal, get, log_in, log_in_with, password_of, request, rule, succeed, user,
+};
+use crate::mixed::cluster_of;
+use crate::nodes::{expect_voters, node, three_nodes_with};
+use crate::ports::free_port;
+use crate::reference::{current_binary, reference_binary};
+use crate::replication::expect_replicas;
+use crate::support::Client;
+
+const NAMES: &str = "cluster.name = \"dunlin-{node}\"\n";
+
+/// Repeats `attempt` until it returns a value.
+fn eventually<T>(mut attempt: impl FnMut() -> Option<T>) -> T {
+    let start = Instant::now();
+    loop {
+        if let Some(value) = attempt() {
+            return value;
+        }
+        assert!(start.elapsed() < Duration::from_secs(60), "timeout");
+        sleep(Duration::from_millis(50));
+    }
+}
+
+/// Sends a change, and waits for nodes that have not confirmed it in time, which happens on a busy machine.
+fn change(nodes: &[Daemon], at: usize, method: &str, path: &str, body: &Value) {
+    let answer = succeed(&nodes[at], method, path, body);
+    if answer["missing"] != json!([]) {
+        for node in nodes {
+            expect_version(node, &answer["version"]);
+        }
+    }
+}
+
+fn expect_version(node: &Daemon, version: &Value) {
+    let current = || request(node, "GET", "access", &Value::Null).1;
+    eventually(|| (current()["version"] == *version).then_some(()));
+}
+
+#[test]
+fn users_and_rules_of_one_node_apply_on_all_nodes() {
+    let nodes = three_nodes_with(NAMES);
+    change(&nodes, 0, "POST", "users", &user("ada"));
+    let mut ada = log_in(&nodes[1], "ada");
+    change(&nodes, 2, "POST", "users", &user("bob"));
+    let mut bob = log_in(&nodes[0], "bob");
+    ada.subscribe("#", Qos::AtLeastOnce);
+    let path = "acl?confirm=true";
+    change(&nodes, 1, "POST", path, &rule("bob", "write", "#"));
+    change(&nodes, 2, "POST", path, &rule("ada", "read", "open/#"));
+    bob.publish("secret/1", b"", Qos::AtLeastOnce);
+    bob.publish("open/1", b"", Qos::AtLeastOnce);
+    ada.expect_message("open/1", b"");
+    change(&nodes, 2, "DELETE", "users/ada", &Value::Null);
+    ada.expect_end(ReasonCode::NotAuthorized);
+    for node in &nodes {
+        expect_refusal(node, "ada");
+        let stored = || std::fs::read_to_string(node.file("dunlin-data/access.json")).ok();
+        eventually(|| stored().filter(|text| text.contains("\"version\": 5")));
+    }
+}
+
+#[test]
+fn a_returning_node_refuses_a_user_that_was_deleted_meanwhile() {
+    let mut nodes = three_nodes_with(NAMES);
+    change(&nodes, 0, "POST", "users", &user("ada"));
+    log_in(&nodes[2], "ada").disconnect();
+    eventually(|| {
+        nodes[2]
+            .file("dunlin-data/access.json")
+            .exists()
+            .then_some(())
+    });
+    nodes[2].crash();
+    let answer = delete(&nodes[1], "users/ada");
+    let missing = answer["missing"].as_array().expect("a list");
+    assert!(missing.contains(&json!("dunlin-2")), "{answer}");
+    succeed(&nodes[1], "POST", "users", &user("bob"));
+    nodes[2].start_again();
+    expect_refusal(&nodes[2], "ada");
+    log_in(&nodes[2], "bob");
+}
+
+#[test]
+fn one_of_two_simultaneous_edits_gets_409() {
+    let mut nodes = three_nodes_with(NAMES);
+    change(&nodes, 0, "POST", "users", &user("first"));
+    for version in 1..=3 {
+        let [one, two, _] = &mut nodes;
+        let edit = |node: &mut Daemon, name: String| {
+            let path = format!("users?version={version}");
+            (request(node, "POST", &path, &user(&name)).0, name)
+        };
+        let mut results = scope(|scope| {
+            let first = scope.spawn(|| edit(one, format!("a{version}")));
+            let second = edit(two, format!("b{version}"));
+            [first.join().expect("a response"), second]
+        });
+        results.sort();
+        let [(200, winner), (409, loser)] = &results else {
+            panic!("{results:?}");
+        };
+        for node in &nodes {
+            expect_version(node, &json!(version + 1));
+        }
+        log_in(&nodes[2], winner);
+        expect_refusal(&nodes[2], loser);
+    }
+}
+
+#[test]
+fn without_a_majority_changes_are_refused() {
+    let mut nodes = three_nodes_with(NAMES);
+    change(&nodes, 0, "POST", "users", &user("ada"));
+    nodes[1].crash();
+    nodes[2].crash();
+    // Until its lease has ended, the node proposes the change and gets no confirmation.
+    let answer = eventually(|| match request(&nodes[0], "POST", "users", &user("bob")) {
+        (503, answer) => Some(answer),
+        (504, _) => None,
+        other => panic!("{other:?}"),
+    });
+    assert!(answer.to_string().contains("majority"), "{answer}");
+    assert_eq!(get(&nodes[0], "users")["total"], 1);
+}
+
+#[test]
+fn a_failover_instance_applies_users_and_rules() {
+    let mut nodes = three_nodes_with(&format!("{NAMES}cluster.takeover = \"2s\"\n"));
+    expect_replicas(&nodes[0], 3);
+    for name in ["ada", "bob"] {
+        change(&nodes, 0, "POST", "users", &user(name));
+    }
+    let path = "acl?confirm=true";
+    change(&nodes, 0, "POST", path, &rule("bob", "write", "#"));
+    change(&nodes, 0, "POST", path, &rule("ada", "read", "open/#"));
+    let resume = |node: &Daemon| -> Client {
+        eventually(|| {
+            let (client, reason) = node.ask(&Connect {
+                version: Version::Mqtt311,
+                client_id: "ada",
+                username: Some("ada"),
+                password: Some(password_of("ada").as_bytes()),
+                ..Connect::default()
+            });
+            (reason == ReasonCode::Success).then_some(client)
+        })
+    };
+    let mut ada = resume(&nodes[1]);
+    ada.subscribe("#", Qos::AtLeastOnce);
+    ada.disconnect();
+    nodes[1].crash();
+    let mut ada = resume(&nodes[2]);
+    let mut bob = log_in(&nodes[0], "bob");
+    bob.publish("secret/1", b"", Qos::AtLeastOnce);
+    bob.publish("open/1", b"", Qos::AtLeastOnce);
+    ada.expect_message("open/1", b"");
+    delete(&nodes[0], "users/ada");
+    ada.expect_close();
+}
+
+#[test]
+fn changes_wait_for_the_update_of_all_nodes() {
+    let (old, new) = (reference_binary(), current_binary());
+    let mut nodes = cluster_of([&*old, &*new, &*new], free_port(), "");
+    expect_voters(&nodes[0], 3);
+    let (status, answer) = request(&nodes[1], "POST", "users", &user("ada"));
+    assert_eq!(status, 503, "{answer}");
+    assert!(answer.to_string().contains("newer release"), "{answer}");
+    nodes[0].signal(Signal::TERM);
+    nodes[0].wait();
+    nodes[0].install(&new);
+    nodes[0].start_again();
+    change(&nodes, 0, "POST", "users", &user("ada"));
+    log_in(&nodes[1], "ada");
+}
+
+/// Stops a broker, runs `dunlin cluster` in its directory, and starts it again. Returns the printed join token.
+fn restart_as_new_cluster(first: &mut Daemon, arguments: &[&str]) -> String {
+    first.signal(Signal::TERM);
+    first.wait();
+    let mut command = Command::new(BINARY);
+    command.arg("cluster").args(arguments);
+    let output = command.current_dir(first.file("")).output();
+    let output = String::from_utf8(output.expect("it runs").stdout).expect("text");
+    let token = output.split("--token ").nth(1).expect("a token");
+    first.start_again();
+    token.split_whitespace().next().expect("a token").into()
+}
+
+#[test]
+fn a_new_or_recovered_cluster_keeps_the_users_of_its_first_node() {
+    let port = free_port();
+    let mut first = Daemon::start(&node(port, ""));
+    succeed(&first, "POST", "users", &user("ada"));
+    // With this many users, the import into the metadata log has several parts.
+    let path = first.file("dunlin-data/access.json");
+    let mut stored: Value =
+        serde_json::from_slice(&std::fs::read(&path).expect("a file")).expect("JSON");
+    let users = &mut stored["document"]["users"];
+    for number in 0..3000 {
+        users[format!("user-{number}")] = users["ada"].clone();
+    }
+    std::fs::write(&path, stored.to_string()).expect("it is written");
+    for (version, arguments) in [(1, &["init"][..]), (2, &["recover", "--yes"])] {
+        let token = restart_as_new_cluster(&mut first, arguments);
+        log_in(&first, "ada");
+        let join = format!("cluster.join = [\"127.0.0.1:{port}\"]\ncluster.token = \"{token}\"\n");
+        let mut second = Daemon::start(&node(0, &join));
+        expect_version(&second, &json!(version));
+        let (_, reason) = log_in_with(&second, "user-2999", &password_of("ada"));
+        assert_eq!(reason, ReasonCode::Success);
+        succeed(&second, "POST", "users", &user(&format!("new-{version}")));
+        eventually(|| {
+            let text = std::fs::read_to_string(&path).ok()?;
+            text.contains(&format!("new-{version}")).then_some(())
+        });
+        second.crash();
+    }
+}

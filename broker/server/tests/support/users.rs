@@ -1,0 +1,68 @@
+//! Requests for managed users and rules, and logins with them.
+
+use dunlin_codec::{Connect, ReasonCode, Version};
+use serde_json::{Value, json};
+
+use crate::daemon::Daemon;
+use crate::support::Client;
+
+/// Sends a request for a path below `/api/v1/`, and returns the status and the parsed response.
+pub fn request(node: &Daemon, method: &str, path: &str, body: &Value) -> (u16, Value) {
+    let (status, text) = node.http(method, &format!("/api/v1/{path}"), &body.to_string());
+    let answer = serde_json::from_str(&text);
+    (status, answer.unwrap_or_else(|_| text.into()))
+}
+
+/// Sends a request that must succeed.
+pub fn succeed(node: &Daemon, method: &str, path: &str, body: &Value) -> Value {
+    let (status, answer) = request(node, method, path, body);
+    assert_eq!(status, 200, "{method} {path}: {answer}");
+    answer
+}
+
+pub fn get(node: &Daemon, path: &str) -> Value {
+    succeed(node, "GET", path, &Value::Null)
+}
+
+pub fn delete(node: &Daemon, path: &str) -> Value {
+    succeed(node, "DELETE", path, &Value::Null)
+}
+
+pub fn password_of(name: &str) -> String {
+    format!("secret-of-{name}")
+}
+
+/// Returns the body of a request that creates a user.
+pub fn user(name: &str) -> Value {
+    json!({ "name": name, "password": password_of(name) })
+}
+
+/// Returns the body of a request that creates a rule for a user.
+pub fn rule(user: &str, access: &str, topic: &str) -> Value {
+    json!({ "clients": "user", "user": user, "access": access, "topic": topic })
+}
+
+/// Connects with the user name as client ID.
+pub fn log_in_with(node: &Daemon, name: &str, password: &str) -> (Client, ReasonCode) {
+    node.ask(&Connect {
+        version: Version::Mqtt5,
+        client_id: name,
+        clean_start: true,
+        username: Some(name),
+        password: Some(password.as_bytes()),
+        ..Connect::default()
+    })
+}
+
+/// Connects with the user's password, and checks that the broker accepts it.
+pub fn log_in(node: &Daemon, name: &str) -> Client {
+    let (client, reason) = log_in_with(node, name, &password_of(name));
+    assert_eq!(reason, ReasonCode::Success, "{name}");
+    client
+}
+
+/// Checks that the broker refuses the user's password.
+pub fn expect_refusal(node: &Daemon, name: &str) {
+    let (_, reason) = log_in_with(node, name, &password_of(name));
+    assert_eq!(reason, ReasonCode::BadUserNameOrPassword, "{name}");
+}
