@@ -61,7 +61,7 @@ fn users_are_stored_and_audited_without_their_passwords() {
     succeed(&daemon, "POST", "users", &user("ada/1"));
     let mut ada = log_in(&daemon, "ada/1");
     let new = json!({ "password": "secret-two" });
-    succeed(&daemon, "POST", "users/ada%2F1/password", &new);
+    succeed(&daemon, "POST", "users/ada%2F1", &new);
     ada.ping();
     expect_refusal(&daemon, "ada/1");
     for change in ["create user", "set password"] {
@@ -255,7 +255,7 @@ fn only_the_role_admin_changes_users_and_rules() {
         assert_eq!(status("operate", "GET", path), 200);
         assert_eq!(status("metrics", "GET", path), 403);
     }
-    for path in ["users", "users/ada/password", "acl"] {
+    for path in ["users", "users/ada", "acl"] {
         assert_eq!(status("operate", "POST", path), 403);
     }
     for path in ["users/ada", "acl/1"] {

@@ -94,8 +94,8 @@ impl Scope {
         let closing = self.listeners(AccessPolicy::is_anonymous_until_first_user);
         if !closing.is_empty() {
             effects.push(format!(
-                "Clients without a valid user name and password are disconnected and refused on {}, also from this \
-                 machine. Set access.allow_anonymous to accept clients without a user name.",
+                "With the first user, clients without a valid login are disconnected and refused on {}, also from \
+                 this machine. Set `access.allow_anonymous` to accept clients without a user name.",
                 closing.join(", ")
             ));
         }
@@ -107,13 +107,13 @@ impl Scope {
         });
         if !verifying.is_empty() {
             effects.push(format!(
-                "Clients that send an unknown user name are disconnected and refused on {}.",
+                "With the first user, clients that send an unknown user name are disconnected and refused on {}.",
                 verifying.join(", ")
             ));
         }
         if !self.needs_admin_token {
             effects.push(
-                "The dashboard and the API require a token. `dunlin dashboard` prints a login link."
+                "The dashboard and the API then require a token. `dunlin dashboard` prints a login link."
                     .into(),
             );
         }

@@ -31,7 +31,7 @@ pub const ROUTES: &[Route] = &[
     .with_parameters(&[VERSION])
     .with_role(AdminRole::Admin),
     Route::post(
-        "users/{name}/password",
+        "users/{name}",
         "Change the password of a managed user, whose clients stay connected",
         |call| Box::pin(async move { set_password(&call).await.unwrap_or_else(|refusal| refusal) }),
     )

@@ -58,9 +58,10 @@ export const addUser = (editor) => open(editor, {
 /** @param {Editor} editor @param {string} name */
 export const changePassword = (editor, name) => open(editor, {
   title: `Change the password of ${name}`, verb: "Change", done: "Password changed.",
-  fields: [passwordField("New password")],
+  // Password managers expect a user name next to a password.
+  fields: [h("input", { autocomplete: "username", value: name, hidden: true }), passwordField("New password")],
   effects: () => ["Connected clients stay connected, and need the new password when they reconnect."],
-  send: ({ password }, parameters) => post(`users/${encodeURIComponent(name)}/password${parameters}`, { password }),
+  send: ({ password }, parameters) => post(`users/${encodeURIComponent(name)}${parameters}`, { password }),
 });
 
 /** @param {Editor} editor @param {string} name */
@@ -108,7 +109,7 @@ function open(editor, { title, fields = [], effects, verb, send, done }) {
   // The dialog confirms only the effects that it shows, so it sends the version to which they belong.
   const showEffects = () => {
     version = Math.min(editor.version(), editor.access().version);
-    fill(consequences, effects(editor.access()).map((text) => text && h("li", text.replaceAll("`", ""))));
+    fill(consequences, effects(editor.access()).map((text) => text && h("li", withCode(text))));
   };
   /** @param {SubmitEvent} event */
   async function onsubmit(event) {
@@ -142,6 +143,8 @@ function open(editor, { title, fields = [], effects, verb, send, done }) {
   dialog.showModal();
 }
 
+/** Formats the parts of a text between backticks as code. @param {string} text */
+const withCode = (text) => text.split("`").map((part, at) => (at % 2 ? h("code", part) : part));
 /** @param {string} label @param {Element} input */
 const field = (label, input) => /** @type {HTMLElement} */ (h("label", h("span", label), input));
 /** @param {string} name */

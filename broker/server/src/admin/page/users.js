@@ -18,7 +18,7 @@ const ACCESS_NAMES = { read: "Read", write: "Write", readwrite: "Read and write"
 
 /** @param {AbortSignal} signal */
 export async function users(signal) {
-  const tabs = h("div.tabs"), tools = h("div.tools"), note = h("p"), table = h("table.access");
+  const tabs = h("div.access-tabs"), tools = h("div.tools"), note = h("p"), table = h("table.access");
   const pager = h("footer.pager"), text = /** @type {HTMLInputElement} */ (search("Search", () => turnTo([""])));
   /** @type {Access} */
   let access = await get("access", signal);
@@ -54,8 +54,8 @@ export async function users(signal) {
     fill(tools, h("button.main", { onclick, disabled: Boolean(obstacle) }, showsRules ? "Add rule …" : "Add user …"));
     const listeners = list(showsRules ? access.rule_listeners : access.user_listeners);
     fill(note, obstacle ? [icon("warn"), `Read-only: ${obstacle}.`] : [
-      showsRules ? `Managed rules apply on ${listeners}. A client's own rules come before those for all clients, `
-        + "and among each, Deny comes first. " : `Managed users can log in on ${listeners}. `,
+      showsRules ? `Managed rules apply on ${listeners}. A client's own rules are checked before those for all `
+        + "clients. In both groups, Deny comes first. " : `Managed users can log in on ${listeners}. `,
       `Configured files are read-only. Version\u00a0${access.version}.`]);
   }
 

@@ -28,7 +28,7 @@ pub fn users(command: &UsersCommand) -> Result<(), String> {
         }
         UsersCommand::Passwd(options) => {
             let body = json!({ "password": password(options)? });
-            let path = format!("users/{}/password", encode(&options.name));
+            let path = format!("users/{}", encode(&options.name));
             let answer = send(&options.change, "POST", &path, false, Some(body))?;
             let done = format!("Password of {} changed", printable(&options.name));
             report(&options.change, answer, &done)

@@ -19,8 +19,8 @@ withPage(async (page) => {
   const capture = async (name) => {
     for (const [suffix, look] of [["phone", { phone: true }], ["dark", { dark: true }], ["light", {}]]) {
       await page.look(look);
-      const overflows = await page.call(() => document.documentElement.scrollWidth > screen.width && screen.width < 400);
-      if (overflows) throw new Error(`${name} is wider than a phone`);
+      const width = await page.call(() => document.documentElement.scrollWidth);
+      if (look.phone && width > 390) throw new Error(`${name} is wider than a phone`);
       await page.screenshot(path.join(screenshots, `${name}-${suffix}.png`));
     }
   };
@@ -28,7 +28,7 @@ withPage(async (page) => {
   await page.open(url + "#users");
   await page.shows("No users.");
   await activate("Add user …");
-  await page.shows("Clients without a valid user name and password are disconnected");
+  await page.shows("clients without a valid login are disconnected");
   await page.type("ada");
   await page.tabTo("Password");
   await page.type("secret");
