@@ -52,6 +52,6 @@ mod tests {
     fn an_idle_connection_is_small() {
         // Debug builds of the socket are larger, so its size isn't included.
         let bytes = size_of::<Connection>() - size_of::<Stream>();
-        assert!(bytes <= 456, "{bytes}");
+        assert!(bytes <= 472, "{bytes}");
     }
 }

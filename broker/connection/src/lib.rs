@@ -59,5 +59,6 @@ pub use read_access::listeners::apply_read_permissions;
 pub use read_access::session_principal;
 pub use session_locator::{PreAuthenticated, SessionLocation, SessionLocator, SessionRequest};
 pub use spans::{Span, SpanBuffer, SpanOperation, TraceParent};
+pub use worker::samples::{SampleBatch, TopicSample};
 pub use worker::trace::{Trace, TraceFilter, TracedPacket, Traces};
 pub use worker::{Worker, WorkerSettings};

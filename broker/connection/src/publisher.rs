@@ -1,6 +1,7 @@
 //! Publishing of a client's messages.
 
 pub(crate) mod back_pressure;
+mod sampler;
 mod will;
 
 use dunlin_codec::{PropertiesBuf, Publish, Qos, ReasonCode};
@@ -16,8 +17,10 @@ use crate::client::publish_refusal::PublishRefusal;
 use crate::client::spans::{self, PublishResult};
 use crate::close_reason::CloseReason;
 use crate::listener::ClientKind;
+use crate::worker::samples::TopicSample;
 use crate::worker::turn::Turn;
 use back_pressure::{BackPressure, PendingPublish};
+use sampler::Sampler;
 
 /// Reason String for a message that no subscriber can take.
 const QUEUES_FULL: &str = "the queues of all subscribers are full (limits.queued_messages, \
@@ -29,6 +32,7 @@ pub(crate) struct Publisher {
     pub will: Option<Box<Will>>,
     /// Number of messages that the client has published on this connection.
     pub messages: u64,
+    sampler: Sampler,
 }
 
 impl Publisher {
@@ -37,6 +41,7 @@ impl Publisher {
             back_pressure: BackPressure::default(),
             will,
             messages: 0,
+            sampler: Sampler::default(),
         }
     }
 
@@ -188,6 +193,9 @@ impl Publisher {
         if publish.retain && acknowledgement.is_some() {
             check_retained(client, turn, &publication)?;
         }
+        if self.sampler.is_due(turn.now.monotonic) {
+            self.sample(client, turn, topic, publish);
+        }
         let origin = publication.origin;
         let published = dispatch.publish(publication);
         let has_done_much = dispatch.should_yield();
@@ -215,6 +223,34 @@ impl Publisher {
             self.back_pressure.yield_to_others();
         }
         Ok(())
+    }
+
+    /// Records a message for the rates and recent values of its topic.
+    #[cold]
+    fn sample(
+        &mut self,
+        client: &Client,
+        turn: &Turn<'_, '_>,
+        topic: TopicName<'_>,
+        publish: &Publish<'_>,
+    ) {
+        let (now, mut samples) = (turn.now, turn.worker.samples.borrow_mut());
+        // Messages from other nodes are sampled on the node of their publisher.
+        if !samples.is_enabled || client.is_node() {
+            return self.sampler.skip_window(now.monotonic);
+        }
+        let selected = self.sampler.select(now.monotonic, samples.random());
+        let sample = TopicSample {
+            topic: topic.as_str(),
+            client_id: &client.session.client_id,
+            payload: publish.payload,
+            payload_bytes: publish.payload.len(),
+            qos: publish.qos,
+            retain: publish.retain,
+            at: now.wall,
+            weight: selected.weight,
+        };
+        samples.add(now.monotonic, selected.position, sample);
     }
 
     fn finish_publish(

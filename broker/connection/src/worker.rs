@@ -1,6 +1,7 @@
 //! Worker thread with its connections.
 
 pub(crate) mod release_conditions;
+pub(crate) mod samples;
 pub(crate) mod timer;
 pub(crate) mod trace;
 pub(crate) mod turn;
@@ -19,6 +20,7 @@ use dunlin_time::{Clock, Now};
 
 use crate::session_locator::SessionLocator;
 use crate::spans::SpanBuffer;
+use crate::worker::samples::{SampleBatch, TopicSamples};
 use crate::worker::timer::Timers;
 use crate::worker::trace::Traces;
 
@@ -60,6 +62,8 @@ pub struct Worker {
     pub(crate) output: RefCell<Vec<u8>>,
     /// Messages that were taken from a session's queue and aren't encoded yet.
     pub(crate) batch: RefCell<VecDeque<Delivery>>,
+    /// Samples of published messages that the server hasn't taken yet.
+    pub(crate) samples: RefCell<TopicSamples>,
     connections: Cell<usize>,
 }
 
@@ -91,6 +95,7 @@ impl Worker {
             input: RefCell::new(vec![0; READ_BUFFER_BYTES].into()),
             output: RefCell::default(),
             batch: RefCell::default(),
+            samples: RefCell::default(),
             connections: Cell::new(0),
         })
     }
@@ -107,6 +112,16 @@ impl Worker {
     /// Removes some outdated entries from the cache of topic lookups. Call it periodically.
     pub fn sweep(&self) {
         self.dispatch.borrow_mut().sweep();
+    }
+
+    /// Sets whether connections sample the messages that their clients publish. Initially they don't.
+    pub fn set_sampling(&self, is_enabled: bool) {
+        self.samples.borrow_mut().is_enabled = is_enabled;
+    }
+
+    /// Removes and returns the samples of published messages. Call it periodically while sampling is enabled.
+    pub fn take_samples(&self) -> SampleBatch {
+        self.samples.borrow_mut().take()
     }
 
     /// Returns the number of connections with a session on this worker.

@@ -8,7 +8,7 @@
 //!                                        access  └─▶ api      /api/v1/...
 //!                                        checks
 //!  api          table of routes, OpenAPI, requests to all nodes
-//!  clients  messages  explain  overview  cluster  operations  metrics     handlers by topic, each with its `ROUTES`
+//!  clients  topics  messages  explain  overview  cluster  operations  metrics     handlers by topic, each with its `ROUTES`
 //!  route  call  types of routes and of the requests that match them
 //!  peers        requests to the API of other nodes
 //!  context      state of the running broker
@@ -41,6 +41,7 @@ mod page;
 mod peers;
 mod route;
 mod server;
+mod topics;
 
 pub use cluster::condition::exchange_conditions;
 pub use context::{

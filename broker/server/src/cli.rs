@@ -9,6 +9,7 @@ mod operator;
 mod serve;
 #[cfg(test)]
 mod tests;
+mod topics;
 
 use std::path::PathBuf;
 
@@ -23,6 +24,7 @@ pub use self::hidden_token::hide_token;
 pub use self::import::ImportOptions;
 pub use self::operator::{ClientFilter, OperatorCommand};
 pub use self::serve::{CONFIG_VARIABLE, ServeOptions};
+pub use self::topics::TopicListOptions;
 use crate::version;
 
 /// Command line of `dunlin`.
@@ -101,10 +103,19 @@ pub enum Command {
     Dashboard(ApiOptions),
     /// Live view of a running broker: traffic, clients, nodes and open problems
     Top(ApiOptions),
-    /// Live view of topics with their latest messages
+    /// Live view of topics with their latest messages, or a list with their rates
     Topics {
         /// Show only topics that match this filter
         filter: Option<String>,
+        #[command(flatten)]
+        list: TopicListOptions,
+        #[command(flatten)]
+        api: ApiOptions,
+    },
+    /// Show the recent values of a topic, with their times and publishers
+    Topic {
+        /// Name of the topic
+        name: String,
         #[command(flatten)]
         api: ApiOptions,
     },

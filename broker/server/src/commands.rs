@@ -14,6 +14,7 @@ mod plugin;
 mod screen;
 mod store;
 mod table;
+pub mod topics;
 
 pub use check::{Findings, check, describe_limits, report};
 pub use cluster::cluster;

@@ -31,6 +31,7 @@ const GROUPS: &[(&str, &[&str])] = &[
             "clients",
             "client",
             "topics",
+            "topic",
             "retained",
         ],
     ),

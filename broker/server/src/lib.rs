@@ -10,6 +10,7 @@
 //!  clients  storage  internal_connections  telemetry
 //!  wiring                                       converts the configuration into the settings of other crates
 //!  plugins  process  logging                    plugins · worker threads, memory and signals · log
+//!  topic_history                                rates and recent values of topics
 //!  config  mosquitto  remote_systems  schema    configuration
 //!  text  version
 //! ```
@@ -48,6 +49,7 @@ pub mod serve;
 mod storage;
 mod telemetry;
 mod text;
+mod topic_history;
 pub mod version;
 mod wiring;
 

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use dunlin::cli::{Command, ConfigCommand, hide_token};
 use dunlin::commands::{
-    check, cluster, describe_limits, import, live, operator, passwd, plugin, print, store,
+    check, cluster, describe_limits, import, live, operator, passwd, plugin, print, store, topics,
 };
 use dunlin::config::{self, reference};
 use dunlin::{allow_large_pages, help, machine, serve};
@@ -36,7 +36,8 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Operator(command) => operator::run(&command),
         Command::Dashboard(api) => operator::dashboard(&api),
         Command::Top(api) => live::top(&api),
-        Command::Topics { filter, api } => live::topics(&api, filter.as_deref()),
+        Command::Topics { filter, list, api } => topics::topics(&api, filter.as_deref(), &list),
+        Command::Topic { name, api } => topics::topic(&api, &name),
         Command::Explain {
             client,
             topic,

@@ -2,7 +2,7 @@
 
 pub mod drops;
 mod incident;
-mod payload;
+pub mod payload;
 pub mod publish;
 mod publisher;
 pub mod retained;

@@ -23,6 +23,7 @@ const FILES: &[(&str, &str)] = &files! {
     "inbox.js" "live.js" "main.js" "map.js" "messages.js" "mqtt.js" "overview.js" "packets.js" "parts.js"
     "payload.js" "publisher.js" "settings.js" "topic.js" "topics.js" "tree.js" "words.js"
     "user-dialogs.js" "users.css" "users.js"
+    "json.js" "sorting.js" "topics.css"
 };
 
 /// Serves a file of the dashboard; returns `None` for other paths.

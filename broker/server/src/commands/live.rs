@@ -1,23 +1,18 @@
-//! `dunlin top`, `topics`, `explain`, `drops` and `trace`: live views and diagnostics of a running
+//! `dunlin top`, `explain`, `drops` and `trace`: live views and diagnostics of a running
 //! broker.
 
-use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
 
 use serde_json::Value;
 
 use crate::cli::{ApiOptions, TraceTarget};
 use crate::commands::api_client::{ApiClient, Event, with_query};
-use crate::commands::output::{TOPIC_WIDTH, cell, name_cell, print, topic_cell};
-use crate::commands::table::{format_table, shorten};
+use crate::commands::output::{cell, name_cell, print, topic_cell};
+use crate::commands::table::format_table;
 use crate::text::printable::printable;
 
 /// Escape sequence that clears the terminal and moves the cursor to the top.
 const CLEAR: &str = "\x1b[H\x1b[J";
-/// Number of topics that `dunlin topics` shows on a terminal: those with the most messages.
-const TOPICS_PER_PAGE: usize = 20;
-/// Maximum number of topics that `dunlin topics` remembers.
-const TOPICS_MAX: usize = 10_000;
 
 /// Runs `dunlin top`. Updates a page every second on a terminal, or else prints one line per
 /// second.
@@ -44,44 +39,6 @@ pub fn top(options: &ApiOptions) -> Result<(), String> {
             _ => {}
         }
         Ok(None)
-    })
-}
-
-/// Runs `dunlin topics`. On a terminal, shows the latest messages of the topics with the most
-/// messages. Otherwise prints the latest message of each topic that has new ones.
-///
-/// # Errors
-/// The broker cannot be reached or returned an error.
-pub fn topics(options: &ApiOptions, filter: Option<&str>) -> Result<(), String> {
-    let api = ApiClient::new(options)?;
-    let is_page = io::stdout().is_terminal();
-    let mut known: BTreeMap<String, [String; 3]> = BTreeMap::new();
-    let path = with_query("topics", &[("filter", filter)]);
-    follow(&api, &path, options.json, |event| {
-        if !is_page {
-            known.clear();
-        }
-        for seen in event.data.as_array().into_iter().flatten() {
-            let topic = cell(&seen["topic"]);
-            if known.len() < TOPICS_MAX || known.contains_key(&topic) {
-                let cells = [topic.clone(), number(&seen["count"]), payload(seen)];
-                known.insert(topic, cells);
-            }
-        }
-        let mut rows: Vec<_> = known.values().cloned().collect();
-        if !is_page {
-            let lines = rows
-                .iter()
-                .map(|[topic, _, payload]| format!("{topic} {payload}\n"));
-            return Ok(Some(lines.collect()));
-        }
-        rows.sort_by_key(|[_, count, _]| std::cmp::Reverse(count.parse::<u64>().unwrap_or(0)));
-        rows.truncate(TOPICS_PER_PAGE);
-        for [topic, ..] in &mut rows {
-            *topic = shorten(std::mem::take(topic), TOPIC_WIDTH);
-        }
-        let page = format_table(["TOPIC", "MESSAGES", "NEWEST"], &rows);
-        Ok(Some(format!("{CLEAR}{page}")))
     })
 }
 
@@ -212,7 +169,7 @@ pub fn trace(options: &ApiOptions, target: &TraceTarget) -> Result<(), String> {
 
 /// Prints the events of a stream, either as JSON or formatted by `format`. Returns an error when
 /// the stream ends.
-fn follow(
+pub(super) fn follow(
     api: &ApiClient,
     path: &str,
     json: bool,
@@ -292,7 +249,7 @@ fn number(value: &Value) -> String {
 }
 
 /// Formats a payload on a single line. JSON payloads often contain newlines.
-fn payload(message: &Value) -> String {
+pub(super) fn payload(message: &Value) -> String {
     let payload = message["payload"]
         .as_str()
         .or(message["payload_base64"].as_str());
@@ -301,7 +258,7 @@ fn payload(message: &Value) -> String {
 }
 
 /// Formats a timestamp as UTC time of day.
-fn time_of_day(at: &Value) -> String {
+pub(super) fn time_of_day(at: &Value) -> String {
     let second = at.as_u64().unwrap_or(0) / 1000 % 86_400;
     format!(
         "{:02}:{:02}:{:02}",

@@ -18,6 +18,7 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::process::allocator;
+use crate::topic_history::SampleSender;
 
 /// Maximum number of new connections queued for a worker thread.
 const MAX_QUEUED_CONNECTIONS: usize = 1024;
@@ -61,6 +62,7 @@ impl Workers {
         sessions: Option<Arc<dyn SessionLocator>>,
         traces: &Arc<Traces>,
         spans: Option<&Arc<SpanBuffer>>,
+        samples: &SampleSender,
     ) -> io::Result<(Workers, Vec<Heartbeat>)> {
         let mut senders = Vec::new();
         let mut heartbeats = Vec::new();
@@ -78,10 +80,11 @@ impl Workers {
             };
             let heartbeat = Heartbeat::default();
             heartbeats.push(heartbeat.clone());
+            let samples = samples.clone();
             // `dunlin-log` checks in debug builds that no thread with such a name waits for the disk.
             std::thread::Builder::new()
                 .name(format!("worker-{number}"))
-                .spawn(move || run(settings, receiver, ready, heartbeat))?;
+                .spawn(move || run(settings, receiver, ready, heartbeat, samples))?;
             started
                 .await
                 .unwrap_or_else(|_| Err(io::Error::other("a worker crashed at startup")))?;
@@ -135,6 +138,7 @@ fn run(
     new_connections: mpsc::Receiver<NewConnection>,
     ready: oneshot::Sender<io::Result<()>>,
     heartbeat: Heartbeat,
+    samples: SampleSender,
 ) {
     let runtime = Builder::new_current_thread()
         .enable_all()
@@ -155,8 +159,9 @@ fn run(
     let _ = ready.send(Ok(()));
     let router = settings.router.clone();
     let worker = Worker::new(settings);
+    samples.collect_from(&worker);
     runtime.block_on(async {
-        tokio::task::spawn_local(clean_up(worker.clone(), router, heartbeat));
+        tokio::task::spawn_local(clean_up(worker.clone(), router, heartbeat, samples));
         let links = links.map(tokio::task::spawn_local);
         receive(worker, new_connections).await;
         // The last messages of the clients may still be on their way to other nodes.
@@ -172,12 +177,19 @@ const CLEANUP_INTERVAL: Duration = Duration::from_millis(250);
 /// Number of cache cleanups between two releases of unused memory, while memory use is high but within its limit.
 const CLEANUPS_PER_RELEASE: u32 = 20;
 
-/// Periodically cleans up the caches of a worker thread, and releases unused memory while memory use is high.
-async fn clean_up(worker: Rc<Worker>, router: Arc<Router>, heartbeat: Heartbeat) {
+/// Periodically cleans up the caches of a worker thread, passes on its samples of published messages, and releases
+/// unused memory while memory use is high.
+async fn clean_up(
+    worker: Rc<Worker>,
+    router: Arc<Router>,
+    heartbeat: Heartbeat,
+    samples: SampleSender,
+) {
     for tick in (0..CLEANUPS_PER_RELEASE).cycle() {
         tokio::time::sleep(CLEANUP_INTERVAL).await;
         heartbeat.beat();
         worker.sweep();
+        samples.collect_from(&worker);
         let pressure = router.memory_pressure();
         if pressure >= MemoryPressure::Over || pressure > MemoryPressure::Normal && tick == 0 {
             allocator::release_unused();

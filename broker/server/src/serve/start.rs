@@ -40,6 +40,7 @@ use crate::process::workers::{Heartbeat, Workers};
 use crate::storage::restore::{Restored, restore};
 use crate::storage::{Storage, StoreThreads};
 use crate::telemetry::{self, Collector, Resource};
+use crate::topic_history::TopicHistory;
 use crate::{housekeeping, mosquitto, version, wiring};
 
 /// Maximum number of reload requests from the API that are queued.
@@ -66,6 +67,7 @@ struct Core {
     /// Access of the main thread to the router.
     dispatch: Rc<RefCell<Dispatch>>,
     traces: Arc<Traces>,
+    topic_history: Rc<TopicHistory>,
 }
 
 /// Starts a broker with this configuration. `preload` is the part of the store that was already read.
@@ -105,6 +107,7 @@ pub async fn start(
         counters,
         dispatch,
         traces,
+        topic_history,
     } = start_core(&loaded, &startup, preload).await?;
     let failover = Failover::start(&cluster, &router, &loaded);
     let limits = AcceptLimits::from_config(config);
@@ -194,6 +197,7 @@ pub async fn start(
         access,
         cluster,
         traces,
+        topic_history,
         live_stats: LiveStats::default(),
         is_stopping: Cell::new(false),
         cluster_problems: RefCell::default(),
@@ -248,6 +252,8 @@ async fn start_core(
     let traces = Arc::default();
     let gate = cluster.sessions().map(ClientGate::new);
     let locator = gate.clone().map(|gate| gate as Arc<dyn SessionLocator>);
+    let topic_history = TopicHistory::start(loaded.config.admin.topic_history_bytes.0);
+    let samples = topic_history.sender();
     let counters = metrics.register_thread();
     let spans = collector.map(|collector| {
         let resource = Resource {
@@ -256,10 +262,17 @@ async fn start_core(
         };
         telemetry::start_export(collector, resource, clock, counters.clone())
     });
-    let (workers, heartbeats) =
-        Workers::start(&router, clock, &metrics, locator, &traces, spans.as_ref())
-            .await
-            .map_err(|error| format!("cannot start the workers: {error}"))?;
+    let (workers, heartbeats) = Workers::start(
+        &router,
+        clock,
+        &metrics,
+        locator,
+        &traces,
+        spans.as_ref(),
+        samples,
+    )
+    .await
+    .map_err(|error| format!("cannot start the workers: {error}"))?;
     let dispatch = Rc::new(RefCell::new(router.dispatch(None, counters.clone())));
     Ok(Core {
         storage,
@@ -274,6 +287,7 @@ async fn start_core(
         counters,
         dispatch,
         traces,
+        topic_history,
     })
 }
 

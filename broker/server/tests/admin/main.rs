@@ -28,6 +28,7 @@ mod streams;
 #[path = "../support/mod.rs"]
 mod support;
 mod tokens;
+mod topics;
 mod users;
 
 use std::io::{Read, Write};

@@ -54,6 +54,7 @@ mod subscriber;
 #[path = "../support/mod.rs"]
 mod support;
 mod suspended;
+mod topics;
 mod trust;
 mod users;
 mod voters;

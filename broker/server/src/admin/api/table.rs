@@ -13,6 +13,7 @@ use crate::admin::metrics::stats;
 use crate::admin::operations::{bridges, listeners, plugins, settings};
 use crate::admin::overview::{events, summary};
 use crate::admin::route::Route;
+use crate::admin::topics::{list as topic_list, values};
 
 /// Route tables of all API modules.
 const TABLES: &[&[Route]] = &[
@@ -25,6 +26,8 @@ const TABLES: &[&[Route]] = &[
     retained::ROUTES,
     publish::ROUTES,
     topics::ROUTES,
+    topic_list::ROUTES,
+    values::ROUTES,
     drops::ROUTES,
     explain::ROUTES,
     trace::ROUTES,

@@ -16,6 +16,7 @@ use crate::listeners::Listeners;
 use crate::managed_access::store::AccessStore;
 use crate::process::usage::CpuUsage;
 use crate::storage::Storage;
+use crate::topic_history::TopicHistory;
 
 /// State and handles that the admin server needs from the broker.
 pub struct Admin {
@@ -49,6 +50,8 @@ pub struct Admin {
     pub cluster: Cluster,
     /// Running traces of MQTT packets, which operators have started.
     pub traces: Arc<Traces>,
+    /// Rates and recent values of the topics that clients of this node publish to.
+    pub topic_history: Rc<TopicHistory>,
     /// Statistics for the dashboard, sampled every second.
     pub live_stats: LiveStats,
     /// Whether the broker is stopping. In that case, `/livez` still succeeds, but `/readyz` fails.
@@ -68,6 +71,8 @@ impl Admin {
     /// Stores a reloaded configuration and updates the accepted tokens.
     pub fn set_configuration(&self, loaded: &LoadedConfig) {
         self.update_tokens(&loaded.config);
+        let history_bytes = loaded.config.admin.topic_history_bytes;
+        self.topic_history.set_budget(history_bytes.0);
         self.config.replace(loaded);
     }
 

@@ -9,10 +9,14 @@ const PAYLOAD_MAX: usize = 4096;
 
 /// Returns the start of a payload, and the JSON key for it: `payload` for text, `payload_base64` for other data.
 pub fn payload_preview(payload: &[u8]) -> (&'static str, Value) {
-    let cut = &payload[..payload.len().min(PAYLOAD_MAX)];
+    payload_excerpt(&payload[..payload.len().min(PAYLOAD_MAX)], payload.len())
+}
+
+/// Returns the JSON key and value for `cut`, the start of a payload whose length is `payload_bytes`.
+pub fn payload_excerpt(cut: &[u8], payload_bytes: usize) -> (&'static str, Value) {
     let text = match std::str::from_utf8(cut) {
-        // `PAYLOAD_MAX` cut the last character in half, so that character is omitted.
-        Err(error) if cut.len() < payload.len() && error.error_len().is_none() => {
+        // The last character was cut in half, so it is omitted.
+        Err(error) if cut.len() < payload_bytes && error.error_len().is_none() => {
             std::str::from_utf8(&cut[..error.valid_up_to()])
         }
         text => text,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use dunlin_codec::Qos;
+use dunlin_connection::{SampleBatch, TopicSample};
 use dunlin_router::{Publication, Published};
 use dunlin_topic::TopicName;
 use hyper::StatusCode;
@@ -35,6 +36,18 @@ pub async fn publish_as_operator(
     let Ok(published) = published else {
         return unavailable("too many changes are waiting to be written to disk: try again later");
     };
+    let mut batch = SampleBatch::default();
+    batch.push(TopicSample {
+        topic: topic.as_str(),
+        client_id: "",
+        payload,
+        payload_bytes: payload.len(),
+        qos,
+        retain,
+        at: admin.router.now().wall,
+        weight: 1,
+    });
+    admin.topic_history.add(&batch);
     let committed = admin.router.wait_for_commit(published.commit);
     match timeout(COMMIT_TIMEOUT, committed).await {
         Ok(()) => Ok(published),

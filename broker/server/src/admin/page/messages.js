@@ -3,7 +3,7 @@
 import { fill, h, throttled } from "./dom.js";
 import { connection, inbox, subscribe, unsubscribe } from "./inbox.js";
 import { heading, notify, search } from "./parts.js";
-import { outline, textOf } from "./payload.js";
+import { fromBytes, preview, rawButton } from "./payload.js";
 import { publisher } from "./publisher.js";
 import { clock, count, link } from "./words.js";
 
@@ -19,6 +19,9 @@ export function messages(signal) {
   let pausedMessages = null, receivedBefore = 0;
   /** List rows by message. Messages never change, so their rows are reused. */
   const rows = new WeakMap();
+  /** Decoded payloads by message. */
+  const payloads = new WeakMap();
+  const payloadOf = (message) => payloads.get(message) ?? payloads.set(message, fromBytes(message.payload)).get(message);
 
   function togglePause() {
     [pausedMessages, receivedBefore] = [pausedMessages ? null : [...inbox.messages], inbox.received];
@@ -31,21 +34,22 @@ export function messages(signal) {
     pause.textContent = pausedMessages ? `Resume (${count(received - receivedBefore)} new)` : "Pause";
     pause.disabled = !received;
     fill(chips, subscriptions.map(chip));
-    const found = (pausedMessages ?? inbox.messages).filter(({ topic, payload }) =>
-      !searchText || (topic + " " + textOf(payload)).includes(searchText));
+    const found = (pausedMessages ?? inbox.messages).filter((one) =>
+      !searchText || one.topic.includes(searchText) || payloadOf(one).text?.includes(searchText));
     for (const one of found) if (!rows.has(one)) rows.set(one, row(one));
     fill(stream, found.map((one) => rows.get(one)), !found.length && h("li.nothing",
-      received ? "No matching messages."
+      received ? `No message matches "${searchText}".`
         : subscriptions.length ? "Waiting for messages."
           : "Subscribe to a topic filter to see messages. # matches all topics."));
   });
   const chip = ({ filter, letter }) => h("li", { "data-id": filter }, badge(letter), h("code", filter),
     h("button", { "aria-label": "Unsubscribe from " + filter, onclick: () => unsubscribe(filter) }, "×"));
-  function row({ number, topic, payload, retain, qos, at, letters }) {
+  function row(message) {
+    const { number, topic, retain, qos, at, letters } = message, payload = payloadOf(message);
     const notes = [retain && "retained", qos > 0 && "QoS " + qos].filter(Boolean).join(", ");
     return h("li", { "data-id": number }, h("time", clock(at)), h("span.badges", letters.map(badge)),
       h("a", { href: link("topics", topic), "data-row": "" }, topic),
-      h("span.value", outline(textOf(payload)), notes && h("small", notes)));
+      h("span.value", preview(payload), notes && h("small", notes), rawButton(topic, () => payload)));
   }
   async function submit(event) {
     event.preventDefault();
@@ -58,7 +62,7 @@ export function messages(signal) {
   draw();
   const filter = h("input", { name: "filter", placeholder: "water/#", "aria-label": "Topic filter", required: true,
     autocomplete: "off", pattern: FILTER, title: "+ matches one level, # at the end matches all remaining levels" });
-  const panel = h("aside.panel", h("h3", "Subscriptions"), chips,
+  const panel = h("aside.panel", h("h2", "Subscriptions"), chips,
     h("form.add", { onsubmit: submit }, filter, h("button", "Subscribe")), publisher());
   return { body: [heading("Messages", about, text, pause), h("div.split", stream, panel)] };
 }

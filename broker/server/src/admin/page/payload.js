@@ -1,35 +1,150 @@
-// Display of message payloads: JSON as an outline, text as is, and other data as hexadecimal bytes.
+// @ts-check
+// Display of message payloads: JSON as an outline, text as is, and a summary of binary data. A dialog shows the raw
+// payload.
 
 import { h } from "./dom.js";
+import { parseContainer } from "./json.js";
+import { showDialog } from "./parts.js";
+import { count, some } from "./words.js";
 
-/** Maximum number of entries shown of a JSON payload, in a list of messages and in the panel of a topic. */
-export const MAX_LIST_ENTRIES = 12, MAX_PANEL_ENTRIES = 500;
-/** Maximum number of bytes shown of a binary payload. */
-const MAX_BYTES = 64;
+/**
+ * @typedef {object} Payload
+ * @property {Uint8Array} data The payload, or its first part.
+ * @property {string | null} text Decoded data; null if it is binary.
+ * @property {number} size Length of the whole payload in bytes.
+ */
 
-/** Converts a payload to text: decodes UTF-8, and describes other data as in `2 bytes: ff 01`. */
-export function textOf(bytes) {
+/**
+ * Message in a response of the API.
+ * @typedef {object} ApiValue
+ * @property {string} [payload]
+ * @property {string} [payload_base64]
+ * @property {number} bytes
+ * @property {number} qos
+ * @property {boolean} retain
+ * @property {number | null} at
+ * @property {string | null} [client_id]
+ * @property {string | null} [node]
+ */
+
+/** Maximum number of JSON entries and of characters that are shown in a row of a list, and in a panel. */
+const IN_ROW = { entries: 12, characters: 160 }, IN_PANEL = { entries: 500, characters: 20_000 };
+/** Maximum length of a text that is parsed as JSON. */
+const MAX_JSON_LENGTH = 64 * 1024;
+/** Maximum number of bytes in the hexadecimal view, and of characters in the raw text. */
+const MAX_HEX_BYTES = 16 * 1024, MAX_RAW_CHARACTERS = 1024 * 1024;
+const HEX_BYTES_PER_LINE = 8;
+/** Control characters other than white space, which mark valid UTF-8 as binary data. */
+const CONTROL = /[^\P{Cc}\s\u0085]/u;
+const DECIMAL = /^[+-]?(\d+(\.\d*)?|\.\d+)(e[+-]?\d+)?$/i;
+
+/**
+ * @param {Uint8Array} data
+ * @returns {Payload}
+ */
+export function fromBytes(data, size = data.length) {
   try {
-    return new TextDecoder("utf-8", { fatal: true }).decode(bytes);
+    const text = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(data);
+    return { data, size, text: CONTROL.test(text) ? null : text };
   } catch {
-    const shown = [...bytes.subarray(0, MAX_BYTES)].map((byte) => byte.toString(16).padStart(2, "0"));
-    return `${bytes.length} bytes: ${shown.join(" ")}${bytes.length > MAX_BYTES ? " …" : ""}`;
+    return { data, size, text: null };
   }
 }
 
-/** Returns the payload of a message from the API as text. */
-export const payloadOf = ({ payload, payload_base64: base64 }) =>
-  payload ?? textOf(Uint8Array.from(atob(base64 ?? ""), (char) => char.charCodeAt(0)));
+/** @param {ApiValue} value */
+export const fromApi = ({ payload, payload_base64: base64, bytes }) => fromBytes(payload === undefined
+  ? Uint8Array.from(atob(base64 ?? ""), (char) => char.charCodeAt(0)) : new TextEncoder().encode(payload), bytes);
 
-export function outline(text, room = MAX_LIST_ENTRIES) {
-  let value = null;
-  try { value = JSON.parse(text); } catch { /* The payload is not JSON and is shown as text. */ }
-  const nested = (inner) => {
-    if (inner === null || typeof inner !== "object") return JSON.stringify(inner);
-    const entries = Object.entries(inner), shown = entries.slice(0, Math.max(room, 0));
-    room -= shown.length;
-    return h("dl.json", shown.map(([key, one]) => h("div", h("dt", key), " ", h("dd", nested(one)), " ")),
-      shown.length < entries.length && h("div", h("dt", "…")));
+/**
+ * Returns the payload as a number for a chart. Returns null if it is no number, or too large to be exact.
+ * @param {Payload} payload
+ */
+export function numberOf({ text }) {
+  const trimmed = text?.trim() ?? "";
+  return DECIMAL.test(trimmed) && Math.abs(+trimmed) <= Number.MAX_SAFE_INTEGER ? +trimmed : null;
+}
+
+/**
+ * Shows a payload briefly, for a row of a list.
+ * @param {Payload} payload
+ */
+export const preview = (payload) => h("span.payload", display(payload, { ...IN_ROW }));
+
+/**
+ * Shows a payload with one line per JSON entry, and nested entries indented.
+ * @param {Payload} payload
+ */
+export const outline = (payload) => h("div.payload.indented", display(payload, { ...IN_PANEL }));
+
+/**
+ * Creates a button that opens the raw payload. `load` returns the payload, and may request it from the broker.
+ * @param {string} topic
+ * @param {() => Payload | Promise<Payload>} load
+ */
+export const rawButton = (topic, load) => h("button.raw",
+  { type: "button", "aria-label": "Raw payload of " + topic, onclick: async () => showRaw(await load()) }, "Raw");
+
+/**
+ * @param {Payload} payload
+ * @param {{ entries: number, characters: number }} room Remaining space, which this function reduces.
+ */
+function display({ data, text, size }, room) {
+  if (text === null) return h("small", some(size, "byte") + ", binary");
+  if (!size) return h("small", "empty");
+  /** @param {string} part */
+  const cut = (part) => {
+    // The second step removes half of a surrogate pair.
+    const shown = part.slice(0, Math.max(room.characters, 0)).replace(/[\ud800-\udbff]$/, "");
+    room.characters -= part.length;
+    return shown.length < part.length ? shown + "…" : part;
   };
-  return value !== null && typeof value === "object" ? nested(value) : text;
+  /** @type {(value: import("./json.js").Container | string) => unknown} */
+  const nested = (value) => {
+    if (typeof value === "string") return cut(value);
+    if (!value.entries.length) return value.isArray ? "[]" : "{}";
+    const shown = [];
+    for (const [key, inner] of value.entries) {
+      if (room.entries-- <= 0 || room.characters <= 0) break;
+      shown.push(h("div", h("dt", cut(key) || '""'), " ", h("dd", nested(inner)), " "));
+    }
+    const rest = value.entries.length - shown.length;
+    return h("dl.json", shown, rest > 0 && h("div", h("dt", "…"), " ", h("dd", count(rest) + " more")));
+  };
+  const isComplete = data.length === size;
+  const container = isComplete && text.length <= MAX_JSON_LENGTH && parseContainer(text);
+  if (container) return nested(container);
+  const shown = cut(text);
+  if (isComplete && shown === text) return text;
+  return [shown === text ? text + "…" : shown, " ", h("small", some(size, "byte"))];
+}
+
+/** @param {Payload} payload */
+function showRaw({ data, text, size }) {
+  const shown = text === null ? hexLines(data.subarray(0, MAX_HEX_BYTES)) : text.slice(0, MAX_RAW_CHARACTERS);
+  const isCut = text === null ? data.length > MAX_HEX_BYTES : shown.length < text.length;
+  const download = () => {
+    const href = URL.createObjectURL(new Blob([data.slice()]));
+    h("a", { href, download: text === null ? "payload.bin" : "payload.txt" }).click();
+    setTimeout(() => URL.revokeObjectURL(href), 60_000);
+  };
+  showDialog("Raw payload",
+    h("p", some(size, "byte"), text === null && ", binary", ". ",
+      data.length < size && `Only the first ${count(data.length)} bytes are available here. `,
+      isCut && "Download the payload to see the rest."),
+    size > 0 && [h("pre.raw", { tabindex: "0", role: "region", "aria-label": "Payload" }, shown),
+      h("button", { type: "button", onclick: download }, "Download")]);
+}
+
+/**
+ * Formats bytes as lines with their offset and their hexadecimal values.
+ * @param {Uint8Array} data
+ */
+function hexLines(data) {
+  /** @type {(number: number, digits: number) => string} */
+  const hex = (number, digits) => number.toString(16).padStart(digits, "0");
+  const lines = [];
+  for (let at = 0; at < data.length; at += HEX_BYTES_PER_LINE) {
+    lines.push(hex(at, 4) + "  " + [...data.subarray(at, at + HEX_BYTES_PER_LINE)].map((byte) => hex(byte, 2)).join(" "));
+  }
+  return lines.join("\n");
 }

@@ -20,7 +20,7 @@ export function publisher(topic = "") {
     if (+qos) notify(`Published to ${topic}. ${code === NO_MATCHING_SUBSCRIBERS ? "No matching subscriptions." : ""}`);
     else notify(`Sent to ${topic}. At QoS 0, the broker sends no acknowledgement.`);
   }
-  return h("form.publisher", { onsubmit: submit }, h("h3", "Publish"),
+  return h("form.publisher", { onsubmit: submit }, h("h2", "Publish"),
     field("Topic", "topic", { value: topic, required: true, pattern: "[^+#]+", title: "Topic name without + or #" }),
     h("label", h("span", "Payload"), h("textarea", { name: "payload", rows: "2" })),
     h("details", h("summary", "Properties"), field("Content type", "type"),

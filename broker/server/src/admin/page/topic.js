@@ -1,83 +1,149 @@
-// Panel with the latest messages of a topic and its retained message.
+// @ts-check
+// Panel of a topic: its latest and retained messages, its recent values, and a chart if they are numbers.
 
-import { get, query, remove } from "./api.js";
+import { follow, get, poll, post, query, remove } from "./api.js";
 import { chart } from "./chart.js";
 import { fill, h } from "./dom.js";
 import { confirmAction, icon, notify } from "./parts.js";
-import { MAX_PANEL_ENTRIES, outline, payloadOf } from "./payload.js";
+import { fromApi, numberOf, outline, preview, rawButton } from "./payload.js";
 import { publisher } from "./publisher.js";
-import { bytes, clock, link, some } from "./words.js";
+import { bytes, clock, count, link, list } from "./words.js";
 
+/** @typedef {import("./payload.js").ApiValue} ApiValue */
+
+/**
+ * Response to `GET topics/values`.
+ * @typedef {object} History
+ * @property {ApiValue[]} values
+ * @property {ApiValue | null} retained
+ * @property {number} messages_per_second
+ * @property {number} bytes_per_second
+ * @property {string[]} missing
+ */
+
+/** Number of recent values that are listed at first, and at most. */
+const FIRST_VALUES = 8, MAX_VALUES = 100;
+
+/**
+ * Formats a number of messages per second.
+ * @param {number} value
+ */
+export const rate = (value) => (value < 10 ? Math.max(value, 0.1).toFixed(1) : count(value));
+
+/** @param {AbortSignal} signal */
 export function topic(signal) {
-  const node = h("aside.panel", { hidden: true, "aria-label": "Topic" });
-  const about = h("p"), value = h("div"), tools = h("div.tools");
-  /**
-   * Name of the shown topic, its latest messages (oldest first), its number of messages so far, its retained message,
-   * and the chart.
-   */
-  let name, messages = [], total = 0, retained = null, plot = null;
+  const node = h("aside.panel.topic", { hidden: true, "aria-label": "Topic" });
+  let closed = new AbortController();
+  signal.addEventListener("abort", () => closed.abort());
 
-  /** Shows a topic in the panel. `known` is its entry in the topic tree, if any. */
-  function open(topicName, known) {
-    name = topicName;
+  /**
+   * Shows a topic in the panel, or hides the panel if the name is empty.
+   * @param {string} name
+   */
+  function open(name) {
+    closed.abort();
+    closed = new AbortController();
     node.hidden = !name;
-    [messages, total, retained] = [known?.last ?? [], known?.count ?? 0, null];
-    if (!name) return;
-    const age = (back) => (Date.now() - messages.at(-1 - back).at) / 1000;
-    const format = (number) => String(+number.toFixed(3));
-    plot = chart("Value", [{ get values() { return messages.map(numberOf); } }], { zero: false, format, age });
-    const levels = name.split("/").flatMap((level, i) => [i > 0 && h("i", "/"), level]);
-    node.replaceChildren(h("header", h("h2", levels), h("a.close", { href: "#topics", "aria-label": "Close" }, "×")),
-      about, plot.node, value, tools, publisher(name));
-    draw();
-    loadRetained(name);
+    node.replaceChildren(...(name ? content(name, closed.signal) : []));
   }
-  /** Loads the topic's retained message, which may have been published before the page was opened. */
-  async function loadRetained(topicName) {
-    const { retained: [known] } = await get("retained" + query({ filter: topicName, limit: 1 }), signal);
-    const found = known ? await get("retained/" + encodeURIComponent(topicName), signal) : null;
-    if (name !== topicName) return;
-    retained = found;
-    draw();
-  }
-  function update(known) {
-    if (!known || known.last === messages) return;
-    [messages, total] = [known.last, known.count];
-    if (messages.at(-1).retained) retained = messages.at(-1);
-    draw();
-  }
+  return { node, open };
+}
+
+/**
+ * Creates the content of the panel, and keeps it up to date until `signal` is aborted.
+ * @param {string} name
+ * @param {AbortSignal} signal
+ */
+function content(name, signal) {
+  const current = h("div.current"), recent = h("section.recent"), tools = h("div.tools");
+  /** @type {History | null} */
+  let history = null;
+  /**
+   * Messages since the panel was opened, newest first. They include those that the broker's history leaves out.
+   * @type {ApiValue[]}
+   */
+  let streamed = [];
+  /**
+   * Values in the chart, oldest first.
+   * @type {{ at: number, number: number | null, text: string | null }[]}
+   */
+  let points = [];
+  let listed = FIRST_VALUES;
+  const plot = chart("Value", [{ get values() { return points.map(({ number }) => number); } }], {
+    zero: false,
+    // Published numbers appear as published. Only the limits of the axis are rounded.
+    format: (/** @type {number} */ value) =>
+      points.filter(({ number }) => number === value).pop()?.text ?? String(+value.toPrecision(12)),
+    age: (/** @type {number} */ back) => (Date.now() - points[points.length - 1 - back].at) / 1000,
+  });
+  plot.node.hidden = true;
+
   function draw() {
-    const newest = messages.at(-1) ?? retained, isNumber = messages.length > 0 && numberOf(newest) !== null;
-    fill(about, newest ? facts(newest, newest === retained, total) : "No messages since this page was opened.");
-    plot.node.hidden = !isNumber;
-    if (isNumber) plot.draw();
-    fill(value, newest && !isNumber && h("div.value", outline(payloadOf(newest), MAX_PANEL_ENTRIES)));
+    if (!history) return;
+    const { retained, missing, messages_per_second: messages, bytes_per_second: size } = history;
+    const values = history.values.length ? history.values : streamed;
+    const latest = (streamed[0]?.at ?? 0) >= (values[0]?.at ?? 0) ? streamed[0] : values[0];
+    // The retained message replaces the latest one if that was retained, because it is complete and never outdated.
+    const showsLatest = latest && !(latest.retain && retained);
+    fill(current, showsLatest && message(latest, false), retained && message(retained, true),
+      !latest && !retained && h("p", "No retained or recent messages."),
+      messages > 0 && h("p", `About ${rate(messages)} messages/s, ${bytes(size)}/s`));
+    points = [...values].reverse().map((value) => {
+      const payload = fromApi(value);
+      return { at: value.at ?? 0, number: numberOf(payload), text: payload.text };
+    });
+    plot.node.hidden = points.filter(({ number }) => number !== null).length < 2;
+    if (!plot.node.hidden) plot.draw();
+    const more = () => {
+      listed = MAX_VALUES;
+      draw();
+    };
+    recent.hidden = !values.length && !missing.length;
+    fill(recent, h("h3", "Recent values"), h("ol", values.slice(0, listed).map(row)),
+      values.length > listed && h("button", { type: "button", onclick: more }, `Show all ${values.length}`),
+      missing.length > 0 && h("p", `No values from ${list(missing)}.`));
     fill(tools, h("a.button", { href: link("explain", "", name, "receive") }, "Explain"),
       h("button.danger", { disabled: !retained, onclick: clear }, "Delete retained"));
+  }
+  /** @type {(value: ApiValue, isRetained: boolean) => unknown} */
+  function message(value, isRetained) {
+    const payload = fromApi(value);
+    const load = async () => (isRetained && payload.data.length < payload.size
+      ? fromApi(await get("retained/" + encodeURIComponent(name), signal)) : payload);
+    return h("section", h("p", h("span", isRetained ? [icon("retained"), "Retained"] : "Latest",
+      value.at !== null && ", " + clock(value.at), `, QoS ${value.qos}, ${bytes(value.bytes)}`), rawButton(name, load)),
+    outline(payload));
+  }
+  /** @param {ApiValue} value */
+  function row(value) {
+    const { at, client_id: client, node } = value, payload = fromApi(value);
+    return h("li", h("time", { title: new Date(at ?? 0).toLocaleString("en-GB") }, clock(at)), preview(payload),
+      client ? h("a", { href: link("clients", client), title: `${client} on ${node}` }, client)
+        : h("small", client === null && "admin API"), rawButton(name, () => payload));
   }
   const clear = () => confirmAction("Delete the retained message?", [
     `New subscribers to ${name} get no message until the next one is published.`,
     "Clients that have received the message are not affected.",
   ], "Delete", async () => {
-    await remove("retained/" + encodeURIComponent(name));
-    retained = null;
-    draw();
+    // Browsers remove the path segments `.` and `..`. An empty retained message has the same effect as the deletion.
+    if (/^\.\.?$/.test(name)) await post("publish", { topic: name, qos: 1, retain: true });
+    else await remove("retained/" + encodeURIComponent(name));
     notify("Retained message deleted.");
+    await update();
   });
-  return { node, open, update };
-}
 
-function facts(message, isRetained, total) {
-  const shown = message.payload === undefined ? message.bytes : new Blob([message.payload]).size;
-  return [
-    isRetained && [icon("retained"), "Retained, "], "QoS " + message.qos, message.at > 0 && ", " + clock(message.at),
-    total > 0 && ", " + some(total, "message"), ", " + bytes(message.bytes),
-    shown < message.bytes && " (truncated)",
-  ];
-}
-
-/** Returns the payload of a message as a number, or null if it isn't one. */
-function numberOf(message) {
-  const text = payloadOf(message);
-  return text.trim() && !isNaN(text) ? +text : null;
+  const update = poll(signal, 1, () => "topics/values" + query({ topic: name, limit: MAX_VALUES }),
+    (/** @type {History} */ response) => {
+      history = response;
+      draw();
+    });
+  update();
+  follow(signal, "topics" + query({ filter: name }), (/** @type {(ApiValue & { retained: boolean })[]} */ batch) => {
+    streamed = [...batch.map((value) => ({ ...value, retain: value.retained })), ...streamed].slice(0, MAX_VALUES);
+    draw();
+  });
+  // Long names wrap after a slash.
+  const levels = name.split("/").flatMap((level, i) => [i > 0 && [h("i", "/"), h("wbr")], level]);
+  return [h("header", h("h2", levels), h("a.close", { href: "#topics", "aria-label": "Close" }, "×")),
+    current, plot.node, recent, tools, publisher(name)];
 }

@@ -1,61 +1,100 @@
-// Tree of topics with the latest message of each.
+// @ts-check
+// Loads topics from the broker: the open levels of the topic tree, or a flat list.
 
-/** Maximum number of topics in the tree. Topics that appear later are ignored. */
-const MAX_TOPICS = 100_000;
+import { get, query } from "./api.js";
+
 /**
- * Maximum number of messages kept per topic for its chart. With more than `FEW_TOPICS` topics, only the latest message
- * of each is kept.
+ * Entry in a response to `GET topics/list` or `GET topics/tree`.
+ * @typedef {object} Entry
+ * @property {string} topic
+ * @property {boolean} is_topic
+ * @property {number} subtopics
+ * @property {number} messages_per_second
+ * @property {number} bytes_per_second
+ * @property {boolean} retained
+ * @property {import("./payload.js").ApiValue | null} value
  */
-const MAX_MESSAGES = 60, FEW_TOPICS = 2000;
+
+/**
+ * @typedef {object} Level
+ * @property {Entry[]} topics
+ * @property {number} total
+ * @property {number} total_topics
+ * @property {boolean} history_enabled
+ * @property {boolean} history_full
+ * @property {string[]} missing
+ */
+
+/** Number of entries that a level shows at first, and at most. */
+const FIRST_ROWS = 100;
+export const MAX_ROWS = 1000;
+/**
+ * Levels up to `AUTO_OPEN_DEPTH` open by themselves if they have few topics or no siblings. Each open level needs its
+ * own request, so their number is limited.
+ */
+const AUTO_OPEN_DEPTH = 3, AUTO_OPEN_TOPICS = 30, AUTO_OPEN_LEVELS = 12;
+/** Search texts that are valid topic filters. */
+const FILTER = /^(([^+#/]*|\+)\/)*([^+#/]*|\+|#)$/;
 
 export class Tree {
-  /** Root of the tree. Its children are the first levels of all topic names. */
-  root = new Node("", "");
-  /** Tree nodes of all topics that have messages, by topic name. */
-  topics = new Map();
+  /**
+   * Whether levels are open, by prefix. A prefix is the path of an entry, followed by a slash.
+   * @type {Map<string, boolean>}
+   */
+  expanded = new Map();
+  /**
+   * Prefixes of the levels that show up to `MAX_ROWS` entries. The first level and the flat list have an empty prefix.
+   * @type {Set<string>}
+   */
+  extended = new Set();
 
-  /** Adds a message from the event stream `GET topics`. */
-  add(message) {
-    const node = this.#grow(message.topic);
-    if (!node) return;
-    // `message.count` starts again when the event stream is reopened. Messages counted before are then added to it.
-    if (message.count <= node.last.at(-1)?.count) node.earlier = node.count;
-    node.count = node.earlier + message.count;
-    node.last = [...node.last, message].slice(this.topics.size > FEW_TOPICS ? -1 : -MAX_MESSAGES);
-  }
-
-  /** Adds a retained message from `GET retained`, which lists messages without their payloads. */
-  retain(entry) {
-    const node = this.#grow(entry.topic);
-    if (node) node.retained = entry;
-  }
-
-  #grow(topic) {
-    const known = this.topics.get(topic);
-    if (known || this.topics.size >= MAX_TOPICS) return known;
-    let at = this.root;
-    for (const level of topic.split("/")) {
-      const path = at === this.root ? level : at.path + "/" + level;
-      if (!at.children.has(level)) at.children.set(level, new Node(level, path));
-      at = at.children.get(level);
-      at.topics++;
+  /**
+   * Loads all visible levels. Returns them by prefix.
+   * @param {string} sort
+   * @param {AbortSignal} signal
+   */
+  async loadLevels(sort, signal) {
+    /** @type {Map<string, Level>} */
+    const levels = new Map();
+    for (let prefixes = [""], depth = 0; prefixes.length; depth++) {
+      /** @type {Level[]} */
+      const loaded = await Promise.all(prefixes.map((prefix) =>
+        get("topics/tree" + query({ prefix, sort, limit: this.#limit(prefix) }), signal)));
+      prefixes.forEach((prefix, i) => levels.set(prefix, loaded[i]));
+      prefixes = loaded.flatMap((level) => level.topics
+        .filter((entry) => entry.subtopics > 0 && this.#isOpen(entry, level, depth)).map(({ topic }) => topic + "/"));
     }
-    this.topics.set(topic, at);
-    return at;
+    return levels;
   }
-}
 
-class Node {
-  children = new Map();
-  /** Number of topics at and below this tree node. */
-  topics = 0;
-  /** Latest messages of this topic, oldest first. `count` is the number of all its messages so far. */
-  last = [];
-  count = 0;
-  earlier = 0;
-  retained = null;
+  /**
+   * Loads the topics that contain `text`, or that match it if it is a topic filter with wildcards.
+   * @param {string} text
+   * @param {string} sort
+   * @param {AbortSignal} signal
+   * @returns {Promise<Map<string, Level>>}
+   */
+  async loadList(text, sort, signal) {
+    const wanted = /[+#]/.test(text) && FILTER.test(text) ? { filter: text }
+      : { search: text, filter: text.startsWith("$SYS") && "$SYS/#" };
+    return new Map([["", await get("topics/list" + query({ ...wanted, sort, limit: this.#limit("") }), signal)]]);
+  }
 
-  constructor(level, path) {
-    Object.assign(this, { level, path });
+  /** @param {string} prefix */
+  #limit(prefix) {
+    return this.extended.has(prefix) ? MAX_ROWS : FIRST_ROWS;
+  }
+
+  /**
+   * @param {Entry} entry
+   * @param {Level} level
+   * @param {number} depth
+   */
+  #isOpen({ topic, subtopics }, level, depth) {
+    const prefix = topic + "/", isSimple = subtopics <= AUTO_OPEN_TOPICS || level.total === 1;
+    if (!this.expanded.has(prefix) && isSimple && depth < AUTO_OPEN_DEPTH && this.expanded.size < AUTO_OPEN_LEVELS) {
+      this.expanded.set(prefix, true);
+    }
+    return this.expanded.get(prefix) ?? false;
   }
 }

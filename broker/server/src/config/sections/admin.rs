@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use crate::schema::declare::{choices, section};
+use crate::schema::quantity::ByteSize;
 use crate::schema::secret::Secret;
 
 section! {
@@ -20,6 +21,10 @@ section! {
         /// Additional tokens, each with a name and a role, for example for Prometheus or a
         /// dashboard.
         pub tokens: Vec<AdminToken> = Vec::new(),
+        /// Maximum memory for the rates and recent values of topics in the dashboard and the API.
+        /// If it is used up, the least recently used topics are forgotten. With 0, no messages are
+        /// recorded, and only topics with a retained message are listed.
+        pub topic_history_bytes: ByteSize = ByteSize::mib(8),
     }
 }
 

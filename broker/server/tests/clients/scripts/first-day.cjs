@@ -10,7 +10,7 @@ const [screenshots, url] = process.argv.slice(2);
 const PAGES = {
   overview: "mosquitto_sub",
   clients: "No client has connected yet",
-  topics: "mosquitto_pub",
+  topics: "dunlin pub",
   messages: "Subscribe to a topic filter",
   cluster: "dunlin cluster init",
   explain: "Nothing has been dropped",
