@@ -5,6 +5,7 @@
 //!    start   peers                 connects to the cluster, and serves the connections of other nodes
 //!    failback   removal            ends of a node's life: restarts this process
 //!    replication                   replicas of sessions, here and on other nodes
+//!    port                          UDP port of a node without a configured address
 //!    bootstrap   join   identity   creates and joins clusters
 //!    status   nodes   metrics      describe the cluster to operators
 //!  failover                        `Failover`, the interface for moving sessions between machines
@@ -37,6 +38,7 @@ mod membership;
 mod metrics;
 mod nodes;
 mod peers;
+mod port;
 mod problems;
 mod removal;
 mod replication;

@@ -1,6 +1,5 @@
 //! Joins the configured cluster.
 
-use std::net::{SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
 use dunlin_node::{JoinToken, Settings};
@@ -86,26 +85,4 @@ fn token(config: &Config) -> Result<JoinToken, String> {
         }
     };
     text.parse().map_err(|error| format!("{key}: {error}"))
-}
-
-/// Keeps a UDP port reserved while this node joins its cluster.
-///
-/// Other nodes learn this node's address when it joins, seconds before it listens on the port.
-pub struct ReservedPort {
-    pub address: SocketAddr,
-    _socket: Option<UdpSocket>,
-}
-
-impl ReservedPort {
-    /// Reserves the port of `address`, or another port of the same IP address if that port is taken.
-    pub fn new(address: SocketAddr) -> Self {
-        let socket = UdpSocket::bind(address).or_else(|_| UdpSocket::bind((address.ip(), 0)));
-        // Ignore errors here. If the address can't be bound, the node reports this when it starts to listen.
-        let socket = socket.ok();
-        let bound = socket.as_ref().and_then(|socket| socket.local_addr().ok());
-        Self {
-            address: bound.unwrap_or(address),
-            _socket: socket,
-        }
-    }
 }

@@ -1,5 +1,6 @@
 //! Connects a starting broker to its cluster.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,13 +12,16 @@ use tokio::task::spawn_local;
 use tokio::time::sleep;
 
 use super::identity::{advertised_addresses, directory, node_name};
-use super::join::{ReservedPort, join, secret};
+use super::join::{join, secret};
+use super::port::{self, ReservedPort};
 use super::{exit_notifier, failover_port, removal};
 use crate::config::LoadedConfig;
 use crate::version;
 
 /// Interval at which a starting broker logs that it still waits for a majority of its cluster.
 const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(10);
+/// Number of times that a node without a configured address tries another port.
+const PORT_RETRIES: usize = 3;
 
 /// Joins the configured cluster, or reconnects to the one that the data directory belongs to. Returns `None` without
 /// either.
@@ -41,9 +45,13 @@ pub async fn start(
         wanted = failover_port::choose(wanted, loaded.failover_number)?;
         is_fixed = wanted.port() != 0;
     }
+    let is_default = !is_fixed && wanted.port() != 0;
+    if is_default && is_member {
+        wanted.set_port(port::remembered(&directory).unwrap_or(wanted.port()));
+    }
     let mut reserved = (!is_fixed).then(|| ReservedPort::new(wanted));
     let listen = reserved.as_ref().map_or(wanted, |port| port.address);
-    let settings = Settings {
+    let mut settings = Settings {
         listen,
         name: node_name(config),
         zone: config.cluster.zone.clone(),
@@ -59,11 +67,26 @@ pub async fn start(
     }
     if !is_member {
         join(loaded, &settings).await?;
+        port::remember(&settings.directory, wanted.port(), listen.port())
+            .map_err(|error| format!("data_dir: {error}"))?;
     }
     drop(reserved);
-    let node = Node::start(settings, router, clock)
-        .map_err(|error| format!("cluster: {error}; see cluster.address and data_dir"))?;
-    tracing::info!(node = %node.id(), port = listen.port(), "listening for other nodes");
+    let mut retries = if is_fixed { 0 } else { PORT_RETRIES };
+    let node = loop {
+        match Node::start(settings.clone(), router, clock) {
+            Ok(node) => break node,
+            // Another node on this machine has taken the port while this one opened its metadata log.
+            Err(error) if error.kind() == ErrorKind::AddrInUse && retries > 0 => retries -= 1,
+            Err(error) => {
+                return Err(format!(
+                    "cluster: {error}; see cluster.address and data_dir"
+                ));
+            }
+        }
+        settings.listen = ReservedPort::new(wanted).address;
+        settings.addresses = advertised_addresses(loaded, settings.listen.port());
+    };
+    tracing::info!(node = %node.id(), port = settings.listen.port(), "listening for other nodes");
     spawn_local(exit_notifier::keep_running(node.clone()));
     Ok(Some(node))
 }

@@ -12,7 +12,8 @@ section! {
     /// init` has created one in its data directory.
     pub struct ClusterConfig {
         /// UDP address on which the node accepts connections from other nodes. With the default
-        /// address, the node uses another port if 7883 is in use.
+        /// address, the node uses another port if 7883 is in use. It keeps the port with which it
+        /// has joined.
         pub address: SocketAddr = (std::net::Ipv6Addr::UNSPECIFIED, 7883).into(),
         /// Addresses that other nodes use to reach this one, as `"host:port"`. Host names are
         /// resolved for each connection attempt. Set it if other nodes cannot reach the addresses

@@ -1,0 +1,73 @@
+//! Choice of a node's UDP port if `cluster.address` isn't configured, so that several nodes can run on one machine.
+
+use std::io;
+use std::net::{SocketAddr, UdpSocket};
+use std::path::Path;
+
+/// File in the cluster directory with the port of a node that couldn't use the default port when it joined.
+const PORT_FILE: &str = "port";
+
+/// Keeps a UDP port reserved while this node joins its cluster.
+///
+/// Other nodes learn this node's address when it joins, seconds before it listens on the port.
+pub struct ReservedPort {
+    pub address: SocketAddr,
+    _socket: Option<UdpSocket>,
+}
+
+impl ReservedPort {
+    /// Reserves the port of `address`, or another port of the same IP address if that port is taken.
+    pub fn new(address: SocketAddr) -> Self {
+        let socket = UdpSocket::bind(address).or_else(|_| UdpSocket::bind((address.ip(), 0)));
+        // Ignore errors here. If the address can't be bound, the node reports this when it starts to listen.
+        let socket = socket.ok();
+        let bound = socket.as_ref().and_then(|socket| socket.local_addr().ok());
+        Self {
+            address: bound.unwrap_or(address),
+            _socket: socket,
+        }
+    }
+}
+
+/// Records the port with which this node has joined, if it isn't the `default` one. The node keeps this port, so that
+/// nodes on one machine find each other again in whichever order they start.
+///
+/// # Errors
+/// The directory cannot be written.
+pub fn remember(directory: &Path, default: u16, port: u16) -> io::Result<()> {
+    let file = directory.join(PORT_FILE);
+    if default != 0 && port != default {
+        return std::fs::write(file, format!("{port}\n"));
+    }
+    match std::fs::remove_file(file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}
+
+/// Returns the port that [`remember`] has recorded.
+pub fn remembered(directory: &Path) -> Option<u16> {
+    let text = std::fs::read_to_string(directory.join(PORT_FILE)).ok()?;
+    text.trim().parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_substitute_for_the_default_port_is_remembered() {
+        let directory = tempfile::tempdir().expect("a directory");
+        for (default, port, expected) in [
+            (7883, 40_000, Some(40_000)),
+            (7883, 7883, None),
+            (0, 40_000, None),
+        ] {
+            remember(directory.path(), default, port).expect("a file");
+            assert_eq!(remembered(directory.path()), expected);
+        }
+        let file = directory.path().join("port");
+        std::fs::write(file, "40001\n").expect("a file");
+        assert_eq!(remembered(directory.path()), Some(40_001));
+    }
+}
