@@ -119,6 +119,25 @@ pub enum Command {
         #[command(flatten)]
         api: ApiOptions,
     },
+    /// List active and past alarms, with their times
+    Alarms {
+        /// Only alarms that are still active
+        #[arg(long)]
+        active: bool,
+        /// Maximum number of alarms to list
+        #[arg(long, default_value_t = 100, value_name = "COUNT")]
+        limit: u16,
+        #[command(flatten)]
+        api: ApiOptions,
+    },
+    /// Show traffic, clients and latency of up to 24 hours, and outages of nodes
+    History {
+        /// Time range up to now
+        #[arg(long, default_value = "5m", value_parser = ["5m", "1h", "6h", "24h"])]
+        range: String,
+        #[command(flatten)]
+        api: ApiOptions,
+    },
     /// Explain whether a client can publish to a topic, without publishing
     Explain {
         /// Client ID

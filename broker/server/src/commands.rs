@@ -4,6 +4,7 @@ mod api_client;
 mod check;
 mod cluster;
 mod credentials;
+pub mod history;
 mod import;
 pub mod live;
 pub mod operator;

@@ -28,6 +28,8 @@ const GROUPS: &[(&str, &[&str])] = &[
             "ready",
             "dashboard",
             "top",
+            "alarms",
+            "history",
             "clients",
             "client",
             "topics",

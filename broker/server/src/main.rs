@@ -4,7 +4,8 @@ use std::process::ExitCode;
 
 use dunlin::cli::{Command, ConfigCommand, hide_token};
 use dunlin::commands::{
-    check, cluster, describe_limits, import, live, operator, passwd, plugin, print, store, topics,
+    check, cluster, describe_limits, history, import, live, operator, passwd, plugin, print, store,
+    topics,
 };
 use dunlin::config::{self, reference};
 use dunlin::{allow_large_pages, help, machine, serve};
@@ -38,6 +39,8 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Top(api) => live::top(&api),
         Command::Topics { filter, list, api } => topics::topics(&api, filter.as_deref(), &list),
         Command::Topic { name, api } => topics::topic(&api, &name),
+        Command::Alarms { active, limit, api } => history::alarms(&api, active, limit),
+        Command::History { range, api } => history::history(&api, &range),
         Command::Explain {
             client,
             topic,

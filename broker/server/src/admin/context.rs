@@ -4,6 +4,7 @@ mod broker;
 mod config;
 mod live_stats;
 mod mqtt;
+pub mod records;
 mod tokens;
 
 pub use broker::Admin;

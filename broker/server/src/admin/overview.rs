@@ -1,7 +1,12 @@
-//! API routes for the state of the whole broker, and its live updates for the dashboard.
+//! API routes for the state of the whole broker, its history and alarms, and its live updates for the dashboard.
 
+pub mod alarm_checks;
+pub mod alarms;
 mod collect;
 pub mod events;
+pub mod exchange;
+pub mod history;
+mod members;
 mod merge;
 mod problems;
 pub mod sampling;

@@ -19,7 +19,8 @@ macro_rules! files {
 
 const FILES: &[(&str, &str)] = &files! {
     "index.html" "style.css" "icon.svg"
-    "api.js" "bridges.js" "chart.js" "client.js" "clients.js" "cluster.js" "dom.js" "explain.js" "flock.js"
+    "alarms.js" "axis.js" "history.js" "overview.css"
+    "api.js" "bridges.js" "chart.js" "client.js" "clients.js" "cluster.js" "dom.js" "explain.js"
     "inbox.js" "live.js" "main.js" "map.js" "messages.js" "mqtt.js" "overview.js" "packets.js" "parts.js"
     "payload.js" "publisher.js" "settings.js" "topic.js" "topics.js" "tree.js" "words.js"
     "user-dialogs.js" "users.css" "users.js"

@@ -31,14 +31,24 @@ pub async fn describe_nodes(node: &Node, router: &Router) -> Option<ClusterNodes
             leader = Some(name.clone());
         }
         let (zone, role) = (&member.node.zone, role(&id));
+        let (status, reason) = (health.state(member).as_str(), health.unready_reason(id));
+        let is_instance = view.state.failover_parent(id).is_some();
         if id == node.id() {
             let id = id.to_string();
             let applied = view.state.last_applied();
             let store = view.state.store(member.store);
             let follower = store.and_then(|store| view.state.member(store.follower?).ok());
             let copy = follower.map(|follower| &follower.node.name);
-            let known =
-                json!({ "id": id, "zone": zone, "role": role, "applied": applied, "copy": copy });
+            let known = json!({
+                "id": id,
+                "status": status,
+                "unready_reason": reason,
+                "failover_instance": is_instance,
+                "zone": zone,
+                "role": role,
+                "applied": applied,
+                "copy": copy,
+            });
             own.extend(known.as_object().cloned().unwrap_or_default());
             continue;
         }
@@ -54,6 +64,9 @@ pub async fn describe_nodes(node: &Node, router: &Router) -> Option<ClusterNodes
         others.push(json!({
             "name": name,
             "id": id.to_string(),
+            "status": status,
+            "unready_reason": reason,
+            "failover_instance": is_instance,
             "zone": zone,
             "role": role,
             "applied": view.applied.get(&id),

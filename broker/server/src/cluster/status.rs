@@ -53,6 +53,7 @@ pub async fn status(node: &Node) -> Option<Value> {
             "unready_reason": health.unready_reason(id),
             "role": if view.voters.contains(&id) { "voter" } else { "learner" },
             "leader": health.leader() == Some(id),
+            "failover_instance": view.state.failover_parent(id).is_some(),
             "this": id == node.id(),
             "applied": applied,
             "sessions": sessions.get(&member.store).unwrap_or(&0),

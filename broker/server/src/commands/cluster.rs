@@ -68,7 +68,7 @@ pub fn cluster(command: ClusterCommand) -> Result<(), String> {
         }
         ClusterCommand::TransferLeader(api) => {
             ApiClient::new(&api)?.post("cluster/transfer-leader")?;
-            String::new()
+            "Requested a new leader. `dunlin cluster status` shows the result.\n".into()
         }
         ClusterCommand::RotateCa { overlap, api } => {
             ApiClient::new(&api)?.post(&format!("cluster/rotate-ca/{}", encode(&overlap)))?;
@@ -80,8 +80,14 @@ pub fn cluster(command: ClusterCommand) -> Result<(), String> {
         }
         ClusterCommand::Rebalance(api) => rebalance(&ApiClient::new(&api)?)?,
         ClusterCommand::Voters { count, api } => {
+            if ![1, 3, 5].contains(&count) {
+                return Err("voters must be 1, 3 or 5".into());
+            }
             ApiClient::new(&api)?.post(&format!("cluster/voters/{count}"))?;
-            String::new()
+            format!(
+                "Number of voters set to {count}. The cluster adds or removes voters one at a time, as far as it \
+                 has enough nodes. `dunlin cluster status` shows the result.\n"
+            )
         }
     };
     print(&text)

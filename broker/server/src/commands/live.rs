@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::cli::{ApiOptions, TraceTarget};
 use crate::commands::api_client::{ApiClient, Event, with_query};
-use crate::commands::output::{cell, name_cell, print, topic_cell};
+use crate::commands::output::{cell, name_cell, node_state_cell, print, topic_cell};
 use crate::commands::table::format_table;
 use crate::text::printable::printable;
 
@@ -206,7 +206,7 @@ fn describe_nodes(answer: &Value) -> String {
             let memory = node["memory_bytes"].as_f64();
             [
                 cell(&node["name"]),
-                cell(&node["state"]),
+                node_state_cell(node),
                 cell(&node["role"]),
                 node["cpu_percent"]
                     .as_f64()

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::cli::{ApiOptions, ClientFilter, OperatorCommand};
 use crate::commands::api_client::{ApiClient, with_query};
-use crate::commands::output::{cell, name_cell, print, topic_cell};
+use crate::commands::output::{cell, name_cell, node_state_cell, print, topic_cell};
 use crate::commands::table::format_table;
 use crate::text::percent::encode;
 
@@ -62,14 +62,18 @@ fn status(options: &ApiOptions) -> Result<String, String> {
     let rows = rows(&answer, "nodes", |node| {
         [
             cell(&node["name"]),
-            cell(&node["state"]),
+            node_state_cell(node),
             cell(&node["role"]),
             cell(&node["clients"]),
             cell(&node["sessions"]),
             cell(&node["queued_messages"]),
             cell(&node["cpu_percent"]),
             mebibytes(&node["memory_bytes"]),
-            cell(&node["error"]),
+            cell(
+                node.get("error")
+                    .filter(|it| it.is_string())
+                    .unwrap_or(&node["unready_reason"]),
+            ),
         ]
     });
     let titles = [

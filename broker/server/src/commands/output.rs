@@ -35,6 +35,11 @@ pub fn cell(value: &Value) -> String {
     }
 }
 
+/// Formats the state of a node with the words of `dunlin cluster status`. Brokers of version 0.1 have only `state`.
+pub fn node_state_cell(node: &Value) -> String {
+    cell(node.get("status").unwrap_or(&node["state"]))
+}
+
 /// Formats a client ID or user name for a table, with at most [`NAME_WIDTH`] characters.
 pub fn name_cell(value: &Value) -> String {
     shorten(cell(value), NAME_WIDTH)

@@ -8,7 +8,10 @@ pub fn format_table<const N: usize>(titles: [&str; N], rows: &[[String; N]]) -> 
         cells.fold(titles[column].len(), usize::max)
     };
     let widths: [usize; N] = std::array::from_fn(width);
-    let is_number = |text: &String| text == "-" || text.starts_with(|c: char| c.is_ascii_digit());
+    let is_number = |text: &String| {
+        // Errors may begin with an IP address.
+        text == "-" || (text.starts_with(|c: char| c.is_ascii_digit()) && !text.contains(": "))
+    };
     let is_numeric: [bool; N] = std::array::from_fn(|column| {
         !rows.is_empty() && rows.iter().all(|row| is_number(&row[column]))
     });

@@ -12,6 +12,7 @@ use tracing::field::{Field, Visit};
 use crate::cluster::{name_of_node, with_node_names};
 use crate::config::LogFormat;
 use crate::text::printable::push_printable;
+use crate::text::timestamps::date;
 
 /// Format of log lines.
 #[derive(Clone, Copy, Debug)]
@@ -126,24 +127,6 @@ fn timestamp(now: SystemTime) -> [u8; 27] {
         }
     }
     text
-}
-
-/// Converts days since 1970-01-01 into year, month and day. Based on Howard Hinnant's `civil_from_days`: years start in
-/// March, so that a leap day is the last day of a year.
-fn date(days: u64) -> (u64, u64, u64) {
-    const FROM_MARCH_0000: u64 = 719_468;
-    const IN_400_YEARS: u64 = 146_097;
-    let days = days + FROM_MARCH_0000;
-    let (era, day) = (days / IN_400_YEARS, days % IN_400_YEARS);
-    let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let day = day - (153 * month + 2) / 5 + 1;
-    let (next_year, month) = match month {
-        0..10 => (0, month + 3),
-        _ => (1, month - 9),
-    };
-    (400 * era + year + next_year, month, day)
 }
 
 /// Writes the log message, then ` key=value` for each field. Strings are quoted.

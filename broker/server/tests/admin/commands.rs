@@ -7,7 +7,7 @@ use dunlin_codec::{Qos, ReasonCode};
 use super::daemon::{BINARY, Daemon};
 
 /// Runs a `dunlin` command against the broker. Returns whether it succeeded, and its output.
-fn dunlin(daemon: &Daemon, arguments: &[&str]) -> (bool, String) {
+pub fn dunlin(daemon: &Daemon, arguments: &[&str]) -> (bool, String) {
     let admin = daemon.admin().to_string();
     let output = Command::new(BINARY)
         .args(arguments)

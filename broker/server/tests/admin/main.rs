@@ -1,5 +1,6 @@
 //! Tests of the admin server over real sockets: metrics, health checks, the API and the dashboard.
 
+mod alarms;
 mod bans;
 mod clients;
 mod commands;

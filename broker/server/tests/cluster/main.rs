@@ -13,6 +13,7 @@ mod failures;
 mod families;
 mod full_disk;
 mod handover;
+mod history;
 mod kill;
 mod live;
 mod load;
@@ -28,6 +29,7 @@ mod mosquitto_broker;
 mod moving_clients;
 mod networks;
 mod nodes;
+mod one_machine;
 #[path = "../faults/persistent.rs"]
 mod persistent;
 #[path = "../support/ports.rs"]

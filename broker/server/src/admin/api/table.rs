@@ -11,7 +11,7 @@ use crate::admin::http::reply;
 use crate::admin::messages::{drops, publish, retained, topics, trace};
 use crate::admin::metrics::stats;
 use crate::admin::operations::{bridges, listeners, plugins, settings};
-use crate::admin::overview::{events, summary};
+use crate::admin::overview::{alarms, events, exchange, history, summary};
 use crate::admin::route::Route;
 use crate::admin::topics::{list as topic_list, values};
 
@@ -19,6 +19,9 @@ use crate::admin::topics::{list as topic_list, values};
 const TABLES: &[&[Route]] = &[
     summary::ROUTES,
     events::ROUTES,
+    history::ROUTES,
+    exchange::ROUTES,
+    alarms::ROUTES,
     nodes::ROUTES,
     list::ROUTES,
     details::ROUTES,

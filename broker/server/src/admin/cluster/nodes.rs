@@ -90,6 +90,8 @@ async fn local_stats(admin: &Admin) -> Map<String, Value> {
         "id": null,
         "this": true,
         "state": state,
+        "status": if admin.unready_reason().is_none() { "ready" } else { "unready" },
+        "unready_reason": admin.unready_reason(),
         "role": "alone",
         "zone": null,
         "version": version::NUMBER,
@@ -120,12 +122,22 @@ fn merge_nodes(mut answers: NodeReplies) -> Reply {
         .replies
         .first_mut()
         .map(|own| own.value["others"].take());
+    let known = known.as_ref().and_then(Value::as_array);
     for NodeReply { value, .. } in answers.replies.iter_mut().skip(1) {
         if let Some(node) = value.pointer_mut("/nodes/0") {
             node["this"] = false.into();
+            // The status is the view of this node, as in `GET cluster`. Nodes of version 0.1 don't report their own.
+            if let Some(known) = known
+                .into_iter()
+                .flatten()
+                .find(|it| it["id"] == node["id"])
+            {
+                for field in ["status", "unready_reason", "failover_instance"] {
+                    node[field] = known[field].clone();
+                }
+            }
         }
     }
-    let known = known.as_ref().and_then(Value::as_array);
     let is_missing = |node: &&Value| answers.missing.iter().any(|name| node["name"] == **name);
     let missing = known.into_iter().flatten().filter(is_missing);
     let missing: Vec<_> = missing.map(unreachable).collect();
@@ -161,6 +173,9 @@ fn unreachable(known: &Value) -> Value {
     });
     if let (Some(node), Some(known)) = (node.as_object_mut(), known.as_object()) {
         node.extend(known.clone());
+    }
+    if node["status"] != "down" {
+        node["status"] = "unreachable".into();
     }
     node
 }

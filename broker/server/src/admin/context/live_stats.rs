@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use tokio::sync::broadcast;
 use tokio::time::Instant;
 
+use super::records::{Point, Records};
 use crate::housekeeping::system_topics::DROP_COUNTERS;
 use crate::text::timestamps::unix_millis;
 
@@ -23,6 +24,8 @@ pub type DashboardEvent = (&'static str, Rc<Value>);
 
 /// Statistics of the last five minutes, and a channel that broadcasts new ones to open dashboards.
 pub struct LiveStats {
+    /// History of statistics and alarms of all nodes.
+    pub records: RefCell<Records>,
     samples: RefCell<VecDeque<Sample>>,
     /// Current day (days since 1970, UTC), and the number of messages dropped before that day began.
     before_today: Cell<(u64, u64)>,
@@ -54,6 +57,7 @@ pub struct Counts {
 impl Default for LiveStats {
     fn default() -> Self {
         LiveStats {
+            records: RefCell::default(),
             samples: RefCell::default(),
             before_today: Cell::default(),
             events: broadcast::channel(MAX_LAG).0,
@@ -111,6 +115,8 @@ impl LiveStats {
             samples.pop_front();
         }
         samples.push_back(sample);
+        let series = &mut self.records.borrow_mut().own.series;
+        series.add(sample.at, sample.to_point());
     }
 
     /// Sends an event to all open dashboards.
@@ -164,6 +170,18 @@ impl Sample {
             "p50_ms": self.p50_ms,
             "p99_ms": self.p99_ms,
         })
+    }
+
+    fn to_point(self) -> Point {
+        Point {
+            samples: 1,
+            received: self.received as f32,
+            sent: self.sent as f32,
+            clients: self.clients as f32,
+            timed: self.p99_ms.is_some().into(),
+            p50_ms: self.p50_ms.unwrap_or(0.0) as f32,
+            p99_ms: self.p99_ms.unwrap_or(0.0) as f32,
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use super::members;
 use super::problems::{self, Problem};
 use crate::admin::context::Admin;
 use crate::clients::sessions;
@@ -16,6 +17,7 @@ pub async fn collect(admin: &Admin) -> Value {
     let clients = sessions.iter().filter(|session| session.is_connected());
     let clients = clients.count();
     let attention = problems::current(admin, &sessions).await;
+    let status = admin.cluster.status().await;
     json!({
         "version": version::NUMBER,
         "commit": version::commit(),
@@ -28,6 +30,7 @@ pub async fn collect(admin: &Admin) -> Value {
         "queued_messages": sessions.iter().map(|session| session.queue_len()).sum::<usize>(),
         "dropped_today": admin.live_stats.dropped_today(router.metrics()),
         "memory_bytes": resident_memory_bytes(),
+        "members": status.as_ref().map(members::list).unwrap_or_default(),
         "missing": [],
     })
 }

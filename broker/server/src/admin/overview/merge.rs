@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+use super::members;
 use crate::admin::peers::replies::NodeReply;
 
 /// Fields of the overview that are summed over all nodes.
@@ -36,6 +37,7 @@ pub fn merge(given: Vec<NodeReply>, missing: Vec<String>) -> Value {
         }
         add_history(&mut whole["figures"], &part["figures"]);
     }
+    members::mark_missing(&mut whole, &missing);
     whole["missing"] = missing.into();
     whole
 }

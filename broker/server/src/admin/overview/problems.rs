@@ -8,9 +8,12 @@ use std::time::{Duration, SystemTime};
 use dunlin_router::{MemoryPressure, QueueLimits, Session};
 use serde_json::{Value, json};
 
+use super::members::is_running;
 use crate::admin::context::Admin;
 use crate::text::display::format_thousands;
 
+/// Kind of the problem that a node is down or unreachable.
+pub const NODE_UNREACHABLE: &str = "node_unreachable";
 /// Percentage of the queue limits from which the queue of a client is reported as a problem.
 const MIN_QUEUE_PERCENT: usize = 80;
 /// Maximum number of nearly full queues that are reported individually. The others are only counted.
@@ -148,7 +151,14 @@ fn nodes(status: &Value) -> Vec<Problem> {
     let troubles = || status["problems"].as_array().into_iter().flatten();
     let problem = |node: &Value| {
         let name = node["name"].as_str()?;
-        if let Some(error) = node["error"].as_str() {
+        let is_lost = !is_running(node) && node["failover_instance"] != true;
+        if let Some(error) = node["error"].as_str().or(is_lost.then_some("No response")) {
+            let end = if error.ends_with(['.', '?']) { "" } else { "." };
+            let state = if node["status"] == "down" {
+                "down"
+            } else {
+                "unreachable"
+            };
             let is_voter = troubles().any(|it| it["kind"] == "voters" && it["subject"] == name);
             let vote = if is_voter {
                 " The cluster lacks its vote."
@@ -156,13 +166,13 @@ fn nodes(status: &Value) -> Vec<Problem> {
                 ""
             };
             let text = format!(
-                "{error}.{vote} Other nodes queue messages for its sessions. Restart the node, or remove it \
+                "{error}{end}{vote} Other nodes queue messages for its sessions. Restart the node, or remove it \
                  permanently: dunlin cluster remove {name}."
             );
             return Some(Problem::new(
-                "node_unreachable",
+                NODE_UNREACHABLE,
                 name,
-                format!("{name} is unreachable"),
+                format!("{name} is {state}"),
                 text,
                 &["cluster"],
             ));

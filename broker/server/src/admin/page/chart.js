@@ -1,7 +1,8 @@
 // Line charts for the dashboard.
 
+import { axisAround, axisFromZero } from "./axis.js";
 import { h } from "./dom.js";
-import { clock, count, span } from "./words.js";
+import { clock, count, moment, span } from "./words.js";
 
 const WIDTH = 300, HEIGHT = 100;
 
@@ -9,19 +10,28 @@ const WIDTH = 300, HEIGHT = 100;
  * Creates a line chart. The legend shows the latest values, or those selected with the pointer or the arrow keys.
  * `age(n)` returns the age in seconds of the value that is `n` positions before the latest. Null values leave a gap in
  * the line.
+ *
+ * With `time(index)` instead of `age`, the chart gets a time axis. `marks()` returns ranges of indexes to highlight. If
+ * `zero` is set, the value axis begins at 0, and outliers are cut off at the top and shown as dots.
+ * @param {string} title
+ * @param {{ name?: string, values: (number | null)[] }[]} lines
+ * @param {{ format?: (value: number) => string, zero?: boolean, age?: (back: number) => number,
+ *   time?: (index: number) => number, marks?: () => number[][] }} [options]
  */
-export function chart(title, lines, { format = count, zero = true, age = (back) => back } = {}) {
+export function chart(title, lines, { format = count, zero = true, age = (back) => back, time, marks } = {}) {
   const values = lines.map(() => h("b")), paths = lines.map((_, i) => h("path.line-" + i));
-  const area = h("path.area"), cursor = h("path.cursor");
+  const area = h("path.area"), cursor = h("path.cursor"), marked = h("path.marked"), starts = h("path.starts");
+  const outliers = h("path.outliers"), ticks = time ? [0, 0.5, 1].map((part) => [part, h("span")]) : [];
   const when = h("time"), high = h("span.high"), low = h("span.low");
   const last = () => lines[0].values.length - 1;
   const text = (value) => (value === null || value === undefined ? "–" : format(value));
   let chosen = null;
 
   function draw() {
-    const [from, to] = scale(lines.flatMap((line) => line.values).filter((value) => value !== null), zero);
+    const numbers = lines.map((line) => line.values.filter((value) => value !== null));
+    const [from, to] = (zero ? axisFromZero : axisAround)(numbers), peak = Math.max(...numbers.flat());
     const x = (at) => ((at * WIDTH) / Math.max(last(), 1)).toFixed(1);
-    const y = (value) => (HEIGHT - ((value - from) / (to - from)) * HEIGHT).toFixed(1);
+    const y = (value) => (HEIGHT - ((Math.min(value, to) - from) / (to - from)) * HEIGHT).toFixed(1);
     const at = Math.min(chosen ?? last(), last());
     lines.forEach((line, i) => {
       paths[i].setAttribute("d", runs(line.values).map((run) => shape(run, x, y)).join(""));
@@ -30,8 +40,15 @@ export function chart(title, lines, { format = count, zero = true, age = (back) 
     area.setAttribute("d", !zero ? "" : runs(lines[0].values)
       .map((run) => shape(run, x, y) + `V${HEIGHT}H${x(run[0][0])}Z`).join(""));
     cursor.setAttribute("d", chosen === null ? "" : `M${x(at)} 0V${HEIGHT}`);
-    when.textContent = chosen !== null ? clock(Date.now() - age(last() - at) * 1000)
-      : last() > 0 ? "last " + span(age(last())) : "";
+    const ranges = (marks?.() ?? []).map((range) => range.map((index) => x(Math.min(Math.max(index, 0), last()))));
+    marked.setAttribute("d", ranges.map(([start, end]) => `M${start} 0V${HEIGHT}H${end}V0Z`).join(""));
+    starts.setAttribute("d", ranges.map(([start]) => `M${start} 0V${HEIGHT}`).join(""));
+    outliers.setAttribute("d", lines.flatMap((line) =>
+      line.values.map((value, index) => (value > to ? `M${x(index)} 0h0` : ""))).join(""));
+    for (const [part, label] of ticks) label.textContent = part < 1 ? clock(time(part * last())).slice(0, 5) : "now";
+    if (chosen !== null) when.textContent = moment(time?.(at) ?? Date.now() - age(last() - at) * 1000);
+    else if (peak > to) when.textContent = "peak " + format(peak);
+    else when.textContent = !time && last() > 0 ? "last " + span(age(last())) : "";
     high.textContent = format(to);
     low.textContent = format(from);
   }
@@ -41,7 +58,8 @@ export function chart(title, lines, { format = count, zero = true, age = (back) 
   }
   const plot = h("div.plot", { tabindex: "0", role: "img", "aria-label": title + ". Arrow keys read values." },
     h("svg", { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none" },
-      h("path.grid", { d: "M0 0H300M0 50H300M0 100H300" }), area, paths, cursor), high, low);
+      h("path.grid", { d: "M0 0H300M0 50H300M0 100H300" }), area, marked, paths, starts, outliers, cursor),
+    high, low, time && h("div.ticks", ticks.map(([, label]) => label)));
   plot.onpointermove = ({ clientX }) => {
     const { left, width } = plot.firstChild.getBoundingClientRect();
     choose(((clientX - left) / width) * last());
@@ -67,13 +85,3 @@ function runs(values) {
  * as a dot.
  */
 const shape = (run, x, y) => "M" + [run[0], ...run].map(([at, value]) => x(at) + " " + y(value)).join("L");
-
-/** Returns the minimum and maximum of the value axis: round numbers, far enough apart that small changes look small. */
-function scale(values, zero) {
-  if (!values.length) return [0, 1];
-  const maximum = Math.max(...values), minimum = zero ? 0 : Math.min(...values);
-  const margin = zero ? 0 : Math.max(0, maximum / 50 - (maximum - minimum)) / 2;
-  const step = 10 ** Math.floor(Math.log10(maximum - minimum + 2 * margin || 1)) / 2;
-  return [Math.max(Math.floor((minimum - margin) / step) * step, minimum < 0 ? -Infinity : 0),
-    Math.ceil((maximum + margin) / step + 0.2) * step];
-}

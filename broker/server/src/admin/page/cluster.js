@@ -4,17 +4,13 @@ import { poll, get, post } from "./api.js";
 import { fill, h } from "./dom.js";
 import { map } from "./map.js";
 import { confirmAction, bar, commands, facts, heading, icon, notify, showDialog } from "./parts.js";
-import { bytes, count, list, some, span, word } from "./words.js";
+import { bytes, count, isRunning, list, some, span, word } from "./words.js";
 
 /**
  * Maximum number of cluster changes that a node may have left to apply. With more, it counts as lagging. Smaller
  * differences arise because nodes report at different times.
  */
 const MAX_LAG = 1000;
-/** Labels of node states other than ready. */
-const STATES = {
-  starting: "starting", draining: "draining", short: "low on disk space or memory", away: "unreachable",
-};
 
 export async function cluster(signal) {
   const top = h("section"), cards = h("section.nodes"), config = await get("config", signal);
@@ -31,17 +27,16 @@ function clusterSummary(answer) {
   const { nodes, cluster } = answer;
   return [h("div", heading("Cluster", summary(answer)), facts([
     ["Leader", cluster.leader ?? "none"], ["Term", count(cluster.term)],
-    ["Last change", count(cluster.index)], ["Voters", count(cluster.voters)],
+    ["Voters", count(cluster.voters)],
   ]), h("button", { onclick: addNode }, "Add a node …")), nodes.length > 1 && map(nodes)];
 }
 
-function summary({ nodes, cluster, missing }) {
-  const away = nodes.filter((node) => node.state === "away").map((node) => node.name);
-  const unreachable = [...new Set([...away, ...missing])], tolerated = Math.floor((cluster.voters - 1) / 2);
-  if (!cluster.leader) return "No leader: a majority of the voters is unreachable.";
-  if (unreachable.length) {
-    return `${list(unreachable)} ${unreachable.length === 1 ? "is" : "are"} unreachable. The other nodes keep working.`;
-  }
+function summary({ nodes: processes, cluster }) {
+  const nodes = processes.filter((node) => !node.failover_instance), lost = nodes.filter((node) => !isRunning(node));
+  const running = `${nodes.length - lost.length} of ${some(nodes.length, "node")} running.`;
+  const tolerated = Math.floor((cluster.voters - 1) / 2);
+  if (!cluster.leader) return `${running} No leader: a majority of the voters is unreachable.`;
+  if (lost.length) return `${running} ${list(lost.map(({ name, status }) => `${name} is ${status}`))}.`;
   if (nodes.length === 1) return "One node. Three nodes tolerate one failure.";
   const all = nodes.length === 2 ? "Both" : "All " + word(nodes.length).toLowerCase();
   const then = tolerated ? `The cluster tolerates ${some(tolerated, "failure")}.` : "Three nodes tolerate one failure.";
@@ -75,7 +70,9 @@ async function addNode() {
  * called after the user has drained or resumed the node.
  */
 function card(node, index, changed) {
-  const about = [STATES[node.state], node.role !== "alone" && node.role, node.zone && "zone " + node.zone,
+  const reason = isRunning(node) && node.unready_reason ? ` (${node.unready_reason})` : "";
+  const about = [node.status + reason, node.state === "short" && !reason && "low on disk space or memory",
+    node.failover_instance && "failover instance", node.role !== "alone" && node.role, node.zone && "zone " + node.zone,
     node.version && "version " + node.version].filter(Boolean).join(", ");
   const wrong = node.error && h("p", icon("bad"), node.error);
   const head = [{ "data-id": node.name }, h("h2", node.name), h("p", about), wrong];
@@ -90,7 +87,8 @@ function card(node, index, changed) {
     ["CPU", [Math.round(node.cpu_percent) + " %", bar(node.cpu_percent / 100)]],
     ["Memory", [bytes(node.memory_bytes), bar(node.memory_bytes / node.memory_limit_bytes)]],
     ["Clients", count(node.clients)], ["Sessions", count(node.sessions)],
-    ["Changes", index && (behind > MAX_LAG ? [icon("warn"), count(behind) + " behind"] : [icon("pass"), "in sync"])],
+    ["Metadata", index && (behind > MAX_LAG ? [icon("warn"), count(behind) + " changes behind"]
+      : [icon("pass"), "Up to date"])],
     ["Uptime", span(node.uptime_seconds)],
     ["Replica", node.role === "alone" ? null : node.copy ? "on " + node.copy : [icon("warn"), "none yet"]],
   ]), waiting.map((queue) => h("p", icon("warn"),
@@ -99,7 +97,8 @@ function card(node, index, changed) {
 }
 
 const drain = ({ name, clients, role }, changed) => confirmAction(`Drain ${name}?`, [
-  `The node gradually disconnects its ${some(clients, "client")}, which then connect to other nodes.`,
+  `The node gradually disconnects its ${some(clients, "client")}, which can then connect to other nodes.`,
+  "Clients that know only the address of this node stay offline until you resume it.",
   "Sessions stay on this node. The other nodes relay their traffic while it runs.",
   role === "leader" && "Another node becomes leader first.",
   "The node accepts no clients until you resume it or it restarts.",

@@ -10,6 +10,7 @@ import { keepToken, takeToken } from "./api.js";
 import { reconnect, live, run } from "./live.js";
 import { blank, icon, notify } from "./parts.js";
 import { RequestError, clock } from "./words.js";
+import { alarms } from "./alarms.js";
 import { bridges } from "./bridges.js";
 import { clients } from "./clients.js";
 import { cluster } from "./cluster.js";
@@ -20,7 +21,7 @@ import { settings } from "./settings.js";
 import { topics } from "./topics.js";
 import { users } from "./users.js";
 
-const pages = { overview, clients, topics, messages, cluster, explain, bridges, users, settings };
+const pages = { overview, clients, topics, messages, cluster, alarms, explain, bridges, users, settings };
 /** Delay in milliseconds before a loading indicator appears. */
 const LOADING_DELAY = 300;
 
@@ -120,13 +121,13 @@ function login() {
     hasFailed = true;
     reconnect();
   };
-  const field = h("input", { type: "password", name: "token", "aria-label": "Token", required: true,
+  const field = h("input", { type: "password", name: "token", "aria-label": "Token", placeholder: "Token", required: true,
     autocomplete: "current-password" });
   // Password managers expect a user name, so the login form contains a hidden one.
   const user = h("input", { name: "user", autocomplete: "username", value: "admin", hidden: true });
-  show([blank("This broker requires a token", hasFailed ? "The broker does not accept this token."
-    : "Run dunlin dashboard to get a login link.",
-  h("form.login", { onsubmit: submit }, user, field, h("button.main", "Open")))]);
+  show([blank("Sign in", [hasFailed && h("b.error", { role: "alert" }, "Wrong token. "),
+    "Enter an admin token, or run ", h("code", "dunlin dashboard"), " to get a login link."],
+  h("form.login", { onsubmit: submit }, user, field, h("button.main", "Sign in")))]);
   field.focus();
 }
 let hasFailed = false;

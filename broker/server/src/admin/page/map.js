@@ -20,7 +20,7 @@ export function map(nodes) {
     pairs.map(([one, other, [x1, y1], [x2, y2]]) => [h("path", { d: `M${x1} ${y1}L${x2} ${y2}` }),
       nodes.length <= LABELS && h("text.trip", { x: (x1 + x2) / 2, y: (y1 + y2) / 2 + 5 }, trip(one, other))]),
     nodes.map((node, i) => h("g", { transform: `translate(${place(i)})` }, h("circle", { r: size }),
-      node.state === "away" ? h("text", { y: 6 }, "down") : [
+      node.state === "away" ? h("text", { y: 6 }, node.status === "down" ? "down" : "?") : [
         h("circle.load", { r: size, pathLength: 100, transform: "rotate(-90)",
           "stroke-dasharray": `${Math.min(node.cpu_percent, 100)} 100` }),
         h("text", { y: 6 }, Math.round(node.cpu_percent) + " %")],

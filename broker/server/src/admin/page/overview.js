@@ -1,53 +1,52 @@
-// Overview page: problems, charts and totals of the broker.
+// Overview page: state of the nodes, problems, totals and charts.
 
 import { fill, h } from "./dom.js";
+import { historyCharts } from "./history.js";
 import { live } from "./live.js";
-import { chart } from "./chart.js";
-import { flock } from "./flock.js";
 import { commands, facts, icon } from "./parts.js";
-import { bytes, clock, count, link, some, span, word } from "./words.js";
+import { bytes, clock, count, isRunning, link, some, span } from "./words.js";
 
-export function overview() {
-  const line = (name, figure) => ({ name, get values() { return live.figures[figure]; } });
-  const format = (value) => +value.toFixed(2) + " ms";
-  const charts = [
-    chart("Messages per second", [line("to clients", "out"), line("from clients", "in")]),
-    chart("Clients", [line("connected", "clients")], { zero: false }),
-    chart("Delivery latency", [line("p99", "p99_ms"), line("p50", "p50_ms")], { format }),
-  ];
-  const hero = h("section.hero"), problems = h("ul.attention"), numbers = h("section");
+export async function overview(signal) {
+  const top = h("header.summary"), problems = h("section.problems"), totals = h("section.totals");
+  const charts = historyCharts(signal);
 
   function show() {
     const now = live.overview;
-    const nodes = now.nodes.length === 1 ? "One node" : word(now.nodes.length) + " nodes";
-    const about = h("small", `${nodes}, up for ${span(now.uptime_seconds)}, version ${now.version}`);
-    fill(hero, h("div", greeting(now), about), now.sessions > 0 && flock(now.nodes));
+    const about = h("small", `Version ${now.version}, up for ${span(now.uptime_seconds)}`);
+    fill(top, h("div", headline(now), about), members(now));
     problems.hidden = !now.attention.length;
-    fill(problems, now.attention.map(({ title, text, page, action }) => h("li", { "data-id": title }, icon("warn"),
-      h("div", h("h2", title), h("p", text), h("a", { href: link(...page), "data-row": "" }, action)))));
-    fill(numbers, facts([["Sessions", count(now.sessions)], ["Subscriptions", count(now.subscriptions)],
-      ["Retained", count(now.retained)], ["Queued", count(now.queued_messages)],
-      ["Dropped today", count(now.dropped_today)], ["Memory", bytes(now.memory_bytes)]]));
+    fill(problems, h("h2", "Problems"), h("ul.attention", now.attention.map(problem)));
+    fill(totals, h("header", h("h2", "Totals"), h("a", { href: "#refused" }, "Refused and dropped")), facts([
+      ["Sessions", count(now.sessions)], ["Subscriptions", count(now.subscriptions)],
+      ["Retained", count(now.retained - (now.retained_system ?? 0))], ["Queued", count(now.queued_messages)],
+      ["Dropped today", h("a", { href: "#refused" }, count(now.dropped_today))], ["Memory", bytes(now.memory_bytes)]]));
   }
-  function figures() {
-    for (const one of charts) one.draw();
-    // The latency chart is hidden as long as no message has been delivered.
-    charts.at(-1).node.hidden = live.figures.p99_ms.every((value) => value === null);
-  }
-  function state() {
-    show();
-    figures();
-  }
-  state();
-  return { figures, state, overview: show,
-    body: [hero, problems, h("section.charts", charts.map((one) => one.node)), numbers] };
+  await charts.update();
+  show();
+  return { state: show, overview: show, body: [top, problems, h("div.columns", totals), charts.node] };
 }
 
-function greeting({ attention, sessions }) {
-  const problems = attention.length;
-  const header = (title, text) => [h("h1", title), h("p", text)];
-  if (live.state === "lost") return header("Broker unreachable", `Data from ${clock(live.lastContact)}`);
-  if (problems) return header("Running", some(problems, "problem"));
-  if (sessions) return header("Running", "No problems");
-  return [header("Running", "No clients yet. Connect one with:"), commands("mosquitto_sub -t '#' -v")];
+function headline({ attention, sessions, members = [] }) {
+  if (live.state === "lost") return [h("h1", "Broker unreachable"), h("p", `Data from ${clock(live.lastContact)}`)];
+  const running = members.filter(isRunning).length;
+  const title = h("h1", members.length > 1 ? `${running} of ${members.length} nodes running` : "Running");
+  if (!attention.length && !sessions) {
+    return [title, h("p", "No clients yet. Connect one with:"), commands("dunlin sub -t '#' -v")];
+  }
+  return [title, h("p", attention.length ? some(attention.length, "problem") : "No problems", " · ",
+    h("a", { href: "#alarms" }, "Alarm history"))];
 }
+
+/** Lists the nodes of a cluster with their number of clients, and their state unless they are ready. */
+function members({ members = [], nodes }) {
+  return members.length > 1 && h("ul.members", { "aria-label": "Nodes" }, members.map((member) => {
+    const { name, status } = member, clients = nodes.find((node) => node.name === name)?.clients;
+    const about = [status !== "ready" && status, clients !== undefined && some(clients, "client")].filter(Boolean);
+    const shape = status === "ready" ? "on" : isRunning(member) ? "warn" : "bad";
+    return h("li", h("a", { href: "#cluster" }, icon(shape), h("b", name), " ", h("small", about.join(", "))));
+  }));
+}
+
+const problem = ({ kind, subject, title, text, page, action }) =>
+  h("li", { "data-id": kind ? kind + "/" + subject : title + text }, icon("warn"),
+    h("div", h("h3", title), h("p", text), h("a", { href: link(...page), "data-row": "" }, action)));

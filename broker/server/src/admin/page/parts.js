@@ -20,8 +20,19 @@ export const chosen = (choice) => choice.querySelector(":checked").value;
 /** Creates a message that replaces the content of a page. */
 export const blank = (title, text, ...more) =>
   h("section.blank", icon("bird"), h("h1", title), text && h("p", text), more);
-/** Shows commands that the user can copy to a terminal. */
-export const commands = (...lines) => h("pre.commands", lines.join("\n"));
+/** Shows commands for a terminal, with a button that copies them. */
+export const commands = (...lines) =>
+  h("div.commands", h("pre", lines.join("\n")), h("button", { type: "button", onclick: copy }, "Copy"));
+
+async function copy({ currentTarget: button }) {
+  const text = button.previousSibling;
+  document.getSelection().selectAllChildren(text);
+  // Browsers offer `navigator.clipboard` only on localhost and with HTTPS.
+  const isCopied = await navigator.clipboard?.writeText(text.textContent).then(() => true, () => false)
+    || document.execCommand("copy");
+  button.textContent = isCopied ? "Copied" : "Press Ctrl+C";
+  setTimeout(() => { button.textContent = "Copy"; }, 3000);
+}
 
 export function notify(text) {
   $("#notice").textContent = text;

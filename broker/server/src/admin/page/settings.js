@@ -21,7 +21,7 @@ export async function settings(signal) {
     const all = chosen(originFilter) === "All", searchText = text.value.toLowerCase();
     const found = config.settings.filter(({ key, meaning, origin }) =>
       (key + " " + meaning).toLowerCase().includes(searchText) && (all || origin !== "default"));
-    const none = all || searchText ? "No matching settings." : "All settings have their default values.";
+    const none = searchText ? `No setting matches "${text.value}".` : "All settings have their default values.";
     fill(rows, found.map(row), !found.length && h("tr", h("td", { colspan: 3 }, none)));
     const waiting = config.settings.filter(({ next }) => next !== null && next !== undefined);
     changes.hidden = !waiting.length && !config.error;
@@ -39,7 +39,7 @@ export async function settings(signal) {
   });
   await update();
   return { body: [
-    heading("Settings", "Values in effect and their origin"), changes,
+    heading("Settings", "Current settings, and where each is set"), changes,
     h("div.filters", text, originFilter, nodes.length > 1 && node),
     h("table.settings", h("thead", h("tr", h("th", "Key"), h("th", "Value"), h("th", "Origin"))), rows),
   ] };

@@ -14,6 +14,11 @@ export class RequestError extends Error {
 export const count = (number) => Math.round(number).toLocaleString("en");
 export const some = (number, what) => count(number) + " " + what + (number === 1 ? "" : "s");
 export const clock = (at) => new Date(at).toLocaleTimeString("en-GB");
+/** Formats a time, with its date unless it is today. */
+export const moment = (at) => (new Date(at).toDateString() === new Date().toDateString() ? ""
+  : new Date(at).toLocaleDateString("en-GB", { day: "numeric", month: "short" }) + ", ") + clock(at);
+/** Returns whether a node of the cluster is up and reachable. */
+export const isRunning = ({ status }) => status !== "down" && status !== "unreachable";
 export const link = (page, ...rest) => "#" + [page, ...rest.map(encodeURIComponent)].join("/");
 
 /** Formats a number for the start of a sentence. Numbers below ten become words. */

@@ -8,7 +8,7 @@ use tokio::task::spawn_local;
 
 use crate::admin::clients::bans;
 use crate::admin::context::Admin;
-use crate::admin::overview::sampling;
+use crate::admin::overview::{alarm_checks, exchange, sampling};
 use crate::storage::RestoreProgress;
 
 /// State of the broker's startup. The admin server uses it to answer requests while the store is still being read.
@@ -25,11 +25,13 @@ impl Startup {
     }
 
     /// Marks the broker as started, and accepts MQTT on the admin address. Starts to sample statistics for the
-    /// dashboard and to synchronize bans with other nodes. Must be called once.
+    /// dashboard, to check for alarms, and to synchronize history and bans with other nodes. Must be called once.
     pub fn finish(&self, admin: Rc<Admin>) {
         admin.mqtt_endpoint.set_tokens(&admin.tokens.accepted());
         spawn_local(bans::sync_from_nodes(admin.clone()));
         spawn_local(sampling::run(admin.clone()));
+        spawn_local(exchange::run(admin.clone()));
+        spawn_local(alarm_checks::run(admin.clone()));
         let is_first = self.admin.set(admin).is_ok();
         debug_assert!(is_first, "the broker starts only once");
     }

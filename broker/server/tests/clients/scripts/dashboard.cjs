@@ -61,7 +61,8 @@ function startProxy(port) {
 
 /** Address of each page, and text that it shows when its data is loaded. */
 const PAGES = {
-  overview: ["", /Running[^]*Three nodes, up for[^]*to clients[^]*Retained/],
+  overview: ["", /3 of 3 nodes running[^]*up for[^]*Retained[^]*to clients/],
+  alarms: ["alarms", "Active and past problems"],
   clients: ["clients/historian", /historian[^]*water\/#/],
   topics: ["topics/" + encodeURIComponent("water/pump-1/flow"), /water\/pump-1\/flow[^]*Value/],
   messages: ["messages", /connected to ws:[^]*pump-\d/],
@@ -73,10 +74,10 @@ const PAGES = {
 
 /** Logs in and uses several pages with the keyboard only. */
 async function useKeyboard(page) {
-  await page.shows("This broker requires a token");
+  await page.shows("Sign in");
   await page.type("wrong");
   await page.press("Enter");
-  await page.shows("The broker does not accept this token");
+  await page.shows("Wrong token");
   await page.type(token);
   await page.press("Enter");
   await page.shows("up for");

@@ -8,7 +8,8 @@ const { withPage } = require("./chromium.cjs");
 const [screenshots, url] = process.argv.slice(2);
 /** Text on each page while there is no data. */
 const PAGES = {
-  overview: "mosquitto_sub",
+  overview: "dunlin sub",
+  alarms: "No alarms",
   clients: "No client has connected yet",
   topics: "dunlin pub",
   messages: "Subscribe to a topic filter",

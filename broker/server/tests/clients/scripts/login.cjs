@@ -9,7 +9,7 @@ const [url, link] = process.argv.slice(2);
 withPage(async (page) => {
   await page.look({});
   await page.open(url);
-  await page.shows("This broker requires a token");
+  await page.shows("Sign in");
   await page.open(link);
   await page.shows("Live");
   const address = await page.call(() => location.href);

@@ -1,0 +1,189 @@
+//! Alarms of one node: problems with the times at which they began and ended.
+
+use serde::{Deserialize, Serialize};
+
+/// Maximum number of alarms that are kept for one node.
+const MAX_ALARMS: usize = 200;
+
+/// One occurrence of a problem. Times are in milliseconds since 1970.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Alarm {
+    pub kind: String,
+    pub subject: String,
+    pub title: String,
+    pub text: String,
+    /// Dashboard page with details, followed by the selected item.
+    pub page: Vec<String>,
+    pub raised_at: u64,
+    /// `None` while the alarm is active.
+    pub cleared_at: Option<u64>,
+    /// Time of the last check that confirmed or cleared the alarm.
+    pub updated_at: u64,
+}
+
+/// Active and cleared alarms of one node.
+#[derive(Debug, Default)]
+pub struct AlarmLog {
+    alarms: Vec<Alarm>,
+    /// Problems that only the last check has found.
+    unconfirmed: Vec<Alarm>,
+    last_check: u64,
+}
+
+impl Alarm {
+    /// Returns whether the problem still exists.
+    pub fn is_active(&self) -> bool {
+        self.cleared_at.is_none()
+    }
+
+    /// Returns whether both alarms are about the same problem, possibly at different times.
+    pub fn has_same_problem(&self, other: &Alarm) -> bool {
+        self.kind == other.kind && self.subject == other.subject
+    }
+
+    fn is_same_occurrence(&self, other: &Alarm) -> bool {
+        self.raised_at == other.raised_at && self.has_same_problem(other)
+    }
+
+    fn close(&mut self) {
+        self.cleared_at.get_or_insert(self.updated_at);
+    }
+}
+
+impl AlarmLog {
+    /// Returns all alarms, in no particular order.
+    pub fn alarms(&self) -> &[Alarm] {
+        &self.alarms
+    }
+
+    /// Records the problems that a check has found; their times are ignored. An alarm is raised or cleared when two
+    /// checks in a row agree, and gets the time of the first of them.
+    pub fn check(&mut self, now: u64, mut found: Vec<Alarm>) {
+        let last_check = std::mem::replace(&mut self.last_check, now);
+        let confirm = |problem: Alarm, raised_at| Alarm {
+            raised_at,
+            cleared_at: None,
+            updated_at: now,
+            ..problem
+        };
+        for alarm in self.alarms.iter_mut().filter(|alarm| alarm.is_active()) {
+            if let Some(problem) = found.iter().find(|it| it.has_same_problem(alarm)) {
+                *alarm = confirm(problem.clone(), alarm.raised_at);
+                found.retain(|it| !it.has_same_problem(alarm));
+            } else if alarm.updated_at != last_check {
+                (alarm.cleared_at, alarm.updated_at) = (Some(last_check), now);
+            }
+        }
+        let found_before = std::mem::take(&mut self.unconfirmed);
+        for problem in found.into_iter().take(MAX_ALARMS) {
+            if !found_before.iter().any(|it| it.has_same_problem(&problem)) {
+                self.unconfirmed.push(problem);
+                continue;
+            }
+            self.insert(confirm(problem, last_check));
+        }
+        self.trim();
+    }
+
+    /// Updates a copy of another node's log. `alarms` comes from that node and includes all its active alarms.
+    pub fn update_from_owner(&mut self, alarms: Vec<Alarm>) {
+        self.close_all();
+        alarms.into_iter().for_each(|alarm| self.insert(alarm));
+        self.trim();
+    }
+
+    /// Adds unknown alarms from a third node's copy of this log. They count as cleared until their node confirms them.
+    pub fn restore(&mut self, alarms: Vec<Alarm>) {
+        for mut alarm in alarms {
+            if !self.alarms.iter().any(|it| it.is_same_occurrence(&alarm)) {
+                alarm.close();
+                self.alarms.push(alarm);
+            }
+        }
+        self.trim();
+    }
+
+    /// Ends all active alarms at the time of their last confirmation, because their node no longer responds.
+    pub fn close_all(&mut self) {
+        self.alarms.iter_mut().for_each(Alarm::close);
+    }
+
+    fn insert(&mut self, alarm: Alarm) {
+        self.alarms.retain(|it| !it.is_same_occurrence(&alarm));
+        self.alarms.push(alarm);
+    }
+
+    /// Removes alarms beyond the limit: the oldest cleared ones of the most frequent kind, so that a problem that keeps
+    /// returning doesn't displace the others.
+    fn trim(&mut self) {
+        while self.alarms.len() > MAX_ALARMS {
+            let rank = |&at: &usize| {
+                let alarm = &self.alarms[at];
+                let of_its_kind = self.alarms.iter().filter(|it| it.kind == alarm.kind);
+                (
+                    !alarm.is_active(),
+                    of_its_kind.count(),
+                    u64::MAX - alarm.raised_at,
+                )
+            };
+            let least_useful = (0..self.alarms.len()).max_by_key(rank);
+            self.alarms.remove(least_useful.unwrap_or(0));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Runs one check per entry, at the times 1, 2 and so on. Each letter is the kind of a problem that it finds.
+    fn after_checks(checks: &[&str]) -> AlarmLog {
+        let mut log = AlarmLog::default();
+        for (now, kinds) in (1..).zip(checks) {
+            let problem = |kind: char| Alarm {
+                kind: kind.into(),
+                ..Alarm::default()
+            };
+            log.check(now, kinds.chars().map(problem).collect());
+        }
+        log
+    }
+
+    fn times(log: &AlarmLog) -> Vec<(u64, Option<u64>)> {
+        let alarms = log.alarms().iter();
+        alarms.map(|it| (it.raised_at, it.cleared_at)).collect()
+    }
+
+    #[test]
+    fn two_checks_raise_and_clear_an_alarm() {
+        assert_eq!(times(&after_checks(&["a", "", "a", ""])), []);
+        assert_eq!(
+            times(&after_checks(&["aa", "aa", "", "aa", ""])),
+            [(1, None)]
+        );
+        let twice = after_checks(&["a", "a", "", "", "a", "a"]);
+        assert_eq!(times(&twice), [(1, Some(3)), (5, None)]);
+    }
+
+    #[test]
+    fn a_frequent_problem_does_not_displace_others() {
+        let frequent = ["b", "b", "", ""].repeat(MAX_ALARMS + 5);
+        let log = after_checks(&[&["a", "a"], &frequent[..]].concat());
+        assert_eq!(log.alarms().len(), MAX_ALARMS);
+        assert_eq!(log.alarms()[0].kind, "a");
+    }
+
+    #[test]
+    fn only_its_own_node_keeps_an_alarm_active() {
+        let active = after_checks(&["a", "a"]).alarms;
+        let mut copy = AlarmLog::default();
+        copy.restore(active.clone());
+        assert_eq!(times(&copy), [(1, Some(2))]);
+        copy.update_from_owner(active.clone());
+        copy.restore(active);
+        assert_eq!(times(&copy), [(1, None)]);
+        // The node has restarted and doesn't know the alarm.
+        copy.update_from_owner(Vec::new());
+        assert_eq!(times(&copy), [(1, Some(2))]);
+    }
+}

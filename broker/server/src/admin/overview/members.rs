@@ -1,0 +1,28 @@
+//! Members of the cluster in the overview.
+
+use serde_json::{Value, json};
+
+/// Returns whether a node in the status of the cluster is up and linked to this one.
+pub fn is_running(node: &Value) -> bool {
+    !matches!(node["status"].as_str(), Some("down" | "unreachable"))
+}
+
+/// Returns the name and status of each node in the status of the cluster, without failover instances.
+pub fn list(status: &Value) -> Vec<Value> {
+    let nodes = status["nodes"].as_array().into_iter().flatten();
+    let nodes = nodes.filter(|node| node["failover_instance"] != true);
+    let member = |node: &Value| json!({ "name": node["name"], "status": node["status"] });
+    let mut members: Vec<_> = nodes.map(member).collect();
+    members.sort_by(|one, other| one["name"].as_str().cmp(&other["name"].as_str()));
+    members
+}
+
+/// Marks the members of an overview that didn't reply as unreachable. The cluster notices this a few seconds later.
+pub fn mark_missing(overview: &mut Value, missing: &[String]) {
+    let members = overview.get_mut("members").and_then(Value::as_array_mut);
+    for member in members.into_iter().flatten() {
+        if is_running(member) && missing.iter().any(|name| member["name"] == *name) {
+            member["status"] = "unreachable".into();
+        }
+    }
+}

@@ -1,0 +1,76 @@
+// @ts-check
+// Section of the overview with charts of the last 5 minutes to 24 hours, in which outages of nodes are marked.
+
+import { poll } from "./api.js";
+import { chart } from "./chart.js";
+import { fill, h } from "./dom.js";
+import { choice, chosen, icon } from "./parts.js";
+import { list, moment } from "./words.js";
+
+/**
+ * @typedef {{ node: string, from_at: number, until_at: number | null }} Outage
+ * @typedef {"in" | "out" | "clients" | "p50_ms" | "p99_ms"} Statistic
+ * @typedef {Record<Statistic, (number | null)[]> &
+ *   { from_at: number, step_seconds: number, outages: Outage[], missing: string[] }} History
+ */
+
+/** @type {Record<string, string>} Names of the time ranges in the API, by their label. */
+const RANGES = { "5 min": "5m", "1 h": "1h", "6 h": "6h", "24 h": "24h" };
+/** Maximum number of outages that are listed below the charts. The charts mark all of them. */
+const MAX_LISTED = 3;
+
+/** Label of the selected range. It stays selected while the user visits other pages. */
+let selected = "5 min";
+
+/**
+ * Creates the section. `update` loads its data, and keeps it up to date until `signal` is aborted.
+ * @param {AbortSignal} signal
+ */
+export function historyCharts(signal) {
+  /** @type {History} */
+  let data;
+  const line = (/** @type {string} */ name, /** @type {Statistic} */ statistic) =>
+    ({ name, get values() { return data[statistic]; } });
+  const position = (/** @type {number} */ at) => (at - data.from_at) / 1000 / data.step_seconds;
+  const options = {
+    time: (/** @type {number} */ index) => data.from_at + index * data.step_seconds * 1000,
+    marks: () => data.outages.map(({ from_at: from, until_at: until }) => [position(from), position(until ?? Infinity)]),
+  };
+  const milliseconds = (/** @type {number} */ value) => (+value.toFixed(2)).toLocaleString("en") + "\u00a0ms";
+  const latency = chart("Delivery latency", [line("p99", "p99_ms"), line("p50", "p50_ms")],
+    { ...options, format: milliseconds });
+  const charts = [chart("Messages per second", [line("to clients", "out"), line("from clients", "in")], options),
+    chart("Clients", [line("connected", "clients")], options), latency];
+  const notes = h("ul.outages");
+  const range = choice("Time range", "range", Object.keys(RANGES), () => {
+    selected = chosen(range);
+    update();
+  });
+  range.querySelector(`[value="${selected}"]`)?.setAttribute("checked", "");
+
+  const update = poll(signal, 2, () => "history?range=" + RANGES[selected], (/** @type {History} */ response) => {
+    data = response;
+    for (const one of charts) one.draw();
+    // The latency chart is hidden as long as no message has been delivered.
+    latency.node.toggleAttribute("hidden", data.p99_ms.every((value) => value === null));
+    fill(notes, describe(data));
+  });
+  const node = h("section.history", h("header", h("h2", "History"), range), notes,
+    h("div.charts", charts.map((one) => one.node)));
+  return { node, update };
+}
+
+/**
+ * Explains the marks in the charts, and names nodes whose values are missing for another reason.
+ * @param {History} history
+ */
+function describe({ outages, missing }) {
+  const silent = missing.filter((name) => !outages.some(({ node, until_at: until }) => node === name && !until));
+  const earlier = outages.length - MAX_LISTED;
+  return [
+    earlier > 0 && h("li", h("a", { href: "#alarms" }, `${earlier} earlier`)),
+    outages.slice(-MAX_LISTED).map(({ node, from_at: from, until_at: until }) => h("li", icon("bad"),
+      `Outage of ${node} ` + (until ? `from ${moment(from)} to ${moment(until)}` : `since ${moment(from)}`))),
+    silent.length > 0 && h("li", icon("warn"), `No current data from ${list(silent)}`),
+  ];
+}
