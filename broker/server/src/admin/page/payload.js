@@ -28,7 +28,7 @@ import { count, some } from "./words.js";
  */
 
 /** Maximum number of JSON entries and of characters that are shown in a row of a list, and in a panel. */
-const IN_ROW = { entries: 12, characters: 160 }, IN_PANEL = { entries: 500, characters: 20_000 };
+const IN_ROW = { entries: 12, characters: 120 }, IN_PANEL = { entries: 500, characters: 20_000 };
 /** Maximum length of a text that is parsed as JSON. */
 const MAX_JSON_LENGTH = 64 * 1024;
 /** Maximum number of bytes in the hexadecimal view, and of characters in the raw text. */

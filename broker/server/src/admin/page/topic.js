@@ -23,6 +23,8 @@ import { bytes, clock, count, link, list } from "./words.js";
 
 /** Number of recent values that are listed at first, and at most. */
 const FIRST_VALUES = 8, MAX_VALUES = 100;
+/** Time in milliseconds within which a sampled message appears in the history. */
+const HISTORY_DELAY = 2000;
 
 /**
  * Formats a number of messages per second.
@@ -82,7 +84,7 @@ function content(name, signal) {
     if (!history) return;
     const { retained, missing, messages_per_second: messages, bytes_per_second: size } = history;
     const values = history.values.length ? history.values : streamed;
-    const latest = (streamed[0]?.at ?? 0) >= (values[0]?.at ?? 0) ? streamed[0] : values[0];
+    const latest = latestOf(values[0], streamed[0]);
     // The retained message replaces the latest one if that was retained, because it is complete and never outdated.
     const showsLatest = latest && !(latest.retain && retained);
     fill(current, showsLatest && message(latest, false), retained && message(retained, true),
@@ -146,4 +148,17 @@ function content(name, signal) {
   const levels = name.split("/").flatMap((level, i) => [i > 0 && [h("i", "/"), h("wbr")], level]);
   return [h("header", h("h2", levels), h("a.close", { href: "#topics", "aria-label": "Close" }, "×")),
     current, plot.node, recent, tools, publisher(name)];
+}
+
+/**
+ * Returns the latest message. Prefers the history, so that the message agrees with the chart and the recent values,
+ * unless the history lacks the streamed message or has only a part of its payload.
+ * @param {ApiValue | undefined} sampled
+ * @param {ApiValue | undefined} streamed
+ */
+function latestOf(sampled, streamed) {
+  if (!sampled || !streamed) return sampled ?? streamed;
+  const lead = (streamed.at ?? 0) - (sampled.at ?? 0), isCut = fromApi(sampled).data.length < sampled.bytes;
+  const isMissing = lead > HISTORY_DELAY || (lead > 0 && Date.now() - (streamed.at ?? 0) > HISTORY_DELAY);
+  return isMissing || (lead >= 0 && isCut) ? streamed : sampled;
 }

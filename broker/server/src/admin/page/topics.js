@@ -16,6 +16,8 @@ import { RequestError, bytes, count, link, list, some } from "./words.js";
 const UPDATE_PAUSE = 1000, SEARCH_DELAY = 200;
 /** Minimum pause as a multiple of the duration of the last update, so that large trees cause little load. */
 const PAUSE_FACTOR = 10;
+/** Maximum pause in milliseconds. Updates are slow while a node does not respond. */
+const MAX_PAUSE = 10_000;
 /** Maximum depth up to which rows are indented. */
 const MAX_INDENT = 10;
 const ESTIMATE = "Estimate for the last 10 seconds, including the topics below";
@@ -62,7 +64,7 @@ export async function topics(signal) {
       shown = { levels, searched, isTree };
       draw();
     } finally {
-      const pause = Math.max(UPDATE_PAUSE, PAUSE_FACTOR * (performance.now() - start));
+      const pause = Math.min(Math.max(UPDATE_PAUSE, PAUSE_FACTOR * (performance.now() - start)), MAX_PAUSE);
       if (request === lastRequest) schedule(text.value === searched ? pause : 0);
     }
   }
@@ -109,10 +111,11 @@ export async function topics(signal) {
     !entry.is_topic && name);
     const label = entry.is_topic && h("a", { href: link("topics", path), "data-row": "", title: path }, name);
     return h("tr", { "data-id": "topic " + path, "data-chosen": entry.is_topic && path === open },
-      h("td", h("div", indent(shown.isTree && !branch ? depth + 1 : depth), branch, label,
-        subtopics > 0 && h("small", some(subtopics, "topic")))),
-      h("td", payload && h("div", entry.retained && h("span", { role: "img", "aria-label": "Retained", title: "Retained" },
-        icon("retained")), preview(payload), rawButton(path, () => payload))),
+      h("td", { colspan: payload ? null : "2" }, h("div", indent(depth),
+        branch || (shown.isTree && h("span.leaf")), label, subtopics > 0 && h("small", some(subtopics, "topic")))),
+      payload && h("td", h("div",
+        entry.retained && h("span", { role: "img", "aria-label": "Retained", title: "Retained" }, icon("retained")),
+        preview(payload), rawButton(path, () => payload))),
       h("td.number", entry.messages_per_second > 0 && rate(entry.messages_per_second)),
       h("td.number.wide", entry.bytes_per_second >= 0.5 && bytes(entry.bytes_per_second)));
   }
