@@ -59,9 +59,13 @@ impl CloseReason {
             CloseReason::Closed => "the client closed the connection without DISCONNECT".into(),
             CloseReason::Io(error) => error.to_string().into(),
             CloseReason::Failed(failure) => failure.to_string().into(),
-            CloseReason::Disconnected(disconnect) => {
-                format!("DISCONNECT 0x{:02x}", disconnect.reason as u8).into()
-            }
+            CloseReason::Disconnected(disconnect) => match disconnect.reason {
+                ReasonCode::Success => "the client disconnected normally".into(),
+                reason => {
+                    let (code, name) = (reason as u8, reason.name());
+                    format!("the client sent DISCONNECT 0x{code:02x} ({name})").into()
+                }
+            },
             CloseReason::TakenOver => "a newer connection uses the same client ID".into(),
         }
     }

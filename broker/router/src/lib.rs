@@ -73,6 +73,7 @@ pub use sessions::detached::DetachedSession;
 pub use sessions::disconnects::DisconnectRecord;
 pub use sessions::queue::{PushOutcome, TakeOutcome};
 pub use sessions::session::{NODE_CLIENT_ID_PREFIX, Session};
+pub use sessions::traffic::{Traffic, TrafficRates};
 pub use settings::{QueueLimits, RetainedLimits, Settings};
 pub use subscriptions::groups::{Group, group_identifier};
 pub use subscriptions::observe::ObserverHandle;

@@ -15,4 +15,5 @@ pub mod queue;
 pub mod session;
 pub mod subscriptions;
 pub mod table;
+pub mod traffic;
 pub mod undelivered;

@@ -22,7 +22,7 @@ pub use self::api::ApiOptions;
 pub use self::cluster::ClusterCommand;
 pub use self::hidden_token::hide_token;
 pub use self::import::ImportOptions;
-pub use self::operator::{ClientFilter, OperatorCommand};
+pub use self::operator::{ClientColumn, ClientFilter, OperatorCommand};
 pub use self::serve::{CONFIG_VARIABLE, ServeOptions};
 pub use self::topics::TopicListOptions;
 use crate::version;

@@ -2,6 +2,7 @@
 
 mod api_client;
 mod check;
+mod clients;
 mod cluster;
 mod credentials;
 pub mod history;
@@ -15,6 +16,7 @@ mod plugin;
 mod screen;
 mod store;
 mod table;
+mod top;
 pub mod topics;
 
 pub use check::{Findings, check, describe_limits, report};
@@ -24,3 +26,4 @@ pub use output::print;
 pub use passwd::passwd;
 pub use plugin::plugin;
 pub use store::store;
+pub use top::top;

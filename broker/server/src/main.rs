@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use dunlin::cli::{Command, ConfigCommand, hide_token};
 use dunlin::commands::{
     check, cluster, describe_limits, history, import, live, operator, passwd, plugin, print, store,
-    topics,
+    top, topics,
 };
 use dunlin::config::{self, reference};
 use dunlin::{allow_large_pages, help, machine, serve};
@@ -36,7 +36,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Sub(options) => return options.run(),
         Command::Operator(command) => operator::run(&command),
         Command::Dashboard(api) => operator::dashboard(&api),
-        Command::Top(api) => live::top(&api),
+        Command::Top(api) => top(&api),
         Command::Topics { filter, list, api } => topics::topics(&api, filter.as_deref(), &list),
         Command::Topic { name, api } => topics::topic(&api, &name),
         Command::Alarms { active, limit, api } => history::alarms(&api, active, limit),

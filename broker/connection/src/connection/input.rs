@@ -8,6 +8,7 @@ use dunlin_codec::{
 };
 use dunlin_metrics::Counter;
 use dunlin_net::ReadinessSource;
+use dunlin_router::Traffic;
 use dunlin_session::{ClientRequest, Failure};
 use dunlin_topic::TopicName;
 
@@ -79,10 +80,22 @@ impl Connection {
         outcome
     }
 
-    /// Adds the messages of a turn to the connection's totals.
+    /// Adds the messages of a turn to the connection's totals and to the client's rates.
     pub fn count_messages(&mut self, turn: &Turn<'_, '_>) {
-        self.publisher.messages += turn.messages.received;
-        self.subscriber.messages += turn.messages.sent;
+        let messages = turn.messages;
+        if messages.received == 0 && messages.sent == 0 {
+            return;
+        }
+        self.publisher.messages += messages.received;
+        self.subscriber.messages += messages.sent;
+        let traffic = Traffic {
+            received: messages.received.try_into().unwrap_or(u32::MAX),
+            sent: messages.sent.try_into().unwrap_or(u32::MAX),
+            received_bytes: messages.received_bytes,
+            sent_bytes: messages.sent_bytes,
+        };
+        let session = &self.client.session;
+        session.count_traffic(turn.now.monotonic, traffic);
     }
 
     /// Returns whether the broker doesn't read from the client at the moment, because of limits or back-pressure.

@@ -33,6 +33,8 @@ pub(crate) struct RetainedMessages {
     bytes: usize,
     /// Number of the broker's own retained messages below `$SYS/`, which don't count towards the maximum number.
     own_count: usize,
+    /// Number of retained messages whose topics start with `$`.
+    system_count: usize,
     /// Topics whose retained message was cleared but may still exist on other nodes. Sorted by stamp.
     tombstones: BTreeSet<(u64, Box<str>)>,
     /// Greatest stamp of a retained message that this node has seen.
@@ -51,6 +53,7 @@ impl RetainedMessages {
             values: NameTree::new(),
             bytes: 0,
             own_count: 0,
+            system_count: 0,
             tombstones: BTreeSet::new(),
             newest: 0,
             synchronized_until: None,
@@ -70,6 +73,11 @@ impl RetainedMessages {
 
     pub fn len(&self) -> usize {
         self.values.len() - self.tombstones.len()
+    }
+
+    /// Returns the number of retained messages whose topics start with `$`.
+    pub fn system_len(&self) -> usize {
+        self.system_count
     }
 
     pub fn bytes(&self) -> usize {
@@ -137,8 +145,9 @@ impl RetainedMessages {
         }
         if is_tombstone {
             self.tombstones.insert(tombstone_entry(message));
-        } else if is_own(&message.parts()) {
-            self.own_count += 1;
+        } else if topic.as_str().starts_with('$') {
+            self.system_count += 1;
+            self.own_count += usize::from(is_own(&message.parts()));
         }
         self.bytes += message.memory_bytes();
         self.values.insert(topic, message.clone());
@@ -156,8 +165,9 @@ impl RetainedMessages {
         self.bytes -= message.memory_bytes();
         if message.payload().is_empty() {
             self.tombstones.remove(&tombstone_entry(&message));
-        } else if is_own(&message.parts()) {
-            self.own_count -= 1;
+        } else if topic.as_str().starts_with('$') {
+            self.system_count -= 1;
+            self.own_count -= usize::from(is_own(&message.parts()));
         }
         self.withheld.remove(topic.as_str());
         true

@@ -90,6 +90,14 @@ impl Router {
         (retained.len(), retained.bytes())
     }
 
+    /// Returns the number of retained messages that the filter `#` matches, and the number of the others, whose topics
+    /// start with `$`.
+    pub fn retained_counts(&self) -> (usize, usize) {
+        let retained = self.retained.lock();
+        let system = retained.system_len();
+        (retained.len() - system, system)
+    }
+
     /// Visits some retained messages and returns those that match a filter, sorted by topic level. To continue after an
     /// earlier call, pass the `next` of its result as `from`.
     pub fn scan_retained(

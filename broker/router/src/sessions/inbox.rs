@@ -7,6 +7,7 @@ use dunlin_codec::Qos;
 use dunlin_session::Delivery;
 
 use super::control::Control;
+use super::traffic::TrafficMeter;
 use crate::settings::QueueLimits;
 
 #[derive(Default)]
@@ -28,7 +29,7 @@ pub(super) struct Inbox {
     pub(super) may_have_qos_0: bool,
 }
 
-/// Rarely used state, boxed to keep idle sessions small.
+/// State that idle sessions don't need, boxed to keep them small.
 #[derive(Default)]
 pub(super) struct ColdState {
     pub(super) control: VecDeque<Control>,
@@ -37,6 +38,8 @@ pub(super) struct ColdState {
     /// Number of QoS 0 messages refused since the last call of [`Session::accept_qos_0`](crate::Session::accept_qos_0).
     /// Set only while the session's client is a bridge that can't reach its remote broker.
     pub(super) refused_qos_0: Option<u32>,
+    /// Recent messages of the current connection.
+    pub(super) traffic: TrafficMeter,
 }
 
 impl Inbox {
@@ -96,12 +99,26 @@ impl Inbox {
     pub(super) fn next_control(&mut self) -> Option<Control> {
         let cold_state = self.cold_state.as_mut()?;
         let control = cold_state.control.pop_front();
-        let is_needed =
-            !cold_state.waiting_for_room.is_empty() || cold_state.refused_qos_0.is_some();
-        if cold_state.control.is_empty() && !is_needed {
-            self.cold_state = None;
-        }
+        self.release_cold_state();
         control
+    }
+
+    /// Resets the rates of a client that has disconnected.
+    pub(super) fn clear_traffic(&mut self) {
+        if let Some(cold_state) = &mut self.cold_state {
+            cold_state.traffic = TrafficMeter::default();
+        }
+        self.release_cold_state();
+    }
+
+    /// Frees the cold state if it is empty.
+    fn release_cold_state(&mut self) {
+        self.cold_state.take_if(|state| {
+            state.control.is_empty()
+                && state.waiting_for_room.is_empty()
+                && state.refused_qos_0.is_none()
+                && state.traffic.is_empty()
+        });
     }
 
     pub(super) fn take_waiters(&mut self) -> Vec<Waker> {

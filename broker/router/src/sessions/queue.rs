@@ -116,6 +116,7 @@ impl Session {
         if !attached {
             inbox.waker = None;
             let wakers = self.take_room_waiters(&mut inbox);
+            inbox.clear_traffic();
             drop(inbox);
             wakers.into_iter().for_each(Waker::wake);
         }

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 
 use dunlin_session::{Delivery, Message, SessionId};
-use dunlin_time::WallTime;
+use dunlin_time::{Monotonic, WallTime};
 use parking_lot::Mutex;
 
 use super::client_info::ClientInfo;
 use super::inbox::Inbox;
 use super::subscriptions::SessionSubscriptions;
+use super::traffic::{Traffic, TrafficRates};
 
 /// Prefix of the client IDs of other cluster nodes, for which this node queues messages. The ID of the node's session
 /// store follows.
@@ -151,6 +152,18 @@ impl Session {
     /// Returns whether a client is connected to the session.
     pub fn is_connected(&self) -> bool {
         self.inbox.lock().is_connected
+    }
+
+    /// Adds messages to the rates of the connected client. Locks the queue, so call it once for a batch of messages.
+    pub fn count_traffic(&self, now: Monotonic, traffic: Traffic) {
+        self.inbox.lock().cold_state().traffic.add(now, traffic);
+    }
+
+    /// Returns the recent rates of the client's connection. They are zero while the client is offline.
+    pub fn traffic_rates(&self, now: Monotonic) -> TrafficRates {
+        let inbox = self.inbox.lock();
+        let cold_state = inbox.cold_state.as_ref();
+        cold_state.map_or_else(TrafficRates::default, |state| state.traffic.rates(now))
     }
 
     /// Returns information about the session's current or last client.

@@ -1,8 +1,11 @@
 //! API routes for clients: their sessions, subscriptions and bans.
 
 pub mod bans;
+pub mod busiest;
 pub mod details;
 pub mod list;
+mod merge;
+mod order;
 mod page;
 mod public_format;
 pub mod subscriptions;

@@ -25,6 +25,7 @@ const FILES: &[(&str, &str)] = &files! {
     "payload.js" "publisher.js" "settings.js" "topic.js" "topics.js" "tree.js" "words.js"
     "user-dialogs.js" "users.css" "users.js"
     "json.js" "sorting.js" "topics.css"
+    "busiest.js" "clients.css" "rates.js"
 };
 
 /// Serves a file of the dashboard; returns `None` for other paths.

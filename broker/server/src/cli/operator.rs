@@ -1,6 +1,6 @@
 //! Commands that manage a running broker.
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 
 use super::api::ApiOptions;
 
@@ -17,7 +17,7 @@ pub enum OperatorCommand {
         #[command(flatten)]
         api: ApiOptions,
     },
-    /// List connected and disconnected clients
+    /// List connected and offline clients with their message rates
     Clients {
         #[command(flatten)]
         filter: ClientFilter,
@@ -71,13 +71,44 @@ pub struct ClientFilter {
     /// Only clients with this text in their client ID or user name
     #[arg(long, value_name = "TEXT")]
     pub search: Option<String>,
-    /// Only clients in this state: connected, away (disconnected) or queued (with queued messages)
+    /// Only clients in this state: connected, offline or queued (with queued messages)
     #[arg(long)]
     pub state: Option<String>,
     /// Only clients of the node with this name
     #[arg(long)]
     pub node: Option<String>,
+    /// Sort by this column; numbers start with the largest, and `since` with the newest
+    #[arg(long, value_name = "COLUMN")]
+    pub sort: Option<ClientColumn>,
+    /// Reverse the order
+    #[arg(long)]
+    pub reverse: bool,
     /// Maximum number of clients to list
     #[arg(long, default_value_t = 100, value_name = "COUNT")]
     pub limit: usize,
+}
+
+/// Column by which `dunlin clients` sorts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum ClientColumn {
+    /// Messages per second from the client
+    In,
+    /// Payload bytes per second from the client
+    BytesIn,
+    /// Messages per second to the client
+    Out,
+    /// Payload bytes per second to the client
+    BytesOut,
+    /// Queued messages
+    Queued,
+    /// Number of subscriptions
+    Filters,
+    /// Time of the last connect or disconnect
+    Since,
+    /// Client ID
+    Client,
+    /// User name
+    User,
+    /// Node with the client's session
+    Node,
 }

@@ -1,46 +1,13 @@
-//! `dunlin top`, `explain`, `drops` and `trace`: live views and diagnostics of a running
+//! `dunlin explain`, `drops` and `trace`: live views and diagnostics of a running
 //! broker.
-
-use std::io::{self, IsTerminal};
 
 use serde_json::Value;
 
 use crate::cli::{ApiOptions, TraceTarget};
 use crate::commands::api_client::{ApiClient, Event, with_query};
-use crate::commands::output::{cell, name_cell, node_state_cell, print, topic_cell};
+use crate::commands::output::{cell, name_cell, print, topic_cell};
 use crate::commands::table::format_table;
 use crate::text::printable::printable;
-
-/// Escape sequence that clears the terminal and moves the cursor to the top.
-const CLEAR: &str = "\x1b[H\x1b[J";
-
-/// Runs `dunlin top`. Updates a page every second on a terminal, or else prints one line per
-/// second.
-///
-/// # Errors
-/// The broker cannot be reached or returned an error.
-pub fn top(options: &ApiOptions) -> Result<(), String> {
-    let api = ApiClient::new(options)?;
-    let is_page = io::stdout().is_terminal();
-    let mut overview = Value::Null;
-    follow(&api, "events", options.json, |event| {
-        match event.name.as_str() {
-            "overview" => overview = event.data,
-            "figures" if is_page => {
-                let nodes = api.get("nodes")?;
-                return Ok(Some(format!(
-                    "{CLEAR}{}\n\n{}{}",
-                    figures(&event.data),
-                    describe_nodes(&nodes),
-                    format_problems(&overview)
-                )));
-            }
-            "figures" => return Ok(Some(figures(&event.data) + "\n")),
-            _ => {}
-        }
-        Ok(None)
-    })
-}
 
 /// Runs `dunlin explain`. Prints one line per check, and the lines of the ACL file around a rule
 /// that decides.
@@ -187,58 +154,6 @@ pub(super) fn follow(
         }
     }
     Err("the broker closed the stream because it is stopping or the limit of one hour was reached; run the command again".into())
-}
-
-fn figures(figures: &Value) -> String {
-    let (received, sent) = (number(&figures["in"]), number(&figures["out"]));
-    let clients = number(&figures["clients"]);
-    let mut line = format!("{received} messages/s in, {sent} out, {clients} clients");
-    if let (Some(half), Some(most)) = (figures["p50_ms"].as_f64(), figures["p99_ms"].as_f64()) {
-        line += &format!(", {half} ms median latency, {most} ms at the 99th percentile");
-    }
-    line
-}
-
-fn describe_nodes(answer: &Value) -> String {
-    let nodes = answer["nodes"].as_array().into_iter().flatten();
-    let rows: Vec<_> = nodes
-        .map(|node| {
-            let memory = node["memory_bytes"].as_f64();
-            [
-                cell(&node["name"]),
-                node_state_cell(node),
-                cell(&node["role"]),
-                node["cpu_percent"]
-                    .as_f64()
-                    .map_or("-".into(), |cpu| format!("{cpu:.0} %")),
-                memory.map_or("-".into(), |bytes| {
-                    format!("{:.0} MiB", bytes / 1_048_576.0)
-                }),
-                number(&node["clients"]),
-                number(&node["queued_messages"]),
-            ]
-        })
-        .collect();
-    format_table(
-        [
-            "NODE", "STATE", "ROLE", "CPU", "MEMORY", "CLIENTS", "QUEUED",
-        ],
-        &rows,
-    )
-}
-
-/// Formats the open problems of the broker, one per line.
-fn format_problems(overview: &Value) -> String {
-    let problems = overview["attention"].as_array().into_iter().flatten();
-    let lines = problems.map(|problem| {
-        format!(
-            "\n! {}: \
-                                                {}",
-            cell(&problem["title"]),
-            cell(&problem["text"])
-        )
-    });
-    lines.collect::<String>() + "\n"
 }
 
 /// Formats a rounded number, or `-` if it is missing.

@@ -1,4 +1,4 @@
-//! `dunlin status`, `ready`, `clients`, `client`, `disconnect`, `retained`, `reload` and `drain`:
+//! `dunlin status`, `ready`, `disconnect`, `retained`, `reload` and `drain`:
 //! manage a running broker.
 
 pub mod access;
@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::cli::{ApiOptions, ClientFilter, OperatorCommand};
+use crate::cli::{ApiOptions, OperatorCommand};
 use crate::commands::api_client::{ApiClient, with_query};
-use crate::commands::output::{cell, name_cell, node_state_cell, print, topic_cell};
+use crate::commands::clients;
+use crate::commands::output::{cell, node_state_cell, print, topic_cell};
 use crate::commands::table::format_table;
 use crate::text::percent::encode;
 
@@ -24,8 +25,8 @@ pub fn run(command: &OperatorCommand) -> Result<(), String> {
     let output = match command {
         OperatorCommand::Status(api) => status(api),
         OperatorCommand::Ready { wait, api } => ready(api, Duration::from_secs((*wait).into())),
-        OperatorCommand::Clients { filter, api } => clients(api, filter),
-        OperatorCommand::Client { id, api } => client(api, id),
+        OperatorCommand::Clients { filter, api } => clients::list(api, filter),
+        OperatorCommand::Client { id, api } => clients::details(api, id),
         OperatorCommand::Disconnect { id, session, api } => disconnect(api, id, *session),
         OperatorCommand::Retained {
             filter,
@@ -107,105 +108,6 @@ fn ready(options: &ApiOptions, wait: Duration) -> Result<String, String> {
             Err(_) => std::thread::sleep(READY_INTERVAL),
         }
     }
-}
-
-/// Runs `dunlin clients`. Requests pages until the limit is reached or all clients are listed.
-///
-/// # Errors
-/// The broker cannot be reached or returned an error.
-fn clients(options: &ApiOptions, filter: &ClientFilter) -> Result<String, String> {
-    let api = ApiClient::new(options)?;
-    let mut clients = Vec::new();
-    let mut after = None;
-    let mut last = Value::Null;
-    while clients.len() < filter.limit {
-        let limit = (filter.limit - clients.len()).min(1000).to_string();
-        let parameters = [
-            ("search", filter.search.as_deref()),
-            ("state", filter.state.as_deref()),
-            ("node", filter.node.as_deref()),
-            ("limit", Some(limit.as_str())),
-            ("after", after.as_deref()),
-        ];
-        last = api.get(&with_query("clients", &parameters))?;
-        clients.extend(last["clients"].as_array().cloned().unwrap_or_default());
-        after = last["next"].as_str().map(str::to_owned);
-        if after.is_none() {
-            break;
-        }
-    }
-    let (shown, total) = (clients.len(), last["total"].clone());
-    last["clients"] = clients.into();
-    if options.json {
-        return Ok(format!("{last}\n"));
-    }
-    let rows = rows(&last, "clients", |client| {
-        [
-            name_cell(&client["client_id"]),
-            cell(&client["state"]),
-            cell(&client["node"]),
-            name_cell(&client["user"]),
-            cell(&client["address"]),
-            cell(&client["subscription_count"]),
-            cell(&client["queued_messages"]),
-        ]
-    });
-    let titles = [
-        "CLIENT", "STATE", "NODE", "USER", "ADDRESS", "FILTERS", "QUEUED",
-    ];
-    let mut out = format_table(titles, &rows);
-    if after.is_some() {
-        out += &format!(
-            "{shown} of {total} shown; use --limit to show more or --search to \
-                         filter\n"
-        );
-    }
-    Ok(out + &missing(&last))
-}
-
-/// Runs `dunlin client`. Returns the details of a client.
-///
-/// # Errors
-/// The broker cannot be reached or returned an error.
-fn client(options: &ApiOptions, client_id: &str) -> Result<String, String> {
-    let client = ApiClient::new(options)?.get(&format!("clients/{}", encode(client_id)))?;
-    if options.json {
-        return Ok(format!("{client}\n"));
-    }
-    let mut out = String::new();
-    for (name, value) in client.as_object().into_iter().flatten() {
-        // Omits the field `connected`, because `state` contains the same information.
-        let is_shown = !matches!(value, Value::Null | Value::Array(_) | Value::Object(_));
-        if is_shown && name != "connected" {
-            out += &format!("{:<24}{}\n", name.replace('_', " "), cell(value));
-        }
-    }
-    let will = &client["will"]["topic"];
-    if will.is_string() {
-        out += &format!("{:<24}{}\n", "will", cell(will));
-    }
-    // Brokers of version 0.1 return the subscription details in `subscriptions`.
-    let details = match client.get("subscription_details") {
-        Some(_) => "subscription_details",
-        None => "subscriptions",
-    };
-    let filters = rows(&client, details, |subscription| {
-        let filter = cell(&subscription["filter"]);
-        let group = &subscription["shared"];
-        let filter = if group.is_string() {
-            format!("$share/{}/{filter}", cell(group))
-        } else {
-            filter
-        };
-        [filter, cell(&subscription["qos"])]
-    });
-    if !filters.is_empty() {
-        out += &format!("\n{}", format_table(["SUBSCRIPTION", "QOS"], &filters));
-    }
-    for disconnect in client["disconnects"].as_array().into_iter().flatten() {
-        out += &format!("\nprevious disconnect: {}", cell(&disconnect["cause"]));
-    }
-    Ok(out.trim_end().to_owned() + "\n")
 }
 
 /// Runs `dunlin disconnect`.

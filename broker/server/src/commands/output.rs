@@ -50,6 +50,15 @@ pub fn topic_cell(value: &Value) -> String {
     shorten(cell(value), TOPIC_WIDTH)
 }
 
+/// Formats a rate for a table, with one decimal place if it is small, or as `-` if it is missing.
+pub fn rate_cell(value: &Value) -> String {
+    match value.as_f64() {
+        None => "-".into(),
+        Some(rate) if rate < 10.0 => rate.to_string(),
+        Some(rate) => format!("{rate:.0}"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;

@@ -1,4 +1,4 @@
-//! Times in the units of metrics and of the API.
+//! Times in the units of metrics and of the API, and calendar dates.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

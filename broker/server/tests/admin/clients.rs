@@ -174,7 +174,10 @@ fn client_details_are_complete() {
         (&offline["state"], &offline["connected"], &offline["sent"]),
         (&json!("away"), &json!(false), &Value::Null)
     );
-    assert_eq!(offline["disconnects"][0]["cause"], "DISCONNECT 0x00");
+    assert_eq!(
+        offline["disconnects"][0]["cause"],
+        "the client disconnected normally"
+    );
     assert_eq!(daemon.http("GET", "/api/v1/clients/nobody", "").0, 404);
 }
 

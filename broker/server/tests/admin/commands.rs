@@ -42,7 +42,10 @@ fn operators_inspect_and_control_the_broker() {
         &["CLIENT", "pump/7", "connected"],
     );
     expect(&["clients", "--json"], &["\"client_id\":\"pump/7\""]);
-    expect(&["client", "pump/7"], &["keep alive seconds", "orders/+"]);
+    expect(
+        &["client", "pump/7"],
+        &["keep alive seconds", "orders/+", " UTC ("],
+    );
     expect(&["retained"], &["TOPIC", "a/1"]);
     expect(
         &["retained", "a/\u{7}", "--delete"],

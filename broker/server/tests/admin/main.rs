@@ -2,6 +2,7 @@
 
 mod alarms;
 mod bans;
+mod client_rates;
 mod clients;
 mod commands;
 mod compatibility;

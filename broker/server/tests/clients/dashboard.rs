@@ -51,6 +51,15 @@ fn the_dashboard_finds_topics_and_shows_payloads_as_published() {
 }
 
 #[test]
+fn the_dashboard_sorts_clients_and_shortens_long_ids() {
+    let (broker, url) = Broker::with_dashboard(temp_dir(), "");
+    let mut command = chromium("clients.cjs");
+    command.args([SCREENSHOTS, &url, &format!("mqtt://{}", broker.address())]);
+    let output = Program::start(&mut command).succeed();
+    assert_eq!(output, ["ok"]);
+}
+
+#[test]
 fn a_login_link_works() {
     let directory = temp_dir();
     passwd(&directory.path().join("users"), "ada", "secret");

@@ -25,6 +25,41 @@ fn list<'v>(value: &'v Value, name: &str, field: &str) -> Vec<&'v str> {
 }
 
 #[test]
+fn clients_are_sorted_by_rate_across_nodes() {
+    let nodes = three_nodes_with(NAMES);
+    let mut clients = [(0, "b", 1), (1, "c", 40), (2, "a", 10), (1, "d", 0)]
+        .map(|(at, id, messages)| (nodes[at].client(id), messages));
+    let deadline = Instant::now() + Duration::from_secs(60);
+    loop {
+        for (client, messages) in &mut clients {
+            (0..*messages).for_each(|_| client.publish("t", b"x", Qos::AtLeastOnce));
+        }
+        let first = get(&nodes[0], "clients?sort=received_per_second&limit=3");
+        let after = first["next"].as_str().unwrap_or_default();
+        let rest = get(
+            &nodes[2],
+            &format!("clients?sort=received_per_second&after={after}"),
+        );
+        let overview = get(&nodes[2], "overview");
+        let found = [
+            list(&first, "clients", "client_id"),
+            list(&rest, "clients", "client_id"),
+            list(&overview, "busiest_clients", "client_id"),
+        ];
+        // Rates change between the requests, so a client may appear on both pages.
+        if found == [vec!["c", "a", "b"], vec!["d"], vec!["c", "a", "b"]] {
+            assert_eq!(
+                (&first["total"], &first["missing"]),
+                (&json!(4), &json!([]))
+            );
+            return;
+        }
+        assert!(Instant::now() < deadline, "{found:?}");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+#[test]
 fn every_node_lists_and_disconnects_the_clients_of_all_nodes() {
     let mut nodes = three_nodes_with(NAMES);
     let mut clients = [0, 1, 2].map(|at| {

@@ -17,6 +17,7 @@ use crate::admin::http::reply::{self, Reply};
 use crate::admin::peers::replies::{NodeReplies, NodeReply};
 use crate::admin::peers::request::NodeRequest;
 use crate::admin::route::Route;
+use crate::text::percent::encode;
 
 /// Handles a request below `/api/v1/` whose caller is known. Checks whether the caller's role allows it.
 pub async fn handle(admin: Rc<Admin>, caller: Caller, request: Request<Incoming>) -> Reply {
@@ -59,6 +60,9 @@ async fn handle_request(admin: Rc<Admin>, caller: Caller, request: Request<Incom
         Err(refusal) => return refusal,
     };
     let node_request = NodeRequest::new(&caller, &head, &parameters, &body);
+    // The audit log must name the client, even if its ID is not in the path.
+    let id = parameters.iter().find(|(name, _)| *name == "id");
+    let id = id.map_or_else(String::new, |(_, id)| format!("?id={}", encode(id)));
     arguments.extend(parameters);
     let topic = route.logs_topic.then(|| topic_of(&body)).flatten();
     let call = Call {
@@ -69,7 +73,7 @@ async fn handle_request(admin: Rc<Admin>, caller: Caller, request: Request<Incom
     };
     let reply = respond(route, call, &node_request).await;
     if route.method != "GET" {
-        let what = format!("{} {path}", route.method);
+        let what = format!("{} {path}{id}", route.method);
         log(&caller, &what, topic.as_deref(), reply.status());
     }
     reply

@@ -1,4 +1,4 @@
-//! `clients/{id}`: describes or disconnects a client.
+//! `clients/{id}` and `client`: describes or disconnects a client.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,31 +23,46 @@ const DETAILS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of past disconnects listed for a client.
 const MAX_DISCONNECTS: usize = 10;
 
+/// Client ID in the query string. Browsers remove the IDs `.` and `..` from a path, even if they are percent-encoded.
+const ID: Parameter = Parameter::new("id", ParameterType::Text, "Client ID").required();
+const SESSION: Parameter = Parameter::new(
+    "session",
+    ParameterType::Flag,
+    "Also delete the session, even if the client is offline",
+);
+
 pub const ROUTES: &[Route] = &[
     Route::get("clients/{id}", "One client and its session", |call| {
         Box::pin(details_of(call))
     })
     .with_parameters(&[NODE])
-    .on_all_nodes(|mut answers| {
-        answers
-            .replies
-            .iter_mut()
-            .for_each(public_format::complete_one);
-        answers.first_success()
-    }),
+    .on_all_nodes(merge_details),
     Route::delete("clients/{id}", "Disconnect a client (0x98)", |call| {
         Box::pin(disconnect(call))
     })
-    .with_parameters(&[
-        Parameter::new(
-            "session",
-            ParameterType::Flag,
-            "Also delete the session, even if the client is offline",
-        ),
-        NODE,
-    ])
+    .with_parameters(&[SESSION, NODE])
+    .on_all_nodes(NodeReplies::first_success),
+    Route::get("client", "One client, with its ID as a parameter", |call| {
+        Box::pin(details_of(call))
+    })
+    .with_parameters(&[ID, NODE])
+    .on_all_nodes(merge_details),
+    Route::delete(
+        "client",
+        "Disconnect a client, with its ID as a parameter",
+        |call| Box::pin(disconnect(call)),
+    )
+    .with_parameters(&[ID, SESSION, NODE])
     .on_all_nodes(NodeReplies::first_success),
 ];
+
+fn merge_details(mut answers: NodeReplies) -> Reply {
+    let replies = &mut answers.replies;
+    replies.iter_mut().for_each(public_format::complete_one);
+    // Several nodes can have a session for the same bridge. The connected one belongs to the node that runs it.
+    replies.sort_by_key(|reply| reply.value["connected"] != true);
+    answers.first_success()
+}
 
 fn find(call: &Call) -> Result<Arc<Session>, Reply> {
     let session = call.text("id").and_then(|id| call.admin.router.session(id));
@@ -87,7 +102,7 @@ async fn details_of(call: Call) -> Reply {
         })),
         "disconnects": disconnects.collect::<Vec<_>>(),
     });
-    let mut client = summary(&call.admin.name, router, &session);
+    let mut client = summary(&call.admin, &session, router.now().monotonic);
     if let (Some(client), Value::Object(more)) = (client.as_object_mut(), more) {
         client.extend(more);
     }

@@ -1,14 +1,14 @@
 //! `clients`: lists connected and offline clients.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use dunlin_router::{ClientInfo, Session};
-use serde_json::{Value, json};
+use serde_json::json;
 
+use super::merge::merge_pages;
+use super::order::{self, Order};
 use super::page::{finish_page, insert_into_page};
-use super::public_format;
-use super::summary::summary;
+use super::summary::{field, state, summary};
 use crate::admin::call::Call;
 use crate::admin::http::parameter::{AFTER, LIMIT, NODE, Parameter, ParameterType};
 use crate::admin::http::reply::{self, Reply};
@@ -17,7 +17,7 @@ use crate::clients::sessions;
 
 const STATES: &[&str] = &["connected", "away", "queued"];
 
-pub const ROUTES: &[Route] = &[Route::get("clients", "Clients by client id", |call| {
+pub const ROUTES: &[Route] = &[Route::get("clients", "Clients with their rates", |call| {
     Box::pin(list(call))
 })
 .with_parameters(&[
@@ -46,22 +46,21 @@ pub const ROUTES: &[Route] = &[Route::get("clients", "Clients by client id", |ca
         ParameterType::Text,
         "IP address, or its beginning up to a dot or colon",
     ),
+    Parameter::new(
+        "sort",
+        ParameterType::OneOf(order::FIELDS),
+        "Field to sort by; default client_id",
+    ),
+    Parameter::new(
+        "order",
+        ParameterType::OneOf(&["asc", "desc"]),
+        "Direction of sorting; default asc for text and desc for numbers",
+    ),
     LIMIT,
     AFTER,
     NODE,
 ])
-.on_all_nodes(|mut answers| {
-    answers
-        .replies
-        .iter_mut()
-        .for_each(public_format::complete_list);
-    answers.merge_lists("clients", Some(client_id))
-})];
-
-/// Returns the client ID of an entry in the list of clients, which is also its pagination cursor.
-fn client_id(entry: &Value) -> String {
-    entry["client_id"].as_str().unwrap_or_default().to_owned()
-}
+.on_all_nodes(|answers| reply::json(&merge_pages(answers)))];
 
 /// Search criteria for sessions.
 struct Search<'c> {
@@ -81,11 +80,11 @@ impl<'c> Search<'c> {
         }
     }
 
-    fn matches(&self, session: &Session) -> bool {
+    fn matches(&self, session: &Session, is_connected: bool) -> bool {
         let in_state = match self.state {
             None => true,
-            Some("connected") => session.is_connected(),
-            Some("away") => !session.is_connected(),
+            Some("connected") => is_connected,
+            Some("away") => !is_connected,
             Some(_) => session.queue_len() > 0,
         };
         let asks_who = self.search.is_some() || self.user.is_some() || self.address.is_some();
@@ -114,29 +113,39 @@ impl<'c> Search<'c> {
 async fn list(call: Call) -> Reply {
     let (admin, search) = (&call.admin, Search::from_call(&call));
     let (limit, after) = (call.limit(), call.text("after"));
+    let order = Order::new(call.text("sort"), call.text("order"));
+    let now = admin.router.now().monotonic;
     let (mut total, mut connected) = (0, 0);
-    let mut page: BTreeMap<Arc<str>, Arc<Session>> = BTreeMap::new();
+    let mut page = BTreeMap::new();
     sessions::for_each(&admin.router, |session| {
-        if !search.matches(&session) {
+        let is_connected = session.is_connected();
+        if !search.matches(&session, is_connected) {
             return;
         }
         total += 1;
-        connected += usize::from(session.is_connected());
-        if after.is_none_or(|after| &*session.client_id > after) {
-            insert_into_page(&mut page, limit, session.client_id.clone(), session);
+        connected += usize::from(is_connected);
+        let value = field(admin, &session, now, order.field);
+        let key = order.key(&value, &session.client_id);
+        if after.is_none_or(|after| key.as_str() > after) {
+            insert_into_page(&mut page, limit, key, (session, value, is_connected));
         }
     })
     .await;
     let next = finish_page(&mut page, limit);
-    let clients: Vec<_> = page
-        .values()
-        .map(|session| summary(&admin.name, &admin.router, session))
-        .collect();
+    let clients = page.into_values().map(|(session, value, is_connected)| {
+        // The session may have changed during the scan. The list must agree with its order and its totals.
+        let mut client = summary(admin, &session, now);
+        client[order.field] = value;
+        client["state"] = state(is_connected).into();
+        client
+    });
     reply::json(&json!({
-        "clients": clients,
+        "clients": clients.collect::<Vec<_>>(),
         "total": total,
         "connected": connected,
-        "next": next.as_deref(),
+        "sort": order.field,
+        "order": order.direction(),
+        "next": next,
         "missing": [],
     }))
 }

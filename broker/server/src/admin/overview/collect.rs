@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::members;
 use super::problems::{self, Problem};
+use crate::admin::clients::busiest;
 use crate::admin::context::Admin;
 use crate::clients::sessions;
 use crate::process::usage::resident_memory_bytes;
@@ -18,6 +19,8 @@ pub async fn collect(admin: &Admin) -> Value {
     let clients = clients.count();
     let attention = problems::current(admin, &sessions).await;
     let status = admin.cluster.status().await;
+    let busiest_clients = busiest::collect(admin, &sessions).await;
+    let (retained, retained_system) = router.retained_counts();
     json!({
         "version": version::NUMBER,
         "commit": version::commit(),
@@ -26,7 +29,9 @@ pub async fn collect(admin: &Admin) -> Value {
         "attention": attention.iter().map(Problem::to_json).collect::<Vec<_>>(),
         "sessions": sessions.len(),
         "subscriptions": router.total_subscriptions(),
-        "retained": router.total_retained().0,
+        "retained": retained + retained_system,
+        "retained_system": retained_system,
+        "busiest_clients": busiest_clients,
         "queued_messages": sessions.iter().map(|session| session.queue_len()).sum::<usize>(),
         "dropped_today": admin.live_stats.dropped_today(router.metrics()),
         "memory_bytes": resident_memory_bytes(),

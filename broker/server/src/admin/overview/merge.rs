@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use super::members;
+use crate::admin::clients::busiest;
 use crate::admin::peers::replies::NodeReply;
 
 /// Fields of the overview that are summed over all nodes.
@@ -35,6 +36,7 @@ pub fn merge(given: Vec<NodeReply>, missing: Vec<String>) -> Value {
             }
             whole[name] = all.into();
         }
+        busiest::merge(&mut whole["busiest_clients"], &part["busiest_clients"]);
         add_history(&mut whole["figures"], &part["figures"]);
     }
     members::mark_missing(&mut whole, &missing);

@@ -3,10 +3,20 @@
 import { follow, poll, query, remove } from "./api.js";
 import { fill, h, throttled } from "./dom.js";
 import { confirmAction, bar, facts, icon, notify } from "./parts.js";
+import { byteRate, messageRate, shortened } from "./rates.js";
 import { clock, count, link, since, some, span } from "./words.js";
 
 /** Maximum number of packets shown in the trace of a client. */
 const PACKETS = 12;
+/** Maximum number of characters of a user name or topic in the panel. */
+const TEXT_LENGTH = 200;
+
+/** Returns the address of the page with the refused logins and messages of a client. */
+export const refusalsLink = (id) => "#refused" + query({ client: id });
+
+/** Returns the API path of a client. Browsers remove the segments `.` and `..` from paths. */
+const clientPath = (id, parameters = {}) => (/^\.\.?$/.test(id) ? "client" + query({ id, ...parameters })
+  : "clients/" + encodeURIComponent(id) + query(parameters));
 
 /** Creates the panel for a client. `changed` is called after the user disconnected the client or ended its session. */
 export function client(signal, changed) {
@@ -17,7 +27,7 @@ export function client(signal, changed) {
    */
   let id, nodeName, trace = null, packets = [];
 
-  const path = () => id && "clients/" + encodeURIComponent(id);
+  const path = () => id && clientPath(id);
   const update = poll(signal, 2, path, (one) => one.client_id === id && show(one), handleMissing);
   function open(newId) {
     stop();
@@ -27,20 +37,28 @@ export function client(signal, changed) {
     return update();
   }
   function handleMissing({ status }) {
-    if (status === 404) fill(node, head(), h("p", "No session has this client ID. It may have ended."));
+    if (status === 404) {
+      fill(node, head(), h("p", "No session has this client ID. The session may have ended, or the client was refused."),
+        h("a", { href: refusalsLink(id) }, "Search refused clients"));
+    }
     return status === 404;
   }
   function show(one) {
     const isConnected = one.state !== "away";
     nodeName = one.node;
     const state = isConnected ? [icon("on"), "Connected"] : [icon("away"), "Offline"];
+    const status = one.remote_connected === false
+      ? [icon("bad"), h("a", { href: "#bridges" }, "Remote system not connected")]
+      : [state, one.since_at > 0 && " for " + since(one.since_at)];
     const [verb, act] = isConnected ? ["Disconnect", disconnect] : ["End session", endSession];
-    fill(node, head(), h("p", state, one.since_at > 0 && " for " + since(one.since_at), ", session on " + one.node),
+    fill(node, head(), h("p", status, ", session on " + one.node),
       h("div.tools", h("button", { onclick: toggle }, trace ? "Stop the trace" : "Trace"),
         h("a.button", { href: explainLink(one) }, "Explain"), h("button.danger", { onclick: act }, verb)),
-      lines, clientFacts(one, isConnected), lists(one));
+      lines, clientFacts(one, isConnected), h("a", { href: refusalsLink(id) }, "Refused and dropped messages"),
+      lists(one));
   }
-  const head = () => h("header", h("h2", id), h("a.close", { href: "#clients", "aria-label": "Close" }, "×"));
+  const head = () => h("header", h("h2", shortened(id)),
+    h("a.close", { href: "#clients", "aria-label": "Close" }, "×"));
 
   function toggle() {
     if (trace) {
@@ -65,16 +83,16 @@ export function client(signal, changed) {
   const draw = throttled(() => fill(lines, packets.map(line),
     trace && !packets.length && h("li", "Waiting for packets.")));
 
-  const disconnect = () => confirmAction(`Disconnect ${id}?`, [
+  const disconnect = () => confirmAction(`Disconnect ${shortened(id)}?`, [
     "MQTT 5 clients receive the reason. The client may reconnect immediately.",
     "A persistent session keeps its subscriptions and queued messages.",
-  ], "Disconnect", () => drop("", "was disconnected"));
-  const endSession = () => confirmAction(`End the session of ${id}?`, [
+  ], "Disconnect", () => drop({}, "was disconnected"));
+  const endSession = () => confirmAction(`End the session of ${shortened(id)}?`, [
     "The client's subscriptions and queued messages are deleted.", "The client may reconnect and starts a new session.",
-  ], "End session", () => drop("?session=true", "was disconnected and its session deleted"));
-  async function drop(how, what) {
-    await remove("clients/" + encodeURIComponent(id) + how);
-    notify(`${id} ${what}.`);
+  ], "End session", () => drop({ session: true }, "was disconnected and its session deleted"));
+  async function drop(parameters, what) {
+    await remove(clientPath(id, parameters));
+    notify(`${shortened(id)} ${what}.`);
     await Promise.all([changed(), update()]);
   }
   return { node, open };
@@ -84,14 +102,17 @@ function clientFacts(one, isConnected) {
   const level = (value, limit) => [limit > 0 && value > limit * 0.8 && icon("warn"), h("b", count(value)),
     limit > 0 && [" of " + count(limit), bar(value / limit)]];
   const expiry = one.session_expiry_seconds > 0 && " + " + span(one.session_expiry_seconds);
+  const traffic = (total, messages, bytes) => (total === null ? null : [
+    messages !== undefined && h("b", messages ? `${messageRate(messages)}, ${byteRate(bytes)}` : "0/s"),
+    h("small", count(total) + " in total")]);
   return facts([
+    ["Received from client", traffic(one.received, one.received_per_second, one.received_bytes_per_second)],
+    ["Sent to client", traffic(one.sent, one.sent_per_second, one.sent_bytes_per_second)],
     ["Queued", level(one.queued_messages, one.queue_limit)],
     ["In flight", isConnected && one.inflight !== null ? level(one.inflight, one.inflight_limit) : null],
-    ["User", one.user ?? "none"], ["Address", one.address],
+    ["User", shortened(one.user ?? "none", TEXT_LENGTH)], ["Address", one.address],
     ["Protocol", one.version && `MQTT ${one.version}`], ["Listener", one.listener],
     ["Keep alive", one.keep_alive_seconds > 0 ? span(one.keep_alive_seconds) : null],
-    ["Received", one.received === null ? null : some(one.received, "message")],
-    ["Sent", one.sent === null ? null : some(one.sent, "message")],
     ["Session expiry", one.persistent ? ["after disconnect", expiry] : "on disconnect"],
   ]);
 }
@@ -105,13 +126,15 @@ function lists(one) {
   const entry = ({ cause, at }) => h("li", cause, h("small", since(at) + " ago"));
   return [
     h("h3", "Subscriptions"), subscriptions.length ? h("ul.plain", subscriptions.map(subscription)) : h("p", "None."),
-    will && [h("h3", "Will"), h("p", h("code", will.topic), after)],
+    will && [h("h3", "Will"), h("p", h("code", shortened(will.topic, TEXT_LENGTH)), after)],
     disconnects.length > 0 && [h("h3", "Recent disconnects"), h("ul.plain", disconnects.map(entry))],
+    shortened(one.client_id) !== one.client_id && [h("h3", "Full client ID"), h("code", one.client_id)],
   ];
 }
 
 const subscription = ({ filter, qos, shared, no_local: others }) => h("li",
-  h("code", shared ? `$share/${shared}/${filter}` : filter), h("small", "QoS " + qos, others && ", no local"));
+  h("code", shortened(shared ? `$share/${shared}/${filter}` : filter, TEXT_LENGTH)),
+  h("small", "QoS " + qos, others && ", no local"));
 
 /**
  * Returns a link to the Explain page for a client. If the client has a subscription without wildcards, its topic is
@@ -124,6 +147,7 @@ function explainLink(one) {
 
 function line({ missed, at, packet, direction, packet_id: packetId, topic }) {
   if (missed) return h("li", some(missed, "packet") + " skipped.");
-  const parts = [packet + (direction === "in" ? " received" : " sent"), packetId && "id " + packetId, topic];
+  const parts = [packet + (direction === "in" ? " received" : " sent"), packetId && "id " + packetId,
+    topic && shortened(topic, TEXT_LENGTH)];
   return h("li", h("time", clock(at)), parts.filter(Boolean).join(", "));
 }

@@ -1,35 +1,62 @@
-// Clients page: searchable list of sessions, with a panel for the selected client.
+// Clients page: searchable and sortable list of sessions, with a panel for the selected client.
 
 import { poll, query } from "./api.js";
-import { client } from "./client.js";
+import { client, refusalsLink } from "./client.js";
 import { fill, h } from "./dom.js";
 import { live } from "./live.js";
 import { choice, chosen, heading, icon, search } from "./parts.js";
-import { count, link, list, since, some } from "./words.js";
+import { byteRate, clientLink, messageRate, shortened } from "./rates.js";
+import { sortableHeaders } from "./sorting.js";
+import { count, list, since, some } from "./words.js";
 
 /** Number of clients on a page of the list. */
 const ROWS = 25;
+/** Maximum number of characters of a user name in the list. */
+const USER_LENGTH = 30;
 /** Delay in milliseconds before a search starts after typing. */
 const SEARCH_DELAY = 200;
+/** Value of the parameter `state` for each choice. */
+const STATES = { All: "", Connected: "connected", Offline: "away", Queued: "queued" };
+const COLUMNS = [
+  { label: "Client", sort: "client_id" },
+  { label: "Messages in", sort: "received_per_second", classes: ".number" },
+  { label: "Bytes in", sort: "received_bytes_per_second", classes: ".number.wide" },
+  { label: "Messages out", sort: "sent_per_second", classes: ".number.medium" },
+  { label: "Bytes out", sort: "sent_bytes_per_second", classes: ".number.widest" },
+  { label: "Queued", sort: "queued_messages", classes: ".number" },
+  { label: "Since", sort: "since_at", classes: ".number.wide" },
+  { label: "User", sort: "user", classes: ".widest" },
+  { label: "Node", sort: "node", classes: ".wide" },
+  { label: "MQTT", sort: "version", classes: ".widest" },
+];
+
+/** Order of the list, which is kept while other pages are shown. */
+const order = { sort: "client_id", order: "asc" };
+/** Makes the list start with the clients that publish the most when it is opened next. */
+export function sortByRate() {
+  Object.assign(order, { sort: "received_per_second", order: "desc" });
+}
 
 export async function clients(signal) {
   const rows = h("tbody"), found = h("p"), summary = h("span"), panel = client(signal, () => update());
   const text = search("Client ID or user", typed), { nodes } = live.overview;
-  const state = choice("State", "state", ["All", "Connected", "Offline", "Queued"], restart);
+  const state = choice("State", "state", Object.keys(STATES), restart);
   const node = h("select", { "aria-label": "Node", onchange: restart }, h("option", { value: "" }, "All nodes"),
     nodes.map(({ name }) => h("option", { value: name }, name)));
   const back = h("button", { onclick: () => { cursors.pop(); update(); } }, "Back");
   const next = h("button", { onclick: () => { cursors.push(page.next); update(); } }, "Next");
   /**
-   * Cursors of the shown page of clients and of the pages before it, except the first, which needs none. The last
-   * client ID of a page is the cursor of the next page.
+   * Cursors of the shown page of clients and of the pages before it, except the first, which needs none.
    */
   let cursors = [], page = null, open, typing;
+  /** Whether `page` counts all clients, because no filter is set. */
+  let isComplete = false;
 
   const update = poll(signal, 5, () => {
-    const filter = chosen(state).toLowerCase();
+    // Nodes of version 0.1 reject `sort` and `order`, so the default order is requested without them.
+    const isDefault = order.sort === "client_id" && order.order === "asc";
     return "clients" + query({ limit: ROWS, after: cursors.at(-1), search: text.value, node: node.value,
-      state: filter !== "all" && filter });
+      state: STATES[chosen(state)], ...(!isDefault && order) });
   }, show);
   function restart() {
     cursors = [];
@@ -41,24 +68,42 @@ export async function clients(signal) {
   }
   function show(answer) {
     page = answer;
-    const { clients, total, missing = [] } = page;
+    const { clients, total, missing = [], cannot_sort: outdated = [] } = page;
+    const silent = missing.filter((name) => !outdated.includes(name));
     fill(rows, clients.map(row));
-    fill(found, total ? some(total, "session")
-      : live.overview.sessions ? "No matching sessions." : "No client has connected yet.",
-    missing.length > 0 && `, without ${list(missing)} (no response)`);
+    fill(found, total ? some(total, "client") : nothingFound(),
+      silent.length > 0 && [" ", icon("warn"), `Not included: ${list(silent)} (no response).`],
+      outdated.length > 0 && [" ", icon("warn"), `Not included: ${list(outdated)} (version too old to sort).`],
+      text.value && [total ? " · " : " ", h("a", { href: refusalsLink(text.value) }, "Search refused clients")]);
     back.disabled = !cursors.length;
     next.disabled = !page.next;
+    isComplete = !text.value && !node.value && chosen(state) === "All" && !outdated.length;
     updateSummary();
   }
-  function updateSummary() {
-    const connected = live.figures.clients.at(-1) ?? 0, away = Math.max(live.overview.sessions - connected, 0);
-    fill(summary, `${count(connected)} connected, ${count(away)} offline`);
+  function nothingFound() {
+    if (text.value) return `No client matches "${shortened(text.value)}".`;
+    return live.overview.sessions ? "No matching clients." : "No client has connected yet.";
   }
-  function row({ client_id: id, state, since_at: at, user, node, version, queued_messages: queued }) {
-    const name = h("a", { href: link("clients", id), "data-row": "" }, id);
-    return h("tr", { "data-id": id, "data-chosen": id === open }, h("td", icon(state === "away" ? "away" : "on"), name),
-      h("td", state === "away" && "offline ", at > 0 && since(at)), h("td.wide", user ?? "–"), h("td.wide", node),
-      h("td.wide", version ?? "–"), h("td.number", queued ? count(queued) : "–"));
+  /** Shows the totals. Both come from one response, that of the list if possible, so that they agree with its rows. */
+  function updateSummary() {
+    const { sessions, nodes } = live.overview;
+    const [total, connected] = isComplete ? [page.total, page.connected]
+      : [sessions, nodes.reduce((sum, { clients }) => sum + (clients ?? 0), 0)];
+    fill(summary, `${count(connected)} connected, ${count(total - connected)} offline`);
+  }
+  function row(one) {
+    const { client_id: id, since_at: at, queued_messages: queued } = one;
+    const [mark, note] = one.remote_connected === false ? ["bad", h("small.down", "remote down")]
+      : one.state === "away" ? ["away", h("small", "offline")] : ["on"];
+    // Several nodes can have a session for the same bridge.
+    return h("tr", { "data-id": one.node + "/" + id, "data-chosen": id === open },
+      h("td.name.marked", icon(mark), clientLink(id), note),
+      h("td.number", messageRate(one.received_per_second)), h("td.number.wide", byteRate(one.received_bytes_per_second)),
+      h("td.number.medium", messageRate(one.sent_per_second)),
+      h("td.number.widest", byteRate(one.sent_bytes_per_second)),
+      h("td.number", queued ? count(queued) : "–"), h("td.number.wide", at > 0 ? since(at) : "–"),
+      h("td.name.widest", shortened(one.user ?? "–", USER_LENGTH)), h("td.name.wide", one.node),
+      h("td.widest", one.version ?? "–"));
   }
   function select(id) {
     open = id;
@@ -66,9 +111,9 @@ export async function clients(signal) {
     return panel.open(id);
   }
   await update();
-  const head = h("tr", h("th", "Client"), h("th", "Since"), h("th.wide", "User"), h("th.wide", "Node"),
-    h("th.wide", "MQTT"), h("th.number", "Queued"));
-  const table = h("section", h("table", h("thead", head), rows), h("footer.pager", found, back, next));
-  return { select, figures: updateSummary,
+  const table = h("section", h("table.clients", h("thead", sortableHeaders(COLUMNS, order, restart)), rows),
+    h("footer.pager", found, back, next),
+    h("p.legend-rates", "In: published by the client. Out: delivered to the client. Averages of the last 10 seconds."));
+  return { select, overview: updateSummary,
     body: [heading("Clients", summary), h("div.filters", text, state, node), h("div.split", table, panel.node)] };
 }

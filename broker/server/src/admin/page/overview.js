@@ -1,5 +1,6 @@
-// Overview page: state of the nodes, problems, totals and charts.
+// Overview page: state of the nodes, problems, busiest clients, totals and charts.
 
+import { busiest } from "./busiest.js";
 import { fill, h } from "./dom.js";
 import { historyCharts } from "./history.js";
 import { live } from "./live.js";
@@ -8,7 +9,7 @@ import { bytes, clock, count, isRunning, link, some, span } from "./words.js";
 
 export async function overview(signal) {
   const top = h("header.summary"), problems = h("section.problems"), totals = h("section.totals");
-  const charts = historyCharts(signal);
+  const charts = historyCharts(signal), busy = busiest();
 
   function show() {
     const now = live.overview;
@@ -16,6 +17,7 @@ export async function overview(signal) {
     fill(top, h("div", headline(now), about), members(now));
     problems.hidden = !now.attention.length;
     fill(problems, h("h2", "Problems"), h("ul.attention", now.attention.map(problem)));
+    busy.show(now.busiest_clients);
     fill(totals, h("header", h("h2", "Totals"), h("a", { href: "#refused" }, "Refused and dropped")), facts([
       ["Sessions", count(now.sessions)], ["Subscriptions", count(now.subscriptions)],
       ["Retained", count(now.retained - (now.retained_system ?? 0))], ["Queued", count(now.queued_messages)],
@@ -23,7 +25,7 @@ export async function overview(signal) {
   }
   await charts.update();
   show();
-  return { state: show, overview: show, body: [top, problems, h("div.columns", totals), charts.node] };
+  return { state: show, overview: show, body: [top, problems, h("div.columns", busy.node, totals), charts.node] };
 }
 
 function headline({ attention, sessions, members = [] }) {

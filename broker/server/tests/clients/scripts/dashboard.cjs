@@ -87,7 +87,7 @@ async function useKeyboard(page) {
   await page.shows("control-room");
   await page.press("/");
   await page.type("histor");
-  await page.shows(/\b1 session\b/);
+  await page.shows(/\b1 client\b/);
   await page.press("Escape");
   await page.press("j");
   await page.press("Enter");

@@ -1,0 +1,129 @@
+//! Sort orders of the list of clients.
+//!
+//! Each client has a key, a text whose byte order is the requested order. The key of the last client on a page is the
+//! cursor of the next page, so all nodes continue at the same place and their pages can be merged.
+
+use serde_json::Value;
+use sha2::{Digest, Sha256};
+
+/// Fields by which clients can be sorted.
+pub const FIELDS: &[&str] = &[
+    "client_id",
+    "user",
+    "node",
+    "version",
+    "since_at",
+    "subscription_count",
+    "queued_messages",
+    "queued_bytes",
+    "received_per_second",
+    "received_bytes_per_second",
+    "sent_per_second",
+    "sent_bytes_per_second",
+];
+/// Fields that contain text. By default, they are sorted in ascending order, and the others in descending order.
+const TEXT_FIELDS: [&str; 4] = ["client_id", "user", "node", "version"];
+
+/// Number of bytes of a text that decide its position. Cursors must fit into a URL, but client IDs and user names can
+/// have 65,535 bytes.
+const MAX_COMPARED_BYTES: usize = 1024;
+
+/// Sort order of a list of clients. Clients with the same value are sorted by client ID.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Order {
+    /// One of [`FIELDS`].
+    pub field: &'static str,
+    is_descending: bool,
+}
+
+impl Order {
+    /// Default order, and the only one that nodes of version 0.1 know.
+    pub const BY_CLIENT_ID: Order = Order {
+        field: "client_id",
+        is_descending: false,
+    };
+
+    /// Returns the order for the parameters `sort` and `order`.
+    pub fn new(sort: Option<&str>, order: Option<&str>) -> Self {
+        let field = FIELDS.iter().copied().find(|field| Some(*field) == sort);
+        let field = field.unwrap_or(Self::BY_CLIENT_ID.field);
+        Order {
+            field,
+            is_descending: order.map_or(!TEXT_FIELDS.contains(&field), |order| order == "desc"),
+        }
+    }
+
+    /// Returns the value of the parameter `order`.
+    pub fn direction(self) -> &'static str {
+        if self.is_descending { "desc" } else { "asc" }
+    }
+
+    /// Returns the key of a client. `value` is the client's value in the sorted field.
+    pub fn key(self, value: &Value, client_id: &str) -> String {
+        let mut key = String::with_capacity(17 + client_id.len().min(MAX_COMPARED_BYTES));
+        if self != Self::BY_CLIENT_ID {
+            let mask = if self.is_descending { 0xff } else { 0 };
+            if TEXT_FIELDS.contains(&self.field) {
+                let text = value.as_str().unwrap_or_default();
+                push_hex(&mut key, compared_part(text).as_bytes(), mask);
+            } else {
+                // The bits of non-negative floating-point numbers have the same order as the numbers.
+                let number = value.as_f64().unwrap_or_default();
+                push_hex(&mut key, &number.to_be_bytes(), mask);
+            }
+            // `.` sorts before hexadecimal digits and `~` after them, which places a text relative to its extensions.
+            key.push(if self.is_descending { '~' } else { '.' });
+        }
+        key.push_str(compared_part(client_id));
+        if client_id.len() > MAX_COMPARED_BYTES {
+            push_hex(&mut key, &Sha256::digest(client_id)[..16], 0);
+        }
+        key
+    }
+}
+
+fn compared_part(text: &str) -> &str {
+    &text[..text.floor_char_boundary(MAX_COMPARED_BYTES)]
+}
+
+/// Appends two hexadecimal digits for each byte, after inverting the bits in `mask`.
+fn push_hex(key: &mut String, bytes: &[u8], mask: u8) {
+    let digit = |half: u8| char::from(b"0123456789abcdef"[usize::from(half)]);
+    for byte in bytes.iter().map(|byte| byte ^ mask) {
+        key.extend([digit(byte >> 4), digit(byte & 15)]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn keys_have_the_order_of_their_values() {
+        let numbers = json!([0, 0.1, 2, 9.9, 10, 1e9, 1_798_098_901_000_u64]);
+        let texts = json!([null, " ", "a", "a/", "ab", "b", "~", "\u{e4}"]);
+        for (field, values) in [("since_at", numbers), ("user", texts)] {
+            for pair in values.as_array().expect("a list").windows(2) {
+                let key = |order, value, id| Order::new(Some(field), Some(order)).key(value, id);
+                assert!(key("asc", &pair[0], "z") < key("asc", &pair[1], "a"));
+                assert!(key("desc", &pair[0], "a") > key("desc", &pair[1], "z"));
+                assert!(key("desc", &pair[0], "a") < key("desc", &pair[0], "b"));
+            }
+        }
+    }
+
+    #[test]
+    fn the_default_key_is_the_client_id() {
+        assert_eq!(Order::new(None, None).key(&json!("a/b"), "a/b"), "a/b");
+    }
+
+    #[test]
+    fn long_client_ids_have_short_and_distinct_keys() {
+        let key =
+            |end: &str| Order::BY_CLIENT_ID.key(&Value::Null, &("\u{6c34}".repeat(8000) + end));
+        assert!(key("a").len() < 1100);
+        assert_ne!(key("a"), key("b"));
+    }
+}

@@ -1,0 +1,40 @@
+// @ts-check
+// Section of the overview with the clients that publish the most.
+
+import { sortByRate } from "./clients.js";
+import { fill, h } from "./dom.js";
+import { bar } from "./parts.js";
+import { byteRate, clientLink, messageRate } from "./rates.js";
+
+/**
+ * @typedef {object} BusyClient
+ * @property {string} client_id
+ * @property {string} node
+ * @property {number} received_per_second
+ * @property {number} received_bytes_per_second
+ */
+
+/** Creates the section. It is hidden while no client publishes. */
+export function busiest() {
+  const rows = h("tbody");
+  const head = h("tr", h("th", "Client"), h("th.wide", "Node"), h("th.number", { colspan: 2 }, "Messages"),
+    h("th.number", "Bytes"));
+  const node = h("section.busiest", { "aria-label": "Busiest clients" },
+    h("header", h("h2", "Busiest clients"), h("a", { href: "#clients", onclick: sortByRate }, "All clients by rate")),
+    h("table.clients", h("thead", head), rows));
+
+  /** @param {BusyClient[]} clients Clients in descending order of their message rate. */
+  function show(clients = []) {
+    node.toggleAttribute("hidden", !clients.length);
+    fill(rows, clients.map((client) => row(client, clients[0].received_per_second)));
+  }
+  return { node, show };
+}
+
+/**
+ * @param {BusyClient} client
+ * @param {number} highest Message rate that fills the bar.
+ */
+const row = ({ client_id: id, node, received_per_second: messages, received_bytes_per_second: bytes }, highest) =>
+  h("tr", { "data-id": node + "/" + id }, h("td.name", clientLink(id)), h("td.wide", node),
+    h("td.share", bar(messages / highest)), h("td.number", messageRate(messages)), h("td.number", byteRate(bytes)));
