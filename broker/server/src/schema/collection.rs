@@ -10,9 +10,12 @@ impl<T: Setting> Setting for Option<T> {
     const IS_SECRET: bool = T::IS_SECRET;
 
     fn expected() -> String {
+        let expected = T::expected();
         match T::NONE {
-            Some("") | None => T::expected(),
-            Some(word) => format!("{}, or \"{word}\"", T::expected()),
+            Some(word) if !word.is_empty() && !expected.contains(&format!("\"{word}\"")) => {
+                format!("{expected}, or \"{word}\"")
+            }
+            _ => expected,
         }
     }
 
