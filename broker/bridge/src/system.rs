@@ -82,13 +82,13 @@ impl RemoteSystem {
                 let clock = Clock::start();
                 let task = start(Context {
                     id,
-                    status,
+                    status: status.clone(),
                     broker,
                     map,
                     clock,
                     dead_letter_topic,
                 });
-                Box::pin(life_cycle::run(task, clock, stop))
+                Box::pin(async move { life_cycle::run(task, clock, &status, stop).await })
             }),
         }
     }

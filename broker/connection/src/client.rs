@@ -1,7 +1,7 @@
 //! Client with a session: identity, permissions and protocol state, which all handlers of packets and messages need.
 
 pub(crate) mod filters;
-mod incidents;
+pub(crate) mod incidents;
 pub(crate) mod permissions;
 pub(crate) mod publish_check;
 pub(crate) mod publish_refusal;
@@ -24,6 +24,7 @@ use dunlin_topic::TopicName;
 
 use crate::listener::{ClientKind, ListenerContext};
 use crate::read_access::ReadPermissions;
+use crate::worker::trace::Traces;
 use crate::worker::turn::Turn;
 use filters::MessageChanges;
 use permissions::Permissions;
@@ -119,15 +120,30 @@ impl Client {
         (terms, &mut self.permissions)
     }
 
-    /// Passes the complete packets in `bytes`, which were received from or are sent to the client, to the active traces
-    /// that match them.
-    #[cold]
-    pub fn trace(&self, turn: &Turn<'_, '_>, is_incoming: bool, bytes: &[u8]) {
+    /// Returns whether an active trace may match packets of this client.
+    #[inline]
+    pub fn is_traced(&self, traces: &Traces) -> bool {
         // Messages from other nodes are traced on the node of their publisher.
-        if !self.is_node() {
+        traces.is_active()
+            && !self.is_node()
+            && traces.may_match(self.permissions.principal.client_id())
+    }
+
+    /// Passes a packet that was just handled to the active traces that match it. `bytes` may be empty.
+    #[cold]
+    pub fn trace_input(&self, turn: &mut Turn<'_, '_>, bytes: &[u8]) {
+        let client_id = self.permissions.principal.shared_client_id();
+        let (traces, notes) = (&turn.worker.traces, &mut turn.trace_notes);
+        traces.trace(turn.now.wall, true, client_id, &self.mqtt, bytes, notes);
+    }
+
+    /// Passes the output of a turn to the active traces that match it.
+    #[inline]
+    pub fn trace_output(&self, turn: &mut Turn<'_, '_>) {
+        let (traces, notes) = (&turn.worker.traces, &mut turn.trace_notes);
+        if self.is_traced(traces) {
             let client_id = self.permissions.principal.shared_client_id();
-            let traces = &turn.worker.traces;
-            traces.trace(turn.now.wall, is_incoming, client_id, &self.mqtt, bytes);
+            traces.trace(turn.now.wall, false, client_id, &self.mqtt, turn.out, notes);
         }
     }
 

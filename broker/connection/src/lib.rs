@@ -48,6 +48,7 @@ mod worker;
 
 pub use admission::bans::{Ban, BanList, BanRules, BanTarget, MAX_BANS, TooManyBans};
 pub use admission::{Admission, AdmissionError, AdmissionLimits, Admissions, ListenerAdmissions};
+pub use client::incidents::TAKEOVER_EVENT;
 pub use client::publish_check::{PermittedPublish, RefusedPublish, check_publish};
 pub use client::publish_refusal::PublishRefusal;
 pub use connect::{NewConnection, serve};

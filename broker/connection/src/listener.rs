@@ -4,6 +4,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use dunlin_auth::AccessPolicy;
 use dunlin_net::Transport;
+pub use dunlin_router::BRIDGE_CLIENT_ID_PREFIX;
 use dunlin_router::NODE_CLIENT_ID_PREFIX;
 use dunlin_router::ports::Durability;
 use dunlin_session::ServerOptions;
@@ -79,9 +80,6 @@ impl ConnectionLimits {
         }
     }
 }
-
-/// Prefix of the client IDs of this broker's own bridges.
-pub const BRIDGE_CLIENT_ID_PREFIX: &str = "$bridge.";
 
 /// Returns whether a client ID is reserved for bridges and nodes of this broker. Their sessions contain messages of
 /// other clients, and several cluster nodes have a session with the same ID.

@@ -260,6 +260,9 @@ impl Publisher {
         mut published: Published,
         acknowledgement: Option<Acknowledgement>,
     ) {
+        if turn.trace_notes.is_enabled() {
+            trace_undelivered(turn, &published);
+        }
         if let Some(session) = published.slow_consumer.take() {
             let now = turn.now.monotonic;
             self.back_pressure
@@ -298,6 +301,7 @@ fn refuse(
         let result = PublishResult::Refused(refusal);
         spans::record_processed(turn.worker, client, topic.as_str(), publish, result);
     }
+    client.trace_refused(turn, refusal, topic.as_str());
     let has_reason_codes = client.mqtt.version().has_reason_codes();
     if refusal.is_server_fault()
         && let Some(message) = refusal.cause()
@@ -322,6 +326,18 @@ fn refuse(
         }
     }
     Ok(false)
+}
+
+/// Tells active traces if a permitted message has no subscribers or misses some of them.
+#[cold]
+fn trace_undelivered(turn: &mut Turn<'_, '_>, published: &Published) {
+    let Published { matched, full, .. } = *published;
+    if full > 0 {
+        let note = || format!("dropped: queue full for {full} of {matched} subscribers");
+        turn.trace_notes.add(note);
+    } else if matched == 0 && !published.is_retained {
+        turn.trace_notes.add(|| "no matching subscribers".into());
+    }
 }
 
 /// Refuses a message that can't be retained because of a limit, if the client's MQTT version has reason codes. For

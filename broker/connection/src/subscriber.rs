@@ -10,7 +10,7 @@ use std::time::Duration;
 use dunlin_auth::Decision;
 use dunlin_codec::Qos;
 use dunlin_metrics::{Counter, Timing};
-use dunlin_router::{CheckScope, ScanOutcome};
+use dunlin_router::{CheckScope, ScanOutcome, report_expired};
 use dunlin_session::{Delivery, SendOutcome};
 use dunlin_time::Monotonic;
 
@@ -241,7 +241,7 @@ impl Subscriber {
                     counters.record_since(timing, arrival.at_us, 1);
                 }
             }
-            SendOutcome::Expired => counters.add(Counter::DroppedExpired, 1),
+            SendOutcome::Expired => report_expired(&client.session, None, counters),
             SendOutcome::TooLarge => match for_node {
                 Some(message) => {
                     let reason = "the packet is too large";

@@ -4,6 +4,7 @@ pub(crate) mod release_conditions;
 pub(crate) mod samples;
 pub(crate) mod timer;
 pub(crate) mod trace;
+pub(crate) mod trace_notes;
 pub(crate) mod turn;
 
 use std::cell::{Cell, RefCell};

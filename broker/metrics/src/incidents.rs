@@ -1,74 +1,41 @@
 //! Rate-limited log of refused clients and dropped messages, with a history of recent entries.
 
-use std::collections::VecDeque;
+mod history;
+mod incident;
+
 use std::fmt;
 use std::hash::{BuildHasher, Hash};
-use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::SystemTime;
 
 use foldhash::fast::RandomState;
 use parking_lot::Mutex;
 
-/// Refused client, refused request or dropped message, with the details that are logged.
-#[derive(Clone, Debug, Default)]
-pub struct Incident {
-    /// Log message, such as "publish denied".
-    pub event: &'static str,
-    /// Client ID, if known.
-    pub client_id: Option<String>,
-    /// User name, if known.
-    pub user: Option<String>,
-    /// IP address of the client.
-    pub address: Option<IpAddr>,
-    /// Listener that the client connected to.
-    pub listener: Option<String>,
-    /// Topic name or topic filter of the refused request or dropped message.
-    pub topic: Option<String>,
-    /// Reason for the refusal or drop, with the responsible configuration key or line. Includes a remedy if it isn't
-    /// obvious.
-    pub cause: String,
-}
-
-/// Refused client, refused request or dropped message, with the number of times that it occurred.
-#[derive(Clone, Debug)]
-pub struct IncidentRecord {
-    /// Sequence number of the incident. Each new incident gets the next number.
-    pub number: u64,
-    /// Time when the incident was last logged. A recurring incident is logged once a minute.
-    pub at: SystemTime,
-    /// Details of the incident's first occurrence.
-    pub incident: Incident,
-    /// Number of times that the incident has occurred so far.
-    pub count: u64,
-}
+use history::{History, IncidentKey};
+pub use history::{IncidentRecord, MAX_RECENT_INCIDENTS, MAX_STREAK_GAP};
+pub use incident::Incident;
 
 /// Rate-limited log of refused clients and dropped messages. An incident is logged when it first occurs, unless too
 /// many are tracked. Its repetitions are counted, and their number is logged once a minute, until the incident does not
 /// occur for a minute.
 ///
-/// Counting a repeated incident takes two hashes and one atomic addition, without locks. Up to `WAYS` different
-/// incidents are tracked per client, and `SETS * WAYS` in total; further incidents only increase a common counter.
+/// Up to `WAYS` different incidents are tracked per client, and `SETS * WAYS` in total; further incidents only increase
+/// a common counter. Counting a frequent tracked incident takes two hashes and two atomic additions, without locks.
 ///
-/// The last [`MAX_RECENT_INCIDENTS`] incidents are kept for the API and the dashboard.
+/// Independently of these limits, up to [`MAX_RECENT_INCIDENTS`] incidents are kept for the API and the dashboard.
 pub struct IncidentLog {
     hasher: RandomState,
     slots: Vec<Slot>,
     untracked: AtomicU64,
-    /// Recent incidents, in the order in which they were last logged.
-    // Locked when a new incident is recorded, when incidents are read, and once a minute for each recurring incident.
-    // To avoid deadlocks, a slot's `logged` is always locked first.
-    recent: Mutex<VecDeque<IncidentRecord>>,
-    next_number: AtomicU64,
+    history: History,
 }
-
-/// Maximum number of recent incidents that an [`IncidentLog`] keeps for the API and the dashboard.
-pub const MAX_RECENT_INCIDENTS: usize = 256;
 
 const SETS: usize = 128;
 const WAYS: usize = 8;
-/// Maximum length in bytes of a logged client ID, user name or topic. Longer ones are truncated.
-const MAX_TEXT_BYTES: usize = 256;
+/// Number of repetitions of a tracked incident that are added to the history at once, between two calls of
+/// [`IncidentLog::recent`]. Further repetitions are only counted, so that a flood needs no clock and no lock.
+const MAX_TIMED_REPETITIONS: u64 = 16;
 
 #[derive(Default)]
 struct Slot {
@@ -77,6 +44,8 @@ struct Slot {
     key: AtomicU64,
     /// Number of repetitions of the slot's incident that have not been logged yet.
     count: AtomicU64,
+    /// Number of repetitions since the history was last read: see [`MAX_TIMED_REPETITIONS`].
+    burst: AtomicU64,
     // Locked when a new incident is recorded, when incidents are read, and once a minute to log repetitions. Not locked
     // to count a repetition, unless another thread records the same incident at that moment.
     logged: Mutex<Logged>,
@@ -84,9 +53,8 @@ struct Slot {
 
 #[derive(Default)]
 struct Logged {
-    incident: Incident,
-    /// Sequence number of the incident's [`IncidentRecord`].
-    number: u64,
+    incident: Arc<Incident>,
+    key: IncidentKey,
     /// Whether the incident first occurred after the last call of [`IncidentLog::summarize`].
     is_new: bool,
 }
@@ -97,94 +65,147 @@ impl Default for IncidentLog {
             hasher: RandomState::default(),
             slots: (0..SETS * WAYS).map(|_| Slot::default()).collect(),
             untracked: AtomicU64::new(0),
-            recent: Mutex::default(),
-            next_number: AtomicU64::new(1),
+            history: History::default(),
         }
     }
 }
 
 impl IncidentLog {
-    /// Records an incident. `who` and `what` identify the incident: if both equal those of a tracked incident, only the
-    /// count of that incident increases. Otherwise, `incident` is called for the details. Returns whether the incident
-    /// was logged, which is false if it is a repetition or if too many incidents are tracked.
+    /// Records an incident. `who` and `what` identify the incident: if both equal those of a known incident, its count
+    /// increases. `incident` is only called if the details are unknown or outdated. Returns whether the incident was
+    /// logged, which is false if it is a repetition or if too many incidents are tracked.
     pub fn record(
         &self,
         who: impl Hash,
         what: impl Hash,
         incident: impl FnOnce() -> Incident,
     ) -> bool {
-        let who = self.hasher.hash_one(who);
-        let key = self.hasher.hash_one((who, what)).max(1);
-        let set = who as usize % SETS * WAYS;
-        let slots = &self.slots[set..set + WAYS];
-        if let Some(slot) = slots.iter().find(|slot| slot.key.load(Relaxed) == key) {
-            slot.count.fetch_add(1, Relaxed);
+        let key = self.key(who, what);
+        if let Some(slot) = self.count_repetition(key) {
+            if slot.burst.fetch_add(1, Relaxed) < MAX_TIMED_REPETITIONS {
+                self.add_to_history(key, incident);
+            }
             return false;
         }
+        self.log_and_list(key, key, incident)
+    }
+
+    /// Records an incident like [`record`](Self::record). Incidents that differ only in `variant` are repetitions in
+    /// the log, but separate entries in the history.
+    pub fn record_variant(
+        &self,
+        who: impl Hash,
+        what: impl Hash,
+        variant: impl Hash,
+        incident: impl FnOnce() -> Incident,
+    ) -> bool {
+        let key = self.key(who, what);
+        let listed = IncidentKey {
+            incident: self.hasher.hash_one((key.incident, variant)),
+            ..key
+        };
+        if self.count_repetition(key).is_some() {
+            self.add_to_history(listed, incident);
+            return false;
+        }
+        self.log_and_list(key, listed, incident)
+    }
+
+    /// Adds an incident to the history without logging it, because it is usually harmless or is logged elsewhere.
+    pub fn record_unlogged(
+        &self,
+        who: impl Hash,
+        what: impl Hash,
+        incident: impl FnOnce() -> Incident,
+    ) {
+        self.add_to_history(self.key(who, what), incident);
+    }
+
+    /// Returns the recent incidents with a sequence number above `after`, the latest occurrence first. Must be called
+    /// every second, because incidents that occur more than 16 times between two calls get the time of the call.
+    pub fn recent(&self, after: u64) -> Vec<IncidentRecord> {
+        for slot in &self.slots {
+            if slot.burst.load(Relaxed) > 0 {
+                self.end_burst(slot, &slot.logged.lock());
+            }
+        }
+        self.history.records(after)
+    }
+
+    /// Returns the number of occurrences that [`recent`](Self::recent) lacks because the history was full.
+    pub fn omitted(&self) -> u64 {
+        self.history.omitted()
+    }
+
+    fn key(&self, who: impl Hash, what: impl Hash) -> IncidentKey {
+        let source = self.hasher.hash_one(who);
+        let incident = self.hasher.hash_one((source, what)).max(1);
+        IncidentKey { source, incident }
+    }
+
+    fn slots_of(&self, key: IncidentKey) -> &[Slot] {
+        &self.slots[key.source as usize % SETS * WAYS..][..WAYS]
+    }
+
+    /// Counts an incident and returns its slot, if it is tracked.
+    fn count_repetition(&self, key: IncidentKey) -> Option<&Slot> {
+        let mut slots = self.slots_of(key).iter();
+        let slot = slots.find(|slot| slot.key.load(Relaxed) == key.incident)?;
+        slot.count.fetch_add(1, Relaxed);
+        Some(slot)
+    }
+
+    /// Logs an incident if a slot is free, and adds it to the history as `listed`. Returns whether it was logged.
+    fn log_and_list(
+        &self,
+        key: IncidentKey,
+        listed: IncidentKey,
+        incident: impl FnOnce() -> Incident,
+    ) -> bool {
         let is_free = |slot: &&Slot| slot.key.load(Relaxed) == 0;
-        for slot in slots.iter().filter(is_free) {
+        for slot in self.slots_of(key).iter().filter(is_free) {
             let mut logged = slot.logged.lock();
             match slot.key.load(Relaxed) {
                 0 => {
-                    slot.key.store(key, Relaxed);
+                    slot.key.store(key.incident, Relaxed);
                     slot.count.store(0, Relaxed);
-                    let incident = incident().truncated();
+                    let incident = Arc::new(incident().truncated());
                     incident.log(format_args!(""));
-                    let number = self.next_number.fetch_add(1, Relaxed);
-                    self.update_recent(number, &incident, 1);
+                    let now = SystemTime::now();
+                    self.history.add(listed, 1, now, || incident.clone());
                     *logged = Logged {
                         incident,
-                        number,
+                        key: listed,
                         is_new: true,
                     };
                     return true;
                 }
                 // Another thread has just recorded the same incident in this slot, so this is a repetition.
-                same if same == key => {
+                same if same == key.incident => {
                     slot.count.fetch_add(1, Relaxed);
+                    self.add_to_history(listed, incident);
                     return false;
                 }
                 _ => {}
             }
         }
         self.untracked.fetch_add(1, Relaxed);
+        self.add_to_history(listed, incident);
         false
     }
 
-    /// Returns the recent incidents with a sequence number above `after`. The one that was logged last comes first.
-    pub fn recent(&self, after: u64) -> Vec<IncidentRecord> {
-        let more = self.slots.iter().filter_map(|slot| {
-            let count = slot.count.load(Relaxed);
-            (count > 0).then(|| (slot.logged.lock().number, count))
-        });
-        let more: Vec<_> = more.collect();
-        let recent = self.recent.lock();
-        let entries = recent.iter().rev().filter(|entry| entry.number > after);
-        let counted = entries.map(|entry| {
-            let its = more.iter().find(|(number, _)| *number == entry.number);
-            IncidentRecord {
-                count: entry.count + its.map_or(0, |(_, count)| *count),
-                ..entry.clone()
-            }
-        });
-        counted.collect()
+    fn add_to_history(&self, key: IncidentKey, incident: impl FnOnce() -> Incident) {
+        let describe = || Arc::new(incident().truncated());
+        self.history.add(key, 1, SystemTime::now(), describe);
     }
 
-    /// Adds an incident to the end of the list of recent incidents, or moves it there if it is already in the list.
-    /// `count` is the number of new occurrences.
-    fn update_recent(&self, number: u64, incident: &Incident, count: u64) {
-        let mut recent = self.recent.lock();
-        let known = recent.iter().position(|entry| entry.number == number);
-        let before = known.and_then(|at| recent.remove(at));
-        if recent.len() >= MAX_RECENT_INCIDENTS {
-            recent.pop_front();
+    /// Adds the repetitions that were only counted to the history.
+    fn end_burst(&self, slot: &Slot, logged: &Logged) {
+        let burst = slot.burst.swap(0, Relaxed);
+        if burst > MAX_TIMED_REPETITIONS {
+            let count = burst - MAX_TIMED_REPETITIONS;
+            self.history.repeat(logged.key, count, SystemTime::now());
         }
-        recent.push_back(IncidentRecord {
-            number,
-            at: SystemTime::now(),
-            incident: incident.clone(),
-            count: count + before.map_or(0, |entry| entry.count),
-        });
     }
 
     /// Logs how often each incident was repeated since the last call. Must be called once a minute.
@@ -196,12 +217,14 @@ impl IncidentLog {
     /// configuration change, so that incidents that still occur are logged immediately.
     pub fn reset(&self) {
         self.log_summary(true);
+        self.history.expire_details();
     }
 
     fn log_summary(&self, forget_all: bool) {
         let is_taken = |slot: &&Slot| slot.key.load(Relaxed) != 0;
         for slot in self.slots.iter().filter(is_taken) {
             let mut logged = slot.logged.lock();
+            self.end_burst(slot, &logged);
             let count = slot.count.swap(0, Relaxed);
             if forget_all || count == 0 && !logged.is_new {
                 slot.key.store(0, Relaxed);
@@ -209,7 +232,6 @@ impl IncidentLog {
             if count > 0 {
                 let again = format_args!(", {count} more since the last log entry");
                 logged.incident.log(again);
-                self.update_recent(logged.number, &logged.incident, count);
             }
             logged.is_new = false;
         }
@@ -222,32 +244,6 @@ impl IncidentLog {
     }
 }
 
-impl Incident {
-    fn log(&self, again: fmt::Arguments<'_>) {
-        tracing::warn!(
-            client_id = self.client_id,
-            user = self.user,
-            address = self.address.map(tracing::field::display),
-            listener = self.listener,
-            topic = self.topic,
-            cause = self.cause,
-            "{}{again}",
-            self.event
-        );
-    }
-
-    fn truncated(mut self) -> Self {
-        let texts = [&mut self.client_id, &mut self.user, &mut self.topic];
-        for text in texts.into_iter().flatten() {
-            if text.len() > MAX_TEXT_BYTES {
-                text.truncate(text.floor_char_boundary(MAX_TEXT_BYTES));
-                text.push_str("...");
-            }
-        }
-        self
-    }
-}
-
 impl fmt::Debug for IncidentLog {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Incidents").finish_non_exhaustive()
@@ -257,8 +253,8 @@ impl fmt::Debug for IncidentLog {
 #[cfg(test)]
 mod tests {
     use std::io;
-    use std::sync::Arc;
 
+    use super::incident::MAX_TEXT_BYTES;
     use super::*;
 
     /// Writer that collects log output.
@@ -328,7 +324,7 @@ mod tests {
         let incidents = IncidentLog::default();
         let topics = |after| {
             let entries = incidents.recent(after).into_iter();
-            let entries = entries.map(|it| (it.incident.topic.unwrap_or_default(), it.count));
+            let entries = entries.map(|it| (it.incident.topic.clone().unwrap(), it.count));
             entries.collect::<Vec<_>>()
         };
         let entry = |topic: &str, count| (topic.to_owned(), count);
@@ -336,13 +332,28 @@ mod tests {
         logged(|| note(&incidents, "pump", "b"));
         assert_eq!(topics(0), [entry("b", 1), entry("a", 5)]);
         assert_eq!(topics(incidents.recent(0)[1].number), [entry("b", 1)]);
-        // `summarize` moves recurring incidents to the front of the list.
-        logged(|| incidents.summarize());
-        assert_eq!(topics(0), [entry("a", 5), entry("b", 1)]);
-        logged(|| note(&incidents, "pump", "a"));
+        // A repetition moves the incident to the front, although it isn't logged.
+        let before = SystemTime::now();
+        assert_eq!(logged(|| note(&incidents, "pump", "a")), [""; 0]);
         assert_eq!(topics(0), [entry("a", 6), entry("b", 1)]);
-        logged(|| (0..2000).for_each(|n| note(&incidents, &n.to_string(), "c")));
-        assert_eq!(topics(0).len(), MAX_RECENT_INCIDENTS);
+        assert!(incidents.recent(0)[0].at >= before);
+        logged(|| (0..1000).for_each(|_| note(&incidents, "pump", "b")));
+        logged(|| incidents.reset());
+        assert_eq!(topics(0), [entry("b", 1001), entry("a", 6)]);
+    }
+
+    #[test]
+    fn incidents_that_the_log_omits_are_listed() {
+        let incidents = IncidentLog::default();
+        let many = || (0..50).for_each(|n| note(&incidents, "pump", &n.to_string()));
+        assert_eq!(logged(many).len(), WAYS);
+        let variants = || {
+            for client_id in ["a", "b"] {
+                incidents.record_variant("network", "", client_id, || denied(client_id, ""));
+            }
+        };
+        assert!(logged(variants).len() <= 1);
+        assert_eq!((incidents.recent(0).len(), incidents.omitted()), (52, 0));
     }
 
     #[test]

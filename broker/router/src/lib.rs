@@ -61,6 +61,7 @@ pub use publish::routing_plan::{
     NodeDelivery, NodeDeliveryState, PlannedGroup, PlannedSession, QueueState, RoutingPlan,
     ShareTarget,
 };
+pub use queues::dropped::{BRIDGE_CLIENT_ID_PREFIX, report_expired};
 pub use restore::RestoredSession;
 pub use retained::limits::RetainedLimit;
 pub use retained::scan::ScanOutcome;

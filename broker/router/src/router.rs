@@ -251,6 +251,11 @@ impl Router {
         self.queues.capacity.limits_of(session)
     }
 
+    /// Returns the number of messages that didn't fit into the queue of the bridge or webhook with this client ID.
+    pub fn dropped_for_bridge(&self, client_id: &str) -> u64 {
+        self.queues.capacity.bridge_drops.get(client_id)
+    }
+
     /// Returns the total number and the total bytes of all sessions' queued messages. Slow, because it visits every
     /// session.
     pub fn total_queued(&self) -> (usize, usize) {

@@ -10,6 +10,7 @@
 //!  api          table of routes, OpenAPI, requests to all nodes
 //!  clients  topics  messages  explain  overview  cluster  operations  metrics     handlers by topic, each with its `ROUTES`
 //!  route  call  types of routes and of the requests that match them
+//!  bridge_state state and queue of each bridge and webhook
 //!  peers        requests to the API of other nodes
 //!  context      state of the running broker
 //!  http         responses, event streams, parameters, authentication
@@ -26,6 +27,7 @@
 
 mod access;
 mod api;
+mod bridge_state;
 mod call;
 mod clients;
 mod cluster;

@@ -3,6 +3,7 @@
 mod access;
 mod api;
 mod cluster;
+mod diagnose;
 mod hidden_token;
 mod import;
 mod operator;
@@ -20,6 +21,7 @@ use dunlin_load::scenario::Scenario;
 pub use self::access::{AclCommand, ChangeOptions, ListOptions, PasswordOptions, UsersCommand};
 pub use self::api::ApiOptions;
 pub use self::cluster::ClusterCommand;
+pub use self::diagnose::DropFilter;
 pub use self::hidden_token::hide_token;
 pub use self::import::ImportOptions;
 pub use self::operator::{ClientColumn, ClientFilter, OperatorCommand};
@@ -150,11 +152,19 @@ pub enum Command {
         #[command(flatten)]
         api: ApiOptions,
     },
-    /// List recently dropped messages and the reason
+    /// List recently refused logins and refused or dropped messages, with the reason
+    #[command(alias = "refused")]
     Drops {
-        /// Maximum number of entries, newest first
-        #[arg(long, value_name = "COUNT")]
-        limit: Option<String>,
+        #[command(flatten)]
+        filter: DropFilter,
+        #[command(flatten)]
+        api: ApiOptions,
+    },
+    /// List bridges and webhooks with their state, queue and dropped messages
+    Bridges {
+        /// Restart this bridge or webhook instead, so that it retries at once
+        #[arg(long, value_name = "NAME")]
+        reconnect: Option<String>,
         #[command(flatten)]
         api: ApiOptions,
     },

@@ -1,10 +1,12 @@
 //! Implementations of all commands except `dunlin serve`.
 
 mod api_client;
+mod bridges;
 mod check;
 mod clients;
 mod cluster;
 mod credentials;
+mod drops;
 pub mod history;
 mod import;
 pub mod live;
@@ -19,8 +21,10 @@ mod table;
 mod top;
 pub mod topics;
 
+pub use bridges::bridges;
 pub use check::{Findings, check, describe_limits, report};
 pub use cluster::cluster;
+pub use drops::drops;
 pub use import::import;
 pub use output::print;
 pub use passwd::passwd;

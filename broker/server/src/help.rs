@@ -37,7 +37,7 @@ const GROUPS: &[(&str, &[&str])] = &[
             "retained",
         ],
     ),
-    ("Diagnose", &["explain", "drops", "trace"]),
+    ("Diagnose", &["explain", "drops", "trace", "bridges"]),
     (
         "Manage",
         &[

@@ -4,8 +4,8 @@ use std::process::ExitCode;
 
 use dunlin::cli::{Command, ConfigCommand, hide_token};
 use dunlin::commands::{
-    check, cluster, describe_limits, history, import, live, operator, passwd, plugin, print, store,
-    top, topics,
+    bridges, check, cluster, describe_limits, drops, history, import, live, operator, passwd,
+    plugin, print, store, top, topics,
 };
 use dunlin::config::{self, reference};
 use dunlin::{allow_large_pages, help, machine, serve};
@@ -47,7 +47,8 @@ fn run(command: Command) -> Result<(), Failure> {
             receive,
             api,
         } => live::explain(&api, &client, &topic, receive),
-        Command::Drops { limit, api } => live::drops(&api, limit.as_deref()),
+        Command::Drops { filter, api } => drops(&api, &filter),
+        Command::Bridges { reconnect, api } => bridges(&api, reconnect.as_deref()),
         Command::Trace { target, api } => live::trace(&api, &target),
         Command::Bench { scenario } => match scenario.run() {
             Ok(true) => Ok(()),

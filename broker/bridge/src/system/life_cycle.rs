@@ -96,11 +96,12 @@ pub(crate) trait Task {
 pub(crate) async fn run(
     mut task: impl Task,
     clock: Clock,
+    status: &SystemStatus,
     stop: impl Future<Output = ()>,
 ) -> Result<(), GaveUp> {
-    let ended = run_until(&mut task, clock, stop, false).await;
+    let ended = run_until(&mut task, clock, status, stop, false).await;
     task.start_draining();
-    let drained = run_until(&mut task, clock, std::future::pending(), true);
+    let drained = run_until(&mut task, clock, status, std::future::pending(), true);
     // After a timeout or another failure, unconfirmed QoS 1 and 2 messages remain in the session on their source.
     let _ = timeout(DRAIN_TIMEOUT, drained).await;
     task.disconnect().await;
@@ -110,12 +111,15 @@ pub(crate) async fn run(
 async fn run_until(
     task: &mut impl Task,
     clock: Clock,
+    status: &SystemStatus,
     stop: impl Future<Output = ()>,
     is_draining: bool,
 ) -> Result<(), GaveUp> {
     let mut stop = pin!(stop);
     loop {
-        let wait = task.advance(clock.now());
+        let now = clock.now();
+        let wait = task.advance(now);
+        status.record_time(now.wall);
         if is_draining && task.is_drained() {
             return Ok(());
         }
@@ -173,10 +177,13 @@ mod tests {
     async fn a_system_without_answers_stops_in_time() {
         let start = Instant::now();
         let silent = Silent { gives_up: false };
-        assert_eq!(run(silent, Clock::start(), ready(())).await, Ok(()));
+        assert_eq!(
+            run(silent, Clock::start(), &SystemStatus::default(), ready(())).await,
+            Ok(())
+        );
         assert_eq!(start.elapsed().as_secs(), DRAIN_TIMEOUT.as_secs());
         let silent = Silent { gives_up: true };
-        let ended = run(silent, Clock::start(), pending()).await;
+        let ended = run(silent, Clock::start(), &SystemStatus::default(), pending()).await;
         assert_eq!(ended, Err(GaveUp("no answer".into())));
     }
 }

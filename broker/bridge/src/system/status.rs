@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dunlin_metrics::{Histogram, HistogramSnapshot};
+use dunlin_time::WallTime;
 use parking_lot::Mutex;
 
 /// Status of a remote system since it was created. Only the running system changes it. Any thread can read it at any
@@ -83,6 +84,8 @@ pub struct TrafficSnapshot {
     pub filtered: u64,
     /// Time from sending a message or a batch of messages until the receiver has answered.
     pub latencies: HistogramSnapshot,
+    /// Time at which the last message was delivered.
+    pub last_delivered: Option<WallTime>,
 }
 
 /// Counters for the messages of one direction.
@@ -95,6 +98,10 @@ pub(crate) struct TrafficCounters {
     dead_letters: AtomicU64,
     filtered: AtomicU64,
     latency: Histogram,
+    /// Value of `messages` at the last call of [`TrafficCounters::record_time`].
+    timed_messages: AtomicU64,
+    /// Milliseconds of the [`WallTime`] of the last delivery; 0 if there was none.
+    last_delivered: AtomicU64,
 }
 
 impl SystemStatus {
@@ -122,6 +129,13 @@ impl SystemStatus {
     /// Returns the counters for messages from the remote system to the local broker.
     pub(crate) fn incoming(&self) -> &Arc<TrafficCounters> {
         &self.incoming
+    }
+
+    /// Records `now` as the time of the last delivery, for each direction that has delivered messages since the last
+    /// call.
+    pub(crate) fn record_time(&self, now: WallTime) {
+        self.outgoing.record_time(now);
+        self.incoming.record_time(now);
     }
 
     /// Records that the remote system has accepted a connection or a batch of messages. Returns whether it was
@@ -169,6 +183,14 @@ impl TrafficCounters {
         add(&self.bytes, bytes as u64);
     }
 
+    fn record_time(&self, now: WallTime) {
+        let messages = self.messages.load(Ordering::Relaxed);
+        if self.timed_messages.load(Ordering::Relaxed) != messages {
+            self.timed_messages.store(messages, Ordering::Relaxed);
+            self.last_delivered.store(now.0, Ordering::Relaxed);
+        }
+    }
+
     pub fn count_dropped(&self) {
         add(&self.dropped, 1);
     }
@@ -207,6 +229,7 @@ impl TrafficCounters {
             dead_letters: read(&self.dead_letters),
             filtered: read(&self.filtered),
             latencies: self.latency.snapshot(),
+            last_delivered: Some(WallTime(read(&self.last_delivered))).filter(|at| at.0 > 0),
         }
     }
 }

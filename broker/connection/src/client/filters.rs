@@ -54,7 +54,7 @@ pub(crate) fn apply(
                     reason,
                     "message dropped by a filter plugin"
                 );
-                return Err(PublishRefusal::Filtered);
+                return Err(PublishRefusal::Filtered(position));
             }
             FilterOutcome::Unavailable => return Err(PublishRefusal::FilterFailed(position)),
             FilterOutcome::Replace(replacement) => {

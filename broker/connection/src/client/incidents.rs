@@ -1,31 +1,81 @@
 //! Reports of refused and dropped messages: see [`dunlin_metrics::IncidentLog`].
 
-use dunlin_auth::{Action, Decision};
-use dunlin_metrics::{Incident, WorkerCounters};
+use std::mem::discriminant;
+
+use dunlin_auth::{Action, Decision, Principal};
+use dunlin_metrics::{DisconnectReason, Incident, WorkerCounters};
 use dunlin_topic::TopicName;
 
 use crate::client::Client;
 use crate::client::permissions::Permissions;
+use crate::client::publish_check::without_plugin_time;
 use crate::client::publish_refusal::{PublishRefusal, explain_access};
+use crate::close_reason::CloseReason;
+use crate::worker::turn::Turn;
+
+/// Event of the incident that is recorded when a new connection replaces one with the same client ID.
+pub const TAKEOVER_EVENT: &str = "connection taken over";
 
 impl Client {
     /// Counts and logs a message that the client published and the broker refused.
     #[cold]
     pub fn report_refused(&self, counters: &WorkerCounters, refusal: PublishRefusal, topic: &str) {
         counters.add(refusal.counter(), 1);
-        if refusal == PublishRefusal::Filtered {
-            // A message dropped by a filter plugin isn't logged, because dropping messages is the plugin's purpose.
-            return;
-        }
-        let event = match refusal.cause() {
-            Some(_) => "publish refused",
-            None => "publish denied",
-        };
         let Permissions {
             access, principal, ..
         } = &self.permissions;
-        self.report(counters, event, topic, topic, || {
-            refusal.explain(access, principal, topic).to_string()
+        let event = match (refusal, refusal.cause()) {
+            (PublishRefusal::Filtered(_), _) => "publish filtered",
+            (_, Some(_)) => "publish refused",
+            (_, None) => "publish denied",
+        };
+        let incident = || {
+            let cause = refusal.explain(access, principal, topic);
+            self.incident(event, topic, cause.to_string())
+        };
+        let (incidents, client_id) = (counters.incidents(), principal.client_id());
+        if let PublishRefusal::Filtered(position) = refusal {
+            // Not logged, because dropping messages is the plugin's purpose. All topics share one incident.
+            incidents.record_unlogged(client_id, (event, position), incident);
+        } else {
+            incidents.record(client_id, (discriminant(&refusal), topic), incident);
+        }
+    }
+
+    /// Tells active traces why the message that is being handled was refused.
+    #[cold]
+    pub fn trace_refused(&self, turn: &mut Turn<'_, '_>, refusal: PublishRefusal, topic: &str) {
+        let verb = match (refusal, refusal.cause()) {
+            (PublishRefusal::Filtered(_), _) => "dropped",
+            (_, Some(_)) => "refused",
+            (_, None) => "denied",
+        };
+        turn.trace_notes.add(|| {
+            let principal = without_plugin_time(&self.permissions.principal);
+            let cause = refusal.explain(&self.permissions.access, &principal, topic);
+            format!("{verb}: {cause}")
+        });
+    }
+
+    /// Lists a connection that was taken over, or closed because of a limit, the access rules or a protocol error. The
+    /// log contains the reason as part of the disconnect.
+    pub fn report_closed(&self, counters: &WorkerCounters, reason: &CloseReason) {
+        let event = match reason.kind() {
+            _ if self.is_node() => return,
+            DisconnectReason::TakenOver => TAKEOVER_EVENT,
+            DisconnectReason::Limit | DisconnectReason::Access | DisconnectReason::Protocol => {
+                "connection closed"
+            }
+            _ => return,
+        };
+        let code = match reason {
+            CloseReason::Failed(failure) => Some(failure.reason as u8),
+            _ => None,
+        };
+        let what = (event, code, self.address().map(|address| address.ip()));
+        let incidents = counters.incidents();
+        incidents.record_unlogged(self.permissions.principal.client_id(), what, || {
+            self.incident(event, "", reason.cause().into())
         });
     }
 
@@ -34,7 +84,7 @@ impl Client {
     #[cold]
     pub fn report_undelivered(&self, counters: &WorkerCounters, topic: &str) {
         self.report(counters, "delivery denied", "", topic, || {
-            self.explain(Action::Receive, topic)
+            self.explain_receive(&self.permissions.principal, topic)
         });
     }
 
@@ -46,56 +96,59 @@ impl Client {
         });
     }
 
-    /// Logs a subscription that the access rules refuse. `plugin` is the name of the plugin that has decided, if any.
+    /// Logs and traces a subscription that the access rules refuse. `plugin` is the name of the plugin that has
+    /// decided, if any.
     #[cold]
     pub fn report_subscription_denied(
         &self,
-        counters: &WorkerCounters,
+        turn: &mut Turn<'_, '_>,
         filter: &str,
         decision: Decision,
         plugin: Option<&str>,
     ) {
-        self.report(
-            counters,
-            "subscribe denied",
-            filter,
-            filter,
-            || match plugin {
-                Some(name) if decision == Decision::Unavailable => format!("plugin {name} failed"),
-                Some(name) => format!("plugin {name} denies it"),
-                None => self.permissions.access.no_plugin_allows(),
-            },
-        );
+        let cause = || match plugin {
+            Some(name) if decision == Decision::Unavailable => format!("plugin {name} failed"),
+            Some(name) => format!("plugin {name} denies it"),
+            None => self.permissions.access.no_plugin_allows(),
+        };
+        let counters = &turn.worker.counters;
+        self.report(counters, "subscribe denied", filter, filter, cause);
+        let note = || format!("denied: {} ({filter})", cause());
+        turn.trace_notes.add(note);
     }
 
-    /// Logs a subscription that was refused or has no effect. Without a `cause`, the access rules are named as the
-    /// reason.
+    /// Logs and traces a subscription that was refused because of a limit.
     #[cold]
-    pub fn report_subscription(
-        &self,
-        counters: &WorkerCounters,
-        event: &'static str,
-        filter: &str,
-        cause: Option<&'static str>,
-    ) {
-        self.report(counters, event, filter, filter, || {
-            match (cause, TopicName::new(filter)) {
-                (Some(cause), _) => cause.into(),
-                (None, Ok(_)) => self.explain(Action::Receive, filter),
-                (None, Err(_)) if self.permissions.principal.granted_rules().is_some() => format!(
-                    "the access rules, including {}, permit no topic that matches the filter",
-                    self.permissions.access.granted_rules_name()
-                ),
-                (None, Err(_)) => "the access rules permit no topic that matches the filter".into(),
-            }
-        });
+    pub fn report_subscription_refused(&self, turn: &mut Turn<'_, '_>, filter: &str, cause: &str) {
+        let (counters, event) = (&turn.worker.counters, "subscribe refused");
+        self.report(counters, event, filter, filter, || cause.into());
+        let note = || format!("refused: {cause} ({filter})");
+        turn.trace_notes.add(note);
     }
 
-    fn explain(&self, action: Action, topic: &str) -> String {
-        let Permissions {
-            access, principal, ..
-        } = &self.permissions;
-        explain_access(access, principal, action, topic).to_string()
+    /// Logs and traces a subscription that matches no topic which the client may read.
+    #[cold]
+    pub fn report_unreadable_subscription(&self, turn: &mut Turn<'_, '_>, filter: &str) {
+        let cause = |principal: &Principal| match TopicName::new(filter) {
+            Ok(_) => self.explain_receive(principal, filter),
+            Err(_) if principal.granted_rules().is_some() => format!(
+                "the access rules, including {}, permit no topic that matches the filter",
+                self.permissions.access.granted_rules_name()
+            ),
+            Err(_) => "the access rules permit no topic that matches the filter".into(),
+        };
+        let (counters, event) = (&turn.worker.counters, "subscription without effect");
+        let principal = &self.permissions.principal;
+        self.report(counters, event, filter, filter, || cause(principal));
+        let note = || {
+            let cause = cause(&without_plugin_time(principal));
+            format!("denied: {cause} ({filter})")
+        };
+        turn.trace_notes.add(note);
+    }
+
+    fn explain_receive(&self, principal: &Principal, topic: &str) -> String {
+        explain_access(&self.permissions.access, principal, Action::Receive, topic).to_string()
     }
 
     /// Logs a refused or dropped message or subscription. If the client had an incident with the same `event` and
@@ -108,16 +161,23 @@ impl Client {
         topic: &str,
         cause: impl FnOnce() -> String,
     ) {
-        let principal = &self.permissions.principal;
+        let client_id = self.permissions.principal.client_id();
+        let incident = || self.incident(event, topic, cause());
         let incidents = counters.incidents();
-        incidents.record(principal.client_id(), (event, about), || Incident {
+        incidents.record(client_id, (event, about), incident);
+    }
+
+    fn incident(&self, event: &'static str, topic: &str, cause: String) -> Incident {
+        let principal = &self.permissions.principal;
+        Incident {
             event,
             client_id: Some(principal.client_id().into()),
             user: principal.username().map(Into::into),
             address: self.address().map(|address| address.ip()),
             listener: Some(self.listener.name.to_string()),
             topic: (!topic.is_empty()).then(|| topic.into()),
-            cause: cause(),
-        });
+            cause,
+            is_login_failure: false,
+        }
     }
 }

@@ -197,7 +197,7 @@ pub fn check_publish(
 
 /// Returns the same principal with its own counter of plugin time, so that the time that plugins need for a decision
 /// doesn't count towards the limit of the connected client.
-fn without_plugin_time(principal: &Principal) -> Principal {
+pub(super) fn without_plugin_time(principal: &Principal) -> Principal {
     let copy = Principal::new(
         principal.shared_client_id().clone(),
         principal.shared_username().cloned(),

@@ -27,8 +27,8 @@ pub enum PublishRefusal {
     PluginFailed,
     /// The filter plugin at this position in the policy has failed, or has made an invalid change.
     FilterFailed(usize),
-    /// A filter plugin has dropped the message.
-    Filtered,
+    /// The filter plugin at this position in the policy has dropped the message.
+    Filtered(usize),
     /// The message can't be retained because of a limit.
     NotRetained(RetainedLimit),
 }
@@ -42,7 +42,7 @@ impl PublishRefusal {
             PublishRefusal::PluginFailed | PublishRefusal::FilterFailed(_) => {
                 Counter::PublishesUndecided
             }
-            PublishRefusal::Filtered => Counter::PublishesFiltered,
+            PublishRefusal::Filtered(_) => Counter::PublishesFiltered,
             PublishRefusal::NotRetained(_) => Counter::RetainedRefused,
             PublishRefusal::Limit(_)
             | PublishRefusal::SysTopic
@@ -64,7 +64,7 @@ impl PublishRefusal {
             | PublishRefusal::SysTopic
             | PublishRefusal::Denied
             | PublishRefusal::NewTopicDenied(_)
-            | PublishRefusal::Filtered => ReasonCode::NotAuthorized,
+            | PublishRefusal::Filtered(_) => ReasonCode::NotAuthorized,
         }
     }
 
@@ -84,7 +84,7 @@ impl PublishRefusal {
             PublishRefusal::Limit(_)
             | PublishRefusal::Denied
             | PublishRefusal::NewTopicDenied(_)
-            | PublishRefusal::Filtered => None,
+            | PublishRefusal::Filtered(_) => None,
         }
     }
 
@@ -112,6 +112,9 @@ impl PublishRefusal {
             }
             (PublishRefusal::FilterFailed(position), _) => {
                 &format!("plugin {} failed", filter(position))
+            }
+            (PublishRefusal::Filtered(position), _) => {
+                &format!("plugin {} drops it", filter(position))
             }
             (PublishRefusal::NewTopicDenied(position), _) => &format!(
                 "plugin {} changed the topic to one that the access rules deny",

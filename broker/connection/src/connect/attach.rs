@@ -141,6 +141,7 @@ impl ConnectingClient {
                 }
                 None => "a client without a user name had the same client ID".into(),
             },
+            is_login_failure: false,
         });
     }
 

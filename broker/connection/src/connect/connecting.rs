@@ -208,10 +208,11 @@ impl ConnectingClient {
             ReasonCode::BadUserNameOrPassword | ReasonCode::NotAuthorized
         );
         let user = login.filter(|_| is_login).map(|login| &login.user);
-        // Refusals are grouped by network instead of client ID, because a password attack may use many client IDs.
+        // The log groups refusals by network instead of client ID, because a password attack may use many client IDs.
         let incidents = self.worker.counters.incidents();
         let network = address.map(network_of);
-        incidents.record(network, (user, &failure.message), || Incident {
+        let (what, client) = ((user, &failure.message), (client_id, address));
+        incidents.record_variant(network, what, client, || Incident {
             event: "client refused",
             client_id: Some(client_id.clone()).filter(|id| !id.is_empty()),
             user: login
@@ -224,6 +225,7 @@ impl ConnectingClient {
                 Some(plugins) => format!("{failure}; {plugins}"),
                 None => failure.to_string(),
             },
+            is_login_failure: is_login,
         })
     }
 }

@@ -40,6 +40,7 @@ pub(crate) async fn finish(mut connection: Box<Connection>, reason: CloseReason)
     })
     .await;
     connection.count_close(&reason);
+    connection.client.report_closed(&worker.counters, &reason);
     connection.log_close(reason.cause());
     let Connection {
         mut client,

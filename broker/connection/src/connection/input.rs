@@ -76,6 +76,7 @@ impl Connection {
         let outcome = self.handle_input(turn, &bytes);
         self.count_messages(turn);
         turn.finish();
+        self.client.trace_output(turn);
         self.output.push(turn, self.client.mqtt.version());
         outcome
     }
@@ -158,7 +159,17 @@ impl Connection {
         // Topic of the last PUBLISH in `bytes` whose permission can be reused. Most clients publish to one topic
         // repeatedly, and the next message on it then needs no permission check.
         let mut known_topic = None;
+        let is_traced = self.client.is_traced(&turn.worker.traces);
+        if is_traced {
+            turn.trace_notes.enable();
+        }
+        let mut traced = 0;
         let outcome = loop {
+            // Each packet is traced before the next one is handled, so that it gets its own notes.
+            if is_traced {
+                self.client.trace_input(turn, &bytes[traced..used]);
+                traced = used;
+            }
             // Fast path for PUBLISH, the most frequent packet. The general decoder returns a larger enum.
             let known_text = known_topic.map_or("", TopicName::as_str);
             match decode_publish(&bytes[used..], version, maximum, known_text) {
@@ -205,8 +216,8 @@ impl Connection {
             }
         };
         turn.worker.counters.add(Counter::PacketsReceived, packets);
-        if turn.worker.traces.is_active() {
-            self.client.trace(turn, true, &bytes[..used]);
+        if is_traced {
+            self.client.trace_input(turn, &bytes[traced..used]);
         }
         outcome
     }

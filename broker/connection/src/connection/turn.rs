@@ -54,9 +54,7 @@ impl Connection {
         }
         self.count_messages(turn);
         turn.finish();
-        if worker.traces.is_active() {
-            self.client.trace(turn, false, turn.out);
-        }
+        self.client.trace_output(turn);
         let flushed = self.flush(turn);
         let flushed = flushed.or_else(|reason| self.begin_close(turn, reason).map(drop));
         if let Err(reason) = outcome.map(drop).and(flushed) {

@@ -72,7 +72,7 @@ impl Subscriber {
                 _ => continue,
             };
             first_limit.get_or_insert(cause);
-            client.report_subscription(counters, "subscribe refused", text, Some(cause));
+            client.report_subscription_refused(turn, text, cause);
         }
         self.queue_retained(client, back_pressure, turn);
         if worker.dispatch.borrow().should_yield() {
@@ -105,6 +105,8 @@ impl Subscriber {
             ));
         }
         if share.is_some() && !client.mqtt.options().shared_subscriptions {
+            let cause = "shared subscriptions are disabled";
+            client.report_subscription_refused(turn, subscription.as_str(), cause);
             return Ok(ReasonCode::SharedSubscriptionsNotSupported);
         }
         if client.mqtt.is_bridge() {
@@ -127,18 +129,13 @@ impl Subscriber {
         };
         if let Some(reason) = refusal {
             counters.add(Counter::SubscribesDenied, 1);
-            client.report_subscription_denied(counters, filter.as_str(), decision, plugin);
+            client.report_subscription_denied(turn, filter.as_str(), decision, plugin);
             return Ok(reason);
         }
         options.qos = options.qos.min(client.mqtt.options().maximum_qos);
         let coverage = access.coverage(principal, filter);
         if coverage == Coverage::None {
-            client.report_subscription(
-                counters,
-                "subscription without effect",
-                filter.as_str(),
-                None,
-            );
+            client.report_unreadable_subscription(turn, filter.as_str());
             if share.is_some() {
                 // Refused, because the client may not receive any of these messages. As a member of the shared
                 // subscription, it would only cause permission checks and attract messages from other nodes.

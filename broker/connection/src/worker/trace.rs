@@ -13,6 +13,8 @@ use dunlin_topic::{TopicFilter, TopicName};
 use parking_lot::RwLock;
 use tokio::sync::mpsc;
 
+use crate::worker::trace_notes::TraceNotes;
+
 /// Maximum number of packets buffered per trace.
 const MAX_BUFFERED_PACKETS: usize = 1024;
 /// Maximum number of payload bytes in a traced packet.
@@ -44,6 +46,8 @@ pub struct TracedPacket {
     pub bytes: usize,
     /// First part of the payload, if the trace includes payloads.
     pub payload: Option<Vec<u8>>,
+    /// Reason why the broker refused or dropped the packet or the one that it acknowledges, such as `denied: acl:11`.
+    pub note: Option<String>,
 }
 
 /// All active traces.
@@ -98,6 +102,13 @@ impl Traces {
         self.is_active.load(Relaxed)
     }
 
+    /// Returns whether an active trace may match packets of this client.
+    #[cold]
+    pub(crate) fn may_match(&self, client_id: &str) -> bool {
+        let watchers = self.watchers.read();
+        watchers.iter().any(|watcher| watcher.may_match(client_id))
+    }
+
     /// Passes the complete packets in `bytes`, which were received from or are sent to a client, to the active traces
     /// that match them. `mqtt` is the client's protocol state.
     #[cold]
@@ -108,21 +119,20 @@ impl Traces {
         client_id: &Arc<str>,
         mqtt: &Server,
         mut bytes: &[u8],
+        notes: &mut TraceNotes,
     ) {
         let watchers = self.watchers.read();
-        let watchers = watchers
-            .iter()
-            .filter(|watcher| watcher.may_match(client_id));
-        let watchers: Vec<_> = watchers.collect();
-        if watchers.is_empty() {
-            return;
-        }
         while let Ok(Decoded::Packet { packet, length }) = decode(bytes, mqtt.version(), u32::MAX) {
             bytes = &bytes[length..];
             let topic = topic_of(mqtt, &packet, is_incoming);
             let matching = watchers
                 .iter()
-                .filter(|one| one.matches(&packet, topic.as_deref()));
+                .filter(|one| one.may_match(client_id) && one.matches(&packet, topic.as_deref()));
+            let note = if is_incoming {
+                notes.for_input(packet_id(&packet))
+            } else {
+                notes.for_output(&packet)
+            };
             let traced_packet = || TracedPacket {
                 at,
                 client_id: client_id.clone(),
@@ -133,6 +143,7 @@ impl Traces {
                 qos: publish(&packet).map(|publish| publish.qos as u8),
                 bytes: length,
                 payload: None,
+                note: note.clone(),
             };
             for watcher in matching {
                 watcher.send(

@@ -12,6 +12,7 @@ use tokio::task::yield_now;
 
 use crate::worker::Worker;
 use crate::worker::release_conditions::ReleaseConditions;
+use crate::worker::trace_notes::TraceNotes;
 
 /// Number of output bytes after which a connection yields to other connections.
 pub(crate) const MAX_TURN_BYTES: usize = 256 * 1024;
@@ -31,6 +32,8 @@ pub(crate) struct Turn<'t, 'c> {
     pub conditions: ReleaseConditions,
     /// Message counts that are added to the metrics at the end of the turn.
     pub messages: MessageCounts,
+    /// Reasons for refusals in this turn, collected only while the client is traced.
+    pub trace_notes: TraceNotes,
 }
 
 /// Number of messages received and sent in one poll of a connection, and the bytes of their payloads.
@@ -53,6 +56,7 @@ impl<'t, 'c> Turn<'t, 'c> {
             out,
             conditions: ReleaseConditions::default(),
             messages: MessageCounts::default(),
+            trace_notes: TraceNotes::default(),
         }
     }
 

@@ -449,6 +449,7 @@ async fn refused_messages_name_the_plugin() {
         for (topic, payload, cause) in [
             ("?", "", "plugin rules failed"),
             ("a", "fail", "plugin payload-commands failed"),
+            ("a", "drop", "plugin payload-commands drops it"),
             ("b", "move-to-invalid", "plugin payload-commands failed"),
             (
                 "c",

@@ -9,7 +9,7 @@ use dunlin_metrics::{Counter, WorkerCounters};
 use dunlin_session::Delivery;
 use dunlin_time::Clock;
 
-use super::dropped;
+use super::dropped::{self, BridgeDrops};
 use crate::memory::{CurrentPressure, MemoryPressure};
 use crate::ports::{PluginTime, ReadDecision, Urgency};
 use crate::sessions::access::{self, SessionAccess};
@@ -26,6 +26,7 @@ const SHORT_QUEUE: (usize, usize) = (1024, 256 * 1024);
 pub(crate) struct Capacity {
     pub limits: QueueLimits,
     pub pressure: CurrentPressure,
+    pub bridge_drops: BridgeDrops,
     node_queue_bytes: usize,
     clock: Clock,
     store: StoreLog,
@@ -36,6 +37,7 @@ impl Capacity {
         Capacity {
             limits: settings.queue,
             pressure: CurrentPressure::default(),
+            bridge_drops: BridgeDrops::default(),
             node_queue_bytes: settings.node_queue_bytes,
             clock,
             store,
@@ -149,7 +151,9 @@ impl Capacity {
             return false;
         }
         let expired = session.take_expired(self.clock.now().wall);
-        counters.add(Counter::DroppedExpired, expired.len() as u64);
+        for delivery in &expired {
+            dropped::report_expired(session, Some(delivery.message.topic()), counters);
+        }
         self.record_removed(session, &expired);
         !expired.is_empty()
     }
@@ -162,6 +166,7 @@ impl Capacity {
         // Only the first dropped message is reported with its topic. The others are only counted.
         self.report_dropped(session, first.message.topic(), counters);
         counters.add(Counter::DroppedQueueFull, dropped.len() as u64 - 1);
+        self.bridge_drops.add(session, dropped.len() as u64 - 1);
         self.record_removed(session, &dropped);
         true
     }
@@ -196,6 +201,7 @@ impl Capacity {
     /// Reports a message that was dropped because a session's queue is full or memory is short.
     #[cold]
     pub fn report_dropped(&self, session: &Session, topic: &str, counters: &WorkerCounters) {
+        self.bridge_drops.add(session, 1);
         dropped::report(session, topic, self.pressure.is_over(), counters);
     }
 

@@ -1,18 +1,64 @@
 //! Reports of messages that are dropped because a limit is reached. Repetitions are logged only as a count.
 
+use std::collections::BTreeMap;
 use std::hash::Hash;
 use std::num::NonZeroU32;
+use std::sync::Arc;
 
 use dunlin_metrics::{Counter, Incident, WorkerCounters};
+use parking_lot::Mutex;
 
 use crate::sessions::session::Session;
+
+/// Prefix of the client IDs of this broker's bridges and webhooks. Listeners refuse clients that use it.
+pub const BRIDGE_CLIENT_ID_PREFIX: &str = "$bridge.";
+
+/// Number of messages that the queue of each bridge and webhook has dropped. Sessions have no such counter, to keep
+/// them small.
+#[derive(Default)]
+pub struct BridgeDrops {
+    // Bounded by the number of names in the configuration. No other lock is taken while it is held.
+    counts: Mutex<BTreeMap<Arc<str>, u64>>,
+}
+
+impl BridgeDrops {
+    /// Counts dropped messages if the session belongs to a bridge or webhook.
+    pub fn add(&self, session: &Session, messages: u64) {
+        if session.client_id.starts_with(BRIDGE_CLIENT_ID_PREFIX) {
+            let mut counts = self.counts.lock();
+            *counts.entry(session.client_id.clone()).or_default() += messages;
+        }
+    }
+
+    /// Returns the number of messages dropped for the bridge or webhook with this client ID.
+    pub fn get(&self, client_id: &str) -> u64 {
+        self.counts.lock().get(client_id).copied().unwrap_or(0)
+    }
+}
+
+/// Reports a message that has expired in a session's queue. `topic` is `None` if it is unknown.
+#[cold]
+pub fn report_expired(session: &Session, topic: Option<&str>, counters: &WorkerCounters) {
+    counters.add(Counter::DroppedExpired, 1);
+    let client_id = &*session.client_id;
+    let incidents = counters.incidents();
+    incidents.record_unlogged(client_id, "expired", || Incident {
+        event: "message expired",
+        client_id: Some(client_id.into()),
+        topic: topic.map(Into::into),
+        cause: "its Message Expiry Interval passed before the client could receive it".into(),
+        ..Incident::default()
+    });
+}
 
 /// Reports a message that was dropped because a session's queue is full or memory is short.
 pub fn report(session: &Session, topic: &str, is_short_of_memory: bool, counters: &WorkerCounters) {
     let client_id = &*session.client_id;
     let cause = || {
         let (messages, bytes) = session.queue_usage();
-        let reason = if session.is_connected() {
+        let reason = if client_id.starts_with(BRIDGE_CLIENT_ID_PREFIX) {
+            "the destination of the bridge or webhook is unreachable or too slow"
+        } else if session.is_connected() {
             "the client reads too slowly"
         } else {
             "the client is offline"

@@ -6,10 +6,13 @@
 //!  client ─▶ permission                         ─▶ delivery
 //!            check_publish of dunlin-connection    Dispatch::plan of dunlin-router
 //! ```
+//!
+//! Other nodes that get the message list their subscribers, queues and bridges in reply to `GET recipients`.
 
 mod client;
 mod delivery;
 mod permission;
+mod recipients;
 mod step;
 
 use dunlin_codec::Qos;
@@ -18,6 +21,7 @@ use dunlin_topic::TopicName;
 use hyper::StatusCode;
 use serde_json::{Value, json};
 
+use crate::admin::bridge_state;
 use crate::admin::call::Call;
 use crate::admin::context::Admin;
 use crate::admin::http::parameter::{NODE, Parameter, ParameterType};
@@ -25,6 +29,7 @@ use crate::admin::http::reply::{self, Reply};
 use crate::admin::peers::replies::NodeReplies;
 use crate::admin::route::Route;
 use client::Client;
+use recipients::PAYLOAD;
 use step::Step;
 
 pub const ROUTES: &[Route] = &[Route::get(
@@ -47,11 +52,16 @@ pub const ROUTES: &[Route] = &[Route::get(
         "Whether the client publishes the message or receives it; default publish",
     ),
     NODE,
+]),
+Route::get(
+    "recipients",
+    "Clients, bridges and webhooks on one node that get a message, with the state of their queues",
+    |call| Box::pin(async move { recipients::list(&call).await }),
+)
+.with_parameters(&[
+    Parameter::new("topic", ParameterType::Topic, "Topic name, with any mount point").required(),
+    NODE,
 ])];
-
-/// Payload of the message that is explained. The content doesn't matter, but an empty payload would clear the retained
-/// message.
-const PAYLOAD: &[u8] = b"?";
 
 async fn explain(call: &Call) -> Reply {
     let (Some(client_id), Some(topic)) = (call.text("client"), call.text("topic")) else {
@@ -64,7 +74,7 @@ async fn explain(call: &Call) -> Reply {
             steps.extend(if receives {
                 receive_steps(&call.admin, &client, topic).await
             } else {
-                publish_steps(&call.admin, &client, topic).await
+                publish_steps(call, &client, topic).await
             });
             steps
         }
@@ -80,7 +90,8 @@ async fn explain(call: &Call) -> Reply {
 
 /// Explains what would happen to a message that the client publishes. The message has QoS 1 if the client's listener
 /// allows it, and is not retained.
-async fn publish_steps(admin: &Admin, client: &Client, topic: &str) -> Vec<Step> {
+async fn publish_steps(call: &Call, client: &Client, topic: &str) -> Vec<Step> {
+    let admin = &call.admin;
     let qos = client.listener.as_ref().map_or(Qos::AtLeastOnce, |it| {
         it.options.load().maximum_qos.min(Qos::AtLeastOnce)
     });
@@ -93,12 +104,13 @@ async fn publish_steps(admin: &Admin, client: &Client, topic: &str) -> Vec<Step>
             publisher: client.session.id,
             ..Publication::from_server(topic, qos, false, PAYLOAD)
         });
-        let cluster = admin.router.cluster();
-        steps.push(delivery::subscribers(&plan, |store_id| {
-            let name = cluster.as_ref().and_then(|it| it.node_name(store_id));
-            name.unwrap_or_else(|| "another node".to_owned())
-        }));
-        steps.extend(delivery::queues(&plan));
+        let (own, mut nodes) = tokio::join!(
+            recipients::on_this_node(admin, &plan),
+            recipients::on_other_nodes(call, &plan, topic.as_str())
+        );
+        nodes.insert(0, own);
+        let node_name = |store_id| recipients::node_name(admin, store_id);
+        steps.extend(delivery::steps(&plan, &nodes, node_name));
     }
     steps
 }
@@ -111,7 +123,12 @@ async fn receive_steps(admin: &Admin, client: &Client, topic: &str) -> Vec<Step>
         return vec![Step::new("Topic", false, text)];
     };
     let mut steps = vec![permission::receive(client, topic).await];
-    steps.extend(delivery::to_client(&admin.router, &client.session, topic));
+    let bridges = bridge_state::all(admin).await;
+    let session = &client.session;
+    let bridge = bridges
+        .iter()
+        .find(|it| it.client_id() == *session.client_id);
+    steps.extend(delivery::to_client(&admin.router, session, topic, bridge));
     steps
 }
 
@@ -127,7 +144,13 @@ fn best_reply(answers: NodeReplies) -> Reply {
         .find(has_session)
         .or_else(|| values().max_by_key(length))
     {
-        Some(value) if !value["error"].is_string() => reply::json(value),
+        Some(value) if !value["error"].is_string() => {
+            let mut value = value.clone();
+            if let Some(fields) = value.as_object_mut() {
+                fields.insert("missing".into(), answers.missing.clone().into());
+            }
+            reply::json(&value)
+        }
         Some(value) => reply::with_json(StatusCode::BAD_REQUEST, value),
         None => reply::not_found("no node responded"),
     }

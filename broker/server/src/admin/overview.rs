@@ -2,12 +2,15 @@
 
 pub mod alarm_checks;
 pub mod alarms;
+mod bridges;
 mod collect;
 pub mod events;
 pub mod exchange;
 pub mod history;
 mod members;
 mod merge;
+mod problem;
 mod problems;
+mod refusals;
 pub mod sampling;
 pub mod summary;

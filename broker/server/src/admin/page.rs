@@ -26,6 +26,7 @@ const FILES: &[(&str, &str)] = &files! {
     "user-dialogs.js" "users.css" "users.js"
     "json.js" "sorting.js" "topics.css"
     "busiest.js" "clients.css" "rates.js"
+    "refused.css" "refused.js"
 };
 
 /// Serves a file of the dashboard; returns `None` for other paths.

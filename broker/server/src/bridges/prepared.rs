@@ -34,6 +34,11 @@ impl PartialEq for SystemSpec {
 }
 
 impl SystemSpec {
+    /// Returns the kind of the remote system, such as `webhook`.
+    pub fn kind(&self) -> &'static str {
+        self.settings.id().kind().name
+    }
+
     /// Returns the topic filters in this broker on which messages are exchanged.
     pub fn topics(&self) -> Vec<String> {
         let topics = self.settings.local_topics().into_iter();

@@ -123,6 +123,7 @@ impl RunningSystem {
         status.connected &= !self.thread.is_finished();
         Some(BridgeStats {
             name: self.spec.name.clone(),
+            kind: self.spec.kind(),
             address: self.spec.address.clone(),
             topics: self.spec.topics(),
             dead_letter_topic: self.spec.dead_letter_topic.clone(),

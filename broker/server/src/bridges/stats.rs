@@ -7,6 +7,8 @@ use dunlin_bridge::StatusSnapshot;
 pub struct BridgeStats {
     /// Name of the remote system in the configuration.
     pub name: String,
+    /// Kind of the remote system, such as `webhook`.
+    pub kind: &'static str,
     /// Address of the remote system, without secrets.
     pub address: String,
     /// Topic filters in this broker on which messages are exchanged.

@@ -1,12 +1,10 @@
-//! `dunlin explain`, `drops` and `trace`: live views and diagnostics of a running
-//! broker.
+//! `dunlin explain` and `trace`: live views and diagnostics of a running broker.
 
 use serde_json::Value;
 
 use crate::cli::{ApiOptions, TraceTarget};
 use crate::commands::api_client::{ApiClient, Event, with_query};
-use crate::commands::output::{cell, name_cell, print, topic_cell};
-use crate::commands::table::format_table;
+use crate::commands::output::{cell, missing_nodes, print};
 use crate::text::printable::printable;
 
 /// Runs `dunlin explain`. Prints one line per check, and the lines of the ACL file around a rule
@@ -31,9 +29,18 @@ pub fn explain(
         return print(&format!("{answer}\n"));
     }
     let mut output = String::new();
+    let mut is_stopped = false;
     for step in answer["steps"].as_array().into_iter().flatten() {
-        let passed = step["passed"] == true;
-        let mark = if passed { "ok  " } else { "STOP" };
+        if is_stopped {
+            output += &format!("-     {}: not reached\n", cell(&step["title"]));
+            continue;
+        }
+        is_stopped = step["passed"] != true;
+        let mark = match (is_stopped, step["warning"] == true) {
+            (true, _) => "STOP",
+            (false, true) => "WARN",
+            (false, false) => "ok  ",
+        };
         output += &format!(
             "{mark}  {}: {}\n",
             cell(&step["title"]),
@@ -50,39 +57,7 @@ pub fn explain(
             );
         }
     }
-    print(&output)
-}
-
-/// Runs `dunlin drops`. Lists recently dropped messages with the reason.
-///
-/// # Errors
-/// The broker cannot be reached or returned an error.
-pub fn drops(options: &ApiOptions, limit: Option<&str>) -> Result<(), String> {
-    let answer = ApiClient::new(options)?.get(&with_query("drops", &[("limit", limit)]))?;
-    if options.json {
-        return print(&format!("{answer}\n"));
-    }
-    let drops = answer["drops"].as_array().into_iter().flatten();
-    let rows: Vec<_> = drops
-        .map(|drop| {
-            [
-                time_of_day(&drop["at"]),
-                name_cell(&drop["client_id"]),
-                topic_cell(&drop["topic"]),
-                number(&drop["count"]),
-                cell(&drop["reason"]),
-                cell(&drop["text"]),
-            ]
-        })
-        .collect();
-    if rows.is_empty() {
-        print("Nothing was dropped or refused.\n")
-    } else {
-        print(&format_table(
-            ["TIME", "CLIENT", "TOPIC", "COUNT", "WHAT", "WHY"],
-            &rows,
-        ))
-    }
+    print(&(output + &missing_nodes(&answer)))
 }
 
 /// Runs `dunlin trace`. Prints one line per packet.
@@ -124,6 +99,9 @@ pub fn trace(options: &ApiOptions, target: &TraceTarget) -> Result<(), String> {
                     line += &format!("  {name} {}", cell(&packet[key]));
                 }
             }
+            if packet["note"].is_string() {
+                line += &format!("  {}", cell(&packet["note"]));
+            }
             Ok(Some(
                 format!("{line}  {}\n", payload(packet))
                     .trim_end()
@@ -154,13 +132,6 @@ pub(super) fn follow(
         }
     }
     Err("the broker closed the stream because it is stopping or the limit of one hour was reached; run the command again".into())
-}
-
-/// Formats a rounded number, or `-` if it is missing.
-fn number(value: &Value) -> String {
-    value
-        .as_f64()
-        .map_or("-".into(), |figure| format!("{figure:.0}"))
 }
 
 /// Formats a payload on a single line. JSON payloads often contain newlines.
@@ -196,9 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn times_and_numbers_are_formatted() {
+    fn times_are_formatted() {
         assert_eq!(time_of_day(&json!(1_797_547_224_223_u64)), "22:40:24");
-        assert_eq!(number(&json!(12.4)), "12");
-        assert_eq!(number(&Value::Null), "-");
     }
 }

@@ -59,6 +59,17 @@ pub fn rate_cell(value: &Value) -> String {
     }
 }
 
+/// Returns a line with the nodes that did not respond, or an empty string if all did.
+pub fn missing_nodes(answer: &Value) -> String {
+    let missing = answer["missing"].as_array().into_iter().flatten();
+    let missing: Vec<_> = missing.map(cell).collect();
+    if missing.is_empty() {
+        String::new()
+    } else {
+        format!("No response from {}.\n", missing.join(", "))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;

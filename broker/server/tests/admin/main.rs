@@ -21,6 +21,7 @@ mod problems;
 #[path = "../clients/program.rs"]
 #[allow(dead_code, reason = "every test binary uses its part of it")]
 mod program;
+mod refused;
 mod requests;
 mod retained;
 #[path = "../support/scale.rs"]

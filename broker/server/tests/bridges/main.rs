@@ -20,6 +20,7 @@ mod reloading;
 mod restarts;
 mod retained;
 mod starting;
+mod status;
 mod strict_broker;
 mod trust;
 mod unreachable;

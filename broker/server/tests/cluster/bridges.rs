@@ -45,6 +45,21 @@ fn expect_deletion(parent: &mut Daemon, messages: usize) {
 }
 
 #[test]
+fn a_message_is_explained_up_to_a_bridge_on_another_node() {
+    let far = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let (nodes, _) = cluster_with_a_queue(&far);
+    let _pump = nodes[1].client("pump");
+    let (_, text) = nodes[2].http("GET", "/api/v1/explain?client=pump&topic=t", "");
+    for part in [
+        r#""arrives":false"#,
+        "bridge cloud on n0 (not connected)",
+        "QoS 1 and 2 are queued: 1 of ",
+    ] {
+        assert!(text.contains(part), "{text}");
+    }
+}
+
+#[test]
 fn a_removed_bridge_stops_after_its_node_has_left() {
     let far = TcpListener::bind("127.0.0.1:0").expect("a port");
     let (mut nodes, at) = cluster_with_a_queue(&far);

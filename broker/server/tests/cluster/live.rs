@@ -27,7 +27,7 @@ fn every_node_reports_the_state_and_traces_of_all_nodes() {
     assert_eq!(explained["arrives"], true, "{explained}");
     assert_eq!(
         explained["steps"][2]["text"],
-        "Matching subscribers: clients on dunlin-2."
+        "Matching subscribers: subscriber on dunlin-2."
     );
     // Publish until the trace contains packets of both clients, because their nodes start to trace shortly after the
     // request.
@@ -56,6 +56,9 @@ fn every_node_reports_the_state_and_traces_of_all_nodes() {
     assert_eq!(overview["sessions"], 2);
     assert_eq!(overview["nodes"].as_array().map(Vec::len), Some(3));
     assert_eq!(get(&nodes[2], "drops")["drops"][0]["topic"], "$SYS/mine");
+    let refused = get(&nodes[2], "drops?client=publisher&reason=reserved");
+    assert_eq!(refused["drops"][0]["node"], "dunlin-1");
+    assert_eq!(get(&nodes[2], "drops?node=dunlin-0")["total"], 0);
     let ban = r#"{"kind": "client", "value": "publisher"}"#;
     assert_eq!(nodes[0].http("POST", "/api/v1/bans", ban).0, 200);
     publisher.expect_end(dunlin_codec::ReasonCode::AdministrativeAction);

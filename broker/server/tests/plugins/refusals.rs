@@ -2,6 +2,7 @@
 
 use dunlin_codec::{Connect, ReasonCode, Version};
 
+use crate::daemon::events::Events;
 use crate::daemon::{Daemon, LISTENER};
 use crate::{KEY, acl, outcome, plugin, subscribed, token};
 
@@ -14,11 +15,21 @@ fn denied_requests_name_the_acl_plugin() {
         let config = format!("config = {{ rules = [], otherwise = \"{otherwise}\" }}");
         let mut daemon = Daemon::start(&acl(&config));
         let mut client = daemon.client("c");
+        let mut trace = Events::open(&daemon, "trace?client=c");
+        let mut expect_note = |packets: [&str; 2]| {
+            for name in packets {
+                let packet = trace.next("packet");
+                let note = packet["note"].as_str().unwrap_or_default();
+                assert!(packet["packet"] == name && note.contains(cause), "{packet}");
+            }
+        };
         assert_eq!(outcome(&mut client, "t"), ReasonCode::NotAuthorized);
+        expect_note(["PUBLISH", "PUBACK"]);
         let line = daemon.expect_log("publish denied");
         assert!(line.contains(cause), "{line}");
         for filter in ["t", "a/#"] {
             assert_eq!(subscribed(&mut client, filter), ReasonCode::NotAuthorized);
+            expect_note(["SUBSCRIBE", "SUBACK"]);
             let line = daemon.expect_log("subscribe denied");
             assert!(line.contains(cause), "{line}");
         }

@@ -85,8 +85,8 @@ pub async fn find(admin: &Admin, client_id: &str) -> Result<(Client, Step), Step
 fn refusal(admin: &Admin, client_id: &str) -> Option<String> {
     let entries = admin.router.metrics().incidents().recent(0).into_iter();
     let mut entries = entries.map(|entry| entry.incident);
-    let is_its = |incident: &Incident| {
+    let is_its = |incident: &Arc<Incident>| {
         incident.event == REFUSED && incident.client_id.as_deref() == Some(client_id)
     };
-    Some(entries.find(is_its)?.cause)
+    Some(entries.find(is_its)?.cause.clone())
 }

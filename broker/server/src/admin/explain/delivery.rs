@@ -1,33 +1,98 @@
-//! Describes which subscribers get a message, and whether their queues have room.
+//! Describes which subscribers get a message, whether their queues have room, and whether bridges forward it.
 
 use std::sync::Arc;
 
-use dunlin_router::{
-    NodeDelivery, NodeDeliveryState, PlannedSession, Router, RoutingPlan, Session, ShareTarget,
-};
+use dunlin_router::{NodeDeliveryState, Router, RoutingPlan, Session, ShareTarget};
 use dunlin_topic::TopicName;
 
+use super::recipients::{BridgeDelivery, Recipients, reaches_a_group};
 use super::step::Step;
+use crate::admin::bridge_state::BridgeState;
 use crate::text::display::format_thousands;
 
 /// Maximum number of subscribers listed by name.
 const MAX_NAMED: usize = 5;
+const BRIDGES_TITLE: &str = "Bridges and webhooks";
 
-/// Lists the subscribers that get a message. `node_name` returns the name of the node with a session store.
-pub fn subscribers(plan: &RoutingPlan, node_name: impl Fn(u16) -> String) -> Step {
-    let (mut names, mut excluded) = (Vec::new(), Vec::new());
-    for session in &plan.sessions {
-        let client_id = &session.client_id;
-        if session.qos.is_some() {
-            names.push(client_id.to_string());
-        } else {
-            excluded.push(format!(
-                "{client_id} does not get its own message (No Local)."
-            ));
+/// Returns the steps from routing to delivery. `nodes` contains the recipients on this node and on the other nodes that
+/// have listed theirs. `node_name` returns the name of the node with a session store.
+pub fn steps(
+    plan: &RoutingPlan,
+    nodes: &[Recipients],
+    node_name: impl Fn(u16) -> String,
+) -> Vec<Step> {
+    let (mut down, mut unchecked) = (Vec::new(), Vec::new());
+    for node in &plan.nodes {
+        let name = node_name(node.store_id);
+        if node.state == NodeDeliveryState::Dropped {
+            down.push(name);
+        } else if !nodes.iter().any(|it| it.node.as_ref() == Some(&name)) {
+            unchecked.push(name);
         }
     }
-    for client_id in &plan.denied {
-        excluded.push(format!("{client_id} may not read this topic."));
+    let reaches_unknown = reaches_a_group(plan) || !unchecked.is_empty();
+    let reaches_clients = nodes.iter().any(|it| it.full_queues < it.total_clients);
+    let bridges: Vec<_> = nodes.iter().flat_map(|it| &it.bridges).collect();
+    let mut steps = vec![subscribers(plan, nodes, &down, &unchecked)];
+    let passes_queues = reaches_unknown || reaches_clients || !bridges.is_empty();
+    steps.extend(queues(nodes, passes_queues, !bridges.is_empty()));
+    steps.extend(to_bridges(&bridges, reaches_unknown || reaches_clients));
+    steps
+}
+
+/// Describes whether bridges and webhooks forward a message. Returns `None` if none of them gets it.
+fn to_bridges(bridges: &[&BridgeDelivery], reaches_others: bool) -> Option<Step> {
+    let texts: Vec<_> = bridges.iter().map(|it| it.text.as_str()).collect();
+    match bridges.iter().filter(|it| it.obstacle.is_some()).count() {
+        _ if bridges.is_empty() => None,
+        0 => Some(Step::new(BRIDGES_TITLE, true, texts.join(" "))),
+        blocked => {
+            let passes = reaches_others || blocked < bridges.len();
+            Some(Step::obstacle(BRIDGES_TITLE, passes, texts.join(" ")))
+        }
+    }
+}
+
+/// Lists the subscribers that get a message. The nodes in `down` don't get it, and the subscribers of those in
+/// `unchecked` are unknown.
+fn subscribers(
+    plan: &RoutingPlan,
+    nodes: &[Recipients],
+    down: &[String],
+    unchecked: &[String],
+) -> Step {
+    const TITLE: &str = "Subscribers";
+    let (mut names, mut excluded, mut unlisted) = (Vec::new(), Vec::new(), 0);
+    for name in down {
+        excluded.push(format!(
+            "Clients on {name} do not get the message, because the node is down."
+        ));
+    }
+    for name in unchecked {
+        names.push(format!("clients on {name}"));
+        excluded.push(format!(
+            "Queues and bridges on {name} could not be checked."
+        ));
+    }
+    for node in nodes {
+        names.extend(node.bridges.iter().map(|bridge| match &bridge.obstacle {
+            Some(obstacle) => format!("{} ({obstacle})", node.locate(&bridge.name)),
+            None => node.locate(&bridge.name),
+        }));
+    }
+    for node in nodes {
+        names.extend(node.clients.iter().map(|it| node.locate(&it.client_id)));
+        unlisted += node.total_clients.saturating_sub(node.clients.len());
+        for client_id in &node.denied {
+            let name = node.locate(client_id);
+            excluded.push(format!("{name} may not read this topic."));
+        }
+    }
+    for session in plan.sessions.iter().filter(|it| it.qos.is_none()) {
+        let client_id = &session.client_id;
+        excluded.push(format!(
+            "{client_id} does not get its own message (No Local)."
+        ));
     }
     for group in &plan.groups {
         let subscription = &group.subscription;
@@ -37,79 +102,75 @@ pub fn subscribers(plan: &RoutingPlan, node_name: impl Fn(u16) -> String) -> Ste
             names.push(format!("one member of {subscription}"));
         }
     }
-    for node in &plan.nodes {
-        let name = node_name(node.store_id);
-        if is_dropped(node) {
-            excluded.push(format!(
-                "Clients on {name} do not get the message, because the node is down."
-            ));
-        } else {
-            names.push(format!("clients on {name}"));
+    let more = unlisted + names.len().saturating_sub(MAX_NAMED);
+    names.truncate(MAX_NAMED);
+    let mut sentences = match (names.join(", "), more) {
+        _ if names.is_empty() && excluded.is_empty() => {
+            vec!["No subscriptions match this topic.".to_owned()]
         }
-    }
-    let mut sentences = match names.len() {
-        0 if excluded.is_empty() => vec!["No subscriptions match this topic.".to_owned()],
-        0 => Vec::new(),
-        1..=MAX_NAMED => vec![format!("Matching subscribers: {}.", names.join(", "))],
-        all => vec![format!(
-            "Matching subscribers: {} and {} more.",
-            names[..MAX_NAMED].join(", "),
-            format_thousands((all - MAX_NAMED) as u64)
+        _ if names.is_empty() => Vec::new(),
+        (names, 0) => vec![format!("Matching subscribers: {names}.")],
+        (names, more) => vec![format!(
+            "Matching subscribers: {names} and {} more.",
+            format_thousands(more as u64)
         )],
     };
     sentences.extend(excluded.into_iter().take(MAX_NAMED));
-    Step::new("Subscribers", !names.is_empty(), sentences.join(" "))
+    if down.is_empty() && unchecked.is_empty() {
+        Step::new(TITLE, !names.is_empty(), sentences.join(" "))
+    } else {
+        Step::obstacle(TITLE, !names.is_empty(), sentences.join(" "))
+    }
 }
 
-fn is_dropped(node: &NodeDelivery) -> bool {
-    node.state == NodeDeliveryState::Dropped
-}
-
-/// Describes whether the queues of a message's subscribers on this node have room, and whether earlier messages in them
-/// delay the message. Returns `None` if only shared subscriptions or other nodes get the message.
-pub fn queues(plan: &RoutingPlan) -> Option<Step> {
+/// Describes whether the queues of the subscribed clients have room, and whether earlier messages in them delay the
+/// message. Returns `None` if no known client gets the message. The message `passes` if any subscriber accepts it.
+fn queues(nodes: &[Recipients], passes: bool, has_bridges: bool) -> Option<Step> {
     const TITLE: &str = "Queues";
-    let sessions = plan.sessions.iter().filter(|it| it.qos.is_some());
-    let sessions: Vec<&PlannedSession> = sessions.collect();
-    let slowest = sessions.iter().max_by_key(|it| it.queue.messages)?;
-    let full = sessions.iter().filter(|session| session.queue.is_full);
-    let full: Vec<_> = full.map(|session| &session.client_id).collect();
-    if let [first, rest @ ..] = &full[..] {
-        let who = match rest.len() {
-            0 => format!("{first} does not get the message because its queue is full"),
-            more => format!(
-                "{first} and {more} more do not get the message because their queues are full"
+    let clients = || {
+        let nodes = nodes.iter();
+        nodes.flat_map(|node| {
+            node.clients
+                .iter()
+                .map(|it| (node.locate(&it.client_id), it))
+        })
+    };
+    let (slowest, queue) = clients().max_by_key(|(_, it)| it.queued_messages)?;
+    if let Some((first, _)) = clients().find(|(_, it)| it.queue_full) {
+        let who = match nodes.iter().map(|it| it.full_queues).sum::<usize>() {
+            0 | 1 => format!("{first} does not get the message because its queue is full"),
+            all => format!(
+                "{first} and {} more do not get the message because their queues are full",
+                format_thousands(all as u64 - 1)
             ),
         };
-        let mut groups = plan.groups.iter();
-        let others = groups.any(|group| group.target != ShareTarget::Unavailable)
-            || !plan.nodes.iter().all(is_dropped);
         let text = format!("{who} (limits.queued_messages, limits.queued_bytes).");
-        return Some(Step::new(
-            TITLE,
-            others || full.len() < sessions.len(),
-            text,
-        ));
+        return Some(Step::obstacle(TITLE, passes, text));
     }
-    let text = if slowest.queue.messages > 0 {
-        format!(
-            "Delayed for {}: {} messages are queued before it.",
-            slowest.client_id,
-            format_thousands(slowest.queue.messages as u64)
-        )
-    } else if let Some(offline) = sessions.iter().find(|it| !it.queue.is_connected) {
-        format!(
-            "{} is offline and gets the message after reconnecting, unless it has QoS 0.",
-            offline.client_id
-        )
-    } else {
-        "Delivered immediately.".to_owned()
+    if let Some((offline, _)) = clients().find(|(_, it)| !it.connected) {
+        let text = format!(
+            "{offline} is offline and gets the message after reconnecting, unless it has QoS 0."
+        );
+        return Some(Step::obstacle(TITLE, true, text));
+    }
+    let text = match queue.queued_messages {
+        0 if has_bridges => "Delivered immediately to clients.".to_owned(),
+        0 => "Delivered immediately.".to_owned(),
+        messages => format!(
+            "Delayed for {slowest}: {} messages are queued before it.",
+            format_thousands(messages as u64)
+        ),
     };
     Some(Step::new(TITLE, true, text))
 }
 
-/// Checks the delivery of a message to one client.
-pub fn to_client(router: &Router, session: &Arc<Session>, topic: TopicName<'_>) -> Vec<Step> {
+/// Checks the delivery of a message to one client. `bridge` is set if the client is a bridge or webhook.
+pub fn to_client(
+    router: &Router,
+    session: &Arc<Session>,
+    topic: TopicName<'_>,
+    bridge: Option<&BridgeState>,
+) -> Vec<Step> {
     const TITLE: &str = "Subscriptions";
     let all = router.subscriptions_of(session);
     let matching = all
@@ -136,6 +197,11 @@ pub fn to_client(router: &Router, session: &Arc<Session>, topic: TopicName<'_>) 
         ),
         None => format!("The subscription {} matches.", matching.as_str()),
     };
+    if let Some(bridge) = bridge {
+        let forwarded = to_bridges(&[&BridgeDelivery::new(bridge, false)], false);
+        let matches = Step::new(TITLE, true, text);
+        return [matches].into_iter().chain(forwarded).collect();
+    }
     let limits = router.queue_limits(session);
     let (messages, bytes) = session.queue_usage();
     let is_full = messages >= limits.messages || bytes >= limits.bytes;
@@ -159,109 +225,12 @@ pub fn to_client(router: &Router, session: &Arc<Session>, topic: TopicName<'_>) 
             format!("Delayed: {waiting} messages are queued before it."),
         ),
     };
-    vec![
-        Step::new(TITLE, true, text),
-        Step::new("Queue", has_room, when),
-    ]
+    let queue = Step {
+        is_warning: has_room && !session.is_connected(),
+        ..Step::new("Queue", has_room, when)
+    };
+    vec![Step::new(TITLE, true, text), queue]
 }
 
 #[cfg(test)]
-mod tests {
-    use dunlin_codec::Qos;
-    use dunlin_router::{PlannedGroup, QueueState};
-
-    use super::*;
-
-    fn session(client_id: &str, queue: QueueState) -> PlannedSession {
-        PlannedSession {
-            client_id: client_id.into(),
-            qos: Some(Qos::AtLeastOnce),
-            identifiers: Vec::new(),
-            queue,
-        }
-    }
-
-    fn connected(messages: usize, is_full: bool) -> QueueState {
-        QueueState {
-            is_connected: true,
-            is_full,
-            messages,
-        }
-    }
-
-    fn node(store_id: u16, state: NodeDeliveryState) -> NodeDelivery {
-        NodeDelivery {
-            store_id,
-            qos: Qos::AtLeastOnce,
-            state,
-        }
-    }
-
-    fn outcome(step: &Step) -> (bool, &str) {
-        (step.passed, &step.text)
-    }
-
-    #[test]
-    fn subscribers_that_miss_the_message_are_explained() {
-        let name = |store_id| format!("node-{store_id}");
-        let none = subscribers(&RoutingPlan::default(), name);
-        assert_eq!(
-            outcome(&none),
-            (false, "No subscriptions match this topic.")
-        );
-        let own = PlannedSession {
-            qos: None,
-            ..session("pump", connected(0, false))
-        };
-        let mut plan = RoutingPlan {
-            sessions: vec![own],
-            nodes: vec![node(2, NodeDeliveryState::Dropped)],
-            ..RoutingPlan::default()
-        };
-        let excluded = "pump does not get its own message (No Local). Clients on node-2 do not get the message, \
-                        because the node is down.";
-        assert_eq!(outcome(&subscribers(&plan, name)), (false, excluded));
-        assert!(queues(&plan).is_none());
-        plan.sessions.push(session("wall", connected(0, false)));
-        plan.nodes.push(node(3, NodeDeliveryState::Queued));
-        plan.groups.push(PlannedGroup {
-            subscription: "$share/g/a".into(),
-            target: ShareTarget::Unavailable,
-        });
-        let step = subscribers(&plan, name);
-        assert!(step.passed);
-        assert!(
-            step.text
-                .starts_with("Matching subscribers: wall, clients on node-3. pump does not"),
-            "{}",
-            step.text
-        );
-        assert!(
-            step.text.contains("No member of $share/g/a is available."),
-            "{}",
-            step.text
-        );
-    }
-
-    #[test]
-    fn a_message_arrives_unless_all_queues_are_full() {
-        let plan = |sessions| RoutingPlan {
-            sessions,
-            ..RoutingPlan::default()
-        };
-        let mut full = plan(vec![session("a", connected(9, true))]);
-        let text = "a does not get the message because its queue is full (limits.queued_messages, \
-                    limits.queued_bytes).";
-        assert_eq!(queues(&full).as_ref().map(outcome), Some((false, text)));
-        full.nodes.push(node(2, NodeDeliveryState::Sent));
-        assert_eq!(queues(&full).as_ref().map(outcome), Some((true, text)));
-        let delayed = plan(vec![
-            session("a", connected(0, false)),
-            session("b", connected(1500, false)),
-        ]);
-        let text = "Delayed for b: 1,500 messages are queued before it.";
-        assert_eq!(queues(&delayed).as_ref().map(outcome), Some((true, text)));
-        let offline = queues(&plan(vec![session("a", QueueState::default())]));
-        assert!(offline.is_some_and(|step| step.text.starts_with("a is offline")));
-    }
-}
+mod tests;

@@ -85,6 +85,7 @@ fn describe(traced: &TracedPacket) -> Value {
         "topic": traced.topic,
         "qos": traced.qos,
         "bytes": traced.bytes,
+        "note": traced.note,
     });
     if let Some(payload) = &traced.payload {
         let (key, payload) = payload_preview(payload);

@@ -3,22 +3,28 @@
 use dunlin_bridge::TrafficSnapshot;
 use serde_json::{Value, json};
 
+use crate::admin::bridge_state::{self, BridgeState};
 use crate::admin::call::Call;
 use crate::admin::http::parameter::NODE;
 use crate::admin::http::reply::{self, Reply};
 use crate::admin::peers::replies::NodeReplies;
 use crate::admin::route::Route;
-use crate::bridges::BridgeStats;
 
 pub const ROUTES: &[Route] = &[
-    Route::get("bridges", "Bridges and their state", |call| {
-        Box::pin(async move { list(&call.admin.name, &call.admin.bridges.borrow().stats()) })
-    })
+    Route::get(
+        "bridges",
+        "Bridges and webhooks with their state and queue",
+        |call| {
+            Box::pin(async move { list(&call.admin.name, &bridge_state::all(&call.admin).await) })
+        },
+    )
     .with_parameters(&[NODE])
     .on_all_nodes(|answers| answers.merge_lists("bridges", None)),
-    Route::post("bridges/{name}/reconnect", "Reconnect a bridge", |call| {
-        Box::pin(reconnect(call))
-    })
+    Route::post(
+        "bridges/{name}/reconnect",
+        "Restart a bridge or webhook",
+        |call| Box::pin(reconnect(call)),
+    )
     .with_parameters(&[NODE])
     .on_all_nodes(NodeReplies::first_success),
 ];
@@ -34,12 +40,23 @@ async fn reconnect(call: Call) -> Reply {
     }
 }
 
-fn list(node: &str, bridges: &[BridgeStats]) -> Reply {
-    let bridges = bridges.iter().map(|bridge| {
+fn list(node: &str, bridges: &[BridgeState]) -> Reply {
+    let bridges = bridges.iter().map(|state| {
+        let bridge = &state.stats;
+        let (sent, received) = (&bridge.status.outgoing, &bridge.status.incoming);
+        let last_success = sent.last_delivered.max(received.last_delivered);
         let skipped = bridge.status.last_skipped.as_ref();
         json!({
             "name": bridge.name,
+            "kind": bridge.kind,
             "node": node,
+            "state": state.condition(),
+            "queued_messages": state.queued,
+            "queue_limit": state.queue_limit,
+            "queue_full": state.is_queue_full,
+            "queue_dropped": state.queue_dropped,
+            "dropped": state.dropped(),
+            "last_success_at": last_success.map(|at| at.0),
             "address": bridge.address,
             "topics": bridge.topics,
             "connected": bridge.status.connected,
@@ -50,8 +67,8 @@ fn list(node: &str, bridges: &[BridgeStats]) -> Reply {
             "fallbacks": bridge.status.fallbacks,
             "reconnects": bridge.status.reconnects,
             "in_flight": bridge.status.in_flight,
-            "out": direction(&bridge.status.outgoing),
-            "in": direction(&bridge.status.incoming),
+            "out": direction(sent),
+            "in": direction(received),
         })
     });
     reply::json(&json!({ "bridges": bridges.collect::<Vec<_>>(), "missing": [] }))

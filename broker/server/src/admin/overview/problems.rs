@@ -5,10 +5,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use dunlin_router::{MemoryPressure, QueueLimits, Session};
-use serde_json::{Value, json};
+use dunlin_router::{BRIDGE_CLIENT_ID_PREFIX, MemoryPressure, QueueLimits, Session};
+use serde_json::Value;
 
 use super::members::is_running;
+pub use super::problem::Problem;
+use super::{bridges, refusals};
+use crate::admin::bridge_state;
 use crate::admin::context::Admin;
 use crate::text::display::format_thousands;
 
@@ -23,62 +26,6 @@ const MIN_CERTIFICATE_VALIDITY: Duration = Duration::from_secs(30 * DAY);
 const DAY: u64 = 24 * 60 * 60;
 /// Maximum number of cluster changes that a node may have left to apply. With more, it is reported as lagging.
 const MAX_LAG: u64 = 1000;
-
-/// Problem shown to operators.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Problem {
-    /// Category, such as `disk_full`. Kinds are public: they appear in the API and on `$SYS`.
-    pub kind: String,
-    /// Name of the affected node, client, bridge or other item; empty if there is none. Together with `kind`, it
-    /// identifies a problem for as long as it lasts, while the title and the text may change.
-    pub subject: String,
-    pub title: String,
-    /// Cause and effect of the problem, and a remedy.
-    pub text: String,
-    /// Dashboard page with details, followed by the selected item.
-    pub page: Vec<String>,
-    /// Label of the link to the dashboard page in `page`.
-    pub action: &'static str,
-}
-
-impl Problem {
-    /// Creates a problem that links to a page of the dashboard.
-    pub fn new(
-        kind: &str,
-        subject: &str,
-        title: impl Into<String>,
-        text: impl Into<String>,
-        page: &[&str],
-    ) -> Self {
-        let action = match page {
-            ["clients", _] => "View client",
-            ["clients"] => "View clients",
-            ["cluster"] => "View cluster",
-            ["bridges"] => "View bridges and plugins",
-            _ => "View settings",
-        };
-        Problem {
-            kind: kind.to_owned(),
-            subject: subject.to_owned(),
-            title: title.into(),
-            text: text.into(),
-            page: page.iter().map(|part| (*part).to_owned()).collect(),
-            action,
-        }
-    }
-
-    /// Returns the problem in the format of the API.
-    pub fn to_json(&self) -> Value {
-        json!({
-            "kind": self.kind,
-            "subject": self.subject,
-            "title": self.title,
-            "text": self.text,
-            "page": self.page,
-            "action": self.action,
-        })
-    }
-}
 
 /// Returns all current problems, starting with those of the disk, the memory and the cluster. `sessions` contains the
 /// sessions of clients and bridges.
@@ -95,7 +42,11 @@ pub async fn current(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
     problems.extend(certificates.iter().filter_map(|(listener, file, end)| {
         expiring_certificate(listener, file, end.duration_since(SystemTime::now()).ok())
     }));
-    problems.extend(links(admin));
+    let busy = bridge_state::failing_or_busy(admin).await;
+    problems.extend(busy.iter().filter_map(bridges::find));
+    problems.extend(plugins(admin));
+    let incidents = admin.router.metrics().incidents().recent(0);
+    problems.extend(refusals::find(&incidents, SystemTime::now()));
     problems.extend(queues(sessions, &admin.router.settings().queue));
     problems
 }
@@ -228,17 +179,8 @@ fn expiring_certificate(listener: &str, file: &Path, left: Option<Duration>) -> 
     ))
 }
 
-/// Finds bridges, webhooks and plugins that fail.
-fn links(admin: &Admin) -> Vec<Problem> {
-    let bridges = admin.bridges.borrow().stats();
-    let bridges = bridges.into_iter().filter_map(|bridge| {
-        let error = bridge.status.last_error.filter(|_| !bridge.status.connected)?;
-        let text = format!(
-            "{error}. The broker keeps reconnecting and queues messages above QoS 0, up to limits.queued_messages."
-        );
-        let title = format!("Bridge {} is not connected", bridge.name);
-        Some(Problem::new("bridge_disconnected", &bridge.name, title, text, &["bridges"]))
-    });
+/// Finds plugins that fail.
+fn plugins(admin: &Admin) -> Vec<Problem> {
     let plugins = admin.listeners.borrow().plugins().stats();
     let plugins = plugins.into_iter().filter_map(|plugin| {
         let text = "The plugin failed repeatedly and is paused. Requests that it decides are refused \
@@ -247,13 +189,15 @@ fn links(admin: &Admin) -> Vec<Problem> {
         let title = format!("Plugin {} is failing", plugin.name);
         fails.then(|| Problem::new("plugin_failing", &plugin.name, title, text, &["bridges"]))
     });
-    bridges.chain(plugins).collect()
+    plugins.collect()
 }
 
 /// Finds clients whose queues are nearly full, fullest first.
 fn queues(sessions: &[Arc<Session>], limits: &QueueLimits) -> Vec<Problem> {
     let percent = |count: usize, limit: usize| count.saturating_mul(100) / limit.max(1);
-    let nearly_full = sessions.iter().filter_map(|session| {
+    let clients = sessions.iter();
+    let clients = clients.filter(|it| !it.client_id.starts_with(BRIDGE_CLIENT_ID_PREFIX));
+    let nearly_full = clients.filter_map(|session| {
         let (messages, bytes) = session.queue_usage();
         let full = percent(messages, limits.messages).max(percent(bytes, limits.bytes));
         (full >= MIN_QUEUE_PERCENT).then_some((full, messages, session))
@@ -297,6 +241,8 @@ fn queues(sessions: &[Arc<Session>], limits: &QueueLimits) -> Vec<Problem> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]

@@ -13,6 +13,8 @@ use crate::admin::messages::incident_json;
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of samples after which dashboards also get an update of the full overview.
 const SAMPLES_PER_OVERVIEW: u64 = 5;
+/// Maximum number of new incidents that dashboards get per sample, so that they don't displace other events.
+const MAX_DROP_EVENTS: usize = 32;
 
 /// Samples statistics every second and broadcasts them to open dashboards. Never returns.
 pub async fn run(admin: Rc<Admin>) {
@@ -35,8 +37,8 @@ pub async fn run(admin: Rc<Admin>) {
             continue;
         }
         stats.broadcast("figures", sample.to_json());
-        for entry in entries.iter().rev() {
-            stats.broadcast("drop", incident_json(entry));
+        for entry in entries.iter().take(MAX_DROP_EVENTS).rev() {
+            stats.broadcast("drop", incident_json(&admin.name, entry));
         }
         if second % SAMPLES_PER_OVERVIEW == 0 {
             stats.broadcast("overview", collect(&admin).await);

@@ -2,8 +2,8 @@
 
 import { poll, post, query } from "./api.js";
 import { fill, h } from "./dom.js";
-import { heading, icon, notify } from "./parts.js";
-import { count, some } from "./words.js";
+import { facts, heading, icon, notify } from "./parts.js";
+import { count, since } from "./words.js";
 
 /** Seconds between updates of the page, and the maximum number of message rates in a line chart. */
 const UPDATE_SECONDS = 2, MAX_RATES = 40;
@@ -13,26 +13,44 @@ export async function bridges(signal) {
   await Promise.all([
     poll(signal, UPDATE_SECONDS, () => "bridges", ({ bridges }) => fill(bridgeList, bridges.length
       ? bridges.map((one) => bridge(one, bridgeRates.of(one, one.out.messages + one.in.messages)))
-      : h("li.nothing", "No bridges. Configure them with [[bridges]] or [[webhooks]].")))(),
+      : h("li.nothing", "No bridges or webhooks. Configure them with [[bridges]] or [[webhooks]].")))(),
     poll(signal, UPDATE_SECONDS, () => "plugins", ({ plugins }) => fill(pluginList, plugins.length
       ? plugins.map((one) => plugin(one, pluginRates.of(one, one.calls)))
       : h("li.nothing", "No plugins. Configure them with [[plugins]].")))(),
   ]);
   return { body: [
     heading("Bridges and plugins", "State and throughput of bridges, webhooks and plugins"),
-    h("section", h("h2", "Bridges"), bridgeList), h("section", h("h2", "Plugins"), pluginList),
+    h("section", h("h2", "Bridges and webhooks"), bridgeList), h("section", h("h2", "Plugins"), pluginList),
   ] };
 }
 
+/** Describes a bridge or webhook. Nodes of version 0.1 report no kind, state, queue or time of the last success. */
 function bridge(one, rates) {
-  const dropped = one.out.dropped + one.in.dropped;
+  const isWebhook = one.kind === "webhook", { name, last_success_at: success } = one;
+  const [shape, state] = {
+    working: [one.queue_full ? "warn" : "on", one.queue_full ? "Queue full" : "Working"],
+    idle: ["away", "No request yet"], connecting: ["away", "Connecting"],
+    failing: ["bad", isWebhook ? "Requests fail" : "Not connected"],
+  }[one.state ?? (one.connected ? "working" : "failing")];
+  const skipped = one.last_skipped_topic && `Last skipped: ${one.last_skipped_topic} (${one.last_skipped_reason})`;
+  // The API replaces the path of a webhook's URL, because it may contain a secret.
+  const hidePath = (text) => text?.replaceAll("/(secret)", "/…");
   return row(one, rates, {
-    to: one.address, shape: one.connected ? "on" : "bad",
-    state: (one.connected ? "Working" : "Not connected") + ": " + one.topics.join(", "),
-    error: one.connected ? dropped > 0 && some(dropped, "message") + " dropped since the start." : one.last_error,
-    verb: "Reconnect", path: "reconnect", done: "is reconnecting.", kind: "bridges",
+    to: (isWebhook ? "Webhook to " : "Bridge to ") + hidePath(one.address), shape,
+    state: state + ": " + one.topics.join(", "), error: one.connected ? skipped : hidePath(one.last_error),
+    figures: facts([
+      ["Queued", one.queue_limit && queueText(one)],
+      ["Dropped", count(one.dropped ?? one.out.dropped + one.in.dropped)],
+      ["Last success", success ? since(success) + "\u00a0ago" : success === null ? "never" : null],
+    ]),
+    verb: isWebhook ? "Retry now" : "Reconnect", path: "reconnect", kind: "bridges",
+    done: isWebhook ? `Retrying ${name} …` : `Reconnecting to ${name} …`,
   });
 }
+
+/** Formats the use of a queue. Messages that a bridge has taken from its queue don't count towards the limit. */
+const queueText = ({ queued_messages: queued, queue_limit: limit }) =>
+  `${count(Math.min(queued, limit))} of ${count(limit)}` + (queued > limit ? `, and ${count(queued - limit)} in flight` : "");
 
 function plugin(one, rates) {
   const faults = Object.entries(one.faults).filter(([, times]) => times > 0), open = one.breaker === "open";
@@ -40,19 +58,19 @@ function plugin(one, rates) {
     to: `${one.class} ${one.version}`, shape: open ? "bad" : faults.length ? "warn" : "on",
     state: open ? "Paused after repeated failures" : "Working",
     error: faults.length > 0 && `Failed calls: ${faults.map(([kind, times]) => `${kind} ${count(times)}`).join(", ")}.`,
-    verb: "Reload", path: "reload", done: "was reloaded.", kind: "plugins",
+    verb: "Reload", path: "reload", done: `${one.name} was reloaded.`, kind: "plugins",
   });
 }
 
-function row({ name, node }, rates, { to, shape, state, error, verb, path, done, kind }) {
+function row({ name, node }, rates, { to, shape, state, error, figures, verb, path, done, kind }) {
   const most = Math.max(...rates, 1);
   const line = rates.map((rate, i) => `${(MAX_RATES - rates.length + i) * 3} ${(18 - (rate / most) * 16).toFixed(1)}`);
   const act = async () => {
     await post(`${kind}/${encodeURIComponent(name)}/${path}${query({ node })}`);
-    notify(`${name} ${done}`);
+    notify(done);
   };
   return h("li", { "data-id": idOf({ name, node }) }, h("div", h("h3", name), h("p", to), node && h("p", "on " + node)),
-    h("div", h("p", icon(shape), state), error && h("p.error", error)),
+    h("div", h("p", icon(shape), state), error && h("p.error", error), figures),
     h("svg.lately", { viewBox: "0 0 117 20", "aria-hidden": "true" },
       line.length > 0 && h("path", { d: "M" + line.join("L") })),
     h("div.number", h("b", rates.length ? count(rates.at(-1)) : "–"), h("small", "per second")),

@@ -145,9 +145,9 @@ function explainLink(one) {
   return single ? link("explain", id, single.filter, "receive") : link("explain", id);
 }
 
-function line({ missed, at, packet, direction, packet_id: packetId, topic }) {
+function line({ missed, at, packet, direction, packet_id: packetId, topic, note }) {
   if (missed) return h("li", some(missed, "packet") + " skipped.");
   const parts = [packet + (direction === "in" ? " received" : " sent"), packetId && "id " + packetId,
     topic && shortened(topic, TEXT_LENGTH)];
-  return h("li", h("time", clock(at)), parts.filter(Boolean).join(", "));
+  return h("li", h("time", clock(at)), h("span", parts.filter(Boolean).join(", "), note && h("b", note)));
 }

@@ -17,18 +17,19 @@ import { cluster } from "./cluster.js";
 import { explain } from "./explain.js";
 import { messages } from "./messages.js";
 import { overview } from "./overview.js";
+import { refused } from "./refused.js";
 import { settings } from "./settings.js";
 import { topics } from "./topics.js";
 import { users } from "./users.js";
 
-const pages = { overview, clients, topics, messages, cluster, alarms, explain, bridges, users, settings };
+const pages = { overview, clients, topics, messages, cluster, refused, alarms, explain, bridges, users, settings };
 /** Delay in milliseconds before a loading indicator appears. */
 const LOADING_DELAY = 300;
 
 let view = {}, left = new AbortController();
 
 async function route() {
-  const [wanted, ...rest] = location.hash.slice(1).split("/").map(decodeURIComponent);
+  const [wanted, ...rest] = location.hash.slice(1).split("?")[0].split("/").map(decodeURIComponent);
   const name = pages[wanted] ? wanted : "overview";
   if (view.name !== name && !await open(name)) return;
   view.select?.(...rest);

@@ -67,7 +67,8 @@ const PAGES = {
   topics: ["topics/" + encodeURIComponent("water/pump-1/flow"), /water\/pump-1\/flow[^]*Value/],
   messages: ["messages", /connected to ws:[^]*pump-\d/],
   cluster: ["cluster", /All three nodes are in sync[^]*leader/],
-  explain: [`explain/control-room/${encodeURIComponent("water/valve/override")}/publish`, /Stopped at[^]*deny[^]*Recently dropped/],
+  explain: [`explain/control-room/${encodeURIComponent("water/valve/override")}/publish`, /Stopped at[^]*deny[^]*Not reached/],
+  refused: ["refused?client=control&reason=denied", /control-room[^]*acl:2[^]*water\/valve\/override[^]*1 of 1 shown/],
   bridges: ["bridges", "Bridges and plugins"],
   settings: ["settings", /access\.acl_file[^]*dunlin\.toml/],
 };

@@ -1,0 +1,70 @@
+//! Notes that tell a trace why a packet was refused. MQTT 3.1.1 has no reason codes, so the packets alone don't show it.
+
+use std::collections::BTreeMap;
+
+use dunlin_codec::{Packet, PacketId};
+
+/// Length in bytes at which a note is cut. A SUBSCRIBE can have many refused filters.
+const MAX_NOTE_BYTES: usize = 1024;
+
+/// Notes for the packets of one turn. Disabled by default, and then without cost.
+#[derive(Default)]
+pub(crate) struct TraceNotes(Option<Box<Notes>>);
+
+#[derive(Default)]
+struct Notes {
+    /// Note for the packet that is being handled.
+    current: Option<String>,
+    /// Notes of handled packets whose acknowledgement is not traced yet. Bounded by the input of one turn.
+    unacknowledged: BTreeMap<PacketId, String>,
+}
+
+impl TraceNotes {
+    /// Collects notes for the rest of the turn.
+    #[cold]
+    pub fn enable(&mut self) {
+        self.0.get_or_insert_default();
+    }
+
+    #[inline]
+    pub fn is_enabled(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Adds a note to the packet that is being handled. Calls `text` only if the note is needed.
+    pub fn add(&mut self, text: impl FnOnce() -> String) {
+        let Some(notes) = &mut self.0 else { return };
+        let note = notes.current.get_or_insert_default();
+        if note.len() > MAX_NOTE_BYTES {
+            return;
+        }
+        if !note.is_empty() {
+            note.push_str("; ");
+        }
+        note.push_str(&text());
+        if note.len() > MAX_NOTE_BYTES {
+            note.truncate(note.ceil_char_boundary(MAX_NOTE_BYTES));
+            note.push_str("...");
+        }
+    }
+
+    /// Returns the note for a received packet that was just handled, and keeps it for the acknowledgement.
+    pub fn for_input(&mut self, packet_id: Option<PacketId>) -> Option<String> {
+        let notes = self.0.as_mut()?;
+        let note = notes.current.take()?;
+        if let Some(packet_id) = packet_id {
+            notes.unacknowledged.insert(packet_id, note.clone());
+        }
+        Some(note)
+    }
+
+    /// Returns the note for a sent packet, if it acknowledges a packet with a note.
+    pub fn for_output(&mut self, packet: &Packet<'_>) -> Option<String> {
+        let packet_id = match packet {
+            Packet::Puback(ack) | Packet::Pubrec(ack) => ack.packet_id,
+            Packet::Suback(suback) => suback.packet_id,
+            _ => return None,
+        };
+        self.0.as_mut()?.unacknowledged.remove(&packet_id)
+    }
+}

@@ -1,0 +1,62 @@
+//! Details of a refusal or a dropped message.
+
+use std::fmt;
+use std::net::IpAddr;
+
+/// Maximum length in bytes of a logged client ID, user name or topic. Longer ones are truncated.
+pub(super) const MAX_TEXT_BYTES: usize = 256;
+/// Maximum length in bytes of a cause, which may contain text from a plugin.
+const MAX_CAUSE_BYTES: usize = 2048;
+
+/// Refused client, refused request or dropped message, with the details that are logged.
+#[derive(Clone, Debug, Default)]
+pub struct Incident {
+    /// Log message, such as "publish denied".
+    pub event: &'static str,
+    /// Client ID, if known.
+    pub client_id: Option<String>,
+    /// User name, if known.
+    pub user: Option<String>,
+    /// IP address of the client.
+    pub address: Option<IpAddr>,
+    /// Listener that the client connected to.
+    pub listener: Option<String>,
+    /// Topic name or topic filter of the refused request or dropped message.
+    pub topic: Option<String>,
+    /// Reason for the refusal or drop, with the responsible configuration key or line. Includes a remedy if it isn't
+    /// obvious.
+    pub cause: String,
+    /// Whether authentication has refused the client.
+    pub is_login_failure: bool,
+}
+
+impl Incident {
+    pub(super) fn log(&self, again: fmt::Arguments<'_>) {
+        tracing::warn!(
+            client_id = self.client_id,
+            user = self.user,
+            address = self.address.map(tracing::field::display),
+            listener = self.listener,
+            topic = self.topic,
+            cause = self.cause,
+            "{}{again}",
+            self.event
+        );
+    }
+
+    pub(super) fn truncated(mut self) -> Self {
+        let texts = [&mut self.client_id, &mut self.user, &mut self.topic];
+        for text in texts.into_iter().flatten() {
+            truncate(text, MAX_TEXT_BYTES);
+        }
+        truncate(&mut self.cause, MAX_CAUSE_BYTES);
+        self
+    }
+}
+
+fn truncate(text: &mut String, bytes: usize) {
+    if text.len() > bytes {
+        // A new string releases the memory of the long one.
+        *text = format!("{}...", &text[..text.floor_char_boundary(bytes)]);
+    }
+}
