@@ -1,6 +1,8 @@
 //! Tests the dashboard in headless Chromium. Saves screenshots of every page in `target/dashboard`.
 
 use std::process::Command;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
@@ -56,6 +58,21 @@ fn the_dashboard_sorts_clients_and_shortens_long_ids() {
     let mut command = chromium("clients.cjs");
     command.args([SCREENSHOTS, &url, &format!("mqtt://{}", broker.address())]);
     let output = Program::start(&mut command).succeed();
+    assert_eq!(output, ["ok"]);
+}
+
+#[test]
+fn the_dashboard_shows_the_outage_of_a_node() {
+    let [(_north, url), _east, south] = start_cluster();
+    // With fewer than three voters, the failure could stop the cluster.
+    let start = Instant::now();
+    while cluster_status(&url)["voters"] != 3 {
+        assert!(start.elapsed() < Duration::from_secs(60), "too few voters");
+        sleep(Duration::from_millis(100));
+    }
+    drop(south);
+    let mut command = chromium("outage.cjs");
+    let output = Program::start(command.args([TOKEN, &url])).succeed();
     assert_eq!(output, ["ok"]);
 }
 
@@ -117,11 +134,14 @@ fn with_acl() -> TempDir {
 
 /// Returns the address at which other nodes reach the node with this dashboard URL.
 fn address(url: &str) -> String {
+    let address = &cluster_status(url)["nodes"][0]["addresses"][0];
+    address.as_str().expect("an address").to_owned()
+}
+
+fn cluster_status(url: &str) -> serde_json::Value {
     let admin = url.trim_start_matches("http://").trim_end_matches('/');
     let mut status = dunlin_command();
     let status = status.args(["cluster", "status", "--json", "--admin", admin]);
     let output = Program::start(status.args(["--admin-token", TOKEN])).succeed();
-    let status: serde_json::Value = serde_json::from_str(&output.join("")).expect("JSON");
-    let address = &status["nodes"][0]["addresses"][0];
-    address.as_str().expect("an address").to_owned()
+    serde_json::from_str(&output.join("")).expect("JSON")
 }
