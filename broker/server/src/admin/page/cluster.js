@@ -24,15 +24,15 @@ export async function cluster(signal) {
 }
 
 function clusterSummary(answer) {
-  const { nodes, cluster } = answer;
-  return [h("div", heading("Cluster", summary(answer)), facts([
+  const { cluster } = answer, nodes = answer.nodes.filter((node) => !node.failover_instance);
+  return [h("div", heading("Cluster", summary(nodes, cluster)), facts([
     ["Leader", cluster.leader ?? "none"], ["Term", count(cluster.term)],
     ["Voters", count(cluster.voters)],
   ]), h("button", { onclick: addNode }, "Add a node …")), nodes.length > 1 && map(nodes)];
 }
 
-function summary({ nodes: processes, cluster }) {
-  const nodes = processes.filter((node) => !node.failover_instance), lost = nodes.filter((node) => !isRunning(node));
+function summary(nodes, cluster) {
+  const lost = nodes.filter((node) => !isRunning(node));
   const running = `${nodes.length - lost.length} of ${some(nodes.length, "node")} running.`;
   const tolerated = Math.floor((cluster.voters - 1) / 2);
   if (!cluster.leader) return `${running} No leader: a majority of the voters is unreachable.`;

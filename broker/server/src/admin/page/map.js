@@ -16,7 +16,7 @@ export function map(nodes) {
   const pairs = nodes.flatMap((one, i) =>
     nodes.slice(i + 1).map((other, j) => [one, other, place(i), place(i + 1 + j)]));
   const size = nodes.length > 6 ? 26 : 38;
-  return h("svg.map", { viewBox: "40 0 560 350", role: "img", "aria-label": "Nodes and the links between them" },
+  return h("svg.map", { viewBox: `40 0 560 ${nodes.length > 3 ? 385 : 350}`, role: "img", "aria-label": "Nodes and the links between them" },
     pairs.map(([one, other, [x1, y1], [x2, y2]]) => [h("path", { d: `M${x1} ${y1}L${x2} ${y2}` }),
       nodes.length <= LABELS && h("text.trip", { x: (x1 + x2) / 2, y: (y1 + y2) / 2 + 5 }, trip(one, other))]),
     nodes.map((node, i) => h("g", { transform: `translate(${place(i)})` }, h("circle", { r: size }),
