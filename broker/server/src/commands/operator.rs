@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::cli::{ApiOptions, OperatorCommand};
 use crate::commands::api_client::{ApiClient, with_query};
 use crate::commands::clients;
-use crate::commands::output::{cell, node_state_cell, print, topic_cell};
+use crate::commands::output::{cell, missing_nodes, node_state_cell, print, topic_cell};
 use crate::commands::table::format_table;
 use crate::text::percent::encode;
 
@@ -192,7 +192,7 @@ fn reload(options: &ApiOptions) -> Result<String, String> {
     if out.is_empty() {
         out = "The settings have not changed. Referenced files were reloaded.\n".into();
     }
-    Ok(out + &missing(&answer))
+    Ok(out + &missing_nodes(&answer))
 }
 
 /// Runs `dunlin drain`, which redirects the clients of a node to other nodes. `resume` ends the
@@ -220,17 +220,6 @@ fn rows<const N: usize>(
 ) -> Vec<[String; N]> {
     let entries = answer[list].as_array();
     entries.into_iter().flatten().map(row).collect()
-}
-
-/// Returns a line with the nodes that did not respond, or an empty string if all did.
-fn missing(answer: &Value) -> String {
-    let missing = answer["missing"].as_array().into_iter().flatten();
-    let missing: Vec<_> = missing.map(cell).collect();
-    if missing.is_empty() {
-        String::new()
-    } else {
-        format!("No response from {}.\n", missing.join(", "))
-    }
 }
 
 fn mebibytes(value: &Value) -> String {
