@@ -77,6 +77,23 @@ fn the_dashboard_shows_the_outage_of_a_node() {
 }
 
 #[test]
+fn the_dashboard_shows_where_messages_stop() {
+    // The remote broker of the bridge closes each connection.
+    let far = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let settings = format!(
+        "access.acl_file = \"acl\"\nlimits.queued_messages = 500\n\
+         bridges = [{{ name = \"cloud\", addresses = [\"{}\"], topics = [{{ filter = \"up/#\", qos = 1 }}] }}]\n",
+        far.local_addr().expect("an address")
+    );
+    std::thread::spawn(move || far.incoming().for_each(drop));
+    let (broker, url) = Broker::with_dashboard(with_acl(), &settings);
+    let mut command = chromium("refused.cjs");
+    command.args([SCREENSHOTS, &url, &format!("mqtt://{}", broker.address())]);
+    let output = Program::start(&mut command).succeed();
+    assert_eq!(output, ["ok"]);
+}
+
+#[test]
 fn a_login_link_works() {
     let directory = temp_dir();
     passwd(&directory.path().join("users"), "ada", "secret");
