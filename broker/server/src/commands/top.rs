@@ -131,7 +131,8 @@ fn problems(overview: &Value) -> String {
     let problems = &overview["attention"];
     let wraps = entries(problems).count() <= MAX_WRAPPED_PROBLEMS;
     let lines = entries(problems).map(|problem| {
-        let text = format!("! {}: {}", cell(&problem["title"]), cell(&problem["text"]));
+        let title = shorten(cell(&problem["title"]), PAGE_WIDTH - "! :".len());
+        let text = format!("! {title}: {}", cell(&problem["text"]));
         let text = if wraps { wrap(&text) } else { text };
         text + "\n"
     });
@@ -177,7 +178,7 @@ mod tests {
         let client = |id: String, rate: f64| json!({ "client_id": id, "node": "one", "received_per_second": rate, "received_bytes_per_second": rate * 900.0 });
         let overview = json!({
             "busiest_clients": [client("camera".into(), 570.2), client("x".repeat(60_000), 0.5)],
-            "attention": [{ "title": "Disk full", "text": "Free some space. ".repeat(10) + "End." }],
+            "attention": [{ "title": "x".repeat(60_000), "text": "Free some space. ".repeat(10) + "End." }],
         });
         let page = page(&figures, &Value::Null, &overview);
         assert!(page.lines().all(|line| line.len() <= PAGE_WIDTH), "{page}");

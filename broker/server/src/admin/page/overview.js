@@ -5,7 +5,11 @@ import { fill, h } from "./dom.js";
 import { historyCharts } from "./history.js";
 import { live } from "./live.js";
 import { commands, facts, icon } from "./parts.js";
+import { shortened } from "./rates.js";
 import { bytes, clock, count, isRunning, link, some, span } from "./words.js";
+
+/** Maximum number of characters in the title and the text of a problem, which can contain client IDs of any length. */
+const TITLE_LENGTH = 100, TEXT_LENGTH = 800;
 
 export async function overview(signal) {
   const top = h("header.summary"), problems = h("section.problems"), totals = h("section.totals");
@@ -51,4 +55,5 @@ function members({ members = [], nodes }) {
 
 const problem = ({ kind, subject, title, text, page, action }) =>
   h("li", { "data-id": kind ? kind + "/" + subject : title + text }, icon("warn"),
-    h("div", h("h3", title), h("p", text), h("a", { href: link(...page), "data-row": "" }, action)));
+    h("div", h("h3", shortened(title, TITLE_LENGTH)), h("p", shortened(text, TEXT_LENGTH)),
+      h("a", { href: link(...page), "data-row": "" }, action)));
