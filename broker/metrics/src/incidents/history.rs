@@ -208,7 +208,7 @@ impl Shard {
         entry
     }
 
-    /// Removes the oldest entry among the stale ones, or else among those of the noisiest address and source.
+    /// Removes the oldest entry of the noisiest address and source. If some entries are stale, only these count.
     fn remove_one(&mut self, now: SystemTime) {
         let mut addresses: HashMap<Option<IpAddr>, usize> = HashMap::default();
         for entry in self.entries.values() {
@@ -304,7 +304,7 @@ mod tests {
         let history = History::default();
         add(&history, 1, 1, 1, 0);
         for n in 0..10_000 {
-            add(&history, 2, 100 + n, 100 + n, n / 1000);
+            add(&history, 2, 100 + n, 100 + n, 10 + n / 1000);
         }
         assert!(has(&history, 1));
         add(&history, 2, 2, 2, STALE_AFTER.as_secs() + 1);
