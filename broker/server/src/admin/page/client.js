@@ -101,7 +101,8 @@ export function client(signal, changed) {
 function clientFacts(one, isConnected) {
   const level = (value, limit) => [limit > 0 && value > limit * 0.8 && icon("warn"), h("b", count(value)),
     limit > 0 && [" of " + count(limit), bar(value / limit)]];
-  const expiry = one.session_expiry_seconds > 0 && " + " + span(one.session_expiry_seconds);
+  const expiry = one.session_expiry_seconds > 0 ? span(one.session_expiry_seconds) + " after disconnect"
+    : isConnected && one.inflight !== null ? "never" : null;
   const traffic = (total, messages, bytes) => (total === null ? null : [
     messages !== undefined && h("b", messages ? `${messageRate(messages)}, ${byteRate(bytes)}` : "0/s"),
     h("small", count(total) + " in total")]);
@@ -113,7 +114,7 @@ function clientFacts(one, isConnected) {
     ["User", shortened(one.user ?? "none", TEXT_LENGTH)], ["Address", one.address],
     ["Protocol", one.version && `MQTT ${one.version}`], ["Listener", one.listener],
     ["Keep alive", one.keep_alive_seconds > 0 ? span(one.keep_alive_seconds) : null],
-    ["Session expiry", one.persistent ? ["after disconnect", expiry] : "on disconnect"],
+    ["Session expiry", one.persistent ? expiry : "on disconnect"],
   ]);
 }
 

@@ -6,6 +6,7 @@ import { poll, query } from "./api.js";
 import { fill, h } from "./dom.js";
 import { live } from "./live.js";
 import { heading, search } from "./parts.js";
+import { shortened } from "./rates.js";
 import { count, link, list, since, some } from "./words.js";
 
 /**
@@ -104,10 +105,10 @@ function row({ at, client_id: id, user, address, topic, reason, text, count: tim
   return h("tr",
     h("td.latest", h("b", since(at) + "\u00a0ago"),
       h("p", h("time", { datetime: time.toISOString() }, time.toLocaleTimeString("en-GB")))),
-    h("td.who", id ? h("a", { href: "#refused" + query({ client: id }) }, h("code", id)) : "–",
-      user && h("p", "user " + user), address && h("p", address)),
+    h("td.who", id ? h("a", { href: "#refused" + query({ client: id }) }, h("code", shortened(id))) : "–",
+      user && h("p", "user " + shortened(user)), address && h("p", address)),
     h("td.why", h("b", reason), h("p", text)),
-    h("td.topic", topic && h("code", topic)),
+    h("td.topic", topic && h("code", { title: topic }, shortened(topic))),
     h("td.number", count(times)),
     h("td.node", node),
     h("td.action", canExplain && h("a", { href: link("explain", id, topic, action), "data-row": "" }, "Explain")));
