@@ -81,6 +81,13 @@ fn a_failed_bridge_reports_its_queue() {
     let problems = get(&near, "overview")["attention"].take();
     assert_eq!(problems.as_array().map(Vec::len), Some(1), "{problems}");
     assert_eq!(problems[0]["title"], "Bridge cloud is not connected");
+
+    // The overview also counts the QoS 0 messages that the bridge drops.
+    (0..10).for_each(|_| pump.publish("home/b", b"x", Qos::AtMostOnce));
+    let dropped = number(&full, "dropped") + 10;
+    expect_status(&near, |it| {
+        it["dropped"] == dropped && get(&near, "overview")["dropped_today"] == dropped
+    });
 }
 
 #[test]

@@ -29,6 +29,8 @@ pub struct LiveStats {
     samples: RefCell<VecDeque<Sample>>,
     /// Current day (days since 1970, UTC), and the number of messages dropped before that day began.
     before_today: Cell<(u64, u64)>,
+    /// Number of messages that bridges and webhooks have dropped, including those that no longer run.
+    dropped_by_bridges: Cell<u64>,
     events: broadcast::Sender<DashboardEvent>,
 }
 
@@ -60,6 +62,7 @@ impl Default for LiveStats {
             records: RefCell::default(),
             samples: RefCell::default(),
             before_today: Cell::default(),
+            dropped_by_bridges: Cell::default(),
             events: broadcast::channel(MAX_LAG).0,
         }
     }
@@ -87,7 +90,18 @@ impl LiveStats {
 
     /// Returns the number of messages dropped since the start of the day (UTC) or of the broker, whichever is later.
     pub fn dropped_today(&self, metrics: &Registry) -> u64 {
-        dropped(metrics).saturating_sub(self.before_today.get().1)
+        self.dropped(metrics)
+            .saturating_sub(self.before_today.get().1)
+    }
+
+    /// Counts messages that bridges or webhooks have dropped. The broker's own counters don't include them.
+    pub fn add_dropped_by_bridges(&self, messages: u64) {
+        self.dropped_by_bridges.update(|total| total + messages);
+    }
+
+    fn dropped(&self, metrics: &Registry) -> u64 {
+        let by_broker: u64 = DROP_COUNTERS.iter().map(|it| metrics.total(*it)).sum();
+        by_broker + self.dropped_by_bridges.get()
     }
 
     /// Adds the statistics since `before`, and returns them. Call this once a second.
@@ -98,7 +112,7 @@ impl LiveStats {
         self.add(sample);
         let (today, _) = self.before_today.get();
         if today != day(sample.at) {
-            let earlier = if today == 0 { 0 } else { dropped(metrics) };
+            let earlier = if today == 0 { 0 } else { self.dropped(metrics) };
             self.before_today.set((day(sample.at), earlier));
         }
         sample
@@ -183,13 +197,6 @@ impl Sample {
             p99_ms: self.p99_ms.unwrap_or(0.0) as f32,
         }
     }
-}
-
-fn dropped(metrics: &Registry) -> u64 {
-    DROP_COUNTERS
-        .iter()
-        .map(|counter| metrics.total(*counter))
-        .sum()
 }
 
 /// Converts milliseconds since 1970 to whole days since 1970.
