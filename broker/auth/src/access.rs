@@ -54,6 +54,8 @@ struct Sources {
     password_file: Option<(PathBuf, Arc<PasswordAuthenticator>)>,
     /// ACL file, which is the first authorizer.
     acl_file: Option<Arc<AclFile>>,
+    /// Managed users; `None` if the policy has none.
+    managed_users: Option<Arc<PasswordAuthenticator>>,
     uses_managed_users: bool,
     uses_managed_rules: bool,
     /// Whether managed users end anonymous access.

@@ -291,7 +291,7 @@ impl Listeners {
             let presence = session.client_info();
             let is_its = |(name, _): &&(Arc<str>, Arc<AccessPolicy>)| {
                 let listener = presence.listener.as_ref();
-                listener.is_some_and(|listener| Arc::ptr_eq(listener, name))
+                listener.is_some_and(|listener| managed::is_listener_of(&session, listener, name))
             };
             if let Some((_, rules)) = rules.iter().find(is_its)
                 && !rules.still_admits(presence.user.as_deref(), presence.is_local)

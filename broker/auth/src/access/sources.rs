@@ -57,6 +57,7 @@ impl AccessPolicy {
             policy.authenticators.drain(..usize::from(file.is_some()));
             let combined = CombinedPasswords::new(file, users.clone());
             policy.authenticators.insert(0, Arc::new(combined));
+            policy.sources.managed_users = Some(users.clone());
             if sources.is_anonymous_automatic {
                 policy.anonymous = AllowAnonymous::No;
             }
@@ -106,6 +107,14 @@ impl AccessPolicy {
         let file = self.password_file();
         self.uses_managed_users()
             && !file.is_some_and(|(_, users)| users.file().contains_user(user))
+    }
+
+    /// Returns whether a managed user was created or deleted, or got another password, since the policy `earlier`. A
+    /// login that `earlier` has accepted is then no longer valid.
+    pub fn has_changed_password(&self, earlier: &AccessPolicy, user: &str) -> bool {
+        let [now, before] = [self, earlier]
+            .map(|policy| policy.sources.managed_users.as_ref()?.file().hash_of(user));
+        self.checks_managed_password(user) && now != before
     }
 }
 
@@ -194,5 +203,23 @@ mod tests {
             (4, rule(RuleClients::All, RuleAccess::Write, "x/%u/id-%c")),
         ];
         assert_eq!(rules, expected);
+    }
+
+    #[test]
+    fn only_changes_of_its_own_user_invalidate_a_login() {
+        let hash = |salt: &str| format!("$6${salt}${}==", "A".repeat(86));
+        let (first, second) = (hash("AAAAAAAAAAAAAAAA"), hash("BAAAAAAAAAAAAAAA"));
+        let policy = |users: &[(&str, &str)]| {
+            let managed = ManagedAccess::new(1).with_users(users.iter().copied(), Arc::default());
+            let configured = AccessPolicy::default().accepting_managed_users(false);
+            configured.with_managed(&managed.expect("valid hashes"))
+        };
+        let earlier = policy(&[("ada", &first)]);
+        assert!(
+            !policy(&[("ada", &first), ("bob", &second)]).has_changed_password(&earlier, "ada")
+        );
+        assert!(policy(&[("ada", &second)]).has_changed_password(&earlier, "ada"));
+        assert!(policy(&[]).has_changed_password(&earlier, "ada"));
+        assert!(earlier.has_changed_password(&policy(&[]), "ada"));
     }
 }

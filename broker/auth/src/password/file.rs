@@ -129,6 +129,10 @@ impl PasswordFile {
         self.users.contains_key(user)
     }
 
+    pub(crate) fn hash_of(&self, user: &str) -> Option<&PasswordHash> {
+        self.hashes.get(*self.users.get(user)? as usize)
+    }
+
     /// Returns the user names in no particular order.
     pub fn users(&self) -> impl Iterator<Item = &str> {
         self.users.keys().map(|user| &**user)

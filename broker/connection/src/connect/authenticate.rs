@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dunlin_auth::{
-    AuthOutcome, Certificate, ConnectRequest, Denial, EnhancedAuthentication, Grant, PeerIdentity,
-    Principal, PrincipalDetails, network_of,
+    AccessPolicy, AuthOutcome, Certificate, ConnectRequest, Denial, EnhancedAuthentication, Grant,
+    PeerIdentity, Principal, PrincipalDetails, network_of,
 };
 use dunlin_codec::{Connect, Packet, ReasonCode, Version};
 use dunlin_metrics::{Counter, Timing};
@@ -121,19 +121,16 @@ impl ConnectingClient {
                         .map_err(|failure| Refusal::new(&negotiated, failure))?;
                     self.find_slot(&negotiated).await?;
                     let reached = self.reach_session(&negotiated, &grant, connect_at, deadline);
-                    let claim = match reached.await? {
-                        ReachedSession::Local(claim) => claim,
-                        ReachedSession::Remote(relay) => return Ok(ConnectOutcome::Remote(relay)),
-                    };
-                    // A node that was cut off from its cluster may have learned meanwhile that the user was deleted.
-                    let current = self.listener.access.load_full();
-                    let is_changed = !Arc::ptr_eq(&current, &access);
-                    if is_changed
-                        && !current.still_admits(username.as_deref(), self.peer.is_loopback)
-                    {
+                    let reached = reached.await?;
+                    // The user may have changed meanwhile, for example if this node was cut off from its cluster.
+                    if self.has_lost_access(&access, username.as_deref()) {
                         let failure = denial_failure(&Denial::NotAuthorized);
                         return Err(Refusal::new(&negotiated, failure));
                     }
+                    let claim = match reached {
+                        ReachedSession::Local(claim) => claim,
+                        ReachedSession::Remote(relay) => return Ok(ConnectOutcome::Remote(relay)),
+                    };
                     let mut principal = Principal::new(&*negotiated.client_id, username);
                     let details = PrincipalDetails {
                         attributes: std::mem::take(&mut grant.attributes),
@@ -172,6 +169,14 @@ impl ConnectingClient {
                 }
             }
         }
+    }
+
+    /// Returns whether a login that the policy `earlier` has accepted is no longer valid.
+    fn has_lost_access(&self, earlier: &Arc<AccessPolicy>, user: Option<&str>) -> bool {
+        let current = self.listener.access.load();
+        !Arc::ptr_eq(&current, earlier)
+            && (!current.still_admits(user, self.peer.is_loopback)
+                || user.is_some_and(|user| current.has_changed_password(earlier, user)))
     }
 
     /// Refuses a client whose address, client ID or user name is banned. Called before authentication, so that banned

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use dunlin_auth::{AccessPolicy, ManagedAccess};
 use dunlin_codec::ReasonCode;
 use dunlin_connection::ListenerContext;
-use dunlin_router::Router;
+use dunlin_router::{Router, Session};
 
 /// The managed users and rules, and the listener contexts whose policies contain them.
 #[derive(Default)]
@@ -30,7 +30,8 @@ impl ManagedPolicies {
         contexts.iter().filter_map(Weak::upgrade).collect()
     }
 
-    /// Replaces the managed users and rules in all policies, and disconnects the clients of deleted users.
+    /// Replaces the managed users and rules in all policies, and disconnects the clients of deleted users, and
+    /// clients that use the name of a new user without having sent its password.
     pub fn replace(&mut self, managed: &ManagedAccess, router: &Router) {
         let before = std::mem::replace(&mut self.managed, managed.clone());
         let contexts = self.contexts();
@@ -51,16 +52,24 @@ impl ManagedPolicies {
                 continue;
             };
             let has_checked_it = |context: &Arc<ListenerContext>| {
-                Arc::ptr_eq(&context.name, listener)
+                is_listener_of(&session, listener, &context.name)
                     && context.access.load().checks_managed_password(user)
             };
-            if before.has_user(user)
-                && !managed.has_user(user)
-                && contexts.iter().any(has_checked_it)
-            {
+            let has_lost_access = match (before.has_user(user), managed.has_user(user)) {
+                (true, false) => true,
+                (false, true) => session.is_connected(),
+                _ => false,
+            };
+            if has_lost_access && contexts.iter().any(has_checked_it) {
                 session.disconnect(ReasonCode::NotAuthorized, "the user has lost access");
                 router.discard_will(&session);
             }
         }
     }
+}
+
+/// Returns whether the listener `name` is responsible for a session whose client has connected to the listener `used`. An
+/// offline session can outlive its listener, and then belongs to a listener with the same name.
+pub fn is_listener_of(session: &Session, used: &Arc<str>, name: &Arc<str>) -> bool {
+    Arc::ptr_eq(used, name) || !session.is_connected() && used == name
 }

@@ -9,7 +9,7 @@ use dunlin_auth::ManagedAccess;
 use serde::{Deserialize, Serialize};
 
 use super::document::Document;
-use crate::config::{Config, StoreKind};
+use crate::config::Config;
 
 /// Version of the file format.
 const FORMAT: u32 = 1;
@@ -60,10 +60,10 @@ pub fn read(path: &Path) -> io::Result<Document> {
 /// The file is invalid.
 pub fn check(config: &Config) -> Result<ManagedAccess, String> {
     let path = path(&config.data_dir);
-    let compiled = match (config.store == StoreKind::Disk).then(|| read(&path)) {
-        Some(Ok(document)) => document.compile(0, &Arc::default()),
-        Some(Err(error)) if error.kind() == ErrorKind::InvalidData => Err(error.to_string()),
-        Some(Err(_)) | None => Ok(ManagedAccess::default()),
+    let compiled = match read(&path) {
+        Ok(document) => document.compile(0, &Arc::default()),
+        Err(error) if error.kind() == ErrorKind::InvalidData => Err(error.to_string()),
+        Err(_) => Ok(ManagedAccess::default()),
     };
     compiled.map_err(|error| format!("{}: {error}", path.display()))
 }

@@ -87,8 +87,10 @@ impl AccessStore {
             unsaved: Notify::new(),
             writing: Mutex::new(()),
         });
-        if let Some(path) = &store.path {
-            store.load(path).map_err(|error| {
+        // A broker with `store = "memory"` can't change the file, but must not ignore its restrictions.
+        let path = file::path(&config.data_dir);
+        if has_file || !loaded.is_failover && path.is_file() {
+            store.load(&path).map_err(|error| {
                 let fix = match store.log {
                     Some(_) => "delete it to get them from the cluster",
                     None => "restore it from a backup, or delete it to start without them",
@@ -245,7 +247,8 @@ impl AccessStore {
     fn keep_replaced_file(&self) {
         let Some(path) = &self.path else { return };
         let copy = path.with_extension("json.replaced");
-        let error = std::fs::copy(path, &copy).err();
+        // Unlike a copy, this also works on a full disk.
+        let error = std::fs::rename(path, &copy).err();
         tracing::warn!(
             copy = %copy.display(),
             copy_error = error.map(tracing::field::display),

@@ -56,6 +56,26 @@ fn the_first_user_ends_anonymous_access_without_locking_out_the_operator() {
 }
 
 #[test]
+fn a_client_that_has_only_claimed_the_name_of_a_new_user_is_disconnected() {
+    let daemon = Daemon::with("access.allow_anonymous = true\n");
+    let mut impostor = log_in(&daemon, "ada");
+    succeed(&daemon, "POST", "users", &user("ada"));
+    impostor.expect_end(ReasonCode::NotAuthorized);
+    log_in(&daemon, "ada").ping();
+}
+
+#[test]
+fn stored_users_still_apply_with_a_store_in_memory() {
+    let mut daemon = Daemon::with("");
+    succeed(&daemon, "POST", "users", &user("ada"));
+    daemon.crash();
+    daemon.configure(&format!("store = \"memory\"\n{LISTENER}"));
+    daemon.start_again();
+    log_in(&daemon, "ada").ping();
+    expect_refusal(&daemon, "bob");
+}
+
+#[test]
 fn users_are_stored_and_audited_without_their_passwords() {
     let mut daemon = Daemon::with("logging.level = \"debug\"\n");
     succeed(&daemon, "POST", "users", &user("ada/1"));
