@@ -123,6 +123,10 @@ impl Cluster {
         None
     }
 
+    pub async fn brief_status(&self) -> Option<Value> {
+        None
+    }
+
     pub async fn command(&self, _: &str, _: &str) -> Result<(), String> {
         Err(ABSENT.into())
     }

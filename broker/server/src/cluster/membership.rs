@@ -265,7 +265,12 @@ impl Cluster {
     /// Returns the state of the cluster from the perspective of this node. `None` if the broker belongs to no cluster
     /// or is stopping.
     pub async fn status(&self) -> Option<Value> {
-        status::status(self.0.as_ref()?).await
+        status::status(self.0.as_ref()?, true).await
+    }
+
+    /// Returns the [status](Self::status) without the numbers of sessions, which is cheap enough for periodic checks.
+    pub async fn brief_status(&self) -> Option<Value> {
+        status::status(self.0.as_ref()?, false).await
     }
 
     /// Returns the cluster metrics, or none if the broker belongs to no cluster.

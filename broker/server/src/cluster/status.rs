@@ -9,8 +9,9 @@ use crate::text::timestamps::unix_seconds;
 use crate::version;
 
 /// Returns the state of the cluster from the perspective of this node. `None` if the broker is
-/// stopping.
-pub async fn status(node: &Node) -> Option<Value> {
+/// stopping. The numbers of sessions are null unless `counts_sessions` is set, which visits all
+/// persistent sessions of the cluster.
+pub async fn status(node: &Node, counts_sessions: bool) -> Option<Value> {
     let view = node.view().await?;
     let peers = node.peers();
     let health = ClusterHealth {
@@ -18,9 +19,12 @@ pub async fn status(node: &Node) -> Option<Value> {
         peers: &peers,
     };
     let mut sessions = HashMap::<_, usize>::new();
-    for (_, session) in view.state.sessions() {
-        *sessions.entry(session.store).or_default() += 1;
+    if counts_sessions {
+        for (_, session) in view.state.sessions() {
+            *sessions.entry(session.store).or_default() += 1;
+        }
     }
+    let sessions_in = |store| counts_sessions.then(|| sessions.get(&store).copied().unwrap_or(0));
     let members = view.state.members().map(|member| {
         let id = member.node.id;
         let peer = peers.iter().find(|peer| peer.node == id);
@@ -56,7 +60,7 @@ pub async fn status(node: &Node) -> Option<Value> {
             "failover_instance": view.state.failover_parent(id).is_some(),
             "this": id == node.id(),
             "applied": applied,
-            "sessions": sessions.get(&member.store).unwrap_or(&0),
+            "sessions": sessions_in(member.store),
             "filters": store.map(|store| store.interests().count()),
             "copy": follower.map(|member| &member.node.name),
             "round_trip_us": peer.and_then(|peer| peer.round_trip).map(|trip| trip.as_micros()),
@@ -68,7 +72,7 @@ pub async fn status(node: &Node) -> Option<Value> {
         let mut members = view.state.members();
         let is_served = members.any(|member| member.store == id);
         let owner = view.state.member(store.owner).ok().filter(|_| !is_served)?;
-        Some(json!({ "to": owner.node.name, "sessions": sessions.get(&id).unwrap_or(&0) }))
+        Some(json!({ "to": owner.node.name, "sessions": sessions_in(id) }))
     });
     let unavailable = health.unavailable_stores().into_iter().map(|it| {
         json!({ "store": it.store.get(), "owner": it.owner, "replica": it.replica, "sessions": it.sessions })

@@ -1,10 +1,11 @@
 //! Raises and clears alarms, also while no dashboard is open, and publishes them below `$SYS/broker/alarms/`.
 
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use dunlin_codec::Qos;
-use dunlin_router::Publication;
+use dunlin_router::{Publication, Router, Session};
 use dunlin_topic::TopicName;
 use serde_json::Value;
 use tokio::time::sleep;
@@ -18,6 +19,8 @@ use crate::text::timestamps::unix_millis;
 
 /// Interval between checks for problems.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
+/// Average number of sessions whose queues a check visits. With more sessions, only some checks search for full queues.
+const SESSIONS_PER_CHECK: usize = 50_000;
 /// Maximum number of characters in the subject or title of an alarm. Client IDs can have up to 65,535 bytes.
 const MAX_NAME_CHARS: usize = 256;
 /// Maximum number of characters in the text of an alarm.
@@ -27,6 +30,7 @@ const MAX_TEXT_CHARS: usize = 1000;
 pub async fn run(admin: Rc<Admin>) {
     let records = &admin.live_stats.records;
     let mut topics = AlarmTopics::default();
+    let (mut with_full_queues, mut checks_until_scan) = (Vec::new(), 0);
     loop {
         if !admin.config.running().current.config.sys.interval.is_zero() {
             let alarms = merged(&records.borrow(), &admin.name);
@@ -35,13 +39,28 @@ pub async fn run(admin: Rc<Admin>) {
             });
         }
         sleep(CHECK_INTERVAL).await;
-        let mut all = Vec::new();
-        sessions::for_each(&admin.router, |session| all.push(session)).await;
-        let found = problems::current(&admin, &all).await;
+        if checks_until_scan == 0 {
+            with_full_queues = find_nearly_full_queues(&admin.router).await;
+            checks_until_scan = admin.router.total_sessions() / SESSIONS_PER_CHECK;
+        } else {
+            checks_until_scan -= 1;
+        }
+        let found = problems::current(&admin, &with_full_queues).await;
         let found = found.into_iter().map(to_alarm).collect();
         let now = unix_millis(SystemTime::now());
         records.borrow_mut().own.alarms.check(now, found);
     }
+}
+
+async fn find_nearly_full_queues(router: &Router) -> Vec<Arc<Session>> {
+    let (limits, mut found) = (router.settings().queue, Vec::new());
+    sessions::for_each(router, |session| {
+        if problems::nearly_full_queue(&session, &limits).is_some() {
+            found.push(session);
+        }
+    })
+    .await;
+    found
 }
 
 /// Alarms as subscribers on this node know them.

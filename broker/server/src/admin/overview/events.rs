@@ -57,8 +57,12 @@ struct Reader {
 impl Reader {
     async fn read(mut self, sender: stream::Sender) {
         let mut own_events = self.admin.live_stats.subscribe();
-        let own = collect(&self.admin).await;
-        sender.send("overview", &self.overview(own).await).await;
+        // Other nodes only use the statistics, and long client IDs could make an overview too large for them.
+        let wants_overview = !self.caller.is_node;
+        if wants_overview {
+            let own = collect(&self.admin).await;
+            sender.send("overview", &self.overview(own).await).await;
+        }
         let mut others = if self.is_single_node {
             None
         } else {
@@ -75,6 +79,7 @@ impl Reader {
                 event = own_events.recv() => match event {
                     Ok(("figures", _)) if Instant::now() < complete => {}
                     Ok(("figures", own)) => sender.send("figures", &self.sum(&own)).await,
+                    Ok(("overview", _)) if !wants_overview => {}
                     Ok(("overview", own)) => {
                         let whole = self.overview(Value::clone(&own)).await;
                         sender.send("overview", &whole).await;

@@ -47,7 +47,7 @@ pub const ROUTES: &[Route] = &[Route::get(
 pub async fn run(admin: Rc<Admin>) {
     let stats = &admin.live_stats;
     loop {
-        if let Some(status) = admin.cluster.status().await {
+        if let Some(status) = admin.cluster.brief_status().await {
             update_copies(&admin, &status).await;
         }
         let now = unix_millis(SystemTime::now());

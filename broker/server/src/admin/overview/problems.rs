@@ -27,11 +27,11 @@ const DAY: u64 = 24 * 60 * 60;
 /// Maximum number of cluster changes that a node may have left to apply. With more, it is reported as lagging.
 const MAX_LAG: u64 = 1000;
 
-/// Returns all current problems, starting with those of the disk, the memory and the cluster. `sessions` contains the
-/// sessions of clients and bridges.
+/// Returns all current problems, starting with those of the disk, the memory and the cluster. `sessions` contains at
+/// least the sessions whose queues are nearly full.
 pub async fn current(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
     let mut problems = resources(admin);
-    if let Some(status) = admin.cluster.status().await {
+    if let Some(status) = admin.cluster.brief_status().await {
         // The overview merges the problems of all nodes, so it must say which node has them.
         for problem in &mut problems {
             problem.title = format!("{} on {}", problem.title, admin.name);
@@ -192,15 +192,21 @@ fn plugins(admin: &Admin) -> Vec<Problem> {
     plugins.collect()
 }
 
+/// Returns how full the queue of a session is, in percent and in messages, or `None` unless it is nearly full.
+pub fn nearly_full_queue(session: &Session, limits: &QueueLimits) -> Option<(usize, usize)> {
+    let percent = |count: usize, limit: usize| count.saturating_mul(100) / limit.max(1);
+    let (messages, bytes) = session.queue_usage();
+    let full = percent(messages, limits.messages).max(percent(bytes, limits.bytes));
+    (full >= MIN_QUEUE_PERCENT).then_some((full, messages))
+}
+
 /// Finds clients whose queues are nearly full, fullest first.
 fn queues(sessions: &[Arc<Session>], limits: &QueueLimits) -> Vec<Problem> {
-    let percent = |count: usize, limit: usize| count.saturating_mul(100) / limit.max(1);
     let clients = sessions.iter();
     let clients = clients.filter(|it| !it.client_id.starts_with(BRIDGE_CLIENT_ID_PREFIX));
     let nearly_full = clients.filter_map(|session| {
-        let (messages, bytes) = session.queue_usage();
-        let full = percent(messages, limits.messages).max(percent(bytes, limits.bytes));
-        (full >= MIN_QUEUE_PERCENT).then_some((full, messages, session))
+        let (full, messages) = nearly_full_queue(session, limits)?;
+        Some((full, messages, session))
     });
     let mut nearly_full_queues: Vec<_> = nearly_full.collect();
     // Equally full queues are sorted by client ID, so that each check names the same ones.
