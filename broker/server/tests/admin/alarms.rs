@@ -51,7 +51,7 @@ fn an_alarm_is_raised_published_and_cleared() {
     fill_queue(&daemon);
     let raised = next_message(&mut monitor, "activate");
     assert_eq!(raised["kind"], "queue_nearly_full");
-    assert_eq!(raised["subject"], "historian");
+    assert!(!raised.to_string().contains("historian"), "{raised}");
     assert!(raised["cleared_at"].is_null() && raised.get("text").is_none());
     assert_eq!(next_message(&mut monitor, "active"), json!([raised]));
     let (_, output) = dunlin(&daemon, &["alarms", "--active"]);

@@ -32,9 +32,21 @@ pub struct MergedAlarm {
 }
 
 impl MergedAlarm {
-    /// Returns the alarm in the format of `$SYS`. It has no text, which may quote files and errors that only operators
-    /// may see.
+    /// Returns the alarm in the format of `$SYS`, which clients may be allowed to read. It has no client IDs and addresses,
+    /// and no text, which may quote files and errors.
     pub fn summary(&self) -> Value {
+        let mut value = self.common_fields();
+        let title = match &*self.alarm.kind {
+            "queue_nearly_full" => "The queue of a client is nearly full",
+            "shared_client_id" => "Several devices use the same client ID",
+            "login_failures" => "Logins from an address keep failing",
+            _ => return value,
+        };
+        (value["subject"], value["title"]) = ("".into(), title.into());
+        value
+    }
+
+    fn common_fields(&self) -> Value {
         let alarm = &self.alarm;
         json!({
             "kind": alarm.kind,
@@ -47,7 +59,7 @@ impl MergedAlarm {
     }
 
     fn to_json(&self) -> Value {
-        let mut value = self.summary();
+        let mut value = self.common_fields();
         value["text"] = json!(self.alarm.text);
         value["page"] = json!(self.alarm.page);
         value
