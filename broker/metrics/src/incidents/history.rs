@@ -13,8 +13,11 @@ use super::incident::Incident;
 
 /// Maximum number of recent incidents that an [`IncidentLog`](crate::IncidentLog) keeps for the API and the dashboard.
 pub const MAX_RECENT_INCIDENTS: usize = SHARDS * SHARD_ENTRIES;
-/// Longest pause between two occurrences that belong to the same [streak](IncidentRecord::streak).
+/// Longest pause between two failed logins that belong to the same [streak](IncidentRecord::streak).
 pub const MAX_STREAK_GAP: Duration = Duration::from_secs(120);
+/// Longest pause in the streak of other incidents. A device that wakes up once a minute and replaces its own connection
+/// has no streak.
+const MAX_GAP_WITHOUT_LOGIN: Duration = Duration::from_secs(30);
 
 const SHARDS: usize = 16;
 /// Capacity of a shard, which contains all incidents of a source.
@@ -40,7 +43,7 @@ pub struct IncidentRecord {
     pub incident: Arc<Incident>,
     /// Number of times that the incident has occurred so far.
     pub count: u64,
-    /// Number of occurrences since the last pause of more than [`MAX_STREAK_GAP`].
+    /// Number of occurrences since the last long pause, which is at most [`MAX_STREAK_GAP`].
     pub streak: u64,
 }
 
@@ -150,7 +153,12 @@ impl History {
 
     fn count(&self, entry: &mut Entry, count: u64, now: SystemTime) {
         let record = &mut entry.record;
-        if record.count == 0 || elapsed(record.at, now) > MAX_STREAK_GAP {
+        let max_gap = if record.incident.is_login_failure {
+            MAX_STREAK_GAP
+        } else {
+            MAX_GAP_WITHOUT_LOGIN
+        };
+        if record.count == 0 || elapsed(record.at, now) > max_gap {
             record.number = self.last_number.fetch_add(1, Relaxed) + 1;
             record.streak = 0;
         }
@@ -282,7 +290,7 @@ mod tests {
         assert_eq!(repeat(4), (3, 3, "described at 4".into()));
         assert_eq!(repeat(20), (4, 4, "described at 20".into()));
         assert!(history.records(1).is_empty());
-        assert_eq!(repeat(200), (5, 1, "described at 200".into()));
+        assert_eq!(repeat(80), (5, 1, "described at 80".into()));
         assert_eq!(history.records(1).len(), 1);
     }
 
