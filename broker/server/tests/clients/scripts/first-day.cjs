@@ -14,7 +14,8 @@ const PAGES = {
   topics: "dunlin pub",
   messages: "Subscribe to a topic filter",
   cluster: "dunlin cluster init",
-  explain: "Nothing has been dropped",
+  refused: "Nothing has been refused or dropped",
+  explain: "Check whether a message would be delivered",
   bridges: "No bridges. Configure them",
   settings: "admin.address",
 };
