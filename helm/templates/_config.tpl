@@ -109,6 +109,7 @@ acl: {{ . | quote }}
 {{- define "dunlin.static" -}}
 {{- $limits := "queued_messages|queued_bytes|retained_messages|retained_bytes|sessions|disk_reserve|subscriptions|tcp_keepalive" }}
 {{- $keys := list "workers" "store" "durability" `cluster\.(zone|machine|copies|takeover)`
-  (printf `limits\.(%s)` $limits) `sessions\.(queue_qos0|upgrade_outgoing_qos)` `logging\.(format|destination|timestamps)` }}
+  (printf `limits\.(%s)` $limits) `sessions\.(queue_qos0|upgrade_outgoing_qos)` `logging\.(format|destination|timestamps)`
+  `opentelemetry\.[^=\n]+` }}
 {{- regexFindAll (printf `(?m)^(%s) = .*$` (join "|" $keys)) (include "dunlin.config" .) -1 | join "\n" }}
 {{- end }}
