@@ -19,6 +19,8 @@ pub struct BridgeState {
     /// Number of messages that wait for the remote system: those in the queue, and those that the bridge has taken from
     /// the queue but not yet delivered.
     pub queued: usize,
+    /// Number of the messages in `queued` that have left the queue.
+    pub taken: usize,
     /// Maximum number of messages in the queue.
     pub queue_limit: usize,
     /// Whether the queue drops new messages.
@@ -72,6 +74,7 @@ impl BridgeState {
             Ok(Some(details)) if session.is_connected() => messages + details.inflight,
             _ => router.pending_messages(&client_id),
         };
+        state.taken = state.queued.saturating_sub(messages);
         state
     }
 

@@ -81,6 +81,10 @@ fn a_failed_bridge_reports_its_queue() {
     let problems = get(&near, "overview")["attention"].take();
     assert_eq!(problems.as_array().map(Vec::len), Some(1), "{problems}");
     assert_eq!(problems[0]["title"], "Bridge cloud is not connected");
+    assert_eq!(
+        get(&near, "overview")["queued_messages"],
+        full["queued_messages"]
+    );
 
     // The overview also counts the QoS 0 messages that the bridge drops.
     (0..10).for_each(|_| pump.publish("home/b", b"x", Qos::AtMostOnce));

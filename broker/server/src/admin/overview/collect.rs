@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::members;
 use super::problems::{self, Problem};
+use crate::admin::bridge_state;
 use crate::admin::clients::busiest;
 use crate::admin::context::Admin;
 use crate::clients::sessions;
@@ -20,6 +21,12 @@ pub async fn collect(admin: &Admin) -> Value {
     let attention = problems::current(admin, &sessions).await;
     let status = admin.cluster.status().await;
     let busiest_clients = busiest::collect(admin, &sessions).await;
+    let in_queues: usize = sessions.iter().map(|session| session.queue_len()).sum();
+    let in_bridges: usize = bridge_state::all(admin)
+        .await
+        .iter()
+        .map(|it| it.taken)
+        .sum();
     let (retained, retained_system) = router.retained_counts();
     json!({
         "version": version::NUMBER,
@@ -32,7 +39,7 @@ pub async fn collect(admin: &Admin) -> Value {
         "retained": retained + retained_system,
         "retained_system": retained_system,
         "busiest_clients": busiest_clients,
-        "queued_messages": sessions.iter().map(|session| session.queue_len()).sum::<usize>(),
+        "queued_messages": in_queues + in_bridges,
         "dropped_today": admin.live_stats.dropped_today(router.metrics()),
         "memory_bytes": resident_memory_bytes(),
         "members": status.as_ref().map(members::list).unwrap_or_default(),

@@ -46,7 +46,13 @@ pub async fn current(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
     problems.extend(busy.iter().filter_map(bridges::find));
     problems.extend(plugins(admin));
     let incidents = admin.router.metrics().incidents().recent(0);
-    problems.extend(refusals::find(&incidents, SystemTime::now()));
+    for mut problem in refusals::find(&incidents, SystemTime::now()) {
+        // The overview shows the text of only one of the nodes that report a problem.
+        if admin.cluster.has_live_peers() {
+            problem.text += &format!(" Counted on {} only; Refused lists all nodes.", admin.name);
+        }
+        problems.push(problem);
+    }
     problems.extend(queues(sessions, &admin.router.settings().queue));
     problems
 }
