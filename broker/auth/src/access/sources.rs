@@ -211,7 +211,7 @@ mod tests {
         let (first, second) = (hash("AAAAAAAAAAAAAAAA"), hash("BAAAAAAAAAAAAAAA"));
         let policy = |users: &[(&str, &str)]| {
             let managed = ManagedAccess::new(1).with_users(users.iter().copied(), Arc::default());
-            let configured = AccessPolicy::default().accepting_managed_users(false);
+            let configured = AccessPolicy::allow_all().accepting_managed_users(false);
             configured.with_managed(&managed.expect("valid hashes"))
         };
         let earlier = policy(&[("ada", &first)]);
