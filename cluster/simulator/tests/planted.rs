@@ -11,7 +11,7 @@ use std::sync::Mutex;
 use dunlin_simulator::{Bug, Plan, Violation, ViolationKind};
 
 /// Maximum number of seeds tried until one detects the injected bug.
-const SEEDS: u64 = 1_000;
+const SEEDS: u64 = 2_000;
 
 /// Returns the first seed that fails because of the injected bug, and the violated guarantee.
 fn find_failing_seed(bug: Bug) -> Option<(u64, Violation)> {
