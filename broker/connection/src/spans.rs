@@ -21,7 +21,7 @@ const MAX_BUFFERED_SPANS: usize = 8_192;
 /// Maximum length in bytes of a text in a span. Longer ones are truncated.
 const MAX_TEXT_BYTES: usize = 256;
 
-/// What the broker has done with a message for one client.
+/// Processing of a message for one client.
 #[derive(Clone, Debug)]
 pub struct Span {
     pub parent: TraceParent,

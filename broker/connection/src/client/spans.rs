@@ -10,7 +10,7 @@ use super::publish_refusal::PublishRefusal;
 use crate::spans::{Span, SpanOperation, TraceParent};
 use crate::worker::Worker;
 
-/// What has become of a client's message.
+/// Outcome of a client's message.
 pub(crate) enum PublishResult<'p> {
     Routed(&'p Published),
     WaitsForDisk,
