@@ -54,7 +54,7 @@ struct Sources {
     password_file: Option<(PathBuf, Arc<PasswordAuthenticator>)>,
     /// ACL file, which is the first authorizer.
     acl_file: Option<Arc<AclFile>>,
-    /// Managed users; `None` if the policy has none.
+    /// Password hashes of the managed users, if the policy uses any.
     managed_users: Option<Arc<PasswordAuthenticator>>,
     uses_managed_users: bool,
     uses_managed_rules: bool,

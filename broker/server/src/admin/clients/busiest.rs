@@ -66,7 +66,7 @@ fn keep_busiest<T>(clients: &mut Vec<Candidate<T>>, client_id: impl Fn(&T) -> &s
         let by_rate = other.0.total_cmp(&one.0);
         by_rate.then_with(|| client_id(&one.2).cmp(client_id(&other.2)))
     });
-    // Of several clients with the highest byte rate, `min_by` returns the first.
+    // If several clients have the highest byte rate, `min_by` returns the first.
     let most_bytes = (0..clients.len()).min_by(|&i, &j| clients[j].1.total_cmp(&clients[i].1));
     if let Some(at) = most_bytes.filter(|at| *at >= MAX_CLIENTS) {
         clients.swap(at, MAX_CLIENTS);
