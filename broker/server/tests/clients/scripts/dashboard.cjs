@@ -138,6 +138,8 @@ async function screenshotAllPages(page, url) {
 async function interruptConnection(page, url, proxy, port) {
   await page.look({});
   await page.open(url + "#overview");
+  // "Live" is left from the previous page, so it doesn't show that this page has its data.
+  await page.shows(PAGES.overview[1]);
   await page.shows("Live");
   proxy.cut();
   await page.shows(/Broker unreachable[^]*Data from/);
