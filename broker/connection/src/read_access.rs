@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use dunlin_auth::{AccessPolicy, AccessRequest, Action, Decision, DecisionCache, Principal};
-use dunlin_metrics::{Incident, WorkerCounters};
+use dunlin_metrics::{Incident, Recipient, WorkerCounters};
 use dunlin_router::ports::{PluginTime, ReadAccess, ReadDecision, ReadRequest, Urgency};
 use dunlin_router::{Attached, CheckScope, Router, Session, SessionAccess};
 use dunlin_time::Monotonic;
@@ -225,19 +225,21 @@ impl ReadAccess for ReadPermissions {
         };
         let (client_id, event) = (self.principal.client_id(), "delivery denied");
         // All topics share one incident, because clients may intentionally subscribe to more than they may read.
-        counters.incidents().record(client_id, (event, ""), || {
-            let cause = self.explain(&listener.access.load(), topic, plugin_time);
-            Incident {
-                event,
-                client_id: Some(client_id.into()),
-                user: self.principal.username().map(Into::into),
-                address: address(),
-                listener: Some(listener.name.to_string()),
-                topic: Some(topic.into()),
-                cause: cause.unwrap_or_else(|| "the access rules deny it".into()),
-                is_login_failure: false,
-            }
-        });
+        counters
+            .incidents()
+            .record(Recipient(client_id), (event, ""), || {
+                let cause = self.explain(&listener.access.load(), topic, plugin_time);
+                Incident {
+                    event,
+                    client_id: Some(client_id.into()),
+                    user: self.principal.username().map(Into::into),
+                    address: address(),
+                    listener: Some(listener.name.to_string()),
+                    topic: Some(topic.into()),
+                    cause: cause.unwrap_or_else(|| "the access rules deny it".into()),
+                    is_login_failure: false,
+                }
+            });
     }
 
     fn clear_cache(&self) {

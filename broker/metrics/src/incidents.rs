@@ -2,6 +2,7 @@
 
 mod history;
 mod incident;
+mod source;
 
 use std::fmt;
 use std::hash::{BuildHasher, Hash};
@@ -15,6 +16,7 @@ use parking_lot::Mutex;
 use history::{History, IncidentKey};
 pub use history::{IncidentRecord, MAX_RECENT_INCIDENTS, MAX_STREAK_GAP};
 pub use incident::Incident;
+pub use source::{Recipient, Source};
 
 /// Rate-limited log of refused clients and dropped messages. An incident is logged when it first occurs, unless too
 /// many are tracked. Its repetitions are counted, and their number is logged once a minute, until the incident does not
@@ -76,7 +78,7 @@ impl IncidentLog {
     /// logged, which is false if it is a repetition or if too many incidents are tracked.
     pub fn record(
         &self,
-        who: impl Hash,
+        who: impl Source,
         what: impl Hash,
         incident: impl FnOnce() -> Incident,
     ) -> bool {
@@ -94,7 +96,7 @@ impl IncidentLog {
     /// the log, but separate entries in the history.
     pub fn record_variant(
         &self,
-        who: impl Hash,
+        who: impl Source,
         what: impl Hash,
         variant: impl Hash,
         incident: impl FnOnce() -> Incident,
@@ -114,7 +116,7 @@ impl IncidentLog {
     /// Adds an incident to the history without logging it, because it is usually harmless or is logged elsewhere.
     pub fn record_unlogged(
         &self,
-        who: impl Hash,
+        who: impl Source,
         what: impl Hash,
         incident: impl FnOnce() -> Incident,
     ) {
@@ -137,10 +139,13 @@ impl IncidentLog {
         self.history.omitted()
     }
 
-    fn key(&self, who: impl Hash, what: impl Hash) -> IncidentKey {
-        let source = self.hasher.hash_one(who);
-        let incident = self.hasher.hash_one((source, what)).max(1);
-        IncidentKey { source, incident }
+    fn key<S: Source>(&self, who: S, what: impl Hash) -> IncidentKey {
+        let source = self.hasher.hash_one(who.identity());
+        IncidentKey {
+            source,
+            incident: self.hasher.hash_one((source, what)).max(1),
+            is_recipient: S::IS_RECIPIENT,
+        }
     }
 
     fn slots_of(&self, key: IncidentKey) -> &[Slot] {
@@ -367,6 +372,23 @@ mod tests {
         assert!(logged(others).len() > 15);
         let lines = logged(|| incidents.summarize());
         assert!(lines[0].contains("more events"), "{lines:?}");
+    }
+
+    #[test]
+    fn many_recipients_do_not_displace_refusals() {
+        let incidents = IncidentLog::default();
+        let flood = || {
+            for n in 0..3 * MAX_RECENT_INCIDENTS {
+                incidents.record(Recipient(n), "dropped", Incident::default);
+            }
+        };
+        logged(|| note(&incidents, "before", "a"));
+        logged(flood);
+        logged(|| note(&incidents, "meanwhile", "a"));
+        logged(flood);
+        let records = incidents.recent(0).into_iter();
+        let refused = records.filter_map(|it| it.incident.client_id.clone());
+        assert_eq!(refused.collect::<Vec<_>>(), ["meanwhile", "before"]);
     }
 
     #[test]

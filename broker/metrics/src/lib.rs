@@ -23,7 +23,9 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use parking_lot::Mutex;
 
 pub use histogram::{BUCKETS, Histogram, HistogramSnapshot};
-pub use incidents::{Incident, IncidentLog, IncidentRecord, MAX_RECENT_INCIDENTS, MAX_STREAK_GAP};
+pub use incidents::{
+    Incident, IncidentLog, IncidentRecord, MAX_RECENT_INCIDENTS, MAX_STREAK_GAP, Recipient, Source,
+};
 pub use traffic::{DisconnectReason, ListenerTotals, ListenerTraffic, SingleWriterCounter};
 
 macro_rules! counters {

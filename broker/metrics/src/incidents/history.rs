@@ -12,13 +12,14 @@ use parking_lot::Mutex;
 use super::incident::Incident;
 
 /// Maximum number of recent incidents that an [`IncidentLog`](crate::IncidentLog) keeps for the API and the dashboard.
-pub const MAX_RECENT_INCIDENTS: usize = SHARDS * SHARD_ENTRIES;
+pub const MAX_RECENT_INCIDENTS: usize = 2 * SHARDS * SHARD_ENTRIES;
 /// Longest pause between two failed logins that belong to the same [streak](IncidentRecord::streak).
 pub const MAX_STREAK_GAP: Duration = Duration::from_secs(120);
 /// Longest pause in the streak of other incidents. A device that wakes up once a minute and replaces its own connection
 /// has no streak.
 const MAX_GAP_WITHOUT_LOGIN: Duration = Duration::from_secs(30);
 
+/// Number of shards for recipients, and also for all other sources.
 const SHARDS: usize = 16;
 /// Capacity of a shard, which contains all incidents of a source.
 const SHARD_ENTRIES: usize = 256;
@@ -53,13 +54,15 @@ pub(super) struct IncidentKey {
     /// Hash of the client or network that causes the incident.
     pub source: u64,
     pub incident: u64,
+    /// Whether the source is a [`Recipient`](crate::Recipient).
+    pub is_recipient: bool,
 }
 
 /// Recent incidents. When the history is full, the address with the most entries loses its oldest one.
 #[derive(Default)]
 pub(super) struct History {
     // No other lock is taken while a shard is locked.
-    shards: [Mutex<Shard>; SHARDS],
+    shards: [Mutex<Shard>; 2 * SHARDS],
     last_number: AtomicU64,
 }
 
@@ -148,7 +151,7 @@ impl History {
     }
 
     fn shard(&self, key: IncidentKey) -> &Mutex<Shard> {
-        &self.shards[key.source as usize % SHARDS]
+        &self.shards[usize::from(key.is_recipient) * SHARDS + key.source as usize % SHARDS]
     }
 
     fn count(&self, entry: &mut Entry, count: u64, now: SystemTime) {
@@ -259,8 +262,12 @@ mod tests {
 
     /// Adds an incident of a source at the address `10.0.0.host`. All sources share a shard.
     fn add(history: &History, host: u8, source: u64, incident: u64, second: u64) {
-        let source = source * SHARDS as u64;
-        history.add(IncidentKey { source, incident }, 1, at(second), || {
+        let key = IncidentKey {
+            source: source * SHARDS as u64,
+            incident,
+            is_recipient: false,
+        };
+        history.add(key, 1, at(second), || {
             Arc::new(Incident {
                 address: Some([10, 0, 0, host].into()),
                 topic: Some(incident.to_string()),

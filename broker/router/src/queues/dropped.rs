@@ -5,7 +5,7 @@ use std::hash::Hash;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-use dunlin_metrics::{Counter, Incident, WorkerCounters};
+use dunlin_metrics::{Counter, Incident, Recipient, WorkerCounters};
 use parking_lot::Mutex;
 
 use crate::sessions::session::Session;
@@ -42,7 +42,7 @@ pub fn report_expired(session: &Session, topic: Option<&str>, counters: &WorkerC
     counters.add(Counter::DroppedExpired, 1);
     let client_id = &*session.client_id;
     let incidents = counters.incidents();
-    incidents.record_unlogged(client_id, "expired", || Incident {
+    incidents.record_unlogged(Recipient(client_id), "expired", || Incident {
         event: "message expired",
         client_id: Some(client_id.into()),
         topic: topic.map(Into::into),
@@ -106,13 +106,15 @@ pub fn report_unaccepted(topic: &str, counters: &WorkerCounters) {
 #[cold]
 pub fn report_over_memory(session: &Session, topic: &str, counters: &WorkerCounters) {
     counters.add(Counter::DroppedMemory, 1);
-    counters.incidents().record("", "over memory", || Incident {
-        event: "message dropped",
-        client_id: Some(session.client_id.to_string()),
-        topic: Some(topic.into()),
-        cause: "limits.memory is exceeded, so other clients may lose messages too".into(),
-        ..Incident::default()
-    });
+    counters
+        .incidents()
+        .record(Recipient(""), "over memory", || Incident {
+            event: "message dropped",
+            client_id: Some(session.client_id.to_string()),
+            topic: Some(topic.into()),
+            cause: "limits.memory is exceeded, so other clients may lose messages too".into(),
+            ..Incident::default()
+        });
 }
 
 /// Records a dropped message. `cause` is `None` if memory is short.
@@ -124,14 +126,16 @@ fn record(
     cause: Option<impl FnOnce() -> String>,
 ) {
     counters.add(Counter::DroppedQueueFull, 1);
-    counters.incidents().record(source, "dropped", || Incident {
-        event: "message dropped",
-        client_id: client_id.map(Into::into),
-        topic: Some(topic.into()),
-        cause: cause.map_or_else(
-            || "the process is over limits.memory".into(),
-            |cause| cause(),
-        ),
-        ..Incident::default()
-    });
+    counters
+        .incidents()
+        .record(Recipient(source), "dropped", || Incident {
+            event: "message dropped",
+            client_id: client_id.map(Into::into),
+            topic: Some(topic.into()),
+            cause: cause.map_or_else(
+                || "the process is over limits.memory".into(),
+                |cause| cause(),
+            ),
+            ..Incident::default()
+        });
 }

@@ -1,0 +1,32 @@
+//! Client, address or other party that an incident is attributed to.
+
+use std::hash::Hash;
+
+/// Party that an incident is attributed to. Any hashable value is a source.
+pub trait Source {
+    /// Whether the incident is a message that the source did not receive.
+    const IS_RECIPIENT: bool;
+
+    /// Returns the value that distinguishes this source from others.
+    fn identity(&self) -> impl Hash;
+}
+
+/// Source that did not receive a message. One message can affect thousands of recipients, so the history keeps their
+/// incidents apart from refusals.
+pub struct Recipient<T>(pub T);
+
+impl<T: Hash> Source for T {
+    const IS_RECIPIENT: bool = false;
+
+    fn identity(&self) -> impl Hash {
+        self
+    }
+}
+
+impl<T: Hash> Source for Recipient<T> {
+    const IS_RECIPIENT: bool = true;
+
+    fn identity(&self) -> impl Hash {
+        &self.0
+    }
+}
