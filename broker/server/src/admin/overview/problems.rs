@@ -46,13 +46,8 @@ pub async fn current(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
     problems.extend(busy.iter().filter_map(bridges::find));
     problems.extend(plugins(admin));
     let incidents = admin.router.metrics().incidents().recent(0);
-    for mut problem in refusals::find(&incidents, SystemTime::now()) {
-        // The overview shows the text of only one of the nodes that report a problem.
-        if admin.cluster.has_live_peers() {
-            problem.text += &format!(" Counted on {} only; Refused lists all nodes.", admin.name);
-        }
-        problems.push(problem);
-    }
+    let is_partial = admin.cluster.has_live_peers();
+    problems.extend(refusals::find(&incidents, SystemTime::now(), is_partial));
     problems.extend(queues(sessions, &admin.router.settings().queue));
     problems
 }

@@ -26,8 +26,9 @@ struct Streak<'r> {
     incidents: Vec<&'r Incident>,
 }
 
-/// Finds shared client IDs and repeated login failures. `records` begins with the latest incident.
-pub fn find(records: &[IncidentRecord], now: SystemTime) -> Vec<Problem> {
+/// Finds shared client IDs and repeated login failures. `records` begins with the latest incident. `is_partial` is true
+/// if other nodes may have counted further incidents.
+pub fn find(records: &[IncidentRecord], now: SystemTime, is_partial: bool) -> Vec<Problem> {
     let takeovers = streaks(records, now, |it| {
         (it.event == TAKEOVER_EVENT).then(|| it.client_id.clone())?
     });
@@ -35,7 +36,12 @@ pub fn find(records: &[IncidentRecord], now: SystemTime) -> Vec<Problem> {
         let address = || it.address.map_or(NO_ADDRESS.into(), |ip| ip.to_string());
         it.is_login_failure.then(address)
     });
-    let mut problems: Vec<_> = takeovers.iter().take(MAX_NAMED).map(shared_id).collect();
+    let times = |streak: &Streak<'_>| {
+        let bound = if is_partial { "at least " } else { "" };
+        format!("{bound}{}", format_thousands(streak.count))
+    };
+    let named = takeovers.iter().take(MAX_NAMED);
+    let mut problems: Vec<_> = named.map(|it| shared_id(it, &times(it))).collect();
     if let Some(more) = unnamed(&takeovers) {
         problems.push(Problem::new(
             "more_shared_client_ids",
@@ -45,7 +51,8 @@ pub fn find(records: &[IncidentRecord], now: SystemTime) -> Vec<Problem> {
             &["refused", "", &capitalize(TAKEOVER_EVENT)],
         ));
     }
-    problems.extend(logins.iter().take(MAX_NAMED).map(login_failures));
+    let named = logins.iter().take(MAX_NAMED);
+    problems.extend(named.map(|it| login_failures(it, &times(it))));
     if let Some(more) = unnamed(&logins) {
         problems.push(Problem::new(
             "more_login_failures",
@@ -88,7 +95,7 @@ fn unnamed(streaks: &[Streak<'_>]) -> Option<String> {
     (streaks.len() > MAX_NAMED).then(|| format_thousands((streaks.len() - MAX_NAMED) as u64))
 }
 
-fn shared_id(streak: &Streak<'_>) -> Problem {
+fn shared_id(streak: &Streak<'_>, times: &str) -> Problem {
     let id = &streak.subject;
     let addresses = streak.incidents.iter().filter_map(|it| it.address);
     let addresses: BTreeSet<_> = addresses.map(|address| address.to_string()).collect();
@@ -99,21 +106,20 @@ fn shared_id(streak: &Streak<'_>) -> Problem {
         format!(" from {}", addresses.join(", "))
     };
     let text = format!(
-        "Connections{from} were replaced by a newer one {} times in a row. Give each device its own client ID. If \
-         there is only one, check why it keeps reconnecting.",
-        format_thousands(streak.count)
+        "Connections{from} were replaced by a newer one {times} times in a row. Give each device its own client ID. If \
+         there is only one, check why it keeps reconnecting."
     );
     let title = format!("Several devices use the client ID {id}");
     Problem::new("shared_client_id", id, title, text, &["refused", id])
 }
 
-fn login_failures(streak: &Streak<'_>) -> Problem {
+fn login_failures(streak: &Streak<'_>, times: &str) -> Problem {
     let (address, latest) = (&streak.subject, streak.incidents[0]);
     let client = latest.client_id.as_ref().map(|id| format!(" by {id}"));
     let user = latest.user.as_ref().map(|user| format!(" as user {user}"));
     let text = format!(
         "{} logins were refused, the latest{}{}: {}. Correct the credentials of the client, or ban the address.",
-        format_thousands(streak.count),
+        capitalize(times),
         client.unwrap_or_default(),
         user.unwrap_or_default(),
         latest.cause
@@ -149,7 +155,7 @@ mod tests {
     fn only_long_and_ongoing_streaks_are_problems() {
         let records = [takeovers("a", 3), takeovers("a", 2), takeovers("b", 4)];
         let subjects = |age| {
-            let problems = find(&records, UNIX_EPOCH + age).into_iter();
+            let problems = find(&records, UNIX_EPOCH + age, false).into_iter();
             problems.map(|it| it.subject).collect::<Vec<_>>()
         };
         assert_eq!(subjects(MAX_STREAK_GAP), ["a"]);
@@ -159,7 +165,8 @@ mod tests {
     #[test]
     fn many_shared_client_ids_are_counted() {
         let records: Vec<_> = (0..10).map(|n| takeovers(&n.to_string(), 5)).collect();
-        let problems = find(&records, UNIX_EPOCH);
+        let problems = find(&records, UNIX_EPOCH, true);
+        assert!(problems[0].text.contains("at least 5 times"));
         assert_eq!(problems.len(), MAX_NAMED + 1);
         assert_eq!(problems[MAX_NAMED].title, "More client IDs are shared: 7");
     }

@@ -75,8 +75,7 @@ export class Tree {
    * @returns {Promise<Map<string, Level>>}
    */
   async loadList(text, sort, signal) {
-    const wanted = /[+#]/.test(text) && FILTER.test(text) ? { filter: text }
-      : { search: text, filter: text.startsWith("$SYS") && "$SYS/#" };
+    const wanted = /[+#]/.test(text) && FILTER.test(text) ? { filter: text } : { search: text };
     return new Map([["", await get("topics/list" + query({ ...wanted, sort, limit: this.#limit("") }), signal)]]);
   }
 

@@ -78,7 +78,19 @@ pub const ROUTES: &[Route] = &[
 
 async fn list(call: Call) -> Reply {
     let target = node_target(&call, "list", LIST_PARAMETERS);
-    respond(&call, target, call.text("filter").unwrap_or("#"), None).await
+    let default = default_filter(call.text("search").unwrap_or_default());
+    respond(&call, target, call.text("filter").unwrap_or(&default), None).await
+}
+
+/// Returns the filter for a search without one. `#` doesn't match topics that start with `$`, so a search for such a
+/// topic looks below its first level.
+fn default_filter(search: &str) -> String {
+    match search.split('/').next() {
+        Some(level) if level.starts_with('$') && !level.contains(['+', '#']) => {
+            format!("{level}/#")
+        }
+        _ => "#".into(),
+    }
 }
 
 async fn tree(call: Call) -> Reply {
@@ -205,4 +217,15 @@ fn current_value(recent: Option<&Value>, retained: Option<&Message>) -> Option<V
     let is_same = fields.iter().all(|field| recent[field] == retained[field]);
     let is_outdated = recent["retain"] == true && !is_same;
     Some(if is_outdated { retained } else { recent }.clone())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_search_for_a_reserved_topic_selects_its_first_level() {
+        let filters = ["", "hall7", "$aws", "$SYS/broker/up", "$+"].map(default_filter);
+        assert_eq!(filters, ["#", "#", "$aws/#", "$SYS/#", "#"]);
+    }
 }
