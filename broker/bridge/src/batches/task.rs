@@ -260,7 +260,7 @@ impl<P: BatchProtocol> BatchTask<P> {
             error,
             pause,
         });
-        self.context.status.set_error(format!("{server}: {error}"));
+        self.context.status.set_remote_error(server, error);
     }
 
     /// Handles messages that the remote system rejects or that can't be encoded: splits them into two batches if they
@@ -278,7 +278,7 @@ impl<P: BatchProtocol> BatchTask<P> {
             return self.add_batch(now, messages);
         }
         let server = self.protocol.address();
-        self.context.status.set_error(format!("{server}: {error}"));
+        self.context.status.set_remote_error(&server, error);
         for message in &messages {
             self.intake
                 .skip_message(now.monotonic, message.into(), error);

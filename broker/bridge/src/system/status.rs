@@ -164,6 +164,13 @@ impl SystemStatus {
         self.links.lock().last_error = Some(error);
     }
 
+    /// Records an error of the remote system, preceded by its address unless the error already names it.
+    pub(crate) fn set_remote_error(&self, address: &str, error: &str) {
+        let prefix = format!("{address}: ");
+        let prefix = if error.contains(&prefix) { "" } else { &prefix };
+        self.set_error(format!("{prefix}{error}"));
+    }
+
     pub(crate) fn set_last_skipped(&self, message: SkippedMessage) {
         self.links.lock().last_skipped = Some(message);
     }

@@ -94,9 +94,18 @@ impl Connection {
         if is_stalled(self) {
             let counters = &turn.worker.counters;
             counters.add(Counter::SlowConsumersClosed, 1);
+            let seconds = self
+                .client
+                .listener
+                .limits
+                .load()
+                .slow_consumer_timeout
+                .as_secs_f64();
             return Err(CloseReason::Failed(Failure::new(
                 ReasonCode::QuotaExceeded,
-                "the client did not read for limits.slow_consumer_timeout",
+                format!(
+                    "the client has not read any data for {seconds} s (limits.slow_consumer_timeout)"
+                ),
             )));
         }
         Ok(self.reauthentication.check_expiry(now)?)

@@ -65,12 +65,16 @@ Route::get(
 
 async fn explain(call: &Call) -> Reply {
     let (Some(client_id), Some(topic)) = (call.text("client"), call.text("topic")) else {
-        return reply::bad_request("needs client and topic");
+        return reply::bad_request("client and topic are required");
     };
     let receives = call.text("action") == Some("receive");
     let steps = match client::find(&call.admin, client_id).await {
         Ok((client, known)) => {
-            let mut steps = vec![known];
+            let mut steps = vec![
+                failing_bridge(&call.admin, client_id)
+                    .await
+                    .unwrap_or(known),
+            ];
             steps.extend(if receives {
                 receive_steps(&call.admin, &client, topic).await
             } else {
@@ -86,6 +90,21 @@ async fn explain(call: &Call) -> Reply {
         "stops_at": stops_at,
         "steps": steps.iter().map(Step::to_json).collect::<Vec<_>>(),
     }))
+}
+
+/// Describes a client that is a bridge or webhook whose remote system is down. Its session in this broker is connected
+/// nevertheless. Returns `None` for all other clients.
+async fn failing_bridge(admin: &Admin, client_id: &str) -> Option<Step> {
+    let bridges = bridge_state::failing_or_busy(admin).await;
+    let bridge = bridges
+        .iter()
+        .find(|it| it.client_id() == client_id && it.is_down())?;
+    let (stats, state) = (&bridge.stats, bridge.down_text());
+    let text = format!(
+        "This is the {} \"{}\", which is {state}.",
+        stats.kind, stats.name
+    );
+    Some(Step::obstacle("Client", true, text))
 }
 
 /// Explains what would happen to a message that the client publishes. The message has QoS 1 if the client's listener

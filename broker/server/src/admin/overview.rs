@@ -6,6 +6,7 @@ mod bridges;
 mod collect;
 pub mod events;
 pub mod exchange;
+mod flood;
 pub mod history;
 mod members;
 mod merge;

@@ -20,6 +20,19 @@ pub fn format_thousands(number: u64) -> String {
     text
 }
 
+/// Splits the name of a failover instance into the names of the failed node and of the node that runs the instance.
+pub fn split_instance_name(name: &str) -> Option<(&str, &str)> {
+    name.split_once(" beside ")
+}
+
+/// Returns the name of a node for display. Failover instances are described, because their names look like further nodes.
+pub fn node_label(name: &str) -> String {
+    match split_instance_name(name) {
+        Some((failed, parent)) => format!("replica of {failed} on {parent}"),
+        None => name.to_owned(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -28,6 +41,12 @@ mod tests {
     fn a_sentence_begins_with_a_capital_letter() {
         assert_eq!(capitalize("publish denied"), "Publish denied");
         assert_eq!(capitalize(""), "");
+    }
+
+    #[test]
+    fn a_failover_instance_is_shown_as_a_replica() {
+        assert_eq!(node_label("c beside b"), "replica of c on b");
+        assert_eq!(node_label("c"), "c");
     }
 
     #[test]

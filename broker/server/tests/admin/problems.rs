@@ -42,7 +42,13 @@ fn a_nearly_full_queue_is_reported() {
     );
     // The queue has room for one more message, so two of these three are dropped.
     (0..3).for_each(|_| publisher.publish("a", b"x", Qos::AtLeastOnce));
-    assert_eq!(get(&daemon, "overview")["dropped_today"], 2);
+    let overview = get(&daemon, "overview");
+    assert_eq!(overview["dropped_today"], 2);
+    assert_eq!(
+        overview["attention"][0]["title"],
+        "Queue of historian is full"
+    );
+    assert_eq!(overview["attention"][0]["kind"], "queue_nearly_full");
     let drops = get(&daemon, "drops");
     let drop = &drops["drops"][0];
     assert_eq!(drop["reason"], "Message dropped");

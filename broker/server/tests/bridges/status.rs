@@ -44,19 +44,25 @@ fn a_failed_bridge_reports_its_queue() {
     (0..3).for_each(|_| pump.publish("home/a", b"x", Qos::AtLeastOnce));
     let status = expect_status(&near, |it| it["queued_messages"] == 3);
     assert_eq!(status["queue_limit"], 50);
+    let error = status["last_error"].as_str().expect("an error");
+    assert_eq!(error.matches(&format!(":{port}")).count(), 1, "{error}");
     assert_eq!(status["last_success_at"], Value::Null);
 
     let explain = || get(&near, "explain?client=pump&topic=home/a");
     let stopped = explain();
     assert_eq!(stopped["stops_at"], 3, "{stopped}");
     let text = stopped["steps"][3]["text"].as_str().expect("a text");
-    assert!(text.starts_with("Bridge cloud is not connected"), "{text}");
+    assert!(
+        text.starts_with("Bridge \"cloud\" is not connected"),
+        "{text}"
+    );
     assert!(text.contains("QoS 1 and 2 are queued: 3 of 50."), "{text}");
     let received = get(
         &near,
         "explain?client=$bridge.cloud&topic=home/a&action=receive",
     );
     assert_eq!(received["arrives"], false, "{received}");
+    assert_eq!(received["steps"][0]["warning"], true, "{received}");
     let mut wall = near.client("wall");
     wall.subscribe("home/a", Qos::AtMostOnce);
     let partly = explain();
@@ -80,7 +86,7 @@ fn a_failed_bridge_reports_its_queue() {
     assert_eq!(full["queue_full"], true, "{full}");
     let problems = get(&near, "overview")["attention"].take();
     assert_eq!(problems.as_array().map(Vec::len), Some(1), "{problems}");
-    assert_eq!(problems[0]["title"], "Bridge cloud is not connected");
+    assert_eq!(problems[0]["title"], "Bridge \"cloud\" is not connected");
     assert_eq!(
         get(&near, "overview")["queued_messages"],
         full["queued_messages"]

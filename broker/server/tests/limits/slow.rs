@@ -139,7 +139,7 @@ fn an_older_client_keeps_its_keep_alive_unless_the_limit_is_enforced() {
 
 #[test]
 fn a_subscriber_that_does_not_read() {
-    let daemon = Daemon::with("limits.slow_consumer_timeout = \"1s\"\n");
+    let mut daemon = Daemon::with("limits.slow_consumer_timeout = \"1s\"\n");
     let mut stuck = daemon.client("stuck");
     stuck.subscribe("flood", Qos::AtMostOnce);
     let mut quick = daemon.client("quick");
@@ -159,4 +159,5 @@ fn a_subscriber_that_does_not_read() {
     }
     daemon.expect_metric("connections_closed_total", 1);
     assert_eq!(daemon.metric("clients_connected"), 2);
+    daemon.expect_log("has not read any data for 1 s");
 }

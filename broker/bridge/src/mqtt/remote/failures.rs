@@ -54,8 +54,8 @@ impl RemoteBroker {
 
     /// Reconnects to the same address after `pause`, to find out whether a message has ended the connection.
     pub fn reconnect_fast(&mut self, now: Now, failure: ConnectionFailure, pause: Duration) {
-        let (address, error) = (self.address(), failure.error);
-        self.status.set_error(format!("{address}: {error}"));
+        let (address, error) = (self.address(), failure.error.to_string());
+        self.status.set_remote_error(&address, &error);
         self.link.reconnect_at(failure.state, now.monotonic + pause);
     }
 
@@ -74,7 +74,7 @@ impl RemoteBroker {
             error,
             "bridge has no connection to the remote broker, retrying unless start = \"once\""
         );
-        self.status.set_error(format!("{address}: {error}"));
+        self.status.set_remote_error(&address, &error);
     }
 
     /// Turns off a feature that the broker has named in a reason code. Returns whether it was on.

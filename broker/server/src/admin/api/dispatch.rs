@@ -48,7 +48,7 @@ async fn handle_request(admin: Rc<Admin>, caller: Caller, request: Request<Incom
     for (name, value) in &arguments {
         let kind = ParameterType::for_placeholder(name);
         if !kind.accepts(value) {
-            return reply::bad_request(&format!("{name}: needs {}", kind.expected()));
+            return reply::bad_request(&format!("{name}: must be {}", kind.expected()));
         }
     }
     let parameters = match query::parse(head.uri.query(), route.parameters) {

@@ -8,7 +8,7 @@ use dunlin_topic::TopicName;
 use super::recipients::{BridgeDelivery, Recipients, reaches_a_group};
 use super::step::Step;
 use crate::admin::bridge_state::BridgeState;
-use crate::text::display::format_thousands;
+use crate::text::display::{format_thousands, node_label};
 
 /// Maximum number of subscribers listed by name.
 const MAX_NAMED: usize = 5;
@@ -25,9 +25,9 @@ pub fn steps(
     for node in &plan.nodes {
         let name = node_name(node.store_id);
         if node.state == NodeDeliveryState::Dropped {
-            down.push(name);
+            down.push(node_label(&name));
         } else if !nodes.iter().any(|it| it.node.as_ref() == Some(&name)) {
-            unchecked.push(name);
+            unchecked.push(node_label(&name));
         }
     }
     let reaches_unknown = reaches_a_group(plan) || !unchecked.is_empty();
@@ -116,7 +116,8 @@ fn subscribers(
         )],
     };
     sentences.extend(excluded.into_iter().take(MAX_NAMED));
-    if down.is_empty() && unchecked.is_empty() {
+    let mut bridges = nodes.iter().flat_map(|node| &node.bridges);
+    if down.is_empty() && unchecked.is_empty() && bridges.all(|it| it.obstacle.is_none()) {
         Step::new(TITLE, !names.is_empty(), sentences.join(" "))
     } else {
         Step::obstacle(TITLE, !names.is_empty(), sentences.join(" "))

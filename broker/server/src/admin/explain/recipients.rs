@@ -15,7 +15,7 @@ use crate::admin::call::Call;
 use crate::admin::context::Admin;
 use crate::admin::http::reply::{self, Reply};
 use crate::admin::peers::request::NodeRequest;
-use crate::text::display::capitalize;
+use crate::text::display::{capitalize, node_label};
 use crate::text::percent::encode;
 
 /// Payload of the message that is explained. The content doesn't matter, but an empty payload would clear the retained
@@ -145,7 +145,7 @@ impl Recipients {
     /// Adds the name of the node to the name of a subscriber, if it is another node.
     pub fn locate(&self, name: &str) -> String {
         match &self.node {
-            Some(node) => format!("{name} on {node}"),
+            Some(node) => format!("{name} on {}", node_label(node)),
             None => name.to_owned(),
         }
     }
@@ -156,7 +156,7 @@ impl BridgeDelivery {
     pub fn new(bridge: &BridgeState, is_qos_0: bool) -> Self {
         let stats = &bridge.stats;
         let name = format!("{} {}", stats.kind, stats.name);
-        let subject = capitalize(&name);
+        let subject = format!("{} \"{}\"", capitalize(stats.kind), stats.name);
         let (obstacle, text) = if bridge.is_down() {
             let error = stats.status.last_error.as_ref();
             let error = error.map_or(String::new(), |error| format!(" Last error: {error}."));

@@ -11,6 +11,7 @@ use serde_json::Value;
 use tokio::time::sleep;
 
 use super::alarms::{MergedAlarm, merged};
+use super::flood;
 use super::problems::{self, Problem};
 use crate::admin::context::Admin;
 use crate::admin::context::records::Alarm;
@@ -30,7 +31,7 @@ const MAX_TEXT_CHARS: usize = 1000;
 pub async fn run(admin: Rc<Admin>) {
     let records = &admin.live_stats.records;
     let mut topics = AlarmTopics::default();
-    let (mut with_full_queues, mut checks_until_scan) = (Vec::new(), 0);
+    let (mut candidates, mut checks_until_scan) = (Vec::new(), 0);
     loop {
         if !admin.config.running().current.config.sys.interval.is_zero() {
             let alarms = merged(&records.borrow(), &admin.name);
@@ -40,22 +41,25 @@ pub async fn run(admin: Rc<Admin>) {
         }
         sleep(CHECK_INTERVAL).await;
         if checks_until_scan == 0 {
-            with_full_queues = find_nearly_full_queues(&admin.router).await;
+            candidates = find_candidates(&admin.router).await;
             checks_until_scan = admin.router.total_sessions() / SESSIONS_PER_CHECK;
         } else {
             checks_until_scan -= 1;
         }
-        let found = problems::current(&admin, &with_full_queues).await;
+        let found = problems::current(&admin, &candidates).await;
         let found = found.into_iter().map(to_alarm).collect();
         let now = unix_millis(SystemTime::now());
         records.borrow_mut().own.alarms.check(now, found);
     }
 }
 
-async fn find_nearly_full_queues(router: &Router) -> Vec<Arc<Session>> {
+/// Returns the sessions that may have a problem: those with nearly full queues, and those that publish a lot.
+async fn find_candidates(router: &Router) -> Vec<Arc<Session>> {
     let (limits, mut found) = (router.settings().queue, Vec::new());
+    let now = router.now().monotonic;
     sessions::for_each(router, |session| {
-        if problems::nearly_full_queue(&session, &limits).is_some() {
+        if problems::nearly_full_queue(&session, &limits).is_some() || flood::is_busy(&session, now)
+        {
             found.push(session);
         }
     })

@@ -37,7 +37,11 @@ impl MergedAlarm {
     pub fn summary(&self) -> Value {
         let mut value = self.common_fields();
         let title = match &*self.alarm.kind {
+            "queue_nearly_full" if self.alarm.title.ends_with(" is full") => {
+                "The queue of a client is full"
+            }
             "queue_nearly_full" => "The queue of a client is nearly full",
+            "client_flooding" => "A client publishes far more than usual",
             "shared_client_id" => "Several devices use the same client ID",
             "login_failures" => "Logins from an address keep failing",
             _ => return value,

@@ -10,7 +10,7 @@ const MIN_QUEUE_PERCENT: usize = 80;
 /// Returns the problem of a bridge or webhook that fails or can't keep up.
 pub fn find(bridge: &BridgeState) -> Option<Problem> {
     let (name, status) = (&bridge.stats.name, &bridge.stats.status);
-    let subject = format!("{} {name}", capitalize(bridge.stats.kind));
+    let subject = format!("{} \"{name}\"", capitalize(bridge.stats.kind));
     let is_nearly_full = bridge.is_queue_full
         || bridge.queued.saturating_mul(100) / bridge.queue_limit.max(1) >= MIN_QUEUE_PERCENT;
     let (kind, title, mut text) = match &status.last_error {
@@ -18,7 +18,7 @@ pub fn find(bridge: &BridgeState) -> Option<Problem> {
             "bridge_disconnected",
             format!("{subject} is {}", bridge.down_text()),
             format!(
-                "{error}. The broker keeps retrying. {}",
+                "Last error: {error}. The broker keeps retrying. {}",
                 bridge.effect_text()
             ),
         ),
@@ -55,10 +55,10 @@ mod tests {
         assert_eq!((webhook.condition(), find(&webhook)), ("idle", None));
         webhook.stats.status.last_error = Some("status 500".into());
         let problem = find(&webhook).expect("a problem");
-        assert_eq!(problem.title, "Webhook alarms is failing");
+        assert_eq!(problem.title, "Webhook \"alarms\" is failing");
         assert!(problem.text.contains("73 of 500"), "{}", problem.text);
         (webhook.stats.status.connected, webhook.queued) = (true, 400);
         let title = find(&webhook).map(|problem| problem.title);
-        assert_eq!(title.as_deref(), Some("Webhook alarms cannot keep up"));
+        assert_eq!(title.as_deref(), Some("Webhook \"alarms\" cannot keep up"));
     }
 }

@@ -8,12 +8,12 @@ use std::time::{Duration, SystemTime};
 use dunlin_router::{BRIDGE_CLIENT_ID_PREFIX, MemoryPressure, QueueLimits, Session};
 use serde_json::Value;
 
-use super::members::is_running;
+use super::members::{describe_sessions, is_running};
 pub use super::problem::Problem;
-use super::{bridges, refusals};
+use super::{bridges, flood, refusals};
 use crate::admin::bridge_state;
 use crate::admin::context::Admin;
-use crate::text::display::format_thousands;
+use crate::text::display::{capitalize, format_thousands, node_label};
 
 /// Kind of the problem that a node is down or unreachable.
 pub const NODE_UNREACHABLE: &str = "node_unreachable";
@@ -28,13 +28,13 @@ const DAY: u64 = 24 * 60 * 60;
 const MAX_LAG: u64 = 1000;
 
 /// Returns all current problems, starting with those of the disk, the memory and the cluster. `sessions` contains at
-/// least the sessions whose queues are nearly full.
+/// least the sessions whose queues are nearly full, and those for which [`flood::is_busy`] is true.
 pub async fn current(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
     let mut problems = resources(admin);
     if let Some(status) = admin.cluster.brief_status().await {
         // The overview merges the problems of all nodes, so it must say which node has them.
         for problem in &mut problems {
-            problem.title = format!("{} on {}", problem.title, admin.name);
+            problem.title = format!("{} on {}", problem.title, node_label(&admin.name));
         }
         problems.extend(nodes(&status));
     }
@@ -48,6 +48,7 @@ pub async fn current(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
     let incidents = admin.router.metrics().incidents().recent(0);
     let is_partial = admin.cluster.has_live_peers();
     problems.extend(refusals::find(&incidents, SystemTime::now(), is_partial));
+    problems.extend(flood::find(admin, sessions));
     problems.extend(queues(sessions, &admin.router.settings().queue));
     problems
 }
@@ -103,7 +104,13 @@ fn nodes(status: &Value) -> Vec<Problem> {
     let troubles = || status["problems"].as_array().into_iter().flatten();
     let problem = |node: &Value| {
         let name = node["name"].as_str()?;
-        let is_lost = !is_running(node) && node["failover_instance"] != true;
+        let is_instance = node["failover_instance"] == true;
+        let label = if is_instance {
+            capitalize(&node_label(name))
+        } else {
+            name.to_owned()
+        };
+        let is_lost = !is_running(node) && !is_instance;
         if let Some(error) = node["error"].as_str().or(is_lost.then_some("No response")) {
             let end = if error.ends_with(['.', '?']) { "" } else { "." };
             let state = if node["status"] == "down" {
@@ -117,14 +124,17 @@ fn nodes(status: &Value) -> Vec<Problem> {
             } else {
                 ""
             };
-            let text = format!(
-                "{error}{end}{vote} Other nodes queue messages for its sessions. Restart the node, or remove it \
-                 permanently: dunlin cluster remove {name}."
-            );
+            let sessions = describe_sessions(status, node);
+            let remedy = if is_instance {
+                "Check the node that runs it.".to_owned()
+            } else {
+                format!("Restart the node, or remove it permanently: dunlin cluster remove {name}.")
+            };
+            let text = format!("{error}{end}{vote} {sessions} {remedy}");
             return Some(Problem::new(
                 NODE_UNREACHABLE,
                 name,
-                format!("{name} is {state}"),
+                format!("{label} is {state}"),
                 text,
                 &["cluster"],
             ));
@@ -136,7 +146,7 @@ fn nodes(status: &Value) -> Vec<Problem> {
                  persists, its disk or CPU is too slow.",
                 format_thousands(behind)
             );
-            Problem::new("node_lagging", name, format!("{name} is lagging"), text, &["cluster"])
+            Problem::new("node_lagging", name, format!("{label} is lagging"), text, &["cluster"])
         })
     };
     // Each node reports its own disk and configuration, and unreachable voters are listed as nodes.
@@ -187,7 +197,7 @@ fn plugins(admin: &Admin) -> Vec<Problem> {
         let text = "The plugin failed repeatedly and is paused. Requests that it decides are refused \
                     until then. See the log for the errors. A changed file is loaded immediately.";
         let fails = plugin.breaker != "closed";
-        let title = format!("Plugin {} is failing", plugin.name);
+        let title = format!("Plugin \"{}\" is failing", plugin.name);
         fails.then(|| Problem::new("plugin_failing", &plugin.name, title, text, &["bridges"]))
     });
     plugins.collect()
@@ -214,9 +224,9 @@ fn queues(sessions: &[Arc<Session>], limits: &QueueLimits) -> Vec<Problem> {
     nearly_full_queues.sort_by_key(|&(full, _, session)| (Reverse(full), &*session.client_id));
     let named = nearly_full_queues.iter().take(MAX_NAMED).map(|(full, messages, session)| {
         let why = if session.is_connected() { "The client reads too slowly." } else { "The client is offline." };
-        let then = match full {
-            100.. => "New messages are dropped",
-            _ => "When it is full, new messages are dropped",
+        let (state, then) = match full {
+            100.. => ("full", "New messages are dropped"),
+            _ => ("nearly full", "When it is full, new messages are dropped"),
         };
         let text = format!(
             "{} messages are queued, {} % of the limit. {why} {then}. See limits.queued_messages and \
@@ -225,12 +235,12 @@ fn queues(sessions: &[Arc<Session>], limits: &QueueLimits) -> Vec<Problem> {
             full.min(&100),
         );
         let id = &*session.client_id;
-        Problem::new("queue_nearly_full", id, format!("Queue of {id} is nearly full"), text, &["clients", id])
+        Problem::new("queue_nearly_full", id, format!("Queue of {id} is {state}"), text, &["clients", id])
     });
     let mut problems: Vec<_> = named.collect();
     if nearly_full_queues.len() > MAX_NAMED {
         let title = format!(
-            "{} more queues are nearly full",
+            "{} more queues are full or nearly full",
             format_thousands((nearly_full_queues.len() - MAX_NAMED) as u64)
         );
         let text = "If this affects many clients, look for a common cause, such as the network or a topic \
@@ -268,6 +278,25 @@ mod tests {
             Some("A certificate expires today")
         );
         assert_eq!(title(None).as_deref(), Some("A certificate has expired"));
+    }
+
+    #[test]
+    fn a_failed_node_names_the_replica_once_that_serves_its_sessions() {
+        let text = |instance: &str, state: &str| {
+            let status = json!({ "nodes": [
+                { "name": "c", "status": "down" },
+                { "name": instance, "status": state, "failover_instance": true },
+            ] });
+            nodes(&status).remove(0).text
+        };
+        let served = text("c beside b", "ready");
+        assert!(
+            served.contains("The replica on b serves") && !served.contains("queue"),
+            "{served}"
+        );
+        for queued in [text("c beside b", "down"), text("d beside b", "ready")] {
+            assert!(queued.contains("Other nodes queue messages"), "{queued}");
+        }
     }
 
     #[test]

@@ -3,7 +3,7 @@
 import { poll, post, query } from "./api.js";
 import { fill, h } from "./dom.js";
 import { facts, heading, icon, notify } from "./parts.js";
-import { count, since } from "./words.js";
+import { count, nodeLabel, since } from "./words.js";
 
 /** Seconds between updates of the page, and the maximum number of message rates in a line chart. */
 const UPDATE_SECONDS = 2, MAX_RATES = 40;
@@ -69,7 +69,7 @@ function row({ name, node }, rates, { to, shape, state, error, figures, verb, pa
     await post(`${kind}/${encodeURIComponent(name)}/${path}${query({ node })}`);
     notify(done);
   };
-  return h("li", { "data-id": idOf({ name, node }) }, h("div", h("h3", name), h("p", to), node && h("p", "on " + node)),
+  return h("li", { "data-id": idOf({ name, node }) }, h("div", h("h3", name), h("p", to), node && h("p", "on " + nodeLabel(node))),
     h("div", h("p", icon(shape), state), error && h("p.error", error), figures),
     h("svg.lately", { viewBox: "0 0 117 20", "aria-hidden": "true" },
       line.length > 0 && h("path", { d: "M" + line.join("L") })),

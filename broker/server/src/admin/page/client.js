@@ -2,9 +2,9 @@
 
 import { follow, poll, query, remove } from "./api.js";
 import { fill, h, throttled } from "./dom.js";
-import { confirmAction, bar, facts, icon, notify } from "./parts.js";
+import { bar, confirmAction, facts, icon, notify, topicText } from "./parts.js";
 import { byteRate, messageRate, shortened } from "./rates.js";
-import { clock, count, link, since, some, span } from "./words.js";
+import { clock, count, link, nodeLabel, since, some, span } from "./words.js";
 
 /** Maximum number of packets shown in the trace of a client. */
 const PACKETS = 12;
@@ -51,7 +51,7 @@ export function client(signal, changed) {
       ? [icon("bad"), h("a", { href: "#bridges" }, "Remote system not connected")]
       : [state, one.since_at > 0 && " for " + since(one.since_at)];
     const [verb, act] = isConnected ? ["Disconnect", disconnect] : ["End session", endSession];
-    fill(node, head(), h("p", status, ", session on " + one.node),
+    fill(node, head(), h("p", status, ", session on " + nodeLabel(one.node)),
       h("div.tools", h("button", { onclick: toggle }, trace ? "Stop the trace" : "Trace"),
         h("a.button", { href: explainLink(one) }, "Explain"), h("button.danger", { onclick: act }, verb)),
       lines, clientFacts(one, isConnected), h("a", { href: refusalsLink(id) }, "Refused and dropped messages"),
@@ -127,14 +127,14 @@ function lists(one) {
   const entry = ({ cause, at }) => h("li", cause, h("small", since(at) + " ago"));
   return [
     h("h3", "Subscriptions"), subscriptions.length ? h("ul.plain", subscriptions.map(subscription)) : h("p", "None."),
-    will && [h("h3", "Will"), h("p", h("code", shortened(will.topic, TEXT_LENGTH)), after)],
+    will && [h("h3", "Will"), h("p", h("code", topicText(shortened(will.topic, TEXT_LENGTH))), after)],
     disconnects.length > 0 && [h("h3", "Recent disconnects"), h("ul.plain", disconnects.map(entry))],
     shortened(one.client_id) !== one.client_id && [h("h3", "Full client ID"), h("code", one.client_id)],
   ];
 }
 
 const subscription = ({ filter, qos, shared, no_local: others }) => h("li",
-  h("code", shortened(shared ? `$share/${shared}/${filter}` : filter, TEXT_LENGTH)),
+  h("code", topicText(shortened(shared ? `$share/${shared}/${filter}` : filter, TEXT_LENGTH))),
   h("small", "QoS " + qos, others && ", no local"));
 
 /**

@@ -7,7 +7,7 @@ import { live } from "./live.js";
 import { choice, chosen, heading, icon, search } from "./parts.js";
 import { byteRate, clientLink, messageRate, shortened } from "./rates.js";
 import { sortableHeaders } from "./sorting.js";
-import { count, list, since, some } from "./words.js";
+import { count, nodeLabel, nodeList, since, some } from "./words.js";
 
 /** Number of clients on a page of the list. */
 const ROWS = 25;
@@ -42,7 +42,7 @@ export async function clients(signal) {
   const text = search("Client ID or user", typed), { nodes } = live.overview;
   const state = choice("State", "state", Object.keys(STATES), restart);
   const node = h("select", { "aria-label": "Node", onchange: restart }, h("option", { value: "" }, "All nodes"),
-    nodes.map(({ name }) => h("option", { value: name }, name)));
+    nodes.map(({ name }) => h("option", { value: name }, nodeLabel(name))));
   const back = h("button", { onclick: () => { cursors.pop(); update(); } }, "Back");
   const next = h("button", { onclick: () => { cursors.push(page.next); update(); } }, "Next");
   /**
@@ -72,8 +72,8 @@ export async function clients(signal) {
     const silent = missing.filter((name) => !outdated.includes(name));
     fill(rows, clients.map(row));
     fill(found, total ? some(total, "client") : nothingFound(),
-      silent.length > 0 && [" ", icon("warn"), `Not included: ${list(silent)} (no response).`],
-      outdated.length > 0 && [" ", icon("warn"), `Not included: ${list(outdated)} (version too old to sort).`],
+      silent.length > 0 && [" ", icon("warn"), `Not included: ${nodeList(silent)} (no response).`],
+      outdated.length > 0 && [" ", icon("warn"), `Not included: ${nodeList(outdated)} (version too old to sort).`],
       text.value && [total ? " · " : " ", h("a", { href: refusalsLink(text.value) }, "Search refused clients")]);
     back.disabled = !cursors.length;
     next.disabled = !page.next;
@@ -102,7 +102,7 @@ export async function clients(signal) {
       h("td.number.medium", messageRate(one.sent_per_second)),
       h("td.number.widest", byteRate(one.sent_bytes_per_second)),
       h("td.number", queued ? count(queued) : "–"), h("td.number.wide", at > 0 ? since(at) : "–"),
-      h("td.name.widest", shortened(one.user ?? "–", USER_LENGTH)), h("td.name.wide", one.node),
+      h("td.name.widest", shortened(one.user ?? "–", USER_LENGTH)), h("td.name.wide", nodeLabel(one.node)),
       h("td.widest", one.version ?? "–"));
   }
   function select(id) {

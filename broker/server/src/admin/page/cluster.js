@@ -4,7 +4,7 @@ import { poll, get, post } from "./api.js";
 import { fill, h } from "./dom.js";
 import { map } from "./map.js";
 import { confirmAction, bar, commands, facts, heading, icon, notify, showDialog } from "./parts.js";
-import { bytes, count, isRunning, list, some, span, word } from "./words.js";
+import { bytes, count, isRunning, list, nodeLabel, outageStart, some, span, splitInstanceName, word } from "./words.js";
 
 /**
  * Maximum number of cluster changes that a node may have left to apply. With more, it counts as lagging. Smaller
@@ -14,10 +14,13 @@ const MAX_LAG = 1000;
 
 export async function cluster(signal) {
   const top = h("section"), cards = h("section.nodes"), config = await get("config", signal);
+  let outages = [];
+  await poll(signal, 2, () => "history", (history) => { outages = history.outages; })();
   const update = poll(signal, 2, () => "nodes", (answer) => {
     top.className = answer.cluster ? "together" : "alone";
     fill(top, answer.cluster ? clusterSummary(answer) : singleBroker(answer.nodes[0], config));
-    fill(cards, answer.nodes.map((node) => card(node, answer.cluster?.index, update)));
+    const instancesLast = answer.nodes.toSorted((one, other) => !!one.failover_instance - !!other.failover_instance);
+    fill(cards, instancesLast.map((node) => card(node, answer, outages, update)));
   });
   await update();
   return { body: [top, cards] };
@@ -66,19 +69,23 @@ async function addNode() {
 }
 
 /**
- * Shows the state of a node with its actions. `index` is the number of the latest change in the cluster. `changed` is
- * called after the user has drained or resumed the node.
+ * Shows the state of a node with its actions. The second argument is the response to `GET nodes`. `changed` is called
+ * after the user has drained or resumed the node.
  */
-function card(node, index, changed) {
+function card(node, { nodes, cluster }, outages, changed) {
+  const index = cluster?.index, [failed, parent] = node.failover_instance ? splitInstanceName(node.name) : [];
+  const since = isRunning(node) ? "" : outageStart(outages, node.name);
   const reason = isRunning(node) && node.unready_reason ? ` (${node.unready_reason})` : "";
-  const about = [node.status + reason, node.state === "short" && !reason && "low on disk space or memory",
-    node.failover_instance && "failover instance", node.role !== "alone" && node.role, node.zone && "zone " + node.zone,
+  const about = [node.status + since + reason, node.state === "short" && !reason && "low on disk space or memory",
+    !failed && node.role !== "alone" && node.role, node.zone && "zone " + node.zone,
     node.version && "version " + node.version].filter(Boolean).join(", ");
   const wrong = node.error && h("p", icon("bad"), node.error);
-  const head = [{ "data-id": node.name }, h("h2", node.name), h("p", about), wrong];
+  const head = [{ "data-id": node.name }, h("h2", failed ? [`Replica of ${failed} `, h("span", "on " + parent)] : node.name),
+    h("p", about), wrong,
+    failed && h("p", `${parent} runs this failover instance to serve the persistent sessions of ${failed} until it returns.`)];
   if (node.state === "away") {
-    return h("article", head, h("p", "The node with the replica serves its sessions. If ",
-      node.name, " is lost permanently, remove it:"),
+    if (failed) return h("article", head);
+    return h("article", head, h("p", describeSessions(node, nodes), ` If ${node.name} is lost permanently, remove it:`),
       commands("dunlin cluster remove " + node.name));
   }
   const behind = index - node.applied, waiting = node.waiting_for.filter(({ messages }) => messages > 0);
@@ -90,13 +97,21 @@ function card(node, index, changed) {
     ["Metadata", index && (behind > MAX_LAG ? [icon("warn"), count(behind) + " changes behind"]
       : [icon("pass"), "Up to date"])],
     ["Uptime", span(node.uptime_seconds)],
-    ["Replica", node.role === "alone" ? null : node.copy ? "on " + node.copy : [icon("warn"), "none yet"]],
+    ["Replica", node.role === "alone" ? null : node.copy ? "on " + nodeLabel(node.copy) : [icon("warn"), "none yet"]],
   ]), waiting.map((queue) => h("p", icon("warn"),
-    `${some(queue.messages, "message")} queued for ${queue.node}.`)),
+    `${some(queue.messages, "message")} queued for ${nodeLabel(queue.node)}.`)),
   node.role !== "alone" && h("button", { "data-row": "", onclick: () => act(node, changed) }, verb));
 }
 
-const drain = ({ name, clients, role }, changed) => confirmAction(`Drain ${name}?`, [
+/** Describes what happens to the persistent sessions of a failed node. */
+function describeSessions({ name }, nodes) {
+  const serving = nodes.filter((node) => node.failover_instance && node.status === "ready");
+  const [, parent] = serving.map((node) => splitInstanceName(node.name)).find(([failed]) => failed === name) ?? [];
+  return parent ? `The replica on ${parent} serves its persistent sessions.`
+    : "Other nodes queue messages for its persistent sessions until it returns or a replica takes over.";
+}
+
+const drain = ({ name, clients, role }, changed) => confirmAction(`Drain ${nodeLabel(name)}?`, [
   `The node gradually disconnects its ${some(clients, "client")}, which can then connect to other nodes.`,
   "Clients that know only the address of this node stay offline until you resume it.",
   "Sessions stay on this node. The other nodes relay their traffic while it runs.",

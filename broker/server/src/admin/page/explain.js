@@ -3,7 +3,7 @@
 import { get, query } from "./api.js";
 import { fill, h } from "./dom.js";
 import { heading, icon } from "./parts.js";
-import { link, list } from "./words.js";
+import { link, nodeList } from "./words.js";
 
 export function explain(signal) {
   const field = (label, placeholder) =>
@@ -21,7 +21,9 @@ export function explain(signal) {
     const explanation = await get("explain" + query({ client: id, topic: name, action }), signal);
     const { steps, stops_at: stop, missing = [] } = explanation;
     fill(result, verdict(explanation), h("ol.steps", steps.map((step, i) => h("li", ...describeStep(step, i, stop)))),
-      missing.length > 0 && h("p", `No response from ${list(missing)}.`));
+      missing.length > 0 && h("p", icon("warn"), `No response from ${nodeList(missing)}. `, stop === 0
+        ? "The client may have a session there, which this result does not include."
+        : "Subscribers, queues and bridges there could not be checked."));
   }
   function verdict({ arrives, stops_at: stop, steps }) {
     const warning = steps.findLast((step) => step.warning), firstSentence = ({ text }) => text.split(/(?<=\.) /)[0];
@@ -29,7 +31,7 @@ export function explain(signal) {
         + (warning.title === "Subscribers" ? "" : firstSentence(warning))]
       : arrives ? ["pass", "The message is delivered."]
       : stop === null ? ["warn", "The message is not delivered."]
-      : ["bad", `Stopped at step ${stop + 1}: ${firstSentence(steps[stop])}`];
+      : ["bad", `Stopped at "${steps[stop].title}": ${firstSentence(steps[stop])}`];
     return h("h2", icon(shape), words);
   }
   function describeStep({ title, text, passed, warning, excerpt }, at, stop) {

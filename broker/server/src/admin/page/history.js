@@ -5,7 +5,7 @@ import { poll } from "./api.js";
 import { chart } from "./chart.js";
 import { fill, h } from "./dom.js";
 import { choice, chosen, icon } from "./parts.js";
-import { list, moment } from "./words.js";
+import { moment, nodeLabel, nodeList } from "./words.js";
 
 /**
  * @typedef {{ node: string, from_at: number, until_at: number | null }} Outage
@@ -25,8 +25,9 @@ let selected = "5 min";
 /**
  * Creates the section. `update` loads its data, and keeps it up to date until `signal` is aborted.
  * @param {AbortSignal} signal
+ * @param {(outages: Outage[]) => void} onOutages Called after each update.
  */
-export function historyCharts(signal) {
+export function historyCharts(signal, onOutages) {
   /** @type {History} */
   let data;
   const line = (/** @type {string} */ name, /** @type {Statistic} */ statistic) =>
@@ -54,6 +55,7 @@ export function historyCharts(signal) {
     // The latency chart is hidden as long as no message has been delivered.
     latency.node.toggleAttribute("hidden", data.p99_ms.every((value) => value === null));
     fill(notes, describe(data));
+    onOutages(data.outages);
   });
   const node = h("section.history", h("header", h("h2", "History"), range), notes,
     h("div.charts", charts.map((one) => one.node)));
@@ -70,7 +72,7 @@ function describe({ outages, missing }) {
   return [
     earlier > 0 && h("li", h("a", { href: "#alarms" }, `${earlier} earlier`)),
     outages.slice(-MAX_LISTED).map(({ node, from_at: from, until_at: until }) => h("li", icon("bad"),
-      `Outage of ${node} ` + (until ? `from ${moment(from)} to ${moment(until)}` : `since ${moment(from)}`))),
-    silent.length > 0 && h("li", icon("warn"), `No current data from ${list(silent)}`),
+      `Outage of ${nodeLabel(node)} ` + (until ? `from ${moment(from)} to ${moment(until)}` : `since ${moment(from)}`))),
+    silent.length > 0 && h("li", icon("warn"), `No current data from ${nodeList(silent)}`),
   ];
 }

@@ -17,13 +17,14 @@ export function map(nodes) {
     nodes.slice(i + 1).map((other, j) => [one, other, place(i), place(i + 1 + j)]));
   const size = nodes.length > 6 ? 26 : 38;
   return h("svg.map", { viewBox: `40 0 560 ${nodes.length > 3 ? 385 : 350}`, role: "img", "aria-label": "Nodes and the links between them" },
-    pairs.map(([one, other, [x1, y1], [x2, y2]]) => [h("path", { d: `M${x1} ${y1}L${x2} ${y2}` }),
+    pairs.map(([one, other, [x1, y1], [x2, y2]]) => [
+      h([one, other].some(({ state }) => state === "away") ? "path.failed" : "path", { d: `M${x1} ${y1}L${x2} ${y2}` }),
       nodes.length <= LABELS && h("text.trip", { x: (x1 + x2) / 2, y: (y1 + y2) / 2 + 5 }, trip(one, other))]),
-    nodes.map((node, i) => h("g", { transform: `translate(${place(i)})` }, h("circle", { r: size }),
-      node.state === "away" ? h("text", { y: 6 }, node.status === "down" ? "down" : "?") : [
+    nodes.map((node, i) => h(node.state === "away" ? "g.failed" : "g", { transform: `translate(${place(i)})` },
+      h("circle", { r: size }), node.state === "away" ? h("text", { y: 6 }, node.status === "down" ? "down" : "?") : [
         h("circle.load", { r: size, pathLength: 100, transform: "rotate(-90)",
           "stroke-dasharray": `${Math.min(node.cpu_percent, 100)} 100` }),
-        h("text", { y: 6 }, Math.round(node.cpu_percent) + " %")],
+        h("text.unit", { y: -7 }, "CPU"), h("text", { y: 14 }, Math.round(node.cpu_percent) + " %")],
       h("text", { y: size + 26 }, node.name), node.role === "leader" && h("text.role", { y: -size - 14 }, "leader"))));
 }
 

@@ -2,7 +2,7 @@
 
 import { fill, h, throttled } from "./dom.js";
 import { connection, inbox, subscribe, unsubscribe } from "./inbox.js";
-import { heading, notify, search } from "./parts.js";
+import { heading, notify, search, topicText } from "./parts.js";
 import { fromBytes, preview, rawButton } from "./payload.js";
 import { publisher } from "./publisher.js";
 import { clock, count, link } from "./words.js";
@@ -48,7 +48,7 @@ export function messages(signal) {
     const { number, topic, retain, qos, at, letters } = message, payload = payloadOf(message);
     const notes = [retain && "retained", qos > 0 && "QoS " + qos].filter(Boolean).join(", ");
     return h("li", { "data-id": number }, h("time", clock(at)), h("span.badges", letters.map(badge)),
-      h("a", { href: link("topics", topic), "data-row": "" }, topic),
+      h("a", { href: link("topics", topic), "data-row": "" }, topicText(topic)),
       h("span.value", preview(payload), notes && h("small", notes), rawButton(topic, () => payload)));
   }
   async function submit(event) {

@@ -6,21 +6,25 @@ import { historyCharts } from "./history.js";
 import { live } from "./live.js";
 import { commands, facts, icon } from "./parts.js";
 import { shortened } from "./rates.js";
-import { bytes, clock, count, isRunning, link, some, span } from "./words.js";
+import { bytes, clock, count, isRunning, link, outageStart, some, span } from "./words.js";
 
 /** Maximum number of characters in the title and the text of a problem, which can contain client IDs of any length. */
 const TITLE_LENGTH = 100, TEXT_LENGTH = 800;
 
 export async function overview(signal) {
   const top = h("header.summary"), problems = h("section.problems"), totals = h("section.totals");
-  const charts = historyCharts(signal), busy = busiest();
+  let outages = [];
+  const busy = busiest(), charts = historyCharts(signal, (latest) => {
+    outages = latest;
+    show();
+  });
 
   function show() {
     const now = live.overview;
     const about = h("small", `Version ${now.version}, up for ${span(now.uptime_seconds)}`);
     fill(top, h("div", headline(now), about), members(now));
     problems.hidden = !now.attention.length;
-    fill(problems, h("h2", "Problems"), h("ul.attention", now.attention.map(problem)));
+    fill(problems, h("h2", "Problems"), h("ul.attention", now.attention.map((one) => problem(one, outages))));
     busy.show(now.busiest_clients);
     fill(totals, h("header", h("h2", "Totals"), h("a", { href: "#refused" }, "Refused and dropped")), facts([
       ["Sessions", count(now.sessions)], ["Subscriptions", count(now.subscriptions)],
@@ -53,7 +57,8 @@ function members({ members = [], nodes }) {
   }));
 }
 
-const problem = ({ kind, subject, title, text, page, action }) =>
+const problem = ({ kind, subject, title, text, page, action }, outages) =>
   h("li", { "data-id": kind ? kind + "/" + subject : title + text }, icon("warn"),
-    h("div", h("h3", shortened(title, TITLE_LENGTH)), h("p", shortened(text, TEXT_LENGTH)),
+    h("div", h("h3", shortened(title, TITLE_LENGTH), kind === "node_unreachable" && outageStart(outages, subject)),
+      h("p", shortened(text, TEXT_LENGTH)),
       h("a", { href: link(...page), "data-row": "" }, action)));

@@ -5,6 +5,8 @@ import { $, h } from "./dom.js";
 export const icon = (name) => h("svg.icon." + name, { "aria-hidden": "true" }, h("use", { href: "#i-" + name }));
 export const bar = (part) =>
   h("svg.bar", { "aria-hidden": "true" }, h("rect", { width: Math.min(part * 100, 100) + "%", height: "100%" }));
+/** Returns a topic as text that wraps after its slashes. */
+export const topicText = (topic) => topic.split(/(?<=\/)/).map((level, i) => [i > 0 && h("wbr"), level]);
 /** Creates a list of names and values. Entries without a value are left out. */
 export const facts = (pairs) => h("dl.facts", pairs.filter(([, value]) => value !== undefined && value !== null)
   .map(([name, value]) => h("div", h("dt", name), h("dd", value))));

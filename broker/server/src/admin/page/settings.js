@@ -4,13 +4,13 @@ import { poll, post, query } from "./api.js";
 import { fill, h } from "./dom.js";
 import { live } from "./live.js";
 import { confirmAction, choice, chosen, heading, icon, notify, search } from "./parts.js";
-import { list, some } from "./words.js";
+import { nodeLabel, nodeList, some } from "./words.js";
 
 export async function settings(signal) {
   const rows = h("tbody"), changes = h("section.changes"), text = search("Search settings", show);
   const originFilter = choice("Show", "origin", ["All", "Changed"], show), { nodes } = live.overview;
   const node = h("select", { "aria-label": "Node", onchange: () => update() },
-    nodes.map(({ name }) => h("option", { value: name }, name)));
+    nodes.map(({ name }) => h("option", { value: name }, nodeLabel(name))));
   let config;
   const update = poll(signal, 5, () => "config" + query({ node: nodes.length > 1 && node.value }), (response) => {
     config = response;
@@ -34,7 +34,7 @@ export async function settings(signal) {
   ], "Reload", async () => {
     const { changed, missing } = await post("reload");
     notify([changed.length ? `Reloaded, ${some(changed.length, "setting")} changed.` : "Reloaded.",
-      missing.length > 0 && `No response from ${list(missing)}.`].filter(Boolean).join(" "));
+      missing.length > 0 && `No response from ${nodeList(missing)}.`].filter(Boolean).join(" "));
     await update();
   });
   await update();

@@ -7,7 +7,7 @@ import { fill, h } from "./dom.js";
 import { confirmAction, icon, notify } from "./parts.js";
 import { fromApi, numberOf, outline, preview, rawButton } from "./payload.js";
 import { publisher } from "./publisher.js";
-import { bytes, clock, count, link, list } from "./words.js";
+import { bytes, clock, count, link, nodeLabel, nodeList } from "./words.js";
 
 /** @typedef {import("./payload.js").ApiValue} ApiValue */
 
@@ -103,7 +103,7 @@ function content(name, signal) {
     recent.hidden = !values.length && !missing.length;
     fill(recent, h("h3", "Recent values"), h("ol", values.slice(0, listed).map(row)),
       values.length > listed && h("button", { type: "button", onclick: more }, `Show all ${values.length}`),
-      missing.length > 0 && h("p", `No values from ${list(missing)}.`));
+      missing.length > 0 && h("p", `No values from ${nodeList(missing)}.`));
     fill(tools, h("a.button", { href: link("explain", "", name, "receive") }, "Explain"),
       h("button.danger", { disabled: !retained, onclick: clear }, "Delete retained"));
   }
@@ -120,7 +120,7 @@ function content(name, signal) {
   function row(value) {
     const { at, client_id: client, node } = value, payload = fromApi(value);
     return h("li", h("time", { title: new Date(at ?? 0).toLocaleString("en-GB") }, clock(at)), preview(payload),
-      client ? h("a", { href: link("clients", client), title: `${client} on ${node}` }, client)
+      client ? h("a", { href: link("clients", client), title: `${client} on ${nodeLabel(node)}` }, client)
         : h("small", client === null && "admin API"), rawButton(name, () => payload));
   }
   const clear = () => confirmAction("Delete the retained message?", [

@@ -7,7 +7,7 @@ import { fromApi, preview, rawButton } from "./payload.js";
 import { sortableHeaders } from "./sorting.js";
 import { rate, topic } from "./topic.js";
 import { MAX_ROWS, Tree } from "./tree.js";
-import { RequestError, bytes, count, link, list, some } from "./words.js";
+import { bytes, count, link, nodeList, RequestError, some } from "./words.js";
 
 /** @typedef {import("./tree.js").Entry} Entry */
 /** @typedef {import("./tree.js").Level} Level */
@@ -154,5 +154,5 @@ const remarks = ({ history_enabled: isEnabled, history_full: isFull, missing }) 
   !isEnabled && h("p", "Rates and recent values are disabled, because admin.topic_history_bytes is 0."),
   isFull && h("p", "The least recently used topics without a retained message are no longer listed. ",
     "Increase admin.topic_history_bytes to keep more."),
-  missing.length > 0 && h("p", `No rates and recent values from ${list(missing)}.`),
+  missing.length > 0 && h("p", `No rates and recent values from ${nodeList(missing)}.`),
 ];

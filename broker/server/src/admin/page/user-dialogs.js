@@ -4,7 +4,7 @@
 import { keepToken, post, query, remove } from "./api.js";
 import { fill, h } from "./dom.js";
 import { icon, notify } from "./parts.js";
-import { RequestError, list } from "./words.js";
+import { nodeList, RequestError } from "./words.js";
 
 /**
  * Response to `GET access`.
@@ -121,7 +121,7 @@ function open(editor, { title, fields = [], effects, verb, send, done }) {
       // The first user makes a token necessary, which keeps this browser tab logged in.
       if (token) keepToken(token);
       dialog.close();
-      notify(missing.length ? `${done} Not yet in effect on ${list(missing)}.` : done);
+      notify(missing.length ? `${done} Not yet in effect on ${nodeList(missing)}.` : done);
     } catch (error) {
       if (!(error instanceof RequestError)) throw error;
       if (!dialog.open) notify(error.message);

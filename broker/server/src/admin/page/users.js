@@ -3,7 +3,7 @@
 
 import { get, poll, query } from "./api.js";
 import { fill, h } from "./dom.js";
-import { heading, icon, search } from "./parts.js";
+import { heading, icon, search, topicText } from "./parts.js";
 import { addRule, addUser, changePassword, deleteRule, deleteUser, describeClients } from "./user-dialogs.js";
 import { count, link, list } from "./words.js";
 
@@ -107,7 +107,7 @@ function ruleRow(rule, editor) {
   const { id, file, line, user, access, topic } = rule, source = file ? `${file}:${line}` : `Managed rule ${id}`;
   const onclick = () => deleteRule(editor, rule);
   return h("tr", { "data-id": source }, h("td", user ? h("code", user) : describeClients(rule)),
-    h("td", access === "deny" && icon("bad"), ACCESS_NAMES[access]), h("td.topic", h("code", topic)),
+    h("td", access === "deny" && icon("bad"), ACCESS_NAMES[access]), h("td.topic", h("code", topicText(topic))),
     h("td.source", source), h("td.actions", file ? h("small", "Read-only")
       : h("button.danger", { onclick, "data-row": true, "aria-label": `Delete rule ${id}` }, "Delete …")));
 }

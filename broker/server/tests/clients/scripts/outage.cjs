@@ -22,6 +22,10 @@ withPage(async (page) => {
   await page.shows("2 of 3 nodes running");
   await page.shows("south is down");
   await page.shows("Outage of south since");
+  await page.until("the time of the outage in the problem", () => {
+    const since = (selector) => document.querySelector(selector).textContent.match(/since .*?\d\d:\d\d:\d\d/)?.[0];
+    return since(".attention") === since(".outages");
+  });
   const markAt = () => page.call(() => parseFloat(document.querySelector(".plot .starts").getAttribute("d").slice(1)));
   const inFiveMinutes = await markAt();
   await page.tabTo("5 min");
@@ -38,6 +42,9 @@ withPage(async (page) => {
 
   await page.open(url + "#cluster");
   await page.shows("2 of 3 nodes running. south is down.");
+  await page.shows(/down since [^\n]*\d\d:\d\d:\d\d/);
+  const label = await page.call(async () => (await import("./words.js")).nodeList(["east", "south beside north"]));
+  assert.equal(label, "east and replica of south on north");
   await page.send("Emulation.setFocusEmulationEnabled", { enabled: true });
   await page.tabTo("Copy");
   await page.press("Enter");

@@ -19,7 +19,7 @@ async function filterRefusals(page) {
   await page.open(dashboard + "#refused?reason=Publish+denied");
   await page.shows(/pump[^]*127\.0\.0\.1[^]*acl:2[^]*1 of 1 shown/);
   await page.call(() => document.querySelector(".refused .action a").click());
-  await page.shows(/Stopped at step 2[^]*Not reached/);
+  await page.shows(/Stopped at "[^]*Not reached/);
 }
 
 async function traceDeniedMessage(page, pump) {
@@ -41,7 +41,7 @@ async function main() {
     await filterRefusals(page);
     await traceDeniedMessage(page, pump);
     await page.open(dashboard + "#explain/pump/up%2Fflow/publish");
-    await page.shows("Stopped at step 4: Bridge cloud is not connected");
+    await page.shows('Stopped at "Bridges and webhooks": Bridge "cloud" is not connected');
     await page.open(dashboard + "#bridges");
     await page.shows(/Not connected[^]*1 of 500[^]*Last success\s+never/);
     if (page.output.length) throw new Error("unexpected console output:\n" + page.output.join("\n"));

@@ -103,7 +103,7 @@ fn a_failed_bridge_stops_a_message_that_has_no_other_subscriber() {
         ..recipients(clients)
     };
     let plan = RoutingPlan::default();
-    let listed = "ok: Matching subscribers: bridge cloud (not connected).";
+    let listed = "warn: Matching subscribers: bridge cloud (not connected).";
     let alone = explained(&plan, &[with_bridge(Vec::new())]);
     assert_eq!(alone, [listed, "stop: Down."]);
     let shared = explained(&plan, &[with_bridge(vec![client("a", 0, false)])]);
