@@ -1,0 +1,89 @@
+//! Checks that the literal text of a template fits the kind of its result.
+
+use super::{
+    error::ParseError,
+    escape::{Escape, IN_ESCAPE_SEQUENCE},
+    scan,
+    syntax::{JsonContext, Part, Placeholder},
+};
+
+/// Returns the first error in a template's text for a kind of result.
+pub fn check(text: &str, parts: &[Part], escape: Escape) -> Result<(), ParseError> {
+    let error = |at, reason| Err(ParseError::new(text, at, reason));
+    // The text with sample values of the same length as the placeholders, so that offsets match.
+    let mut sample = text.as_bytes().to_vec();
+    let mut literal_start = 0;
+    for part in parts {
+        let Part::Placeholder(placeholder) = part else {
+            continue;
+        };
+        let Placeholder { span, json, .. } = placeholder;
+        let in_sequence = match escape {
+            Escape::Json => !matches!(json, JsonContext::Value | JsonContext::String),
+            Escape::Url => placeholder.after_percent,
+            _ => false,
+        };
+        if in_sequence {
+            return error(span.start, IN_ESCAPE_SEQUENCE);
+        }
+        undouble_braces(&mut sample[literal_start..span.start], escape);
+        sample[span.clone()].fill(b'x');
+        if escape == Escape::Json && *json == JsonContext::Value {
+            // An array, because only strings are valid as names of members.
+            sample[span.clone()].fill(b' ');
+            (sample[span.start], sample[span.end - 1]) = (b'[', b']');
+        }
+        literal_start = span.end;
+    }
+    undouble_braces(&mut sample[literal_start..], escape);
+
+    let find = |is_invalid: fn(&u8) -> bool| sample.iter().position(is_invalid);
+    let (position, reason) = match escape {
+        Escape::None => return Ok(()),
+        Escape::Json => (json_error(&sample), "invalid JSON"),
+        Escape::Url => (
+            find(|byte| *byte <= b' ' || *byte == 0x7f),
+            "spaces and control characters in a URL must be percent-encoded",
+        ),
+        Escape::Header => (
+            find(|byte| byte.is_ascii_control() && *byte != b'\t'),
+            "a header must not contain control characters",
+        ),
+        Escape::Topic if text.is_empty() => (Some(0), "the topic must not be empty"),
+        Escape::Topic => (
+            find(|byte| matches!(byte, b'+' | b'#' | 0)),
+            "not a valid topic name: wildcard or U+0000",
+        ),
+    };
+    position.map_or(Ok(()), |at| error(at, reason))
+}
+
+/// Replaces each `{{` in JSON with a brace and a space.
+fn undouble_braces(literal: &mut [u8], escape: Escape) {
+    if escape != Escape::Json {
+        return;
+    }
+    for at in 1..literal.len() {
+        if literal[at - 1..=at] == *b"{{" {
+            literal[at] = b' ';
+        }
+    }
+}
+
+/// Returns the offset of the first error in one or more JSON values that are separated by whitespace.
+fn json_error(json: &[u8]) -> Option<usize> {
+    let mut at = 0;
+    loop {
+        let end = match scan::validate(json, at) {
+            Ok(end) => end,
+            Err(at) => return Some(at),
+        };
+        at = scan::skip_space(json, end);
+        if at == json.len() {
+            return None;
+        }
+        if at == end {
+            return Some(at);
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! Escaping of values, so that a message can't change the structure of the result.
+
+use super::{
+    error::Reason,
+    format::hex_digits,
+    syntax::{JsonContext, Placeholder, Source},
+    value::Value,
+};
+
+/// Maximum size of a result, unless its kind has a lower limit.
+pub const MAX_OUTPUT_BYTES: usize = 16 << 20;
+
+/// Maximum size of a URL or a header value. Common HTTP servers refuse longer lines.
+const MAX_HTTP_BYTES: usize = 8 << 10;
+
+/// Maximum size of a topic name (MQTT 5, 4.7.3).
+const MAX_TOPIC_BYTES: usize = 65_535;
+
+pub const IN_ESCAPE_SEQUENCE: &str = "a placeholder cannot be part of an escape sequence";
+
+/// Kind of result, which determines how values are escaped. Literal text is never changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Escape {
+    /// Values are copied, including binary payloads. At most 16 MiB.
+    None,
+    /// Within a JSON string, a value is escaped text. Elsewhere, it is one JSON value without line
+    /// breaks. At most 16 MiB.
+    Json,
+    /// Values are percent-encoded, and can't form a path segment that is empty, `.` or `..`. At most
+    /// 8 KiB.
+    Url,
+    /// Values must not contain control characters. At most 8 KiB.
+    Header,
+    /// MQTT topic name. Values must not contain wildcards or U+0000, or start the topic with `$`.
+    /// Only values from the message's topic may contain slashes.
+    Topic,
+}
+
+/// Result that is being appended to a buffer.
+pub struct Output<'b> {
+    buffer: &'b mut Vec<u8>,
+    start: usize,
+    limit: usize,
+    escape: Escape,
+    /// Offset of a value in the URL's path whose segment hasn't been checked yet.
+    unchecked_segment: Option<usize>,
+}
+
+impl<'b> Output<'b> {
+    pub fn new(buffer: &'b mut Vec<u8>, escape: Escape) -> Self {
+        Output {
+            start: buffer.len(),
+            buffer,
+            limit: match escape {
+                Escape::None | Escape::Json => MAX_OUTPUT_BYTES,
+                Escape::Url | Escape::Header => MAX_HTTP_BYTES,
+                Escape::Topic => MAX_TOPIC_BYTES,
+            },
+            escape,
+            unchecked_segment: None,
+        }
+    }
+
+    pub fn literal(&mut self, text: &str) -> Result<(), Reason> {
+        self.push(text.as_bytes())?;
+        if self.unchecked_segment.is_some() && text.contains(['/', '?', '#']) {
+            self.check_segment()?;
+        }
+        Ok(())
+    }
+
+    pub fn value(&mut self, placeholder: &Placeholder, value: &Value<'_>) -> Result<(), Reason> {
+        let text = || value.as_str().ok_or(Reason::NotUtf8);
+        match (self.escape, placeholder.json) {
+            (Escape::None, _) => self.push(value.as_bytes()),
+            (Escape::Json, JsonContext::Value) => self.json_value(value),
+            (Escape::Json, JsonContext::String) => self.json_text(text()?),
+            (Escape::Url, _) if !placeholder.after_percent => self.url(value.as_bytes()),
+            (Escape::Json | Escape::Url, _) => Err(Reason::Forbidden(IN_ESCAPE_SEQUENCE)),
+            (Escape::Header, _) if text()?.contains(char::is_control) => Err(Reason::Forbidden(
+                "a header must not contain control characters",
+            )),
+            (Escape::Header, _) => self.push(value.as_bytes()),
+            (Escape::Topic, _) => self.topic(&placeholder.source, text()?),
+        }
+    }
+
+    /// Removes the slash before a `{#}` that matches no levels.
+    pub fn remove_slash(&mut self) {
+        if self.written().ends_with(b"/") {
+            self.buffer.pop();
+        }
+    }
+
+    pub fn finish(mut self) -> Result<(), Reason> {
+        if self.escape == Escape::Topic && self.written().is_empty() {
+            return Err(Reason::Forbidden("the topic must not be empty"));
+        }
+        self.check_segment()
+    }
+
+    fn written(&self) -> &[u8] {
+        &self.buffer[self.start..]
+    }
+
+    fn push(&mut self, bytes: &[u8]) -> Result<(), Reason> {
+        if self.buffer.len() - self.start + bytes.len() > self.limit {
+            return Err(Reason::TooLong(self.limit));
+        }
+        self.buffer.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn json_value(&mut self, value: &Value<'_>) -> Result<(), Reason> {
+        match value {
+            Value::Bytes(_) => Err(Reason::NotUtf8),
+            Value::Text(text) => {
+                self.push(b"\"")?;
+                self.json_text(text)?;
+                self.push(b"\"")
+            }
+            // Valid JSON has line breaks only between tokens.
+            Value::Json(json) => {
+                let mut lines = json.as_bytes().split(|byte| matches!(byte, b'\n' | b'\r'));
+                lines.try_for_each(|line| self.push(line))
+            }
+            _ => self.push(value.as_bytes()),
+        }
+    }
+
+    fn json_text(&mut self, text: &str) -> Result<(), Reason> {
+        let mut rest = text.as_bytes();
+        while let Some(at) = rest.iter().position(|b| matches!(b, ..0x20 | b'"' | b'\\')) {
+            self.push(&rest[..at])?;
+            match rest[at] {
+                b'\n' => self.push(b"\\n"),
+                b'\r' => self.push(b"\\r"),
+                b'\t' => self.push(b"\\t"),
+                byte @ (b'"' | b'\\') => self.push(&[b'\\', byte]),
+                byte => {
+                    let [high, low] = hex_digits(byte);
+                    self.push(&[b'\\', b'u', b'0', b'0', high, low])
+                }
+            }?;
+            rest = &rest[at + 1..];
+        }
+        self.push(rest)
+    }
+
+    fn url(&mut self, bytes: &[u8]) -> Result<(), Reason> {
+        if !self.written().iter().any(|b| matches!(b, b'?' | b'#')) {
+            let offset = self.written().len();
+            self.unchecked_segment.get_or_insert(offset);
+        }
+        for &byte in bytes {
+            if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~') {
+                self.push(&[byte])?;
+            } else {
+                let [high, low] = hex_digits(byte).map(|digit| digit.to_ascii_uppercase());
+                self.push(&[b'%', high, low])?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses path segments that servers remove or resolve. Encoding the dots wouldn't prevent that.
+    fn check_segment(&mut self) -> Result<(), Reason> {
+        let Some(offset) = self.unchecked_segment.take() else {
+            return Ok(());
+        };
+        let url = self.written();
+        let before = url.iter().take(offset).rposition(|byte| *byte == b'/');
+        let rest = &url[before.map_or(0, |slash| slash + 1)..];
+        let mut segments = rest.split(|byte| matches!(byte, b'/' | b'?' | b'#'));
+        let mut segment = segments.next().unwrap_or_default();
+        for _ in 0..2 {
+            if let [b'.', rest @ ..] | [b'%', b'2', b'e' | b'E', rest @ ..] = segment {
+                segment = rest;
+            }
+        }
+        if segment.is_empty() {
+            let reason = "a value must not form a path segment that is empty, `.` or `..`";
+            return Err(Reason::Forbidden(reason));
+        }
+        Ok(())
+    }
+
+    fn topic(&mut self, source: &Source, text: &str) -> Result<(), Reason> {
+        let has_levels = matches!(
+            source,
+            Source::Topic | Source::Levels(_) | Source::MultiWildcard(_)
+        );
+        // The filter of a rule decides which levels `{1}` and `{#}` can be.
+        let is_wildcard = matches!(source, Source::SingleWildcard(_) | Source::MultiWildcard(_));
+        let reason = if text.contains(['+', '#', '\0']) {
+            "a topic must not contain wildcards or U+0000"
+        } else if !has_levels && text.contains('/') {
+            "a topic level must not contain a slash"
+        } else if !is_wildcard && text.starts_with('$') && self.written().is_empty() {
+            "a value must not start a topic with $"
+        } else {
+            return self.push(text.as_bytes());
+        };
+        Err(Reason::Forbidden(reason))
+    }
+}

@@ -1,0 +1,161 @@
+//! Lookup of a placeholder's value, and filters.
+
+use super::{
+    error::Reason,
+    escape::MAX_OUTPUT_BYTES,
+    format::{self, MAX_TIME_MS, Short},
+    input::Input,
+    scan,
+    syntax::{Filter, Placeholder, Source, Step},
+    value::Value,
+};
+
+/// Kind of value that the destination of a placeholder accepts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Expected {
+    Any,
+    /// No binary data.
+    Text,
+    /// No binary data, and `{payload}` is parsed as JSON.
+    Json,
+}
+
+/// Value of a placeholder. Computed numbers and times stay on the stack.
+pub enum Evaluated<'a> {
+    Value(Value<'a>),
+    Number(Short),
+    Time(Short),
+}
+
+impl<'a> Evaluated<'a> {
+    pub fn with_value<T>(&self, apply: impl FnOnce(&Value<'_>) -> T) -> T {
+        match self {
+            Evaluated::Value(value) => apply(value),
+            Evaluated::Number(text) => apply(&Value::Number(text.as_str().into())),
+            Evaluated::Time(text) => apply(&Value::Text(text.as_str().into())),
+        }
+    }
+
+    pub fn into_value(self) -> Value<'a> {
+        match self {
+            Evaluated::Value(value) => value,
+            Evaluated::Number(text) => Value::Number(text.as_str().to_owned().into()),
+            Evaluated::Time(text) => Value::Text(text.as_str().to_owned().into()),
+        }
+    }
+}
+
+/// Returns the value of a placeholder after its filters.
+pub fn evaluate<'a, 'm: 'a>(
+    placeholder: &'a Placeholder,
+    input: &Input<'m>,
+    expected: Expected,
+) -> Result<Evaluated<'a>, Reason> {
+    let filters = &placeholder.filters;
+    // Filters that encode or convert work on the original bytes.
+    let converted = filters.iter().any(|f| !matches!(f, Filter::Default(_)));
+    let expected = if converted { Expected::Any } else { expected };
+    let mut result: Result<Evaluated<'a>, _> = lookup(&placeholder.source, input, expected);
+    for filter in filters {
+        result = match (filter, result) {
+            (Filter::Default(json), Err(_) | Ok(Evaluated::Value(Value::Null))) => {
+                Ok(Evaluated::Value(Value::from_json(json)))
+            }
+            (Filter::Default(_), result)
+            | (_, result @ (Err(_) | Ok(Evaluated::Value(Value::Null)))) => result,
+            (Filter::Base64, Ok(value)) => Ok(encode(&value, format::base64)?),
+            (Filter::Hex, Ok(value)) => Ok(encode(&value, format::hex)?),
+            (Filter::Rfc3339, Ok(value)) => time(&value).map(Short::rfc3339).map(Evaluated::Time),
+            (Filter::Date, Ok(value)) => time(&value).map(Short::date).map(Evaluated::Time),
+            (Filter::Seconds, Ok(value)) => {
+                time(&value).map(|ms| Evaluated::Number(Short::integer(ms / 1_000)))
+            }
+        };
+    }
+    result
+}
+
+fn lookup<'a>(
+    source: &Source,
+    input: &Input<'a>,
+    expected: Expected,
+) -> Result<Evaluated<'a>, Reason> {
+    let fields = &input.fields;
+    let text = |text: Option<&'a str>| Ok(Value::Text(text.ok_or(Reason::Missing)?.into()));
+    let bytes = |bytes: &'a [u8]| match Value::from_bytes(bytes) {
+        Value::Bytes(_) if expected != Expected::Any => Err(Reason::NotUtf8),
+        value => Ok(value),
+    };
+    let integer = |number| Evaluated::Number(Short::integer(number));
+    let value = match source {
+        Source::Topic => text(Some(fields.topic)),
+        Source::Level(index) | Source::SingleWildcard(index) => {
+            text(fields.topic.split('/').nth(*index))
+        }
+        Source::LevelFromEnd(index) => text(fields.topic.rsplit('/').nth(*index)),
+        Source::Levels(index) | Source::MultiWildcard(index) => text(
+            fields
+                .topic
+                .splitn(index.saturating_add(1), '/')
+                .nth(*index),
+        ),
+        Source::Payload if expected == Expected::Json => input.document().map(Value::from_json),
+        Source::Payload => bytes(fields.payload),
+        Source::Field(path) => {
+            let json = path.iter().try_fold(input.document()?, child);
+            json.map(Value::from_json).ok_or(Reason::Missing)
+        }
+        Source::Timestamp => return fields.timestamp_ms.map(integer).ok_or(Reason::Missing),
+        Source::Qos => return Ok(integer(fields.qos as u64)),
+        Source::Retain => Ok(Value::Bool(fields.retain)),
+        Source::ContentType => text(fields.content_type),
+        Source::ResponseTopic => text(fields.response_topic),
+        Source::CorrelationData => bytes(fields.correlation_data.ok_or(Reason::Missing)?),
+        Source::Property(name) => {
+            text(fields.user_properties.and_then(|all| all.first_value(name)))
+        }
+    };
+    value.map(Evaluated::Value)
+}
+
+/// Returns a member of an object or an element of an array.
+///
+/// The last of several members with the same name counts, as in most parsers. Otherwise, a filter
+/// plugin could validate one value while a template uses another.
+fn child<'a>(mut json: &'a str, step: &Step) -> Option<&'a str> {
+    match step {
+        Step::Member(name) if json.starts_with('{') => {
+            let mut found = None;
+            while let Some(key) = scan::next_item(&mut json) {
+                let value = scan::next_item(&mut json);
+                // Escape sequences only make a name longer.
+                if key.len() >= name.len() + 2 && scan::unquote(key) == name.as_str() {
+                    found = value;
+                }
+            }
+            found
+        }
+        Step::Element(index) if json.starts_with('[') => {
+            std::iter::from_fn(|| scan::next_item(&mut json)).nth(*index)
+        }
+        _ => None,
+    }
+}
+
+fn encode(
+    value: &Evaluated<'_>,
+    encode: fn(&[u8]) -> String,
+) -> Result<Evaluated<'static>, Reason> {
+    value.with_value(|value| {
+        if value.as_bytes().len() > MAX_OUTPUT_BYTES {
+            return Err(Reason::TooLong(MAX_OUTPUT_BYTES));
+        }
+        let text = encode(value.as_bytes());
+        Ok(Evaluated::Value(Value::Text(text.into())))
+    })
+}
+
+fn time(value: &Evaluated<'_>) -> Result<u64, Reason> {
+    let ms = value.with_value(|value| value.as_str()?.parse().ok());
+    ms.filter(|ms| *ms <= MAX_TIME_MS).ok_or(Reason::NotTime)
+}

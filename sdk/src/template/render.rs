@@ -1,0 +1,233 @@
+//! Parsed templates and their rendering.
+
+use std::borrow::Cow;
+
+use serde::{Deserialize, Deserializer, de};
+
+use super::{
+    check,
+    error::{ParseError, Reason, RenderError},
+    escape::{Escape, MAX_OUTPUT_BYTES, Output},
+    evaluate::{Expected, evaluate},
+    input::Input,
+    parse,
+    syntax::{JsonContext, Part, Placeholder, Source},
+    value::Value,
+};
+
+/// Parsed template. Can be deserialized from a string.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Template {
+    text: String,
+    parts: Vec<Part>,
+}
+
+/// Part of a text that [`split`] has divided.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Segment {
+    /// Text between placeholders, in which `{{` has become `{`.
+    Literal(String),
+    /// Template that consists of one placeholder.
+    Placeholder(Template),
+}
+
+/// Divides a text into literals and placeholders, for example to make the placeholders parameters
+/// of an SQL statement.
+///
+/// # Errors
+/// If a placeholder is invalid.
+pub fn split(text: &str) -> Result<Vec<Segment>, ParseError> {
+    let segment = |part| match part {
+        Part::Literal(literal) => Ok(Segment::Literal(literal)),
+        Part::Placeholder(Placeholder { span, .. }) => {
+            Template::parse(&text[span]).map(Segment::Placeholder)
+        }
+    };
+    parse::parts(text, None)?.into_iter().map(segment).collect()
+}
+
+impl Template {
+    /// Parses a template.
+    ///
+    /// # Errors
+    /// If a placeholder is invalid.
+    pub fn parse(text: &str) -> Result<Self, ParseError> {
+        Self::new(text, None)
+    }
+
+    /// Parses a template for messages that match a topic filter. `{1}` stands for the level that
+    /// matches the first `+`, and `{#}` for the levels that match the `#`.
+    ///
+    /// # Errors
+    /// If a placeholder is invalid, or the filter doesn't have the wildcard.
+    pub fn parse_with_filter(text: &str, filter: &str) -> Result<Self, ParseError> {
+        Self::new(text, Some(filter))
+    }
+
+    fn new(text: &str, filter: Option<&str>) -> Result<Self, ParseError> {
+        Ok(Template {
+            parts: parse::parts(text, filter)?,
+            text: text.to_owned(),
+        })
+    }
+
+    /// Checks that the literal text fits a kind of result. Call it when loading the configuration.
+    ///
+    /// # Errors
+    /// For example, if the result wouldn't be JSON, or a topic contains a wildcard.
+    pub fn check(&self, escape: Escape) -> Result<(), ParseError> {
+        check::check(&self.text, &self.parts, escape)
+    }
+
+    /// Checks that the template can be used for messages that have no timestamp.
+    ///
+    /// # Errors
+    /// If it contains `{timestamp}`.
+    pub fn check_no_timestamp(&self) -> Result<(), ParseError> {
+        let mut placeholders = self.placeholders();
+        match placeholders.find(|placeholder| placeholder.source == Source::Timestamp) {
+            Some(Placeholder { span, .. }) => {
+                let reason = "{timestamp} is only available in connectors and webhooks";
+                Err(ParseError::new(&self.text, span.start, reason))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the text from which the template was parsed.
+    pub fn as_str(&self) -> &str {
+        &self.text
+    }
+
+    /// Returns whether the template has no placeholders.
+    pub fn is_constant(&self) -> bool {
+        self.placeholders().next().is_none()
+    }
+
+    /// Appends the result for a message to a buffer.
+    ///
+    /// # Errors
+    /// If a value is missing or not allowed, or the result is too long. The buffer is then unchanged.
+    pub fn render(
+        &self,
+        input: &Input<'_>,
+        escape: Escape,
+        buffer: &mut Vec<u8>,
+    ) -> Result<(), RenderError> {
+        let start = buffer.len();
+        let result = self.write(input, escape, Expected::Any, buffer);
+        result.inspect_err(|_| buffer.truncate(start))
+    }
+
+    /// Returns the result as text without escaping. Borrows it if possible.
+    ///
+    /// # Errors
+    /// If a value is missing or binary, or the result is too long.
+    pub fn text<'a, 'm: 'a>(&'a self, input: &Input<'m>) -> Result<Cow<'a, str>, RenderError> {
+        Ok(match self.typed(input, Expected::Text)? {
+            Value::Text(text) | Value::Number(text) => text,
+            Value::Json(json) => json.into(),
+            Value::Bool(true) => "true".into(),
+            Value::Bool(false) => "false".into(),
+            Value::Null => "null".into(),
+            Value::Bytes(_) => return Err(Reason::NotUtf8.into()),
+        })
+    }
+
+    /// Returns the typed value if the template is one placeholder, and otherwise the text.
+    /// `{payload}` is [`Value::Text`] or [`Value::Bytes`].
+    ///
+    /// # Errors
+    /// If a value is missing, or the result is too long.
+    pub fn value<'a, 'm: 'a>(&'a self, input: &Input<'m>) -> Result<Value<'a>, RenderError> {
+        self.typed(input, Expected::Any)
+    }
+
+    /// Returns the value like [`Template::value`], but parses `{payload}` as JSON.
+    ///
+    /// # Errors
+    /// If a value is missing or binary, the payload is not JSON, or the result is too long.
+    pub fn json<'a, 'm: 'a>(&'a self, input: &Input<'m>) -> Result<Value<'a>, RenderError> {
+        self.typed(input, Expected::Json)
+    }
+
+    fn typed<'a, 'm: 'a>(
+        &'a self,
+        input: &Input<'m>,
+        expected: Expected,
+    ) -> Result<Value<'a>, RenderError> {
+        match self.parts.as_slice() {
+            [Part::Literal(text)] => Ok(Value::Text(text.into())),
+            [Part::Placeholder(placeholder)] => {
+                let error = |reason| self.error(placeholder, reason);
+                let value = evaluate(placeholder, input, expected).map_err(error)?;
+                let value = value.into_value();
+                if value.as_bytes().len() > MAX_OUTPUT_BYTES {
+                    return Err(error(Reason::TooLong(MAX_OUTPUT_BYTES)));
+                }
+                Ok(value)
+            }
+            _ => {
+                let mut buffer = Vec::with_capacity(self.text.len());
+                self.write(input, Escape::None, Expected::Text, &mut buffer)?;
+                let text = String::from_utf8(buffer).map_err(|_| Reason::NotUtf8)?;
+                Ok(Value::Text(text.into()))
+            }
+        }
+    }
+
+    /// Appends the result. `unescaped` applies to the kinds of results that accept binary data.
+    fn write(
+        &self,
+        input: &Input<'_>,
+        escape: Escape,
+        unescaped: Expected,
+        buffer: &mut Vec<u8>,
+    ) -> Result<(), RenderError> {
+        let mut output = Output::new(buffer, escape);
+        for part in &self.parts {
+            let placeholder = match part {
+                Part::Literal(text) => {
+                    output.literal(text)?;
+                    continue;
+                }
+                Part::Placeholder(placeholder) => placeholder,
+            };
+            let expected = match (escape, placeholder.json) {
+                (Escape::None | Escape::Url, _) => unescaped,
+                (Escape::Json, JsonContext::Value) => Expected::Json,
+                _ => Expected::Text,
+            };
+            let written = match evaluate(placeholder, input, expected) {
+                Ok(value) => value.with_value(|value| output.value(placeholder, value)),
+                Err(Reason::Missing) if matches!(placeholder.source, Source::MultiWildcard(_)) => {
+                    output.remove_slash();
+                    Ok(())
+                }
+                Err(reason) => Err(reason),
+            };
+            written.map_err(|reason| self.error(placeholder, reason))?;
+        }
+        Ok(output.finish()?)
+    }
+
+    fn placeholders(&self) -> impl Iterator<Item = &Placeholder> {
+        self.parts.iter().filter_map(|part| match part {
+            Part::Placeholder(placeholder) => Some(placeholder),
+            Part::Literal(_) => None,
+        })
+    }
+
+    fn error(&self, placeholder: &Placeholder, reason: Reason) -> RenderError {
+        RenderError {
+            placeholder: Some(self.text[placeholder.span.clone()].to_owned()),
+            reason,
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Template {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Template::parse(&String::deserialize(deserializer)?).map_err(de::Error::custom)
+    }
+}

@@ -1,0 +1,86 @@
+//! Parsed form of a template.
+
+use std::ops::Range;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Part {
+    Literal(String),
+    Placeholder(Placeholder),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Placeholder {
+    pub source: Source,
+    pub filters: Vec<Filter>,
+    /// Position in the text of the template, including the braces.
+    pub span: Range<usize>,
+    /// Position in the result, if the result is JSON.
+    pub json: JsonContext,
+    /// Whether the preceding text ends with an incomplete `%XX`, if the result is a URL.
+    pub after_percent: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Source {
+    Topic,
+    /// Topic level. All indexes of levels start at 0.
+    Level(usize),
+    LevelFromEnd(usize),
+    /// Topic levels from an index to the end.
+    Levels(usize),
+    /// Topic level that matches a `+` of the filter.
+    SingleWildcard(usize),
+    /// Topic levels that match the `#` of the filter.
+    MultiWildcard(usize),
+    Payload,
+    /// Value within a JSON payload.
+    Field(Vec<Step>),
+    Timestamp,
+    Qos,
+    Retain,
+    ContentType,
+    ResponseTopic,
+    CorrelationData,
+    Property(String),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    Member(String),
+    Element(usize),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Filter {
+    Base64,
+    Hex,
+    /// Replacement for a missing value, as valid JSON.
+    Default(String),
+    Rfc3339,
+    Date,
+    Seconds,
+}
+
+/// State of a JSON parser after the literal text so far.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JsonContext {
+    Value,
+    String,
+    Backslash,
+    /// Within `\uXXXX`, with the number of missing digits.
+    Unicode(u8),
+}
+
+impl JsonContext {
+    /// Returns the state after a character.
+    pub fn after(self, character: char) -> Self {
+        match (self, character) {
+            (Self::Value, '"') => Self::String,
+            (Self::Value, _) | (Self::String, '"') => Self::Value,
+            (Self::String, '\\') => Self::Backslash,
+            (Self::Backslash, 'u') => Self::Unicode(4),
+            (Self::Unicode(missing @ 2..), _) => Self::Unicode(missing - 1),
+            _ => Self::String,
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! Typed values of placeholders.
+
+use std::borrow::Cow;
+
+use super::scan;
+
+/// Value of a placeholder.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Value<'a> {
+    /// JSON `null`.
+    Null,
+    /// JSON boolean, or the RETAIN flag.
+    Bool(bool),
+    /// Number in JSON syntax, exactly as written in the payload.
+    Number(Cow<'a, str>),
+    /// Text, without quotes or escape sequences.
+    Text(Cow<'a, str>),
+    /// Valid JSON object or array, exactly as written in the payload.
+    Json(&'a str),
+    /// Payload or correlation data that is not valid UTF-8.
+    Bytes(Cow<'a, [u8]>),
+}
+
+impl<'a> Value<'a> {
+    /// Converts valid JSON without surrounding whitespace.
+    pub(super) fn from_json(json: &'a str) -> Self {
+        match json.as_bytes().first() {
+            Some(b'"') => Value::Text(scan::unquote(json)),
+            Some(b'{' | b'[') => Value::Json(json),
+            Some(b't') => Value::Bool(true),
+            Some(b'f') => Value::Bool(false),
+            Some(b'n') | None => Value::Null,
+            Some(_) => Value::Number(json.into()),
+        }
+    }
+
+    pub(super) fn from_bytes(bytes: &'a [u8]) -> Self {
+        match str::from_utf8(bytes) {
+            Ok(text) => Value::Text(text.into()),
+            Err(_) => Value::Bytes(bytes.into()),
+        }
+    }
+
+    /// Returns the value as text, or `None` for [`Value::Bytes`].
+    pub fn as_str(&self) -> Option<&str> {
+        match self {
+            Value::Null => Some("null"),
+            Value::Bool(true) => Some("true"),
+            Value::Bool(false) => Some("false"),
+            Value::Number(text) | Value::Text(text) => Some(text),
+            Value::Json(json) => Some(json),
+            Value::Bytes(_) => None,
+        }
+    }
+
+    /// Returns the binary data, or the value as text.
+    pub fn as_bytes(&self) -> &[u8] {
+        match self {
+            Value::Bytes(bytes) => bytes,
+            _ => self.as_str().unwrap_or_default().as_bytes(),
+        }
+    }
+
+    /// Returns the members of a JSON object in their order, including repeated names. Returns
+    /// `None` for all other values.
+    pub fn members(&self) -> Option<Members<'a>> {
+        match self {
+            Value::Json(json) if json.starts_with('{') => Some(Members(json)),
+            _ => None,
+        }
+    }
+}
+
+/// Iterator over the names and values in a JSON object.
+#[derive(Clone, Debug)]
+pub struct Members<'a>(&'a str);
+
+impl<'a> Iterator for Members<'a> {
+    type Item = (Cow<'a, str>, Value<'a>);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let name = scan::next_item(&mut self.0)?;
+        let value = scan::next_item(&mut self.0)?;
+        Some((scan::unquote(name), Value::from_json(value)))
+    }
+}
