@@ -39,7 +39,7 @@ pub struct Request {
     pub url: String,
     /// Header fields.
     pub headers: Vec<Property>,
-    /// Body of at most 1 MiB. Empty if there is none.
+    /// Body of at most 1 MiB (64 MiB for connectors). Empty if there is none.
     pub body: Vec<u8>,
     /// Timeout in milliseconds. Never exceeds the remaining time of the plugin's deadline.
     pub timeout_ms: u32,
@@ -98,7 +98,7 @@ pub struct Response {
     pub status: u16,
     /// Header fields with lower-case names.
     pub headers: Vec<Property>,
-    /// Body of at most 1 MiB.
+    /// Body of at most 1 MiB (64 MiB for connectors).
     pub body: Vec<u8>,
 }
 
@@ -141,3 +141,40 @@ impl std::fmt::Display for Error {
 }
 
 impl std::error::Error for Error {}
+
+impl From<Error> for String {
+    fn from(error: Error) -> String {
+        error.to_string()
+    }
+}
+
+/// Reason why an operation on a TCP connection failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TcpError {
+    /// The host and port are not granted, or the host resolves to an address that is never allowed,
+    /// such as a link-local one.
+    NotGranted(String),
+    /// The operation timed out. Only after reading can the connection still be used.
+    TimedOut,
+    /// Name resolution, the connection or TLS failed, or the server closed the connection before
+    /// the expected data.
+    Failed(String),
+}
+
+impl std::fmt::Display for TcpError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            TcpError::NotGranted(what) => write!(f, "not granted: {what}"),
+            TcpError::TimedOut => f.write_str("timed out"),
+            TcpError::Failed(why) => f.write_str(why),
+        }
+    }
+}
+
+impl std::error::Error for TcpError {}
+
+impl From<TcpError> for String {
+    fn from(error: TcpError) -> String {
+        error.to_string()
+    }
+}

@@ -45,6 +45,20 @@ macro_rules! bridge {
     };
 }
 
+/// Exports a type that implements [`Connector`](crate::Connector) as a `connector-plugin`.
+#[macro_export]
+macro_rules! connector {
+    ($plugin:ty) => {
+        $crate::__export!(
+            $plugin,
+            Connector,
+            connector,
+            __export_dunlin_plugin_connector_0_1_0_cabi,
+            CONNECTOR_PLUGIN
+        );
+    };
+}
+
 /// Exports a type that implements [`Filter`](crate::Filter) as a `filter-plugin`.
 #[macro_export]
 macro_rules! filter {

@@ -1,7 +1,7 @@
 //! HTTP requests to the origins in the plugin's grants.
 //!
-//! Needs [`Import::Http`](crate::Import::Http). Works only in [`Auth`](crate::Auth) plugins,
-//! because the other kinds must answer immediately.
+//! Needs [`Import::Http`](crate::Import::Http). Works only in [`Auth`](crate::Auth) and
+//! [`Connector`](crate::Connector) plugins, because the other kinds must answer immediately.
 
 use crate::host;
 

@@ -1,8 +1,8 @@
 //! SDK for plugins of the Dunlin MQTT broker.
 //!
 //! A plugin is a type that serde deserializes from the plugin's configuration. It implements
-//! [`Plugin`] and one of the traits [`Acl`], [`Auth`], [`Bridge`] and [`Filter`]. The macro with the
-//! name of that trait exports it as a WebAssembly component:
+//! [`Plugin`] and one of the traits [`Acl`], [`Auth`], [`Bridge`], [`Connector`] and [`Filter`]. The
+//! macro with the name of that trait exports it as a WebAssembly component:
 //!
 //! ```
 //! use dunlin_sdk::{Acl, Answer, Client, Manifest, Plugin, Question};
@@ -32,9 +32,9 @@
 //! ```
 //!
 //! Plugins call the broker through the functions in [`log`], [`metrics`], [`clock`], [`random`],
-//! [`crypto`], [`http`] and [`broker`]. In native builds, these functions call a [`mock`] of the
-//! broker. So `cargo test` can test a plugin, also with recorded test [cases], without a WebAssembly
-//! toolchain.
+//! [`crypto`], [`http`], [`tcp`] and [`broker`]. In native builds, these functions call a [`mock`] of
+//! the broker. So `cargo test` can test a plugin, also with recorded test [cases], without a
+//! WebAssembly toolchain.
 //!
 //! The WIT interface in `wit/0.1.0` defines the plugin API. This crate adds convenient Rust types and
 //! depends only on serde, because the generated bindings are part of it.
@@ -64,6 +64,7 @@ pub mod broker;
 mod calls;
 mod client;
 pub mod clock;
+pub mod connector;
 pub mod crypto;
 mod export;
 pub mod filter;
@@ -74,12 +75,14 @@ mod manifest;
 pub mod metrics;
 mod plugin;
 pub mod random;
+pub mod tcp;
 pub mod topic;
 
 pub use acl::{Acl, Action, Answer, Effect, Question};
 pub use auth::{Auth, Denial, Grant, Outcome, Permission, Request, Rule, Step};
 pub use bridge::{Bridge, Fate, Mapped};
 pub use client::{Client, Property, Qos};
+pub use connector::Connector;
 pub use filter::{Filter, Message, Replacement, Verdict};
 pub use manifest::{Import, Manifest};
 pub use plugin::Plugin;

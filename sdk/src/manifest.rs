@@ -19,10 +19,13 @@ pub enum Import {
     Random,
     /// Functions of [`crate::crypto`].
     Crypto,
-    /// Functions of [`crate::http`], only for [`Auth`](crate::Auth) plugins.
+    /// Functions of [`crate::http`], only for [`Auth`](crate::Auth) and
+    /// [`Connector`](crate::Connector) plugins.
     Http,
-    /// Functions of [`crate::broker`].
+    /// Functions of [`crate::broker`], not for [`Connector`](crate::Connector) plugins.
     Broker,
+    /// Connections of [`crate::tcp`], only for [`Connector`](crate::Connector) plugins.
+    Tcp,
 }
 
 impl Manifest {
@@ -95,6 +98,7 @@ impl Import {
             Import::Crypto => "crypto",
             Import::Http => "http",
             Import::Broker => "broker",
+            Import::Tcp => "tcp",
         }
     }
 }

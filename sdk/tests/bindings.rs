@@ -17,14 +17,16 @@ world combined {
     include dunlin:plugin/acl-plugin@0.1.0;
     include dunlin:plugin/filter-plugin@0.1.0;
     include dunlin:plugin/bridge-plugin@0.1.0;
+    include dunlin:plugin/connector-plugin@0.1.0;
 }
 ";
 
-const WORLDS: [&str; 4] = [
+const WORLDS: [&str; 5] = [
     "auth-plugin",
     "acl-plugin",
     "filter-plugin",
     "bridge-plugin",
+    "connector-plugin",
 ];
 
 #[test]

@@ -260,7 +260,8 @@ pub mod dunlin {
             #[allow(unused_unsafe, clippy::all)]
             /// Verifies a password against a hash created by `dunlin passwd` or `mosquitto_passwd`.
             ///
-            /// Slow hashes (PBKDF2, Argon2) return an error except in plugins of the `auth-plugin` world.
+            /// Slow hashes (PBKDF2, Argon2) return an error except in the worlds `auth-plugin` and
+            /// `connector-plugin`.
             #[allow(async_fn_in_trait)]
             pub fn verify_password(
                 hash: &str,
@@ -584,7 +585,8 @@ pub mod dunlin {
         }
         /// HTTP requests to the origins in the plugin's grants. Needs the grant `http`.
         ///
-        /// Only available in the `auth-plugin` world, because the other plugins must answer immediately.
+        /// Only available in the worlds `auth-plugin` and `connector-plugin`, because the other plugins must
+        /// answer immediately.
         #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
         pub mod http {
             use super::super::super::_rt;
@@ -598,7 +600,7 @@ pub mod dunlin {
                 pub url: _rt::String,
                 /// Header fields.
                 pub headers: _rt::Vec<Property>,
-                /// Body of at most 1 MiB. Empty if there is none.
+                /// Body of at most 1 MiB (64 MiB for connectors). Empty if there is none.
                 pub body: _rt::Vec<u8>,
                 /// Timeout in milliseconds. Never exceeds the remaining time of the plugin's deadline, less
                 /// a tenth (at most 50 ms) for processing the response.
@@ -625,7 +627,7 @@ pub mod dunlin {
                 pub status: u16,
                 /// Header fields with lower-case names.
                 pub headers: _rt::Vec<Property>,
-                /// Body of at most 1 MiB.
+                /// Body of at most 1 MiB (64 MiB for connectors).
                 pub body: _rt::Vec<u8>,
             }
             impl ::core::fmt::Debug for Response {
@@ -910,6 +912,8 @@ pub mod dunlin {
             }
         }
         /// Requests to the broker. Needs the grant `broker`. At most 100 calls per second are accepted.
+        ///
+        /// Not available in the `connector-plugin` world, where `poll` returns the messages to publish.
         #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
         pub mod broker {
             use super::super::super::_rt;
@@ -1050,6 +1054,537 @@ pub mod dunlin {
                 }
             }
         }
+        /// TCP connections to the addresses in the plugin's grants. Needs the grant `tcp`.
+        ///
+        /// Only available in the `connector-plugin` world. Timeouts never exceed the remaining time of the
+        /// plugin's deadline, less a margin for processing the error.
+        #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
+        pub mod tcp {
+            use super::super::super::_rt;
+            /// Reason why an operation failed.
+            #[derive(Clone)]
+            pub enum Error {
+                /// The host and port are not granted, or the host resolves to an address that is never
+                /// allowed, such as a link-local one.
+                NotGranted(_rt::String),
+                /// The operation timed out. Only after `read` can the connection still be used.
+                TimedOut,
+                /// Name resolution, the connection or TLS failed.
+                Failed(_rt::String),
+            }
+            impl ::core::fmt::Debug for Error {
+                fn fmt(
+                    &self,
+                    f: &mut ::core::fmt::Formatter<'_>,
+                ) -> ::core::fmt::Result {
+                    match self {
+                        Error::NotGranted(e) => {
+                            f.debug_tuple("Error::NotGranted").field(e).finish()
+                        }
+                        Error::TimedOut => f.debug_tuple("Error::TimedOut").finish(),
+                        Error::Failed(e) => {
+                            f.debug_tuple("Error::Failed").field(e).finish()
+                        }
+                    }
+                }
+            }
+            impl ::core::fmt::Display for Error {
+                fn fmt(
+                    &self,
+                    f: &mut ::core::fmt::Formatter<'_>,
+                ) -> ::core::fmt::Result {
+                    write!(f, "{:?}", self)
+                }
+            }
+            impl ::core::error::Error for Error {}
+            /// Open connection, which is closed when it is dropped. An instance can have 256 of them.
+            #[derive(Debug)]
+            #[repr(transparent)]
+            pub struct Connection {
+                handle: _rt::Resource<Connection>,
+            }
+            impl Connection {
+                #[doc(hidden)]
+                pub unsafe fn from_handle(handle: u32) -> Self {
+                    Self {
+                        handle: unsafe { _rt::Resource::from_handle(handle) },
+                    }
+                }
+                #[doc(hidden)]
+                pub fn take_handle(&self) -> u32 {
+                    _rt::Resource::take_handle(&self.handle)
+                }
+                #[doc(hidden)]
+                pub fn handle(&self) -> u32 {
+                    _rt::Resource::handle(&self.handle)
+                }
+            }
+            unsafe impl _rt::WasmResource for Connection {
+                #[inline]
+                unsafe fn drop(_handle: u32) {
+                    #[cfg(target_arch = "wasm32")]
+                    #[link(wasm_import_module = "dunlin:plugin/tcp@0.1.0")]
+                    unsafe extern "C" {
+                        #[link_name = "[resource-drop]connection"]
+                        fn drop(_: i32);
+                    }
+                    #[cfg(not(target_arch = "wasm32"))]
+                    unsafe extern "C" fn drop(_: i32) {
+                        unreachable!()
+                    }
+                    unsafe {
+                        drop(_handle as i32);
+                    }
+                }
+            }
+            impl Connection {
+                #[allow(unused_unsafe, clippy::all)]
+                /// Connects to a host name or an IP address. The broker resolves the name for each
+                /// connection, and tries all of its addresses.
+                #[allow(async_fn_in_trait)]
+                pub fn connect(
+                    host: &str,
+                    port: u16,
+                    timeout_ms: u32,
+                ) -> Result<Connection, Error> {
+                    unsafe {
+                        #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
+                        #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
+                        struct RetArea(
+                            [::core::mem::MaybeUninit<
+                                u8,
+                            >; 4 * ::core::mem::size_of::<*const u8>()],
+                        );
+                        let mut ret_area = RetArea(
+                            [::core::mem::MaybeUninit::uninit(); 4
+                                * ::core::mem::size_of::<*const u8>()],
+                        );
+                        let vec0 = host;
+                        let ptr0 = vec0.as_ptr().cast::<u8>();
+                        let len0 = vec0.len();
+                        let ptr1 = ret_area.0.as_mut_ptr().cast::<u8>();
+                        #[cfg(target_arch = "wasm32")]
+                        #[link(wasm_import_module = "dunlin:plugin/tcp@0.1.0")]
+                        unsafe extern "C" {
+                            #[link_name = "[static]connection.connect"]
+                            fn wit_import2(
+                                _: *mut u8,
+                                _: usize,
+                                _: i32,
+                                _: i32,
+                                _: *mut u8,
+                            );
+                        }
+                        #[cfg(not(target_arch = "wasm32"))]
+                        unsafe extern "C" fn wit_import2(
+                            _: *mut u8,
+                            _: usize,
+                            _: i32,
+                            _: i32,
+                            _: *mut u8,
+                        ) {
+                            unreachable!()
+                        }
+                        wit_import2(
+                            ptr0.cast_mut(),
+                            len0,
+                            _rt::as_i32(&port),
+                            _rt::as_i32(&timeout_ms),
+                            ptr1,
+                        );
+                        let l3 = i32::from(*ptr1.add(0).cast::<u8>());
+                        let result13 = match l3 {
+                            0 => {
+                                let e = {
+                                    let l4 = *ptr1
+                                        .add(::core::mem::size_of::<*const u8>())
+                                        .cast::<i32>();
+                                    Connection::from_handle(l4 as u32)
+                                };
+                                Ok(e)
+                            }
+                            1 => {
+                                let e = {
+                                    let l5 = i32::from(
+                                        *ptr1.add(::core::mem::size_of::<*const u8>()).cast::<u8>(),
+                                    );
+                                    let v12 = match l5 {
+                                        0 => {
+                                            let e12 = {
+                                                let l6 = *ptr1
+                                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<*mut u8>();
+                                                let l7 = *ptr1
+                                                    .add(3 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>();
+                                                let len8 = l7;
+                                                let bytes8 = _rt::Vec::from_raw_parts(
+                                                    l6.cast(),
+                                                    len8,
+                                                    len8,
+                                                );
+                                                _rt::string_lift(bytes8)
+                                            };
+                                            Error::NotGranted(e12)
+                                        }
+                                        1 => Error::TimedOut,
+                                        n => {
+                                            debug_assert_eq!(n, 2, "invalid enum discriminant");
+                                            let e12 = {
+                                                let l9 = *ptr1
+                                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<*mut u8>();
+                                                let l10 = *ptr1
+                                                    .add(3 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>();
+                                                let len11 = l10;
+                                                let bytes11 = _rt::Vec::from_raw_parts(
+                                                    l9.cast(),
+                                                    len11,
+                                                    len11,
+                                                );
+                                                _rt::string_lift(bytes11)
+                                            };
+                                            Error::Failed(e12)
+                                        }
+                                    };
+                                    v12
+                                };
+                                Err(e)
+                            }
+                            _ => _rt::invalid_enum_discriminant(),
+                        };
+                        result13
+                    }
+                }
+            }
+            impl Connection {
+                #[allow(unused_unsafe, clippy::all)]
+                /// Performs a TLS handshake and encrypts all further data.
+                ///
+                /// The broker verifies that the server's certificate is valid for the host, with the
+                /// certificate authorities in the connector's settings. Fails if the server has sent data
+                /// that the plugin hasn't read.
+                #[allow(async_fn_in_trait)]
+                pub fn start_tls(&self, timeout_ms: u32) -> Result<(), Error> {
+                    unsafe {
+                        #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
+                        #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
+                        struct RetArea(
+                            [::core::mem::MaybeUninit<
+                                u8,
+                            >; 4 * ::core::mem::size_of::<*const u8>()],
+                        );
+                        let mut ret_area = RetArea(
+                            [::core::mem::MaybeUninit::uninit(); 4
+                                * ::core::mem::size_of::<*const u8>()],
+                        );
+                        let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
+                        #[cfg(target_arch = "wasm32")]
+                        #[link(wasm_import_module = "dunlin:plugin/tcp@0.1.0")]
+                        unsafe extern "C" {
+                            #[link_name = "[method]connection.start-tls"]
+                            fn wit_import1(_: i32, _: i32, _: *mut u8);
+                        }
+                        #[cfg(not(target_arch = "wasm32"))]
+                        unsafe extern "C" fn wit_import1(_: i32, _: i32, _: *mut u8) {
+                            unreachable!()
+                        }
+                        wit_import1(
+                            (self).handle() as i32,
+                            _rt::as_i32(&timeout_ms),
+                            ptr0,
+                        );
+                        let l2 = i32::from(*ptr0.add(0).cast::<u8>());
+                        let result11 = match l2 {
+                            0 => {
+                                let e = ();
+                                Ok(e)
+                            }
+                            1 => {
+                                let e = {
+                                    let l3 = i32::from(
+                                        *ptr0.add(::core::mem::size_of::<*const u8>()).cast::<u8>(),
+                                    );
+                                    let v10 = match l3 {
+                                        0 => {
+                                            let e10 = {
+                                                let l4 = *ptr0
+                                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<*mut u8>();
+                                                let l5 = *ptr0
+                                                    .add(3 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>();
+                                                let len6 = l5;
+                                                let bytes6 = _rt::Vec::from_raw_parts(
+                                                    l4.cast(),
+                                                    len6,
+                                                    len6,
+                                                );
+                                                _rt::string_lift(bytes6)
+                                            };
+                                            Error::NotGranted(e10)
+                                        }
+                                        1 => Error::TimedOut,
+                                        n => {
+                                            debug_assert_eq!(n, 2, "invalid enum discriminant");
+                                            let e10 = {
+                                                let l7 = *ptr0
+                                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<*mut u8>();
+                                                let l8 = *ptr0
+                                                    .add(3 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>();
+                                                let len9 = l8;
+                                                let bytes9 = _rt::Vec::from_raw_parts(
+                                                    l7.cast(),
+                                                    len9,
+                                                    len9,
+                                                );
+                                                _rt::string_lift(bytes9)
+                                            };
+                                            Error::Failed(e10)
+                                        }
+                                    };
+                                    v10
+                                };
+                                Err(e)
+                            }
+                            _ => _rt::invalid_enum_discriminant(),
+                        };
+                        result11
+                    }
+                }
+            }
+            impl Connection {
+                #[allow(unused_unsafe, clippy::all)]
+                /// Sends all bytes. While it waits, the broker buffers up to 16 MiB of incoming data, so
+                /// that pipelined requests don't deadlock.
+                #[allow(async_fn_in_trait)]
+                pub fn write(&self, bytes: &[u8], timeout_ms: u32) -> Result<(), Error> {
+                    unsafe {
+                        #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
+                        #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
+                        struct RetArea(
+                            [::core::mem::MaybeUninit<
+                                u8,
+                            >; 4 * ::core::mem::size_of::<*const u8>()],
+                        );
+                        let mut ret_area = RetArea(
+                            [::core::mem::MaybeUninit::uninit(); 4
+                                * ::core::mem::size_of::<*const u8>()],
+                        );
+                        let vec0 = bytes;
+                        let ptr0 = vec0.as_ptr().cast::<u8>();
+                        let len0 = vec0.len();
+                        let ptr1 = ret_area.0.as_mut_ptr().cast::<u8>();
+                        #[cfg(target_arch = "wasm32")]
+                        #[link(wasm_import_module = "dunlin:plugin/tcp@0.1.0")]
+                        unsafe extern "C" {
+                            #[link_name = "[method]connection.write"]
+                            fn wit_import2(
+                                _: i32,
+                                _: *mut u8,
+                                _: usize,
+                                _: i32,
+                                _: *mut u8,
+                            );
+                        }
+                        #[cfg(not(target_arch = "wasm32"))]
+                        unsafe extern "C" fn wit_import2(
+                            _: i32,
+                            _: *mut u8,
+                            _: usize,
+                            _: i32,
+                            _: *mut u8,
+                        ) {
+                            unreachable!()
+                        }
+                        wit_import2(
+                            (self).handle() as i32,
+                            ptr0.cast_mut(),
+                            len0,
+                            _rt::as_i32(&timeout_ms),
+                            ptr1,
+                        );
+                        let l3 = i32::from(*ptr1.add(0).cast::<u8>());
+                        let result12 = match l3 {
+                            0 => {
+                                let e = ();
+                                Ok(e)
+                            }
+                            1 => {
+                                let e = {
+                                    let l4 = i32::from(
+                                        *ptr1.add(::core::mem::size_of::<*const u8>()).cast::<u8>(),
+                                    );
+                                    let v11 = match l4 {
+                                        0 => {
+                                            let e11 = {
+                                                let l5 = *ptr1
+                                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<*mut u8>();
+                                                let l6 = *ptr1
+                                                    .add(3 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>();
+                                                let len7 = l6;
+                                                let bytes7 = _rt::Vec::from_raw_parts(
+                                                    l5.cast(),
+                                                    len7,
+                                                    len7,
+                                                );
+                                                _rt::string_lift(bytes7)
+                                            };
+                                            Error::NotGranted(e11)
+                                        }
+                                        1 => Error::TimedOut,
+                                        n => {
+                                            debug_assert_eq!(n, 2, "invalid enum discriminant");
+                                            let e11 = {
+                                                let l8 = *ptr1
+                                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<*mut u8>();
+                                                let l9 = *ptr1
+                                                    .add(3 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>();
+                                                let len10 = l9;
+                                                let bytes10 = _rt::Vec::from_raw_parts(
+                                                    l8.cast(),
+                                                    len10,
+                                                    len10,
+                                                );
+                                                _rt::string_lift(bytes10)
+                                            };
+                                            Error::Failed(e11)
+                                        }
+                                    };
+                                    v11
+                                };
+                                Err(e)
+                            }
+                            _ => _rt::invalid_enum_discriminant(),
+                        };
+                        result12
+                    }
+                }
+            }
+            impl Connection {
+                #[allow(unused_unsafe, clippy::all)]
+                /// Waits for data and returns at most `max-bytes`. Returns an empty list if the server has
+                /// closed the connection. With a timeout of 0, only returns data that has already arrived.
+                #[allow(async_fn_in_trait)]
+                pub fn read(
+                    &self,
+                    max_bytes: u32,
+                    timeout_ms: u32,
+                ) -> Result<_rt::Vec<u8>, Error> {
+                    unsafe {
+                        #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
+                        #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
+                        struct RetArea(
+                            [::core::mem::MaybeUninit<
+                                u8,
+                            >; 4 * ::core::mem::size_of::<*const u8>()],
+                        );
+                        let mut ret_area = RetArea(
+                            [::core::mem::MaybeUninit::uninit(); 4
+                                * ::core::mem::size_of::<*const u8>()],
+                        );
+                        let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
+                        #[cfg(target_arch = "wasm32")]
+                        #[link(wasm_import_module = "dunlin:plugin/tcp@0.1.0")]
+                        unsafe extern "C" {
+                            #[link_name = "[method]connection.read"]
+                            fn wit_import1(_: i32, _: i32, _: i32, _: *mut u8);
+                        }
+                        #[cfg(not(target_arch = "wasm32"))]
+                        unsafe extern "C" fn wit_import1(
+                            _: i32,
+                            _: i32,
+                            _: i32,
+                            _: *mut u8,
+                        ) {
+                            unreachable!()
+                        }
+                        wit_import1(
+                            (self).handle() as i32,
+                            _rt::as_i32(&max_bytes),
+                            _rt::as_i32(&timeout_ms),
+                            ptr0,
+                        );
+                        let l2 = i32::from(*ptr0.add(0).cast::<u8>());
+                        let result14 = match l2 {
+                            0 => {
+                                let e = {
+                                    let l3 = *ptr0
+                                        .add(::core::mem::size_of::<*const u8>())
+                                        .cast::<*mut u8>();
+                                    let l4 = *ptr0
+                                        .add(2 * ::core::mem::size_of::<*const u8>())
+                                        .cast::<usize>();
+                                    let len5 = l4;
+                                    <_ as From<
+                                        _rt::Vec<_>,
+                                    >>::from(_rt::Vec::from_raw_parts(l3.cast(), len5, len5))
+                                };
+                                Ok(e)
+                            }
+                            1 => {
+                                let e = {
+                                    let l6 = i32::from(
+                                        *ptr0.add(::core::mem::size_of::<*const u8>()).cast::<u8>(),
+                                    );
+                                    let v13 = match l6 {
+                                        0 => {
+                                            let e13 = {
+                                                let l7 = *ptr0
+                                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<*mut u8>();
+                                                let l8 = *ptr0
+                                                    .add(3 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>();
+                                                let len9 = l8;
+                                                let bytes9 = _rt::Vec::from_raw_parts(
+                                                    l7.cast(),
+                                                    len9,
+                                                    len9,
+                                                );
+                                                _rt::string_lift(bytes9)
+                                            };
+                                            Error::NotGranted(e13)
+                                        }
+                                        1 => Error::TimedOut,
+                                        n => {
+                                            debug_assert_eq!(n, 2, "invalid enum discriminant");
+                                            let e13 = {
+                                                let l10 = *ptr0
+                                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<*mut u8>();
+                                                let l11 = *ptr0
+                                                    .add(3 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>();
+                                                let len12 = l11;
+                                                let bytes12 = _rt::Vec::from_raw_parts(
+                                                    l10.cast(),
+                                                    len12,
+                                                    len12,
+                                                );
+                                                _rt::string_lift(bytes12)
+                                            };
+                                            Error::Failed(e13)
+                                        }
+                                    };
+                                    v13
+                                };
+                                Err(e)
+                            }
+                            _ => _rt::invalid_enum_discriminant(),
+                        };
+                        result14
+                    }
+                }
+            }
+        }
     }
 }
 #[rustfmt::skip]
@@ -1149,8 +1684,8 @@ pub mod exports {
                     ///
                     /// - `name` and `version`: strings for logs and metrics. `name` may only contain `a-z`, `0-9` and
                     ///   `-`.
-                    /// - `grants`: imported interfaces that must be granted, out of `random`, `crypto`, `http` and
-                    ///   `broker`. May be omitted if there are none.
+                    /// - `grants`: imported interfaces that must be granted, out of `random`, `crypto`, `http`, `tcp`
+                    ///   and `broker`. May be omitted if there are none.
                     /// - `topics`: topic filters that select the messages for a filter plugin.
                     /// - `schema`: JSON Schema of the configuration. Without a schema, only `{}` is accepted.
                     ///
@@ -5777,6 +6312,1163 @@ pub mod exports {
                         * ::core::mem::size_of::<*const u8>()],
                 );
             }
+            /// Exchange of messages with a remote system, such as a database.
+            ///
+            /// The plugin implements the protocol. The broker provides the persistent queue, batches, retries,
+            /// dead letters and failover. It uses one instance for sending and another for receiving. Each has
+            /// its own thread and may block until the deadline of the call.
+            ///
+            /// An instance is only replaced if it traps or exceeds a limit. After an error it is called again,
+            /// and has to reconnect by itself.
+            #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
+            pub mod connector {
+                use super::super::super::super::_rt;
+                pub type Property = super::super::super::super::dunlin::plugin::types::Property;
+                pub type Qos = super::super::super::super::dunlin::plugin::types::Qos;
+                /// Task of an instance.
+                #[repr(u8)]
+                #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
+                pub enum Direction {
+                    /// Send messages to the remote system with `deliver`.
+                    Send,
+                    /// Receive messages from the remote system with `poll` and `commit`.
+                    Receive,
+                }
+                impl ::core::fmt::Debug for Direction {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        match self {
+                            Direction::Send => f.debug_tuple("Direction::Send").finish(),
+                            Direction::Receive => {
+                                f.debug_tuple("Direction::Receive").finish()
+                            }
+                        }
+                    }
+                }
+                impl Direction {
+                    #[doc(hidden)]
+                    pub unsafe fn _lift(val: u8) -> Direction {
+                        if !cfg!(debug_assertions) {
+                            return unsafe { ::core::mem::transmute(val) };
+                        }
+                        match val {
+                            0 => Direction::Send,
+                            1 => Direction::Receive,
+                            _ => panic!("invalid enum discriminant"),
+                        }
+                    }
+                }
+                /// Message to or from the remote system.
+                #[derive(Clone)]
+                pub struct Message {
+                    /// Topic name at the broker.
+                    pub topic: _rt::String,
+                    /// Application payload.
+                    pub payload: _rt::Vec<u8>,
+                    /// QoS of the message.
+                    pub qos: Qos,
+                    /// RETAIN flag.
+                    pub retain: bool,
+                    /// Time at which the broker queued the message for the connector, in milliseconds since
+                    /// 1970-01-01T00:00:00Z. It is stored with the message. Ignored in the result of `poll`.
+                    pub timestamp_ms: u64,
+                    /// Remaining message expiry interval in seconds. None if the message doesn't expire.
+                    pub expires_in: Option<u32>,
+                    /// Payload Format Indicator (MQTT 5, 3.3.2.3.2): whether the payload is UTF-8 text.
+                    pub text: bool,
+                    /// Content Type (MQTT 5, 3.3.2.3.9).
+                    pub content_type: Option<_rt::String>,
+                    /// Response Topic (MQTT 5, 3.3.2.3.5).
+                    pub response_topic: Option<_rt::String>,
+                    /// Correlation Data (MQTT 5, 3.3.2.3.6).
+                    pub correlation_data: Option<_rt::Vec<u8>>,
+                    /// User properties.
+                    pub user_properties: _rt::Vec<Property>,
+                }
+                impl ::core::fmt::Debug for Message {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        f.debug_struct("Message")
+                            .field("topic", &self.topic)
+                            .field("payload", &self.payload)
+                            .field("qos", &self.qos)
+                            .field("retain", &self.retain)
+                            .field("timestamp-ms", &self.timestamp_ms)
+                            .field("expires-in", &self.expires_in)
+                            .field("text", &self.text)
+                            .field("content-type", &self.content_type)
+                            .field("response-topic", &self.response_topic)
+                            .field("correlation-data", &self.correlation_data)
+                            .field("user-properties", &self.user_properties)
+                            .finish()
+                    }
+                }
+                /// Messages to send, in the order of the queue.
+                #[derive(Clone)]
+                pub struct Batch {
+                    /// Random number that identifies the batch in all attempts to deliver it. After a restart
+                    /// or a failover of the broker, the messages get new batches.
+                    pub id: u64,
+                    /// Number of earlier attempts, including those of instances that have failed.
+                    pub attempt: u32,
+                    /// At least one message.
+                    pub messages: _rt::Vec<Message>,
+                    /// Ascending indexes of the messages that an earlier attempt answered with `done` or
+                    /// `rejected`. The plugin must not send them again, and their outcomes are ignored.
+                    pub settled: _rt::Vec<u32>,
+                }
+                impl ::core::fmt::Debug for Batch {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        f.debug_struct("Batch")
+                            .field("id", &self.id)
+                            .field("attempt", &self.attempt)
+                            .field("messages", &self.messages)
+                            .field("settled", &self.settled)
+                            .finish()
+                    }
+                }
+                /// Result of sending a message.
+                #[derive(Clone)]
+                pub enum Outcome {
+                    /// The remote system has stored the message.
+                    Done,
+                    /// The remote system may accept the message later, or its answer is unknown. Contains the
+                    /// reason for the log.
+                    Retry(_rt::String),
+                    /// The remote system will never accept the message, which becomes a dead letter. Contains
+                    /// the reason. Errors that an operator can fix, such as a wrong password or a missing
+                    /// table, must be answered with `retry`.
+                    Rejected(_rt::String),
+                }
+                impl ::core::fmt::Debug for Outcome {
+                    fn fmt(
+                        &self,
+                        f: &mut ::core::fmt::Formatter<'_>,
+                    ) -> ::core::fmt::Result {
+                        match self {
+                            Outcome::Done => f.debug_tuple("Outcome::Done").finish(),
+                            Outcome::Retry(e) => {
+                                f.debug_tuple("Outcome::Retry").field(e).finish()
+                            }
+                            Outcome::Rejected(e) => {
+                                f.debug_tuple("Outcome::Rejected").field(e).finish()
+                            }
+                        }
+                    }
+                }
+                #[doc(hidden)]
+                #[allow(non_snake_case, unused_unsafe)]
+                pub unsafe fn _export_check_cabi<T_: Guest>(arg0: i32) -> *mut u8 {
+                    unsafe {
+                        let result0 = { T_::check(Direction::_lift(arg0 as u8)) };
+                        let ptr1 = (&raw mut _RET_AREA.0).cast::<u8>();
+                        match result0 {
+                            Ok(_) => {
+                                *ptr1.add(0).cast::<u8>() = (0i32) as u8;
+                            }
+                            Err(e) => {
+                                *ptr1.add(0).cast::<u8>() = (1i32) as u8;
+                                let vec2 = (e.into_bytes()).into_boxed_slice();
+                                let ptr2 = vec2.as_ptr().cast::<u8>();
+                                let len2 = vec2.len();
+                                ::core::mem::forget(vec2);
+                                *ptr1
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len2;
+                                *ptr1
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = ptr2.cast_mut();
+                            }
+                        };
+                        ptr1
+                    }
+                }
+                #[doc(hidden)]
+                #[allow(non_snake_case)]
+                pub unsafe fn __post_return_check<T_: Guest>(arg0: *mut u8) {
+                    unsafe {
+                        let l0 = i32::from(*arg0.add(0).cast::<u8>());
+                        match l0 {
+                            0 => {}
+                            _ => {
+                                let l1 = *arg0
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>();
+                                let l2 = *arg0
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                _rt::cabi_dealloc(l1, l2, 1);
+                            }
+                        }
+                    }
+                }
+                #[doc(hidden)]
+                #[allow(non_snake_case, unused_unsafe)]
+                pub unsafe fn _export_open_cabi<T_: Guest>(
+                    arg0: *mut u8,
+                    arg1: usize,
+                    arg2: i32,
+                ) -> *mut u8 {
+                    unsafe {
+                        let result1 = {
+                            let len0 = arg1;
+                            let bytes0 = _rt::Vec::from_raw_parts(
+                                arg0.cast(),
+                                len0,
+                                len0,
+                            );
+                            T_::open(
+                                _rt::string_lift(bytes0),
+                                Direction::_lift(arg2 as u8),
+                            )
+                        };
+                        let ptr2 = (&raw mut _RET_AREA.0).cast::<u8>();
+                        match result1 {
+                            Ok(_) => {
+                                *ptr2.add(0).cast::<u8>() = (0i32) as u8;
+                            }
+                            Err(e) => {
+                                *ptr2.add(0).cast::<u8>() = (1i32) as u8;
+                                let vec3 = (e.into_bytes()).into_boxed_slice();
+                                let ptr3 = vec3.as_ptr().cast::<u8>();
+                                let len3 = vec3.len();
+                                ::core::mem::forget(vec3);
+                                *ptr2
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len3;
+                                *ptr2
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = ptr3.cast_mut();
+                            }
+                        };
+                        ptr2
+                    }
+                }
+                #[doc(hidden)]
+                #[allow(non_snake_case)]
+                pub unsafe fn __post_return_open<T_: Guest>(arg0: *mut u8) {
+                    unsafe {
+                        let l0 = i32::from(*arg0.add(0).cast::<u8>());
+                        match l0 {
+                            0 => {}
+                            _ => {
+                                let l1 = *arg0
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>();
+                                let l2 = *arg0
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                _rt::cabi_dealloc(l1, l2, 1);
+                            }
+                        }
+                    }
+                }
+                #[doc(hidden)]
+                #[allow(non_snake_case, unused_unsafe)]
+                pub unsafe fn _export_deliver_cabi<T_: Guest>(
+                    arg0: i64,
+                    arg1: i32,
+                    arg2: *mut u8,
+                    arg3: usize,
+                    arg4: *mut u8,
+                    arg5: usize,
+                ) -> *mut u8 {
+                    unsafe {
+                        let result35 = {
+                            let base33 = arg2;
+                            let len33 = arg3;
+                            let mut result33 = _rt::Vec::with_capacity(len33);
+                            for i in 0..len33 {
+                                let base = base33
+                                    .add(i * (24 + 16 * ::core::mem::size_of::<*const u8>()));
+                                let e33 = {
+                                    let l0 = *base.add(0).cast::<*mut u8>();
+                                    let l1 = *base
+                                        .add(::core::mem::size_of::<*const u8>())
+                                        .cast::<usize>();
+                                    let len2 = l1;
+                                    let bytes2 = _rt::Vec::from_raw_parts(
+                                        l0.cast(),
+                                        len2,
+                                        len2,
+                                    );
+                                    let l3 = *base
+                                        .add(2 * ::core::mem::size_of::<*const u8>())
+                                        .cast::<*mut u8>();
+                                    let l4 = *base
+                                        .add(3 * ::core::mem::size_of::<*const u8>())
+                                        .cast::<usize>();
+                                    let len5 = l4;
+                                    let l6 = i32::from(
+                                        *base
+                                            .add(4 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>(),
+                                    );
+                                    let l7 = i32::from(
+                                        *base
+                                            .add(1 + 4 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>(),
+                                    );
+                                    let l8 = *base
+                                        .add(8 + 4 * ::core::mem::size_of::<*const u8>())
+                                        .cast::<i64>();
+                                    let l9 = i32::from(
+                                        *base
+                                            .add(16 + 4 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>(),
+                                    );
+                                    let l11 = i32::from(
+                                        *base
+                                            .add(24 + 4 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>(),
+                                    );
+                                    let l12 = i32::from(
+                                        *base
+                                            .add(24 + 5 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>(),
+                                    );
+                                    let l16 = i32::from(
+                                        *base
+                                            .add(24 + 8 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>(),
+                                    );
+                                    let l20 = i32::from(
+                                        *base
+                                            .add(24 + 11 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>(),
+                                    );
+                                    let l24 = *base
+                                        .add(24 + 14 * ::core::mem::size_of::<*const u8>())
+                                        .cast::<*mut u8>();
+                                    let l25 = *base
+                                        .add(24 + 15 * ::core::mem::size_of::<*const u8>())
+                                        .cast::<usize>();
+                                    let base32 = l24;
+                                    let len32 = l25;
+                                    let mut result32 = _rt::Vec::with_capacity(len32);
+                                    for i in 0..len32 {
+                                        let base = base32
+                                            .add(i * (4 * ::core::mem::size_of::<*const u8>()));
+                                        let e32 = {
+                                            let l26 = *base.add(0).cast::<*mut u8>();
+                                            let l27 = *base
+                                                .add(::core::mem::size_of::<*const u8>())
+                                                .cast::<usize>();
+                                            let len28 = l27;
+                                            let bytes28 = _rt::Vec::from_raw_parts(
+                                                l26.cast(),
+                                                len28,
+                                                len28,
+                                            );
+                                            let l29 = *base
+                                                .add(2 * ::core::mem::size_of::<*const u8>())
+                                                .cast::<*mut u8>();
+                                            let l30 = *base
+                                                .add(3 * ::core::mem::size_of::<*const u8>())
+                                                .cast::<usize>();
+                                            let len31 = l30;
+                                            let bytes31 = _rt::Vec::from_raw_parts(
+                                                l29.cast(),
+                                                len31,
+                                                len31,
+                                            );
+                                            (_rt::string_lift(bytes28), _rt::string_lift(bytes31))
+                                        };
+                                        result32.push(e32);
+                                    }
+                                    _rt::cabi_dealloc(
+                                        base32,
+                                        len32 * (4 * ::core::mem::size_of::<*const u8>()),
+                                        ::core::mem::size_of::<*const u8>(),
+                                    );
+                                    Message {
+                                        topic: _rt::string_lift(bytes2),
+                                        payload: <_ as From<
+                                            _rt::Vec<_>,
+                                        >>::from(_rt::Vec::from_raw_parts(l3.cast(), len5, len5)),
+                                        qos: super::super::super::super::dunlin::plugin::types::Qos::_lift(
+                                            l6 as u8,
+                                        ),
+                                        retain: _rt::bool_lift(l7 as u8),
+                                        timestamp_ms: l8 as u64,
+                                        expires_in: match l9 {
+                                            0 => None,
+                                            1 => {
+                                                let e = {
+                                                    let l10 = *base
+                                                        .add(20 + 4 * ::core::mem::size_of::<*const u8>())
+                                                        .cast::<i32>();
+                                                    l10 as u32
+                                                };
+                                                Some(e)
+                                            }
+                                            _ => _rt::invalid_enum_discriminant(),
+                                        },
+                                        text: _rt::bool_lift(l11 as u8),
+                                        content_type: match l12 {
+                                            0 => None,
+                                            1 => {
+                                                let e = {
+                                                    let l13 = *base
+                                                        .add(24 + 6 * ::core::mem::size_of::<*const u8>())
+                                                        .cast::<*mut u8>();
+                                                    let l14 = *base
+                                                        .add(24 + 7 * ::core::mem::size_of::<*const u8>())
+                                                        .cast::<usize>();
+                                                    let len15 = l14;
+                                                    let bytes15 = _rt::Vec::from_raw_parts(
+                                                        l13.cast(),
+                                                        len15,
+                                                        len15,
+                                                    );
+                                                    _rt::string_lift(bytes15)
+                                                };
+                                                Some(e)
+                                            }
+                                            _ => _rt::invalid_enum_discriminant(),
+                                        },
+                                        response_topic: match l16 {
+                                            0 => None,
+                                            1 => {
+                                                let e = {
+                                                    let l17 = *base
+                                                        .add(24 + 9 * ::core::mem::size_of::<*const u8>())
+                                                        .cast::<*mut u8>();
+                                                    let l18 = *base
+                                                        .add(24 + 10 * ::core::mem::size_of::<*const u8>())
+                                                        .cast::<usize>();
+                                                    let len19 = l18;
+                                                    let bytes19 = _rt::Vec::from_raw_parts(
+                                                        l17.cast(),
+                                                        len19,
+                                                        len19,
+                                                    );
+                                                    _rt::string_lift(bytes19)
+                                                };
+                                                Some(e)
+                                            }
+                                            _ => _rt::invalid_enum_discriminant(),
+                                        },
+                                        correlation_data: match l20 {
+                                            0 => None,
+                                            1 => {
+                                                let e = {
+                                                    let l21 = *base
+                                                        .add(24 + 12 * ::core::mem::size_of::<*const u8>())
+                                                        .cast::<*mut u8>();
+                                                    let l22 = *base
+                                                        .add(24 + 13 * ::core::mem::size_of::<*const u8>())
+                                                        .cast::<usize>();
+                                                    let len23 = l22;
+                                                    <_ as From<
+                                                        _rt::Vec<_>,
+                                                    >>::from(_rt::Vec::from_raw_parts(l21.cast(), len23, len23))
+                                                };
+                                                Some(e)
+                                            }
+                                            _ => _rt::invalid_enum_discriminant(),
+                                        },
+                                        user_properties: result32,
+                                    }
+                                };
+                                result33.push(e33);
+                            }
+                            _rt::cabi_dealloc(
+                                base33,
+                                len33 * (24 + 16 * ::core::mem::size_of::<*const u8>()),
+                                8,
+                            );
+                            let len34 = arg5;
+                            T_::deliver(Batch {
+                                id: arg0 as u64,
+                                attempt: arg1 as u32,
+                                messages: result33,
+                                settled: <_ as From<
+                                    _rt::Vec<_>,
+                                >>::from(
+                                    _rt::Vec::from_raw_parts(arg4.cast(), len34, len34),
+                                ),
+                            })
+                        };
+                        let ptr36 = (&raw mut _RET_AREA.0).cast::<u8>();
+                        match result35 {
+                            Ok(e) => {
+                                *ptr36.add(0).cast::<u8>() = (0i32) as u8;
+                                let vec39 = e;
+                                let len39 = vec39.len();
+                                let layout39 = _rt::alloc::Layout::from_size_align(
+                                        vec39.len() * (3 * ::core::mem::size_of::<*const u8>()),
+                                        ::core::mem::size_of::<*const u8>(),
+                                    )
+                                    .unwrap();
+                                let (result39, _cleanup39) = crate::guest::memory::Cleanup::new(
+                                    layout39,
+                                );
+                                if let Some(cleanup) = _cleanup39 {
+                                    cleanup.forget();
+                                }
+                                for (i, e) in vec39.into_iter().enumerate() {
+                                    let base = result39
+                                        .add(i * (3 * ::core::mem::size_of::<*const u8>()));
+                                    {
+                                        match e {
+                                            Outcome::Done => {
+                                                *base.add(0).cast::<u8>() = (0i32) as u8;
+                                            }
+                                            Outcome::Retry(e) => {
+                                                *base.add(0).cast::<u8>() = (1i32) as u8;
+                                                let vec37 = (e.into_bytes()).into_boxed_slice();
+                                                let ptr37 = vec37.as_ptr().cast::<u8>();
+                                                let len37 = vec37.len();
+                                                ::core::mem::forget(vec37);
+                                                *base
+                                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>() = len37;
+                                                *base
+                                                    .add(::core::mem::size_of::<*const u8>())
+                                                    .cast::<*mut u8>() = ptr37.cast_mut();
+                                            }
+                                            Outcome::Rejected(e) => {
+                                                *base.add(0).cast::<u8>() = (2i32) as u8;
+                                                let vec38 = (e.into_bytes()).into_boxed_slice();
+                                                let ptr38 = vec38.as_ptr().cast::<u8>();
+                                                let len38 = vec38.len();
+                                                ::core::mem::forget(vec38);
+                                                *base
+                                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>() = len38;
+                                                *base
+                                                    .add(::core::mem::size_of::<*const u8>())
+                                                    .cast::<*mut u8>() = ptr38.cast_mut();
+                                            }
+                                        }
+                                    }
+                                }
+                                *ptr36
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len39;
+                                *ptr36
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = result39;
+                            }
+                            Err(e) => {
+                                *ptr36.add(0).cast::<u8>() = (1i32) as u8;
+                                let vec40 = (e.into_bytes()).into_boxed_slice();
+                                let ptr40 = vec40.as_ptr().cast::<u8>();
+                                let len40 = vec40.len();
+                                ::core::mem::forget(vec40);
+                                *ptr36
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len40;
+                                *ptr36
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = ptr40.cast_mut();
+                            }
+                        };
+                        ptr36
+                    }
+                }
+                #[doc(hidden)]
+                #[allow(non_snake_case)]
+                pub unsafe fn __post_return_deliver<T_: Guest>(arg0: *mut u8) {
+                    unsafe {
+                        let l0 = i32::from(*arg0.add(0).cast::<u8>());
+                        match l0 {
+                            0 => {
+                                let l1 = *arg0
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>();
+                                let l2 = *arg0
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                let base8 = l1;
+                                let len8 = l2;
+                                for i in 0..len8 {
+                                    let base = base8
+                                        .add(i * (3 * ::core::mem::size_of::<*const u8>()));
+                                    {
+                                        let l3 = i32::from(*base.add(0).cast::<u8>());
+                                        match l3 {
+                                            0 => {}
+                                            1 => {
+                                                let l4 = *base
+                                                    .add(::core::mem::size_of::<*const u8>())
+                                                    .cast::<*mut u8>();
+                                                let l5 = *base
+                                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>();
+                                                _rt::cabi_dealloc(l4, l5, 1);
+                                            }
+                                            _ => {
+                                                let l6 = *base
+                                                    .add(::core::mem::size_of::<*const u8>())
+                                                    .cast::<*mut u8>();
+                                                let l7 = *base
+                                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>();
+                                                _rt::cabi_dealloc(l6, l7, 1);
+                                            }
+                                        }
+                                    }
+                                }
+                                _rt::cabi_dealloc(
+                                    base8,
+                                    len8 * (3 * ::core::mem::size_of::<*const u8>()),
+                                    ::core::mem::size_of::<*const u8>(),
+                                );
+                            }
+                            _ => {
+                                let l9 = *arg0
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>();
+                                let l10 = *arg0
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                _rt::cabi_dealloc(l9, l10, 1);
+                            }
+                        }
+                    }
+                }
+                #[doc(hidden)]
+                #[allow(non_snake_case, unused_unsafe)]
+                pub unsafe fn _export_poll_cabi<T_: Guest>(
+                    arg0: i32,
+                    arg1: i32,
+                    arg2: i32,
+                ) -> *mut u8 {
+                    unsafe {
+                        let result0 = {
+                            T_::poll(arg0 as u32, arg1 as u32, arg2 as u32)
+                        };
+                        let ptr1 = (&raw mut _RET_AREA.0).cast::<u8>();
+                        match result0 {
+                            Ok(e) => {
+                                *ptr1.add(0).cast::<u8>() = (0i32) as u8;
+                                let vec12 = e;
+                                let len12 = vec12.len();
+                                let layout12 = _rt::alloc::Layout::from_size_align(
+                                        vec12.len()
+                                            * (24 + 16 * ::core::mem::size_of::<*const u8>()),
+                                        8,
+                                    )
+                                    .unwrap();
+                                let (result12, _cleanup12) = crate::guest::memory::Cleanup::new(
+                                    layout12,
+                                );
+                                if let Some(cleanup) = _cleanup12 {
+                                    cleanup.forget();
+                                }
+                                for (i, e) in vec12.into_iter().enumerate() {
+                                    let base = result12
+                                        .add(i * (24 + 16 * ::core::mem::size_of::<*const u8>()));
+                                    {
+                                        let Message {
+                                            topic: topic2,
+                                            payload: payload2,
+                                            qos: qos2,
+                                            retain: retain2,
+                                            timestamp_ms: timestamp_ms2,
+                                            expires_in: expires_in2,
+                                            text: text2,
+                                            content_type: content_type2,
+                                            response_topic: response_topic2,
+                                            correlation_data: correlation_data2,
+                                            user_properties: user_properties2,
+                                        } = e;
+                                        let vec3 = (topic2.into_bytes()).into_boxed_slice();
+                                        let ptr3 = vec3.as_ptr().cast::<u8>();
+                                        let len3 = vec3.len();
+                                        ::core::mem::forget(vec3);
+                                        *base
+                                            .add(::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>() = len3;
+                                        *base.add(0).cast::<*mut u8>() = ptr3.cast_mut();
+                                        let vec4 = <_ as Into<_rt::Vec<_>>>::into(payload2)
+                                            .into_boxed_slice();
+                                        let ptr4 = vec4.as_ptr().cast::<u8>();
+                                        let len4 = vec4.len();
+                                        ::core::mem::forget(vec4);
+                                        *base
+                                            .add(3 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>() = len4;
+                                        *base
+                                            .add(2 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<*mut u8>() = ptr4.cast_mut();
+                                        *base
+                                            .add(4 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>() = (qos2.clone() as i32) as u8;
+                                        *base
+                                            .add(1 + 4 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>() = (match retain2 {
+                                            true => 1,
+                                            false => 0,
+                                        }) as u8;
+                                        *base
+                                            .add(8 + 4 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<i64>() = _rt::as_i64(timestamp_ms2);
+                                        match expires_in2 {
+                                            Some(e) => {
+                                                *base
+                                                    .add(16 + 4 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<u8>() = (1i32) as u8;
+                                                *base
+                                                    .add(20 + 4 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<i32>() = _rt::as_i32(e);
+                                            }
+                                            None => {
+                                                *base
+                                                    .add(16 + 4 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<u8>() = (0i32) as u8;
+                                            }
+                                        };
+                                        *base
+                                            .add(24 + 4 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<u8>() = (match text2 {
+                                            true => 1,
+                                            false => 0,
+                                        }) as u8;
+                                        match content_type2 {
+                                            Some(e) => {
+                                                *base
+                                                    .add(24 + 5 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<u8>() = (1i32) as u8;
+                                                let vec5 = (e.into_bytes()).into_boxed_slice();
+                                                let ptr5 = vec5.as_ptr().cast::<u8>();
+                                                let len5 = vec5.len();
+                                                ::core::mem::forget(vec5);
+                                                *base
+                                                    .add(24 + 7 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>() = len5;
+                                                *base
+                                                    .add(24 + 6 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<*mut u8>() = ptr5.cast_mut();
+                                            }
+                                            None => {
+                                                *base
+                                                    .add(24 + 5 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<u8>() = (0i32) as u8;
+                                            }
+                                        };
+                                        match response_topic2 {
+                                            Some(e) => {
+                                                *base
+                                                    .add(24 + 8 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<u8>() = (1i32) as u8;
+                                                let vec6 = (e.into_bytes()).into_boxed_slice();
+                                                let ptr6 = vec6.as_ptr().cast::<u8>();
+                                                let len6 = vec6.len();
+                                                ::core::mem::forget(vec6);
+                                                *base
+                                                    .add(24 + 10 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>() = len6;
+                                                *base
+                                                    .add(24 + 9 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<*mut u8>() = ptr6.cast_mut();
+                                            }
+                                            None => {
+                                                *base
+                                                    .add(24 + 8 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<u8>() = (0i32) as u8;
+                                            }
+                                        };
+                                        match correlation_data2 {
+                                            Some(e) => {
+                                                *base
+                                                    .add(24 + 11 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<u8>() = (1i32) as u8;
+                                                let vec7 = <_ as Into<_rt::Vec<_>>>::into(e)
+                                                    .into_boxed_slice();
+                                                let ptr7 = vec7.as_ptr().cast::<u8>();
+                                                let len7 = vec7.len();
+                                                ::core::mem::forget(vec7);
+                                                *base
+                                                    .add(24 + 13 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>() = len7;
+                                                *base
+                                                    .add(24 + 12 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<*mut u8>() = ptr7.cast_mut();
+                                            }
+                                            None => {
+                                                *base
+                                                    .add(24 + 11 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<u8>() = (0i32) as u8;
+                                            }
+                                        };
+                                        let vec11 = user_properties2;
+                                        let len11 = vec11.len();
+                                        let layout11 = _rt::alloc::Layout::from_size_align(
+                                                vec11.len() * (4 * ::core::mem::size_of::<*const u8>()),
+                                                ::core::mem::size_of::<*const u8>(),
+                                            )
+                                            .unwrap();
+                                        let (result11, _cleanup11) = crate::guest::memory::Cleanup::new(
+                                            layout11,
+                                        );
+                                        if let Some(cleanup) = _cleanup11 {
+                                            cleanup.forget();
+                                        }
+                                        for (i, e) in vec11.into_iter().enumerate() {
+                                            let base = result11
+                                                .add(i * (4 * ::core::mem::size_of::<*const u8>()));
+                                            {
+                                                let (t8_0, t8_1) = e;
+                                                let vec9 = (t8_0.into_bytes()).into_boxed_slice();
+                                                let ptr9 = vec9.as_ptr().cast::<u8>();
+                                                let len9 = vec9.len();
+                                                ::core::mem::forget(vec9);
+                                                *base
+                                                    .add(::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>() = len9;
+                                                *base.add(0).cast::<*mut u8>() = ptr9.cast_mut();
+                                                let vec10 = (t8_1.into_bytes()).into_boxed_slice();
+                                                let ptr10 = vec10.as_ptr().cast::<u8>();
+                                                let len10 = vec10.len();
+                                                ::core::mem::forget(vec10);
+                                                *base
+                                                    .add(3 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>() = len10;
+                                                *base
+                                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<*mut u8>() = ptr10.cast_mut();
+                                            }
+                                        }
+                                        *base
+                                            .add(24 + 15 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>() = len11;
+                                        *base
+                                            .add(24 + 14 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<*mut u8>() = result11;
+                                    }
+                                }
+                                *ptr1
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len12;
+                                *ptr1
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = result12;
+                            }
+                            Err(e) => {
+                                *ptr1.add(0).cast::<u8>() = (1i32) as u8;
+                                let vec13 = (e.into_bytes()).into_boxed_slice();
+                                let ptr13 = vec13.as_ptr().cast::<u8>();
+                                let len13 = vec13.len();
+                                ::core::mem::forget(vec13);
+                                *ptr1
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len13;
+                                *ptr1
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = ptr13.cast_mut();
+                            }
+                        };
+                        ptr1
+                    }
+                }
+                #[doc(hidden)]
+                #[allow(non_snake_case)]
+                pub unsafe fn __post_return_poll<T_: Guest>(arg0: *mut u8) {
+                    unsafe {
+                        let l0 = i32::from(*arg0.add(0).cast::<u8>());
+                        match l0 {
+                            0 => {
+                                let l1 = *arg0
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>();
+                                let l2 = *arg0
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                let base25 = l1;
+                                let len25 = l2;
+                                for i in 0..len25 {
+                                    let base = base25
+                                        .add(i * (24 + 16 * ::core::mem::size_of::<*const u8>()));
+                                    {
+                                        let l3 = *base.add(0).cast::<*mut u8>();
+                                        let l4 = *base
+                                            .add(::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>();
+                                        _rt::cabi_dealloc(l3, l4, 1);
+                                        let l5 = *base
+                                            .add(2 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<*mut u8>();
+                                        let l6 = *base
+                                            .add(3 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>();
+                                        let base7 = l5;
+                                        let len7 = l6;
+                                        _rt::cabi_dealloc(base7, len7 * 1, 1);
+                                        let l8 = i32::from(
+                                            *base
+                                                .add(24 + 5 * ::core::mem::size_of::<*const u8>())
+                                                .cast::<u8>(),
+                                        );
+                                        match l8 {
+                                            0 => {}
+                                            _ => {
+                                                let l9 = *base
+                                                    .add(24 + 6 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<*mut u8>();
+                                                let l10 = *base
+                                                    .add(24 + 7 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>();
+                                                _rt::cabi_dealloc(l9, l10, 1);
+                                            }
+                                        }
+                                        let l11 = i32::from(
+                                            *base
+                                                .add(24 + 8 * ::core::mem::size_of::<*const u8>())
+                                                .cast::<u8>(),
+                                        );
+                                        match l11 {
+                                            0 => {}
+                                            _ => {
+                                                let l12 = *base
+                                                    .add(24 + 9 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<*mut u8>();
+                                                let l13 = *base
+                                                    .add(24 + 10 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>();
+                                                _rt::cabi_dealloc(l12, l13, 1);
+                                            }
+                                        }
+                                        let l14 = i32::from(
+                                            *base
+                                                .add(24 + 11 * ::core::mem::size_of::<*const u8>())
+                                                .cast::<u8>(),
+                                        );
+                                        match l14 {
+                                            0 => {}
+                                            _ => {
+                                                let l15 = *base
+                                                    .add(24 + 12 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<*mut u8>();
+                                                let l16 = *base
+                                                    .add(24 + 13 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>();
+                                                let base17 = l15;
+                                                let len17 = l16;
+                                                _rt::cabi_dealloc(base17, len17 * 1, 1);
+                                            }
+                                        }
+                                        let l18 = *base
+                                            .add(24 + 14 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<*mut u8>();
+                                        let l19 = *base
+                                            .add(24 + 15 * ::core::mem::size_of::<*const u8>())
+                                            .cast::<usize>();
+                                        let base24 = l18;
+                                        let len24 = l19;
+                                        for i in 0..len24 {
+                                            let base = base24
+                                                .add(i * (4 * ::core::mem::size_of::<*const u8>()));
+                                            {
+                                                let l20 = *base.add(0).cast::<*mut u8>();
+                                                let l21 = *base
+                                                    .add(::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>();
+                                                _rt::cabi_dealloc(l20, l21, 1);
+                                                let l22 = *base
+                                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<*mut u8>();
+                                                let l23 = *base
+                                                    .add(3 * ::core::mem::size_of::<*const u8>())
+                                                    .cast::<usize>();
+                                                _rt::cabi_dealloc(l22, l23, 1);
+                                            }
+                                        }
+                                        _rt::cabi_dealloc(
+                                            base24,
+                                            len24 * (4 * ::core::mem::size_of::<*const u8>()),
+                                            ::core::mem::size_of::<*const u8>(),
+                                        );
+                                    }
+                                }
+                                _rt::cabi_dealloc(
+                                    base25,
+                                    len25 * (24 + 16 * ::core::mem::size_of::<*const u8>()),
+                                    8,
+                                );
+                            }
+                            _ => {
+                                let l26 = *arg0
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>();
+                                let l27 = *arg0
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                _rt::cabi_dealloc(l26, l27, 1);
+                            }
+                        }
+                    }
+                }
+                #[doc(hidden)]
+                #[allow(non_snake_case, unused_unsafe)]
+                pub unsafe fn _export_commit_cabi<T_: Guest>() -> *mut u8 {
+                    unsafe {
+                        let result0 = { T_::commit() };
+                        let ptr1 = (&raw mut _RET_AREA.0).cast::<u8>();
+                        match result0 {
+                            Ok(_) => {
+                                *ptr1.add(0).cast::<u8>() = (0i32) as u8;
+                            }
+                            Err(e) => {
+                                *ptr1.add(0).cast::<u8>() = (1i32) as u8;
+                                let vec2 = (e.into_bytes()).into_boxed_slice();
+                                let ptr2 = vec2.as_ptr().cast::<u8>();
+                                let len2 = vec2.len();
+                                ::core::mem::forget(vec2);
+                                *ptr1
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>() = len2;
+                                *ptr1
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>() = ptr2.cast_mut();
+                            }
+                        };
+                        ptr1
+                    }
+                }
+                #[doc(hidden)]
+                #[allow(non_snake_case)]
+                pub unsafe fn __post_return_commit<T_: Guest>(arg0: *mut u8) {
+                    unsafe {
+                        let l0 = i32::from(*arg0.add(0).cast::<u8>());
+                        match l0 {
+                            0 => {}
+                            _ => {
+                                let l1 = *arg0
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>();
+                                let l2 = *arg0
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                _rt::cabi_dealloc(l1, l2, 1);
+                            }
+                        }
+                    }
+                }
+                #[doc(hidden)]
+                #[allow(non_snake_case, unused_unsafe)]
+                pub unsafe fn _export_close_cabi<T_: Guest>() {
+                    unsafe {
+                        { T_::close() };
+                    }
+                }
+                pub trait Guest {
+                    /// Checks that the plugin supports a direction with its configuration. Must not use the
+                    /// network.
+                    ///
+                    /// If it returns an error, the operator sees the message and the connector is not loaded.
+                    #[allow(async_fn_in_trait)]
+                    fn check(direction: Direction) -> Result<(), _rt::String>;
+                    /// Connects to the remote system. `name` is the connector's name in the configuration.
+                    ///
+                    /// Called before `deliver` or `poll`. An error is logged, and the call is repeated with
+                    /// increasing delays until it succeeds.
+                    #[allow(async_fn_in_trait)]
+                    fn open(
+                        name: _rt::String,
+                        direction: Direction,
+                    ) -> Result<(), _rt::String>;
+                    /// Sends a batch, and returns one outcome for each message. An error stands for `retry` for all
+                    /// messages that aren't settled.
+                    ///
+                    /// After `retry`, the same instance gets the identical messages again, and no others before
+                    /// them. To keep the order, don't send a message after an earlier one for the same destination
+                    /// has been answered with `retry`.
+                    #[allow(async_fn_in_trait)]
+                    fn deliver(batch: Batch) -> Result<_rt::Vec<Outcome>, _rt::String>;
+                    /// Returns the next messages from the remote system: at most `max-messages`, with about
+                    /// `max-bytes` of payload at most, unless a single message is larger. Waits up to `wait-ms`
+                    /// milliseconds for the first one.
+                    ///
+                    /// The broker publishes the messages in this order. Those that it can never publish, for
+                    /// example because of an invalid topic, are skipped and become dead letters. An error is
+                    /// logged, and the call is repeated after a delay.
+                    #[allow(async_fn_in_trait)]
+                    fn poll(
+                        max_messages: u32,
+                        max_bytes: u32,
+                        wait_ms: u32,
+                    ) -> Result<_rt::Vec<Message>, _rt::String>;
+                    /// Confirms to the remote system that all messages from `poll` have been received.
+                    ///
+                    /// Called after each `poll` that returned messages, once the broker has stored them. An error
+                    /// is logged, and the call is repeated after a delay, before the next `poll`.
+                    #[allow(async_fn_in_trait)]
+                    fn commit() -> Result<(), _rt::String>;
+                    /// Closes the connections before the instance is dropped. Not called if the instance has
+                    /// failed.
+                    #[allow(async_fn_in_trait)]
+                    fn close() -> ();
+                }
+                #[doc(hidden)]
+                #[macro_export]
+                macro_rules! __export_dunlin_plugin_connector_0_1_0_cabi {
+                    ($ty:ident with_types_in $($path_to_types:tt)*) => {
+                        const _ : () = { #[unsafe (export_name =
+                        "dunlin:plugin/connector@0.1.0#check")] unsafe extern "C" fn
+                        export_check(arg0 : i32,) -> * mut u8 { unsafe {
+                        $($path_to_types)*:: _export_check_cabi::<$ty > (arg0) } }
+                        #[unsafe (export_name =
+                        "cabi_post_dunlin:plugin/connector@0.1.0#check")] unsafe extern
+                        "C" fn _post_return_check(arg0 : * mut u8,) { unsafe {
+                        $($path_to_types)*:: __post_return_check::<$ty > (arg0) } }
+                        #[unsafe (export_name = "dunlin:plugin/connector@0.1.0#open")]
+                        unsafe extern "C" fn export_open(arg0 : * mut u8, arg1 : usize,
+                        arg2 : i32,) -> * mut u8 { unsafe { $($path_to_types)*::
+                        _export_open_cabi::<$ty > (arg0, arg1, arg2) } } #[unsafe
+                        (export_name = "cabi_post_dunlin:plugin/connector@0.1.0#open")]
+                        unsafe extern "C" fn _post_return_open(arg0 : * mut u8,) { unsafe
+                        { $($path_to_types)*:: __post_return_open::<$ty > (arg0) } }
+                        #[unsafe (export_name = "dunlin:plugin/connector@0.1.0#deliver")]
+                        unsafe extern "C" fn export_deliver(arg0 : i64, arg1 : i32, arg2
+                        : * mut u8, arg3 : usize, arg4 : * mut u8, arg5 : usize,) -> *
+                        mut u8 { unsafe { $($path_to_types)*:: _export_deliver_cabi::<$ty
+                        > (arg0, arg1, arg2, arg3, arg4, arg5) } } #[unsafe (export_name
+                        = "cabi_post_dunlin:plugin/connector@0.1.0#deliver")] unsafe
+                        extern "C" fn _post_return_deliver(arg0 : * mut u8,) { unsafe {
+                        $($path_to_types)*:: __post_return_deliver::<$ty > (arg0) } }
+                        #[unsafe (export_name = "dunlin:plugin/connector@0.1.0#poll")]
+                        unsafe extern "C" fn export_poll(arg0 : i32, arg1 : i32, arg2 :
+                        i32,) -> * mut u8 { unsafe { $($path_to_types)*::
+                        _export_poll_cabi::<$ty > (arg0, arg1, arg2) } } #[unsafe
+                        (export_name = "cabi_post_dunlin:plugin/connector@0.1.0#poll")]
+                        unsafe extern "C" fn _post_return_poll(arg0 : * mut u8,) { unsafe
+                        { $($path_to_types)*:: __post_return_poll::<$ty > (arg0) } }
+                        #[unsafe (export_name = "dunlin:plugin/connector@0.1.0#commit")]
+                        unsafe extern "C" fn export_commit() -> * mut u8 { unsafe {
+                        $($path_to_types)*:: _export_commit_cabi::<$ty > () } } #[unsafe
+                        (export_name = "cabi_post_dunlin:plugin/connector@0.1.0#commit")]
+                        unsafe extern "C" fn _post_return_commit(arg0 : * mut u8,) {
+                        unsafe { $($path_to_types)*:: __post_return_commit::<$ty > (arg0)
+                        } } #[unsafe (export_name =
+                        "dunlin:plugin/connector@0.1.0#close")] unsafe extern "C" fn
+                        export_close() { unsafe { $($path_to_types)*::
+                        _export_close_cabi::<$ty > () } } };
+                    };
+                }
+                #[doc(hidden)]
+                pub use __export_dunlin_plugin_connector_0_1_0_cabi;
+                #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
+                #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
+                struct _RetArea(
+                    [::core::mem::MaybeUninit<
+                        u8,
+                    >; 3 * ::core::mem::size_of::<*const u8>()],
+                );
+                static mut _RET_AREA: _RetArea = _RetArea(
+                    [::core::mem::MaybeUninit::uninit(); 3
+                        * ::core::mem::size_of::<*const u8>()],
+                );
+            }
         }
     }
 }
@@ -5917,6 +7609,80 @@ mod _rt {
         unsafe {
             let layout = alloc::Layout::from_size_align_unchecked(size, align);
             alloc::dealloc(ptr, layout);
+        }
+    }
+    use core::fmt;
+    use core::marker;
+    use core::sync::atomic::{AtomicU32, Ordering::Relaxed};
+    /// A type which represents a component model resource, either imported or
+    /// exported into this component.
+    ///
+    /// This is a low-level wrapper which handles the lifetime of the resource
+    /// (namely this has a destructor). The `T` provided defines the component model
+    /// intrinsics that this wrapper uses.
+    ///
+    /// One of the chief purposes of this type is to provide `Deref` implementations
+    /// to access the underlying data when it is owned.
+    ///
+    /// This type is primarily used in generated code for exported and imported
+    /// resources.
+    #[repr(transparent)]
+    pub struct Resource<T: WasmResource> {
+        handle: AtomicU32,
+        _marker: marker::PhantomData<T>,
+    }
+    /// A trait which all wasm resources implement, namely providing the ability to
+    /// drop a resource.
+    ///
+    /// This generally is implemented by generated code, not user-facing code.
+    #[allow(clippy::missing_safety_doc)]
+    pub unsafe trait WasmResource {
+        /// Invokes the `[resource-drop]...` intrinsic.
+        unsafe fn drop(handle: u32);
+    }
+    impl<T: WasmResource> Resource<T> {
+        #[doc(hidden)]
+        pub unsafe fn from_handle(handle: u32) -> Self {
+            debug_assert!(handle != 0 && handle != u32::MAX);
+            Self {
+                handle: AtomicU32::new(handle),
+                _marker: marker::PhantomData,
+            }
+        }
+        /// Takes ownership of the handle owned by `resource`.
+        ///
+        /// Note that this ideally would be `into_handle` taking `Resource<T>` by
+        /// ownership. The code generator does not enable that in all situations,
+        /// unfortunately, so this is provided instead.
+        ///
+        /// Also note that `take_handle` is in theory only ever called on values
+        /// owned by a generated function. For example a generated function might
+        /// take `Resource<T>` as an argument but then call `take_handle` on a
+        /// reference to that argument. In that sense the dynamic nature of
+        /// `take_handle` should only be exposed internally to generated code, not
+        /// to user code.
+        #[doc(hidden)]
+        pub fn take_handle(resource: &Resource<T>) -> u32 {
+            resource.handle.swap(u32::MAX, Relaxed)
+        }
+        #[doc(hidden)]
+        pub fn handle(resource: &Resource<T>) -> u32 {
+            resource.handle.load(Relaxed)
+        }
+    }
+    impl<T: WasmResource> fmt::Debug for Resource<T> {
+        fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.debug_struct("Resource").field("handle", &self.handle).finish()
+        }
+    }
+    impl<T: WasmResource> Drop for Resource<T> {
+        fn drop(&mut self) {
+            unsafe {
+                match self.handle.load(Relaxed) {
+                    u32::MAX => {}
+                    other => T::drop(other),
+                }
+            }
         }
     }
     extern crate alloc as alloc_crate;

@@ -2,7 +2,7 @@
 
 use crate::{
     Qos,
-    calls::{Error, Level, Request, Response, TokenError},
+    calls::{Error, Level, Request, Response, TcpError, TokenError},
     guest::bindings::dunlin::plugin as host,
 };
 
@@ -83,4 +83,34 @@ pub fn disconnect(client_id: &str) {
 
 pub fn invalidate() {
     host::broker::invalidate();
+}
+
+/// Open TCP connection of the broker.
+pub struct Stream(host::tcp::Connection);
+
+impl Stream {
+    pub fn connect(name: &str, port: u16, timeout_ms: u32) -> Result<Stream, TcpError> {
+        let connection = host::tcp::Connection::connect(name, port, timeout_ms);
+        connection.map(Stream).map_err(tcp_error)
+    }
+
+    pub fn start_tls(&mut self, timeout_ms: u32) -> Result<(), TcpError> {
+        self.0.start_tls(timeout_ms).map_err(tcp_error)
+    }
+
+    pub fn write(&mut self, bytes: &[u8], timeout_ms: u32) -> Result<(), TcpError> {
+        self.0.write(bytes, timeout_ms).map_err(tcp_error)
+    }
+
+    pub fn read(&mut self, max_bytes: u32, timeout_ms: u32) -> Result<Vec<u8>, TcpError> {
+        self.0.read(max_bytes, timeout_ms).map_err(tcp_error)
+    }
+}
+
+fn tcp_error(error: host::tcp::Error) -> TcpError {
+    match error {
+        host::tcp::Error::NotGranted(what) => TcpError::NotGranted(what),
+        host::tcp::Error::TimedOut => TcpError::TimedOut,
+        host::tcp::Error::Failed(why) => TcpError::Failed(why),
+    }
 }

@@ -10,12 +10,14 @@
 #[rustfmt::skip]
 pub mod bindings;
 mod bridge;
+mod connector;
 mod convert;
 mod exports;
 pub(crate) mod imports;
 pub(crate) mod memory;
 
 pub use bridge::Bridge;
+pub use connector::Connector;
 pub use exports::{Acl, Auth, Filter, Holder};
 
 /// Component type of the world `acl-plugin`, read by the linker.
@@ -29,6 +31,10 @@ pub const AUTH_PLUGIN: &[u8; include_bytes!("auth-plugin.component-type").len()]
 /// Component type of the world `bridge-plugin`, read by the linker.
 pub const BRIDGE_PLUGIN: &[u8; include_bytes!("bridge-plugin.component-type").len()] =
     include_bytes!("bridge-plugin.component-type");
+
+/// Component type of the world `connector-plugin`, read by the linker.
+pub const CONNECTOR_PLUGIN: &[u8; include_bytes!("connector-plugin.component-type").len()] =
+    include_bytes!("connector-plugin.component-type");
 
 /// Component type of the world `filter-plugin`, read by the linker.
 pub const FILTER_PLUGIN: &[u8; include_bytes!("filter-plugin.component-type").len()] =

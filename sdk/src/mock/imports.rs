@@ -1,9 +1,11 @@
 //! Mock implementations of the broker's functions.
 
-use super::{HTTP, Published, TOKENS, token, with};
+use std::time::Duration;
+
+use super::{HTTP, Peer, Published, TCP, TOKENS, token, with};
 use crate::{
     Qos,
-    calls::{Error, Level, Request, Response, TokenError},
+    calls::{Error, Level, Request, Response, TcpError, TokenError},
 };
 
 pub(crate) fn log(level: Level, line: &str) {
@@ -20,14 +22,16 @@ pub(crate) fn set(name: &str, value: f64) {
 }
 
 pub(crate) fn wall_ms() -> u64 {
-    with(|broker| u64::try_from(broker.wall.as_millis()).unwrap_or(u64::MAX))
+    with(|broker| u64::try_from((broker.wall + broker.elapsed()).as_millis()).unwrap_or(u64::MAX))
 }
 
 pub(crate) fn monotonic_ns() -> u64 {
-    with(|broker| u64::try_from(broker.monotonic.as_nanos()).unwrap_or(u64::MAX))
+    with(|broker| {
+        u64::try_from((broker.monotonic + broker.elapsed()).as_nanos()).unwrap_or(u64::MAX)
+    })
 }
 
-/// Returns pseudo-random bytes that are the same in every test run.
+/// Returns pseudo-random bytes that are the same in every test run, except after `real_clock`.
 pub(crate) fn random(count: u32) -> Vec<u8> {
     assert!(count <= 4096, "at most 4,096 bytes per call are allowed");
     let mut bytes = Vec::new();
@@ -56,7 +60,12 @@ pub(crate) fn verify_token(key_set: &str, token: &str) -> Result<String, TokenEr
         TOKENS.set(Some(answer));
         return answered;
     }
-    let (secret, now) = with(|broker| (broker.keys.get(key_set).cloned(), broker.wall));
+    let (secret, now) = with(|broker| {
+        (
+            broker.keys.get(key_set).cloned(),
+            broker.wall + broker.elapsed(),
+        )
+    });
     match secret {
         Some(secret) => token::verify(&secret, token, now),
         None => Err(TokenError::Unavailable(format!(
@@ -102,4 +111,34 @@ pub(crate) fn disconnect(client_id: &str) {
 
 pub(crate) fn invalidate() {
     with(|broker| broker.invalidated += 1);
+}
+
+/// Open TCP connection to a [`Peer`].
+pub(crate) struct Stream(Box<dyn Peer>);
+
+impl Stream {
+    pub(crate) fn connect(host: &str, port: u16, _timeout_ms: u32) -> Result<Stream, TcpError> {
+        let Some(mut connect) = TCP.take() else {
+            return Err(TcpError::NotGranted(
+                "no server; set one with mock::tcp".into(),
+            ));
+        };
+        let connected = connect(host, port);
+        TCP.set(Some(connect));
+        connected.map(Stream)
+    }
+
+    pub(crate) fn start_tls(&mut self, _timeout_ms: u32) -> Result<(), TcpError> {
+        self.0.start_tls()
+    }
+
+    pub(crate) fn write(&mut self, bytes: &[u8], timeout_ms: u32) -> Result<(), TcpError> {
+        self.0
+            .write(bytes, Duration::from_millis(timeout_ms.into()))
+    }
+
+    pub(crate) fn read(&mut self, max_bytes: u32, timeout_ms: u32) -> Result<Vec<u8>, TcpError> {
+        self.0
+            .read(max_bytes as usize, Duration::from_millis(timeout_ms.into()))
+    }
 }

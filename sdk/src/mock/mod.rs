@@ -1,7 +1,7 @@
 //! Mock of the broker for native tests.
 //!
 //! The state is thread-local, so each test has its own mock. Initially, the time is fixed at
-//! 2026-01-01T00:00:00Z, there are no key sets, and HTTP requests fail.
+//! 2026-01-01T00:00:00Z, there are no key sets, and HTTP requests and TCP connections fail.
 //!
 //! ```
 //! use dunlin_sdk::{http, mock};
@@ -15,32 +15,46 @@
 //! # Ok::<(), http::Error>(())
 //! ```
 
-use std::{cell::RefCell, collections::BTreeMap, time::Duration};
+use std::{
+    cell::RefCell,
+    collections::BTreeMap,
+    hash::{BuildHasher, RandomState},
+    time::{Duration, Instant, SystemTime},
+};
 
 use crate::{
     Qos,
-    calls::{Error, Level, Request, Response, TokenError},
+    calls::{Error, Level, Request, Response, TcpError, TokenError},
 };
 
 pub(crate) mod imports;
+mod peer;
+mod server;
 mod token;
+
+pub use peer::Peer;
+pub use server::Server;
 
 /// Initial time: 2026-01-01T00:00:00Z.
 const START_TIME: Duration = Duration::from_secs(1_767_225_600);
 
 type Http = Box<dyn FnMut(&Request) -> Result<Response, Error>>;
+type Tcp = Box<dyn FnMut(&str, u16) -> Result<Box<dyn Peer>, TcpError>>;
 type Tokens = Box<dyn FnMut(&str, &str) -> Result<String, TokenError>>;
 
 thread_local! {
     static BROKER: RefCell<Broker> = RefCell::default();
     // Separate from `BROKER`, because these functions may access it.
     static HTTP: RefCell<Option<Http>> = const { RefCell::new(None) };
+    static TCP: RefCell<Option<Tcp>> = const { RefCell::new(None) };
     static TOKENS: RefCell<Option<Tokens>> = const { RefCell::new(None) };
 }
 
 struct Broker {
     wall: Duration,
     monotonic: Duration,
+    /// Time of the call to [`real_clock`]. The clocks add the time since then.
+    running_since: Option<Instant>,
     random: u64,
     keys: BTreeMap<String, Vec<u8>>,
     passwords: BTreeMap<String, Vec<u8>>,
@@ -57,6 +71,7 @@ impl Default for Broker {
         Broker {
             wall: START_TIME,
             monotonic: Duration::from_secs(1),
+            running_since: None,
             random: 0,
             keys: BTreeMap::new(),
             passwords: BTreeMap::new(),
@@ -67,6 +82,13 @@ impl Default for Broker {
             disconnected: Vec::new(),
             invalidated: 0,
         }
+    }
+}
+
+impl Broker {
+    fn elapsed(&self) -> Duration {
+        self.running_since
+            .map_or(Duration::ZERO, |start| start.elapsed())
     }
 }
 
@@ -88,9 +110,27 @@ pub fn http(answer: impl FnMut(&Request) -> Result<Response, Error> + 'static) {
     HTTP.set(Some(Box::new(answer)));
 }
 
+/// Sets the function that answers the plugin's attempts to connect to a host and port.
+///
+/// It can return a [`Server`], a [`std::net::TcpStream`] or another [`Peer`].
+pub fn tcp(connect: impl FnMut(&str, u16) -> Result<Box<dyn Peer>, TcpError> + 'static) {
+    TCP.set(Some(Box::new(connect)));
+}
+
+/// Makes the clocks follow the real time, and the random bytes differ between runs. For tests with
+/// real servers.
+pub fn real_clock() {
+    with(|broker| {
+        broker.wall = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        broker.monotonic += broker.elapsed();
+        broker.running_since = Some(Instant::now());
+        broker.random = RandomState::new().hash_one(broker.wall) / 2;
+    });
+}
+
 /// Sets the wall clock to a time since 1970-01-01T00:00:00Z.
 pub fn time(wall: Duration) {
-    with(|broker| broker.wall = wall);
+    with(|broker| broker.wall = wall.saturating_sub(broker.elapsed()));
 }
 
 /// Advances the wall clock and the monotonic clock.
