@@ -12,6 +12,7 @@
 
 pub(crate) mod protocol;
 pub(crate) mod settings;
+pub(crate) mod source;
 mod task;
 
 use std::sync::Arc;

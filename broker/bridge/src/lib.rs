@@ -1,11 +1,12 @@
-//! Connects the local broker with remote systems: other MQTT brokers (bridges) and web servers (webhooks).
+//! Connects the local broker with remote systems: other MQTT brokers (bridges), web servers (webhooks), and systems
+//! whose protocol a plugin implements (connectors).
 //!
 //! Every remote system is a client of the local broker with its own session, whose queue stores messages while the remote
 //! system is unreachable. A message with QoS 1 or 2 is acknowledged to its source only after the destination has accepted
 //! it, or after it was dropped.
 //!
 //! ```text
-//!   mqtt   webhook      kinds of remote systems: protocol and settings
+//!   mqtt   webhook, connector      kinds of remote systems: protocol and settings
 //!     │       │
 //!     │    batches      batches, retries and their log messages, for all protocols that send batches
 //!     ╰───┬───╯
@@ -22,13 +23,14 @@
 //! The feature `webhooks` adds `WebhookSettings`. This crate doesn't support WebSocket or enhanced authentication, and
 //! stores nothing itself.
 //!
-//! Start reading at `system.rs`, then `mqtt/task.rs` or `batches/task.rs`, which drive the connections.
-//! `session/intake.rs` contains the path of a message.
+//! Start reading at `system.rs`, then `mqtt/task.rs`, `batches/task.rs` or `connector/task.rs`, which drive the
+//! connections. `session/intake.rs` contains the path of a message.
 #![forbid(unsafe_code)]
 
 mod backoff;
 mod batches;
 mod client;
+mod connector;
 mod mqtt;
 mod session;
 mod system;
@@ -40,6 +42,11 @@ pub use backoff::RestartDelay;
 pub use batches::batch_system;
 pub use batches::protocol::{BatchProtocol, Outcome, PendingOutcome};
 pub use batches::settings::BatchSettings;
+pub use connector::plugin::{
+    CallError, ConnectorPlugin, Delivery, Instance, InstanceFactory, MessageOutcome, PollLimits,
+    PolledMessage, Role,
+};
+pub use connector::{ConnectorSettings, PluginSlot};
 pub use dunlin_codec::{PropertiesBuf, Qos, Version};
 pub use dunlin_net::client::TlsSettings;
 pub use mqtt::settings::{BridgeSettings, StartMode};
@@ -48,7 +55,7 @@ pub use session::dead_letters::check_dead_letter_topic;
 pub use system::kind::tracing;
 pub use system::kind::{Kind, LogEvent, SystemId};
 pub use system::life_cycle::GaveUp;
-pub use system::local_broker::LocalBroker;
+pub use system::local_broker::{LocalBroker, PendingCommit};
 pub use system::mapper::{IdentityMapper, Mapper, MapperError, TransitMessage};
 pub use system::status::{SkippedMessage, StatusSnapshot, SystemStatus, TrafficSnapshot};
 pub use system::{AnySettings, RemoteSystem, SystemSettings};

@@ -37,6 +37,10 @@ pub trait SystemSettings: AnySettings + Send + Sync {
     /// # Errors
     /// The settings or files are invalid. The error message contains neither the name of the remote system nor secrets.
     fn prepare(&self, map: Arc<dyn Mapper>) -> Result<RemoteSystem, String>;
+
+    /// Passes the parts of equal settings that can change without a restart to the running remote system that was
+    /// created from `self`.
+    fn update(&self, _next: &dyn SystemSettings) {}
 }
 
 /// Comparison of settings whose types are unknown. Implemented for all types that can be compared.

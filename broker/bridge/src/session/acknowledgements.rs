@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::hash::BuildHasher;
 
-use dunlin_codec::{PacketId, Publish, ReasonCode};
+use dunlin_codec::{AckKind, PacketId, Publish, Qos, ReasonCode, encode_ack};
 use dunlin_session::DeferredAck;
 use foldhash::fast::RandomState;
 
@@ -27,6 +27,7 @@ pub(crate) struct Acknowledgements {
 struct Unacknowledged {
     number: u64,
     fingerprint: u64,
+    qos: Qos,
     /// Handle for sending the acknowledgement later. `None` if the connection that delivered the message was lost.
     deferred_ack: Option<DeferredAck>,
     /// Whether the message was delivered or dropped while the source broker was disconnected and couldn't get the
@@ -64,6 +65,7 @@ impl Acknowledgements {
         let unacknowledged = Unacknowledged {
             number,
             fingerprint,
+            qos: publish.qos,
             deferred_ack,
             arrived: false,
         };
@@ -77,8 +79,9 @@ impl Acknowledgements {
     }
 
     /// Acknowledges all delivered and dropped messages to the source broker. If it is disconnected, they are
-    /// acknowledged when it sends them again.
-    pub fn send(&mut self, mut source: Option<&mut Connection>) {
+    /// acknowledged when it sends them again. Returns whether it has acknowledged a message.
+    pub fn send(&mut self, mut source: Option<&mut Connection>) -> bool {
+        let before = self.unacknowledged.len();
         for MessageOrigin {
             number, packet_id, ..
         } in self.finished.drain(..)
@@ -104,6 +107,35 @@ impl Acknowledgements {
                 _ => unacknowledged.arrived = true,
             }
         }
+        self.unacknowledged.len() < before
+    }
+
+    /// Acknowledges a delivered message although earlier ones are unacknowledged, so that the next connection doesn't
+    /// get it again. MQTT forbids this order [MQTT-4.6.0-2], but the local broker accepts it. The connection must be
+    /// closed next.
+    pub fn send_out_of_order(&mut self, origin: MessageOrigin, local: &mut Connection) {
+        let (Some(id), Some(message)) = (origin.packet_id, self.forget_message(origin)) else {
+            return;
+        };
+        let kind = match message.qos {
+            Qos::ExactlyOnce => AckKind::Pubrec,
+            _ => AckKind::Puback,
+        };
+        if message.deferred_ack.is_some() {
+            let output = &mut local.wire.output;
+            encode_ack(kind, id, ReasonCode::Success, local.version, output);
+        }
+    }
+
+    /// Forgets a message of a lost connection, so that it counts as new when the source broker sends it again.
+    pub fn forget(&mut self, origin: MessageOrigin) {
+        self.forget_message(origin);
+    }
+
+    fn forget_message(&mut self, origin: MessageOrigin) -> Option<Unacknowledged> {
+        let id = origin.packet_id?;
+        let is_same = self.unacknowledged.get(&id)?.number == origin.number;
+        is_same.then(|| self.unacknowledged.remove(&id))?
     }
 
     /// Discards the acknowledgement handles of a lost connection to the source broker.

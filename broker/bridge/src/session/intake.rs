@@ -140,6 +140,14 @@ impl Intake {
         self.queue.push_back(mapped);
     }
 
+    /// Queues a message whose source is no MQTT broker, and which therefore needs no acknowledgement.
+    pub fn push(&mut self, now: Monotonic, mut message: TransitMessage) {
+        self.last_number += 1;
+        (message.origin.number, message.origin.arrived) = (self.last_number, now);
+        self.bytes += message.memory_bytes();
+        self.queue.push_back(message);
+    }
+
     fn take(&mut self, count: usize) -> Vec<TransitMessage> {
         let batch: Vec<_> = if count >= self.queue.len() {
             std::mem::take(&mut self.queue).into()

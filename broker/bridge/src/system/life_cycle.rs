@@ -31,6 +31,7 @@ impl fmt::Display for GaveUp {
 impl std::error::Error for GaveUp {}
 
 /// Everything that a running remote system gets from outside, except its settings.
+#[derive(Clone)]
 pub(crate) struct Context {
     pub id: SystemId,
     pub status: Arc<SystemStatus>,

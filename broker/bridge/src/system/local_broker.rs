@@ -2,6 +2,12 @@
 
 use std::io;
 use std::os::unix::net::UnixStream;
+use std::pin::Pin;
+
+use super::mapper::TransitMessage;
+
+/// Future that completes when changes in the store of the local broker are durable.
+pub type PendingCommit = Pin<Box<dyn Future<Output = ()>>>;
 
 /// Services that a remote system needs from the local broker. Each remote system has its own session there.
 pub trait LocalBroker: Send + Sync {
@@ -26,4 +32,24 @@ pub trait LocalBroker: Send + Sync {
     /// Reports that the broker has answered all SUBSCRIBE packets. From then on, it queues messages for the remote
     /// system. Called once.
     fn on_subscribed(&self) {}
+
+    /// Returns whether this process may act for the session. It may not after its lease in a cluster has expired,
+    /// because another node may then run the remote system.
+    fn may_serve(&self) -> bool {
+        true
+    }
+
+    /// Returns a future that completes when everything that the broker has recorded before this call is durable and
+    /// replicated. The broker starts a commit for it only when the future is polled.
+    fn commit(&self) -> PendingCommit {
+        Box::pin(std::future::ready(()))
+    }
+
+    /// Checks a message against the limits of the broker, before the remote system publishes it.
+    ///
+    /// # Errors
+    /// The broker can never accept the message.
+    fn check_publish(&self, _message: &TransitMessage) -> Result<(), String> {
+        Ok(())
+    }
 }

@@ -1,0 +1,126 @@
+//! Connectors: remote systems whose protocol a plugin implements.
+//!
+//! ```text
+//!                  ╭─▶ BatchSource ─▶ Sender ──▶ Runner ─▶ thread: open, deliver ──────╮
+//!  local broker ◀──┤                                                                   ├─▶ remote system
+//!                  ╰── Publisher ◀── Receiver ◀─ Runner ◀─ thread: open, poll, commit ─╯
+//! ```
+//!
+//! Instances of the plugin may block, so each has its own thread. Everything else runs in one task, which exchanges one
+//! request and one reply with the thread for each batch. This module doesn't depend on WebAssembly: the program
+//! implements [`ConnectorPlugin`].
+
+mod barrier;
+mod batch;
+pub(crate) mod plugin;
+mod publisher;
+mod receiver;
+mod runner;
+mod sender;
+mod task;
+mod thread;
+
+use std::any::Any;
+use std::sync::Arc;
+
+use tokio::sync::watch;
+
+use crate::batches::settings::BatchSettings;
+use crate::system::kind::{Kind, SystemId};
+use crate::system::mapper::Mapper;
+use crate::system::{RemoteSystem, SystemSettings};
+use crate::topics::{Direction, TopicRule, Topics};
+use plugin::ConnectorPlugin;
+use task::ConnectorTask;
+
+const KIND: Kind = crate::kind!(connector);
+
+/// Settings of a connector.
+#[derive(PartialEq)]
+pub struct ConnectorSettings {
+    /// Settings of the session and of the batches in both directions. Without topics, nothing is sent.
+    pub batches: BatchSettings,
+    /// Topic filters on which the connector may publish. Without any, nothing is received.
+    pub incoming_topics: Vec<String>,
+    /// Plugin that implements the protocol of the remote system.
+    pub plugin: PluginSlot,
+}
+
+/// The plugin of a connector. All slots are equal, because [`SystemSettings::update`] replaces the plugin without a
+/// restart of the connector.
+pub struct PluginSlot(watch::Sender<Arc<dyn ConnectorPlugin>>);
+
+impl PluginSlot {
+    /// Creates a slot that contains `plugin`.
+    pub fn new(plugin: Arc<dyn ConnectorPlugin>) -> Self {
+        PluginSlot(watch::Sender::new(plugin))
+    }
+}
+
+impl PartialEq for PluginSlot {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl SystemSettings for ConnectorSettings {
+    fn id(&self) -> SystemId {
+        SystemId::new(KIND, &self.batches.name)
+    }
+
+    fn local_topics(&self) -> Vec<(String, Direction)> {
+        let incoming = self.incoming_topics.iter();
+        let mut topics = self.batches.local_topics();
+        topics.extend(incoming.map(|filter| (filter.clone(), Direction::In)));
+        topics
+    }
+
+    fn prepare(&self, map: Arc<dyn Mapper>) -> Result<RemoteSystem, String> {
+        let settings = self.batches.clone();
+        let incoming_rules = self.incoming_rules()?;
+        // A connector needs topics in only one of the two directions.
+        let mut checked = settings.clone();
+        let incoming = incoming_rules.iter().map(|it| (it.pattern.clone(), it.qos));
+        checked.topics.extend(incoming);
+        checked.check()?;
+        let outgoing = Topics::new(&settings.rules())?;
+        let incoming = Some(Topics::new(&incoming_rules)?).filter(|_| !incoming_rules.is_empty());
+        let (plugins, dead_letters) = (
+            self.plugin.0.subscribe(),
+            settings.dead_letter_topic.clone(),
+        );
+        Ok(RemoteSystem::new(self.id(), map, dead_letters, |context| {
+            ConnectorTask::new(context, settings, outgoing, incoming, plugins)
+        }))
+    }
+
+    fn update(&self, next: &dyn SystemSettings) {
+        let next: &dyn Any = next;
+        if let Some(next) = next.downcast_ref::<Self>() {
+            let next = next.plugin.0.borrow().clone();
+            if !Arc::ptr_eq(&next, &self.plugin.0.borrow()) {
+                self.plugin.0.send_replace(next);
+            }
+        }
+    }
+}
+
+impl ConnectorSettings {
+    /// Converts `incoming_topics` into topic rules.
+    ///
+    /// # Errors
+    /// The connector receives messages and has a shared subscription. No Local is forbidden for those [MQTT-3.8.3-4],
+    /// so it would get its own messages back.
+    fn incoming_rules(&self) -> Result<Vec<TopicRule>, String> {
+        let mut topics = self.local_topics().into_iter();
+        if !self.incoming_topics.is_empty() && topics.any(|(it, _)| it.starts_with("$share/")) {
+            return Err("a connector with incoming_topics cannot use shared subscriptions".into());
+        }
+        let rule = |filter: &String| TopicRule {
+            pattern: filter.clone(),
+            direction: Direction::In,
+            ..TopicRule::default()
+        };
+        Ok(self.incoming_topics.iter().map(rule).collect())
+    }
+}

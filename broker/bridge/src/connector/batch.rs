@@ -1,0 +1,175 @@
+//! The batch in progress: its attempts, the outcomes of its messages, and the search for a message on which instances
+//! trap.
+
+use std::collections::VecDeque;
+use std::hash::{BuildHasher, RandomState};
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::plugin::{Delivery, MessageOutcome};
+use super::thread::Call;
+use crate::system::mapper::TransitMessage;
+
+/// Number of traps after which a batch is split. Its parts are split after one trap.
+const TRAPS_BEFORE_SPLIT: u32 = 2;
+/// Number of traps after which a single message is skipped, if other messages have passed since the first trap.
+const TRAPS_WITH_EVIDENCE: u32 = 2;
+/// Number of traps after which a single message is skipped in any case. The delays between them grow, so that a plugin
+/// that traps on all messages skips few of them.
+const TRAPS_WITHOUT_EVIDENCE: u32 = 8;
+
+/// Messages that are acknowledged together to the local broker.
+pub(super) struct Batch {
+    messages: Arc<Vec<TransitMessage>>,
+    /// Final outcome of each message, or `None` if it must still be sent.
+    outcomes: Vec<Option<MessageOutcome>>,
+    /// Consecutive ranges of messages that are delivered one after the other. Each has a message without an outcome.
+    parts: VecDeque<Part>,
+    memory_bytes: usize,
+    has_trapped: bool,
+    was_split: bool,
+    /// Whether the remote system has answered for a message since the first trap.
+    has_evidence: bool,
+}
+
+/// Messages that the plugin sees as one batch.
+struct Part {
+    range: Range<usize>,
+    id: u64,
+    attempts: u32,
+    traps: u32,
+}
+
+impl Part {
+    fn new(range: Range<usize>) -> Self {
+        Part {
+            // The keys of the hasher come from the random numbers of the system, and differ for each part.
+            id: RandomState::new().hash_one(range.start),
+            range,
+            attempts: 0,
+            traps: 0,
+        }
+    }
+}
+
+impl Batch {
+    /// Creates a batch of at least one message. `sizes` has the size of each message in an instance, and `max_bytes` limits
+    /// their sum in one delivery.
+    pub fn new(messages: Vec<TransitMessage>, sizes: &[usize], max_bytes: usize) -> Self {
+        let (mut parts, mut start, mut bytes) = (VecDeque::new(), 0, 0);
+        for (index, size) in sizes.iter().enumerate() {
+            if index > start && bytes + size > max_bytes {
+                parts.push_back(Part::new(start..index));
+                (start, bytes) = (index, 0);
+            }
+            bytes += size;
+        }
+        parts.push_back(Part::new(start..messages.len()));
+        Batch {
+            outcomes: vec![None; messages.len()],
+            memory_bytes: messages.iter().map(TransitMessage::memory_bytes).sum(),
+            messages: Arc::new(messages),
+            parts,
+            has_trapped: false,
+            was_split: false,
+            has_evidence: false,
+        }
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        self.memory_bytes
+    }
+
+    /// Whether all messages have a final outcome.
+    pub fn is_finished(&self) -> bool {
+        self.parts.is_empty()
+    }
+
+    /// Returns the messages with their final outcomes.
+    pub fn outcomes(&self) -> impl Iterator<Item = (&TransitMessage, Option<&MessageOutcome>)> {
+        let outcomes = self.outcomes.iter().map(Option::as_ref);
+        self.messages.iter().zip(outcomes)
+    }
+
+    /// Returns the call for the next attempt and the number of its unsettled messages, unless the batch is finished.
+    pub fn next_attempt(&mut self) -> Option<(Call<Vec<MessageOutcome>>, usize)> {
+        let part = self.parts.front_mut()?;
+        let (id, attempt, range) = (part.id, part.attempts, part.range.clone());
+        part.attempts = attempt.saturating_add(1);
+        let outcomes = self.outcomes[range.clone()].iter().zip(0..);
+        let settled = outcomes.filter_map(|(outcome, index)| outcome.as_ref().map(|_| index));
+        let (settled, messages): (Vec<u32>, _) = (settled.collect(), self.messages.clone());
+        let unsettled = range.len() - settled.len();
+        let call: Call<_> = Box::new(move |instance| {
+            instance.deliver(&Delivery {
+                id,
+                attempt,
+                messages: &messages[range],
+                settled: &settled,
+            })
+        });
+        Some((call, unsettled))
+    }
+
+    /// Records the outcomes of an attempt.
+    ///
+    /// # Errors
+    /// The attempt must be repeated. Contains the reason for the first message that needs it.
+    pub fn on_outcomes(&mut self, outcomes: Vec<MessageOutcome>) -> Result<(), String> {
+        let Some(part) = self.parts.front_mut() else {
+            return Ok(());
+        };
+        if outcomes.len() != part.range.len() {
+            return Err("the plugin did not return one outcome for each message".into());
+        }
+        part.traps = 0;
+        let mut result = Ok(());
+        for (known, outcome) in self.outcomes[part.range.clone()].iter_mut().zip(outcomes) {
+            match outcome {
+                _ if known.is_some() => {}
+                MessageOutcome::Retry(reason) => result = result.and(Err(reason)),
+                outcome => {
+                    *known = Some(outcome);
+                    self.has_evidence |= self.has_trapped;
+                }
+            }
+        }
+        result.inspect(|()| drop(self.parts.pop_front()))
+    }
+
+    /// Records that the instance has trapped in an attempt. Returns whether the next attempt has other messages, because
+    /// the batch was split or its only message is rejected.
+    pub fn on_trap(&mut self, error: &str) -> bool {
+        let Some(part) = self.parts.front_mut() else {
+            return false;
+        };
+        part.traps += 1;
+        self.has_trapped = true;
+        let (traps, range) = (part.traps, part.range.clone());
+        let unsettled = range.clone().filter(|at| self.outcomes[*at].is_none());
+        let unsettled: Vec<_> = unsettled.collect();
+        if let [alone] = unsettled[..] {
+            let limit = if self.has_evidence {
+                TRAPS_WITH_EVIDENCE
+            } else {
+                TRAPS_WITHOUT_EVIDENCE
+            };
+            if traps < limit {
+                return false;
+            }
+            let reason = format!("the plugin fails on this message: {error}");
+            self.outcomes[alone] = Some(MessageOutcome::Rejected(reason));
+            // The next message needs new evidence, because the plugin may now trap on all messages.
+            self.has_evidence = false;
+            self.parts.pop_front();
+        } else if self.was_split || traps >= TRAPS_BEFORE_SPLIT {
+            let middle = unsettled[unsettled.len() / 2];
+            self.parts[0] = Part::new(middle..range.end);
+            self.parts.push_front(Part::new(range.start..middle));
+            self.was_split = true;
+        } else {
+            return false;
+        }
+        true
+    }
+}

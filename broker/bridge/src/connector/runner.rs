@@ -1,0 +1,229 @@
+//! Keeps one instance of a plugin open: opens it, delays calls after failures, and replaces it when it has failed or
+//! there is a new version of the plugin.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dunlin_time::Monotonic;
+use tokio::time::timeout;
+
+use super::plugin::{CallError, ConnectorPlugin, Role};
+use super::thread::{Call, EndingThread, InstanceThread, Reply, Request};
+use crate::backoff::{Backoff, RestartDelay};
+use crate::system::kind::LogEvent;
+use crate::system::life_cycle::Context;
+
+/// Time for which the instance of a replaced plugin may retry its work. It is limited, because the old version or its
+/// configuration may be the reason for the retries.
+const REPLACEMENT_GRACE: Duration = Duration::from_secs(10);
+/// Maximum time for which a stopping connector waits until an instance is closed.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Result of the last calls of an instance, from worst to best.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Health {
+    /// A call other than `open` has failed. A successful `open` is no proof of recovery.
+    CallFailed,
+    /// No `open` has succeeded yet, or the last one has failed.
+    Closed,
+    Working,
+}
+
+/// The instance of one direction of a connector. Its calls return values of type `T`.
+pub(super) struct Runner<T> {
+    context: Context,
+    role: Role,
+    plugin: Arc<dyn ConnectorPlugin>,
+    /// New version of the plugin, and the time at which it is used even if the old one has unfinished work.
+    replacement: Option<(Arc<dyn ConnectorPlugin>, Monotonic)>,
+    thread: Option<InstanceThread<T>>,
+    /// Thread of a replaced plugin, until the next thread is started.
+    previous: Option<EndingThread<T>>,
+    is_open: bool,
+    health: Health,
+    backoff: Backoff,
+    /// Earliest time for the next call.
+    retry_at: Monotonic,
+}
+
+impl<T: Send + 'static> Runner<T> {
+    pub fn new(
+        context: &Context,
+        role: Role,
+        plugin: Arc<dyn ConnectorPlugin>,
+        restart: RestartDelay,
+    ) -> Self {
+        Runner {
+            context: context.clone(),
+            role,
+            plugin,
+            replacement: None,
+            thread: None,
+            previous: None,
+            is_open: false,
+            health: Health::Closed,
+            backoff: Backoff::new(restart),
+            retry_at: Monotonic(0),
+        }
+    }
+
+    pub fn plugin(&self) -> &dyn ConnectorPlugin {
+        &*self.plugin
+    }
+
+    pub fn health(&self) -> Health {
+        self.health
+    }
+
+    /// Whether a call other than `open` is running.
+    pub fn is_calling(&self) -> bool {
+        self.is_open && self.is_busy()
+    }
+
+    fn is_busy(&self) -> bool {
+        self.thread.as_ref().is_some_and(InstanceThread::is_busy)
+    }
+
+    /// Announces a new version of the plugin, which [`Runner::replace_if_due`] starts to use.
+    pub fn set_replacement(&mut self, now: Monotonic, plugin: Arc<dyn ConnectorPlugin>) {
+        let earlier = self.replacement.take().map(|(_, at)| at);
+        self.replacement = Some((plugin, earlier.unwrap_or(now + REPLACEMENT_GRACE)));
+        self.reset_delay();
+    }
+
+    /// Switches to the new version of the plugin, unless the instance `has_unfinished_work` and time to finish it. Never
+    /// interrupts a call other than `open`. Returns whether it has switched.
+    pub fn replace_if_due(&mut self, now: Monotonic, has_unfinished_work: bool) -> bool {
+        let (is_calling, may_finish) = (self.is_calling(), self.is_open && has_unfinished_work);
+        let is_due = |(_, at): &mut (_, Monotonic)| !is_calling && (!may_finish || *at <= now);
+        let Some((plugin, _)) = self.replacement.take_if(is_due) else {
+            return false;
+        };
+        self.plugin = plugin;
+        self.end_thread();
+        self.reset_delay();
+        true
+    }
+
+    /// Returns whether the instance can be called now. Starts to open it if that is due.
+    pub fn prepare(&mut self, now: Monotonic) -> bool {
+        if self.is_busy() || now < self.retry_at {
+            return false;
+        }
+        if !self.is_open {
+            self.open(now);
+        }
+        self.is_open
+    }
+
+    fn open(&mut self, now: Monotonic) {
+        if self.thread.is_none() {
+            match InstanceThread::start(self.plugin.factory(), self.previous.take()) {
+                Ok(thread) => self.thread = Some(thread),
+                Err(error) => self.retry_later(now, &format!("cannot start a thread: {error}")),
+            }
+        }
+        if let Some(thread) = &mut self.thread {
+            thread.request(Request::Open(self.role));
+        }
+    }
+
+    /// Calls the instance after [`Runner::prepare`] has returned `true`.
+    pub fn call(&mut self, call: Call<T>) {
+        debug_assert!(self.is_open, "only open instances are called");
+        if let Some(thread) = &mut self.thread {
+            thread.request(Request::Call(call));
+        }
+    }
+
+    /// Waits for the end of the running call. Cancel safe.
+    pub async fn reply(&mut self) -> Reply<T> {
+        let Some(thread) = &mut self.thread else {
+            return std::future::pending().await;
+        };
+        thread.reply().await.unwrap_or_else(|| {
+            self.thread = None;
+            let error = CallError::Aborted("the thread of the instance has panicked".into());
+            if self.is_open {
+                Reply::Called(Err(error))
+            } else {
+                Reply::Opened(Err(error))
+            }
+        })
+    }
+
+    /// Handles a reply. Returns the result of a call other than `open`, which the caller must report with
+    /// [`Runner::on_success`] or [`Runner::on_failure`].
+    pub fn on_reply(&mut self, now: Monotonic, reply: Reply<T>) -> Option<Result<T, CallError>> {
+        match reply {
+            Reply::Opened(Ok(())) => {
+                self.is_open = true;
+                if self.health == Health::Closed {
+                    self.on_success();
+                }
+                None
+            }
+            Reply::Opened(Err(error)) => {
+                self.health = self.health.min(Health::Closed);
+                self.retry_later(now, error.text());
+                None
+            }
+            Reply::Called(result) => {
+                self.is_open = !result.as_ref().is_err_and(CallError::is_fatal);
+                Some(result)
+            }
+        }
+    }
+
+    pub fn on_success(&mut self) {
+        self.health = Health::Working;
+        self.backoff.reset();
+    }
+
+    /// Reports a failed call, and delays the next one.
+    pub fn on_failure(&mut self, now: Monotonic, error: &str) {
+        self.health = Health::CallFailed;
+        self.retry_later(now, error);
+    }
+
+    fn retry_later(&mut self, now: Monotonic, error: &str) {
+        let (pause, server) = (self.backoff.next(), &self.plugin.address());
+        self.retry_at = now + pause;
+        self.context.id.log(&LogEvent::DeliveryFailed {
+            server,
+            error,
+            pause,
+        });
+        self.context.status.set_remote_error(server, error);
+    }
+
+    /// Allows the next call at once, and starts again with the shortest delay after failures.
+    pub fn reset_delay(&mut self) {
+        self.retry_at = Monotonic(0);
+        self.backoff.reset();
+    }
+
+    /// Returns the next time after `now` at which a delay ends.
+    pub fn deadline(&self, now: Monotonic) -> Option<Monotonic> {
+        let replace_at = self.replacement.as_ref().map(|(_, at)| *at);
+        let times = replace_at.into_iter().chain([self.retry_at]);
+        times.filter(|at| *at > now).min()
+    }
+
+    /// Tells the thread to close its instance. Cancels a running call.
+    pub fn end_thread(&mut self) {
+        self.is_open = false;
+        if let Some(thread) = self.thread.take() {
+            self.previous = Some(thread.end());
+        }
+    }
+
+    /// Waits a limited time until the instance is closed, after [`Runner::end_thread`].
+    pub async fn wait_until_closed(&mut self) {
+        if let Some(mut thread) = self.previous.take()
+            && timeout(CLOSE_TIMEOUT, thread.wait()).await.is_err()
+        {
+            thread.cancel();
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! Delivers the messages of the local broker to the sending instance of a connector, one batch at a time.
+
+use dunlin_time::{Monotonic, Now};
+
+use super::barrier::Barrier;
+use super::batch::Batch;
+use super::plugin::{CallError, MessageOutcome};
+use super::runner::Runner;
+use super::thread::Reply;
+use crate::batches::source::BatchSource;
+use crate::system::life_cycle::Context;
+
+/// The sending direction of a connector.
+pub(super) struct Sender {
+    pub runner: Runner<Vec<MessageOutcome>>,
+    context: Context,
+    batch: Option<Batch>,
+    /// Number of messages that the running call has to deliver.
+    in_flight: usize,
+    /// Start of the running call.
+    sent_at: Monotonic,
+    barrier: Barrier,
+    /// Whether only the barrier delays the next batch.
+    waits_for_barrier: bool,
+}
+
+/// Event that a [`Sender`] waits for.
+pub(super) enum SenderEvent {
+    Replied(Reply<Vec<MessageOutcome>>),
+    BarrierOpened,
+}
+
+impl Sender {
+    pub fn new(context: &Context, runner: Runner<Vec<MessageOutcome>>) -> Self {
+        Sender {
+            runner,
+            context: context.clone(),
+            batch: None,
+            in_flight: 0,
+            sent_at: Monotonic(0),
+            // A previous connector of this process may have sent acknowledgements.
+            barrier: Barrier::Closed,
+            waits_for_barrier: false,
+        }
+    }
+
+    pub fn in_flight(&self) -> usize {
+        self.in_flight
+    }
+
+    /// Returns the memory use of the batch in progress.
+    pub fn batch_bytes(&self) -> usize {
+        self.batch.as_ref().map_or(0, Batch::memory_bytes)
+    }
+
+    pub fn has_batch(&self) -> bool {
+        self.batch.is_some()
+    }
+
+    /// Acknowledges the finished messages to the local broker.
+    pub fn acknowledge(&mut self, now: Now, source: &mut BatchSource) {
+        if source.acknowledge(now) {
+            self.barrier = Barrier::Closed;
+        }
+        let local = source.local.connection();
+        self.barrier.advance(local, &*self.context.broker);
+    }
+
+    /// Makes the next call if it is due and this node `may_call` the plugin. Starts no new batch if the connector
+    /// `is_stopping`. Returns when the next batch is due, if nothing else delays it.
+    pub fn advance(
+        &mut self,
+        now: Now,
+        source: &mut BatchSource,
+        may_call: bool,
+        is_stopping: bool,
+    ) -> Option<Monotonic> {
+        self.waits_for_barrier = false;
+        self.runner.replace_if_due(now.monotonic, self.has_batch());
+        let has_work = self.has_batch() || !is_stopping;
+        if !may_call || !has_work || !self.runner.prepare(now.monotonic) {
+            return None;
+        }
+        if !self.has_batch() {
+            // A dead letter delays the acknowledgements of all later messages.
+            if source.has_dead_letters() {
+                return None;
+            }
+            let due_at = source.next_batch_at()?;
+            if now.monotonic < due_at {
+                return Some(due_at);
+            }
+            self.waits_for_barrier = !self.barrier.is_open();
+            if self.waits_for_barrier {
+                return None;
+            }
+            self.batch = self.take_batch(now, source);
+        }
+        let Some((call, messages)) = self.batch.as_mut().and_then(Batch::next_attempt) else {
+            return source.next_batch_at();
+        };
+        (self.in_flight, self.sent_at) = (messages, now.monotonic);
+        self.runner.call(call);
+        None
+    }
+
+    /// Creates the next batch, unless all of its messages are filtered or too large for the plugin.
+    fn take_batch(&self, now: Now, source: &mut BatchSource) -> Option<Batch> {
+        let (plugin, mut messages) = (self.runner.plugin(), source.take_batch(now));
+        let mut sizes = Vec::with_capacity(messages.len());
+        messages.retain(|message| match plugin.message_bytes(message) {
+            Ok(bytes) => {
+                sizes.push(bytes);
+                true
+            }
+            Err(reason) => {
+                let intake = &mut source.intake;
+                intake.skip_message(now.monotonic, message.into(), &reason);
+                false
+            }
+        });
+        (!messages.is_empty()).then(|| Batch::new(messages, &sizes, plugin.max_delivery_bytes()))
+    }
+
+    /// Waits for the next event. Cancel safe.
+    pub async fn next_event(&mut self) -> SenderEvent {
+        tokio::select! {
+            reply = self.runner.reply() => SenderEvent::Replied(reply),
+            () = self.barrier.commit(), if self.waits_for_barrier => SenderEvent::BarrierOpened,
+        }
+    }
+
+    pub fn on_event(&mut self, now: Monotonic, event: SenderEvent, source: &mut BatchSource) {
+        let SenderEvent::Replied(reply) = event else {
+            return;
+        };
+        let (Some(result), Some(batch)) = (self.runner.on_reply(now, reply), &mut self.batch)
+        else {
+            return;
+        };
+        self.in_flight = 0;
+        source.intake.traffic().record_latency(now - self.sent_at);
+        match result.and_then(|it| batch.on_outcomes(it).map_err(CallError::Returned)) {
+            Ok(()) => self.runner.on_success(),
+            Err(error) => {
+                if matches!(error, CallError::Trapped(_)) && batch.on_trap(error.text()) {
+                    self.runner.reset_delay();
+                }
+                self.runner.on_failure(now, error.text());
+            }
+        }
+        let Some(batch) = self.batch.take_if(|batch| batch.is_finished()) else {
+            return;
+        };
+        for (message, outcome) in batch.outcomes() {
+            let intake = &mut source.intake;
+            match outcome {
+                Some(MessageOutcome::Rejected(reason)) => {
+                    intake.skip_message(now, message.into(), reason);
+                }
+                _ => intake.deliver_message(message.origin, message.content_bytes()),
+            }
+        }
+    }
+
+    /// Gives up an unfinished batch before the connection to the local broker is closed. Only the messages that the
+    /// remote system hasn't stored remain in the session.
+    pub fn abandon_batch(&mut self, source: &mut BatchSource) {
+        let Some(batch) = self.batch.take() else {
+            return;
+        };
+        for (message, outcome) in batch.outcomes() {
+            if outcome != Some(&MessageOutcome::Done) {
+                source.count_lost([message]);
+                continue;
+            }
+            let intake = &mut source.intake;
+            intake.traffic().count_delivered(message.content_bytes());
+            if let Some(local) = source.local.connection() {
+                let acknowledgements = intake.acknowledgements();
+                acknowledgements.send_out_of_order(message.origin, local);
+            }
+        }
+    }
+}
