@@ -76,6 +76,8 @@ pub mod metrics;
 mod plugin;
 pub mod random;
 pub mod tcp;
+#[path = "template/mod.rs"]
+pub mod template;
 pub mod topic;
 
 pub use acl::{Acl, Action, Answer, Effect, Question};
