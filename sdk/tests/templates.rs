@@ -8,5 +8,7 @@ mod acl;
 mod auth;
 #[path = "../templates/bridge/src/lib.rs"]
 mod bridge;
+#[path = "../templates/connector/src/lib.rs"]
+mod connector;
 #[path = "../templates/filter/src/lib.rs"]
 mod filter;

@@ -35,14 +35,17 @@
 //! | ACL | an array of answers |
 //! | filter | `"pass"`, `{"drop": ".."}`, `{"replace": {..}}` |
 //! | bridge | an array of `{"pass": 0}`, `{"replace": {"origin": 0, "message": {..}}}` and `{"add": {..}}`, or `{"error": ".."}` |
+//! | connector | see [`connector`](connector()) |
 
 use std::collections::VecDeque;
 
 use serde_json::Value;
 
-use crate::{Acl, Auth, Bridge, Filter, Outcome, Plugin, http, mock};
+use crate::{Acl, Auth, Bridge, Connector, Filter, Outcome, Plugin, http, mock};
 
+mod connector;
 mod read;
+mod recorded;
 mod write;
 
 /// Runs test cases for an [`Auth`] plugin with this configuration (a JSON object).
@@ -123,6 +126,29 @@ pub fn bridge<P: Bridge>(config: &str, cases: &str) {
             case.read(write::check_indices(mapped, places));
         }
         case.compare(&write::mapped(&mapped));
+    }
+}
+
+/// Runs test cases for a [`Connector`] with this configuration (a JSON object).
+///
+/// ```json
+/// {"deliver": {"batch": [{"topic": "a", "payload": "1"}]}, "tcp": [["OK\n"]],
+///  "expect": {"outcomes": ["done"], "sent": ["PUT a 1\n"]}}
+/// {"poll": {"max_messages": 1}, "tcp": [["a 1\nEND\n", "OK\n"]],
+///  "expect": {"messages": [{"topic": "a", "payload": "1"}]}}
+/// ```
+///
+/// Each test case calls `check` and `open`, and then `deliver`, or `poll` and `commit`. It never
+/// uses the network. `tcp` has one array for each connection, with the server's reply to each write.
+/// The SDK's README describes all fields.
+///
+/// # Panics
+/// If a test case fails, or if the configuration or a test case is invalid.
+pub fn connector<P: Connector>(config: &str, cases: &str) {
+    for case in all(cases) {
+        let mut plugin = configured::<P>(config);
+        let found = case.read(connector::run(&mut plugin, &case.json));
+        case.compare(&connector::generalize(found, &case.json["expect"]));
     }
 }
 

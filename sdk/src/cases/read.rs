@@ -105,7 +105,7 @@ pub(super) fn batch(json: &Value) -> Read<(String, Vec<bridge::Message>)> {
     Ok((text(json, "bridge")?.unwrap_or_default(), batch?))
 }
 
-fn bridge_message(json: &Value) -> Read<bridge::Message> {
+pub(super) fn bridge_message(json: &Value) -> Read<bridge::Message> {
     let known = [
         "topic",
         "payload",
@@ -154,7 +154,7 @@ pub(super) fn bytes(json: &Value) -> Option<Vec<u8>> {
     }
 }
 
-fn optional_bytes(json: &Value) -> Read<Option<Vec<u8>>> {
+pub(super) fn optional_bytes(json: &Value) -> Read<Option<Vec<u8>>> {
     match json {
         Value::Null => Ok(None),
         json => match bytes(json) {
@@ -190,7 +190,7 @@ fn text(json: &Value, name: &str) -> Read<Option<String>> {
     }
 }
 
-fn fields(json: &Value, what: &str, known: &[&str]) -> Read<()> {
+pub(super) fn fields(json: &Value, what: &str, known: &[&str]) -> Read<()> {
     let object = json.as_object();
     let object = object.ok_or_else(|| format!("`{what}` must be an object"))?;
     match object.keys().find(|key| !known.contains(&key.as_str())) {

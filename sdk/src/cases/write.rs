@@ -99,7 +99,7 @@ pub(super) fn mapped(mapped: &Result<Vec<Mapped>, String>) -> Value {
     }
 }
 
-fn message_json(message: &Message) -> Value {
+pub(super) fn message_json(message: &Message) -> Value {
     json!({
         "topic": message.topic,
         "payload": bytes(&message.payload),
@@ -115,7 +115,7 @@ fn message_json(message: &Message) -> Value {
 }
 
 /// Formats binary data as a string if it is valid UTF-8, otherwise as base64.
-fn bytes(bytes: &[u8]) -> Value {
+pub(super) fn bytes(bytes: &[u8]) -> Value {
     match str::from_utf8(bytes) {
         Ok(text) => json!(text),
         Err(_) => json!({"base64": BASE64_STANDARD.encode(bytes)}),
