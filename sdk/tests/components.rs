@@ -16,6 +16,7 @@ fn built_plugins_export_their_world() {
         ("auth-scram", "auth", &["random"]),
         ("bridge-map", "bridge", &[]),
         ("filter-json", "filter", &[]),
+        ("influx", "connector", &["http"]),
     ] {
         let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../plugins/dist");
         let component = fs::read(file.join(format!("{plugin}.wasm"))).expect("it is built");
