@@ -81,7 +81,7 @@ pub trait Connector: Plugin {
     fn deliver(&mut self, batch: &Batch) -> Result<Vec<Outcome>, String>;
 
     /// Returns the next messages from the remote system, which the broker publishes in this order.
-    /// Those that it can never publish, for example because of an invalid topic, become dead
+    /// Messages that it can never publish, for example because of an invalid topic, become dead
     /// letters.
     ///
     /// # Errors

@@ -112,7 +112,7 @@ pub fn http(answer: impl FnMut(&Request) -> Result<Response, Error> + 'static) {
 
 /// Sets the function that answers the plugin's attempts to connect to a host and port.
 ///
-/// It can return a [`Server`], a [`std::net::TcpStream`] or another [`Peer`].
+/// The function can return a [`Server`], a [`std::net::TcpStream`] or another [`Peer`].
 pub fn tcp(connect: impl FnMut(&str, u16) -> Result<Box<dyn Peer>, TcpError> + 'static) {
     TCP.set(Some(Box::new(connect)));
 }
