@@ -4,3 +4,4 @@ pub mod capacity;
 pub mod dropped;
 pub mod mailbox;
 pub mod outbox;
+pub mod timestamp;

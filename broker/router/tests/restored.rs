@@ -18,6 +18,7 @@ use dunlin_router::{
 };
 use dunlin_session::{
     Delivery, Identifiers, Message, MessageParts, Outbound, SessionId, SessionState, Will,
+    timestamp,
 };
 use dunlin_store::DiskStore;
 use dunlin_time::{Clock, WallTime};
@@ -171,11 +172,15 @@ fn delivery(topic: &str, payload: &[u8]) -> Delivery {
     }
 }
 
-fn payloads(session: &Session) -> Vec<Vec<u8>> {
+fn deliveries(session: &Session) -> VecDeque<Delivery> {
     let mut batch = VecDeque::new();
     session.take(usize::MAX, usize::MAX, &mut batch, Waker::noop());
+    batch
+}
+
+fn payloads(session: &Session) -> Vec<Vec<u8>> {
     let payload = |delivery: Delivery| delivery.message.payload().to_vec();
-    batch.into_iter().map(payload).collect()
+    deliveries(session).into_iter().map(payload).collect()
 }
 
 fn will(delay: u64) -> Will {
@@ -324,6 +329,60 @@ async fn mqtt_4_8_2_reassigned_messages_survive_a_crash() {
     let broker = Broker::on(&files);
     let persistent = broker.attach("persistent").await.session;
     assert_eq!(payloads(&persistent), [b"2"]);
+}
+
+#[tokio::test]
+async fn timestamps_of_remote_systems_are_stored() {
+    let (files, clock) = (MemoryDisk::default(), Clock::start());
+    let broker = Broker::on(&files);
+    let earliest = clock.system_ms();
+    let topic = TopicName::new("t").unwrap();
+    let retained = Publication::from_server(topic, Qos::AtLeastOnce, true, b"retained");
+    broker.dispatch.borrow_mut().publish(retained).unwrap();
+    // Retained messages for two overlapping filters, one merged delivery, and one for the shared subscription.
+    let clients = [
+        ("$bridge.a", &["t", "#", "$share/g/t"][..], 4),
+        ("client", &["t"], 2),
+    ];
+    for (client_id, filters, _) in clients {
+        let session = broker.attach(client_id).await.session;
+        for filter in filters {
+            let request = SubscribeRequest {
+                subscription: SubscriptionBuf::new(*filter).unwrap(),
+                options: SubscriptionOptions {
+                    qos: Qos::AtLeastOnce,
+                    no_local: false,
+                    retain_as_published: false,
+                    retain_handling: RetainHandling::SendAtSubscribe,
+                },
+                identifier: Some(timestamp::REQUEST),
+                unchecked: false,
+            };
+            let counters = broker.metrics.register_thread();
+            broker.router.subscribe(&session, request, &counters);
+        }
+        let wall = broker.router.now().wall;
+        broker.dispatch.borrow_mut().queue_retained(&session, wall);
+        broker.detach(&session, 60, None);
+    }
+    broker.publish(b"live");
+    let latest = clock.system_ms();
+    broker.store.commit().unwrap();
+    drop(broker);
+
+    let broker = Broker::on(&files);
+    for (client_id, _, count) in clients {
+        let queue = deliveries(&broker.attach(client_id).await.session);
+        assert_eq!(queue.len(), count, "{client_id}");
+        for Delivery { identifiers, .. } in queue {
+            if client_id == "client" {
+                assert_eq!(identifiers, Identifiers::One(timestamp::REQUEST));
+            } else {
+                let time = timestamp::decode(identifiers.as_slice().iter().map(|it| it.get()));
+                assert!((earliest..=latest).contains(&time.unwrap()));
+            }
+        }
+    }
 }
 
 #[tokio::test]

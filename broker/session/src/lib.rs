@@ -37,6 +37,7 @@ mod outbound;
 mod send_context;
 mod server;
 mod server_options;
+pub mod timestamp;
 mod will;
 
 pub use broker_properties::BRIDGE_PROPERTY;

@@ -7,8 +7,8 @@ use dunlin_codec::{
     decode, encode, encode_ack,
 };
 use dunlin_net::client::BufferedStream;
-use dunlin_session::Client;
 use dunlin_session::client::Event;
+use dunlin_session::{Client, timestamp};
 use dunlin_time::Now;
 
 use super::error::ConnectionError;
@@ -166,6 +166,19 @@ impl Connection {
         retained: RetainHandling,
     ) {
         self.subscribe_with(now, topics, side, retained, &PropertiesBuf::new());
+    }
+
+    /// Subscribes to the topics that are forwarded from the local broker, which adds a [`timestamp`] to each message.
+    pub fn subscribe_with_timestamps(
+        &mut self,
+        now: Now,
+        topics: &Topics,
+        retained: RetainHandling,
+    ) {
+        let mut properties = PropertiesBuf::new();
+        // Can't fail: the property is valid and short.
+        let _ = properties.push(Property::SubscriptionIdentifier(timestamp::REQUEST.get()));
+        self.subscribe_with(now, topics, BrokerSide::Local, retained, &properties);
     }
 
     /// Requests the retained messages of the forwarded topics from the local broker. They arrive with this Subscription

@@ -66,7 +66,7 @@ impl Pipe {
     /// Creates a pipe for the messages from one of the two brokers.
     pub fn new(context: &Context, from: BrokerSide) -> Self {
         Pipe {
-            intake: Intake::new(context, from),
+            intake: Intake::new(context, from).without_timestamps(),
             pending: VecDeque::new(),
             pending_bytes: 0,
             in_flight: HashMap::default(),

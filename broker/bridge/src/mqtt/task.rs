@@ -81,7 +81,7 @@ impl BridgeTask {
             identity: settings.remote_id(),
             notification_topic: settings.notification_topic(),
             topics: topics.with_existing_filters(context.broker.subscriptions()),
-            local: LocalSession::new(&context),
+            local: LocalSession::new(&context).without_timestamps(),
             remote: RemoteBroker::new(&context, settings.clone(), dialer),
             egress: Pipe::new(&context, BrokerSide::Local),
             ingress: Pipe::new(&context, BrokerSide::Remote),

@@ -16,8 +16,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use dunlin_codec::ReasonCode;
-use dunlin_session::{Client, IncomingPublish, ResolvedTopic};
-use dunlin_time::{Monotonic, Now};
+use dunlin_session::{Client, IncomingPublish, ResolvedTopic, timestamp};
+use dunlin_time::{Clock, Monotonic, Now};
 use dunlin_topic::{LEVELS_CEILING, TopicName};
 
 use super::acknowledgements::Acknowledgements;
@@ -47,6 +47,8 @@ pub(crate) struct Intake {
     retained: Option<RecentRetained>,
     traffic: Arc<TrafficCounters>,
     last_number: u64,
+    /// Clock for messages that were queued without a timestamp. `None` if the destination needs no timestamps.
+    clock: Option<Clock>,
 }
 
 impl Intake {
@@ -67,7 +69,14 @@ impl Intake {
             retained: (source == BrokerSide::Local).then(RecentRetained::default),
             traffic,
             last_number: 0,
+            clock: Some(context.clock),
         }
+    }
+
+    /// Returns a queue whose messages have the timestamp 0.
+    pub fn without_timestamps(mut self) -> Self {
+        self.clock = None;
+        self
     }
 
     /// Queues a message from the source broker, or drops it according to `policy`. `ahead` is the size in bytes of
@@ -133,6 +142,10 @@ impl Intake {
             retain: publish.retain && policy.keep_retain,
             properties: policy.properties(publish),
             expiry: publish.properties.message_expiry_interval(),
+            timestamp: self.clock.as_ref().map_or(0, |clock| {
+                let stored = timestamp::decode(publish.properties.subscription_identifiers());
+                stored.unwrap_or_else(|| clock.system_ms())
+            }),
             origin,
             source_topic,
         };

@@ -45,6 +45,8 @@ pub(crate) struct LocalSession {
     qos_0: Qos0Admission,
     /// Whether the local broker was told that it has answered all SUBSCRIBE packets.
     is_subscribed: bool,
+    /// Whether the subscriptions request the time at which each message was queued.
+    has_timestamps: bool,
 }
 
 impl LocalSession {
@@ -58,7 +60,14 @@ impl LocalSession {
             link: Link::new(RESTART_DELAY),
             qos_0: Qos0Admission::new(context.broker.clone()),
             is_subscribed: false,
+            has_timestamps: true,
         }
+    }
+
+    /// Returns a session whose messages get no timestamps, which saves space in its queue.
+    pub fn without_timestamps(mut self) -> Self {
+        self.has_timestamps = false;
+        self
     }
 
     /// Sends a PINGREQ if one is due.
@@ -99,7 +108,11 @@ impl LocalSession {
         retained: RetainHandling,
     ) {
         // Subscribe to new topics before unsubscribing from old ones, so that no message is missed.
-        connection.subscribe(now, topics, BrokerSide::Local, retained);
+        if self.has_timestamps {
+            connection.subscribe_with_timestamps(now, topics, retained);
+        } else {
+            connection.subscribe(now, topics, BrokerSide::Local, retained);
+        }
         connection.unsubscribe(now, topics, BrokerSide::Local);
         self.id.log(&LogEvent::LocalConnected { resumed });
         self.status.set_local_connected(true);

@@ -77,6 +77,9 @@ pub struct TransitMessage {
     pub properties: PropertiesBuf,
     /// Remaining lifetime in seconds, if the message expires.
     pub expiry: Option<u32>,
+    /// Time at which the local broker queued the message, in milliseconds since 1970. It is stored with the message. 0
+    /// for MQTT bridges.
+    pub timestamp: u64,
     pub(crate) origin: MessageOrigin,
     /// Topic at the source broker. Only kept if the remote system has a dead-letter topic.
     pub(crate) source_topic: Option<Box<str>>,
@@ -106,6 +109,7 @@ impl TransitMessage {
             retain: false,
             properties: PropertiesBuf::new(),
             expiry: None,
+            timestamp: 0,
             origin: MessageOrigin::default(),
             source_topic: None,
         }
@@ -118,6 +122,7 @@ impl TransitMessage {
             retain: self.retain,
             properties: self.properties.clone(),
             expiry: self.expiry,
+            timestamp: self.timestamp,
             ..TransitMessage::new(self.topic.clone(), self.payload.clone())
         }
     }

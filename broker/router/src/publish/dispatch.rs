@@ -158,6 +158,7 @@ impl Dispatch {
         let fan_out = &mut self.fan_out;
         let mut turn = ScanTurn {
             wall,
+            clock: &self.router.queues.capacity.clock,
             scanned: &mut fan_out.scanned,
             plugin_time: &mut fan_out.plugin_time,
             counters: &fan_out.outbox.counters,

@@ -28,7 +28,7 @@ pub(crate) struct Capacity {
     pub pressure: CurrentPressure,
     pub bridge_drops: BridgeDrops,
     node_queue_bytes: usize,
-    clock: Clock,
+    pub clock: Clock,
     store: StoreLog,
 }
 

@@ -9,8 +9,8 @@ use dunlin_metrics::WorkerCounters;
 use dunlin_session::Delivery;
 
 use super::capacity::Capacity;
-use super::dropped;
 use super::mailbox::{MailboxOutcome, Queues};
+use super::{dropped, timestamp};
 use crate::sessions::queue::PushOutcome;
 use crate::sessions::session::Session;
 
@@ -46,7 +46,7 @@ impl Outbox {
         &mut self,
         queues: &Queues,
         session: &Arc<Session>,
-        delivery: Delivery,
+        mut delivery: Delivery,
         is_from_node: bool,
         slow_consumer: &mut Option<Arc<Session>>,
     ) -> bool {
@@ -58,6 +58,7 @@ impl Outbox {
                 return false;
             }
         }
+        timestamp::add_if_requested(session, &mut delivery, &capacity.clock);
         let is_stored = session.is_stored() && is_stored(capacity, session, &delivery);
         if is_stored || delivery.message.is_held_until_durable() {
             return self.reserve(capacity, session, delivery, is_stored, slow_consumer);

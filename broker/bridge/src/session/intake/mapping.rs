@@ -76,7 +76,15 @@ impl Intake {
         }
         let before = batch.iter().map(|message| message.origin).collect();
         let control = self.mapper_failures.next_control(now, batch);
+        let mut timestamp = batch[0].timestamp;
         self.call_mapper(batch, map)?;
+        // A message that the plugin has added gets the timestamp of the message before it.
+        for message in batch.iter_mut() {
+            if message.timestamp == 0 {
+                message.timestamp = timestamp;
+            }
+            timestamp = message.timestamp;
+        }
         self.mapper_failures.on_success(now, control);
         self.check_output(now, before, batch);
         Ok(())
@@ -223,6 +231,35 @@ mod tests {
         fn skipped(&self) -> u64 {
             self.intake.traffic.snapshot().skipped
         }
+    }
+
+    #[test]
+    fn added_messages_get_the_timestamp_of_their_neighbor() {
+        struct Adding;
+
+        impl Mapper for Adding {
+            fn egress(&self, batch: &mut Vec<TransitMessage>) -> Result<(), MapperError> {
+                for at in [2, 0] {
+                    batch.insert(at, TransitMessage::new("added".into(), Vec::new()));
+                }
+                Ok(())
+            }
+
+            fn ingress(&self, _: &mut Vec<TransitMessage>) -> Result<(), MapperError> {
+                Ok(())
+            }
+        }
+
+        let mut intake = Fixture::new(None).intake;
+        let messages = [10, 20].map(|timestamp| {
+            let mut message = TransitMessage::new("t".into(), Vec::new());
+            (message.timestamp, message.origin.number) = (timestamp, timestamp);
+            message
+        });
+        intake.requeue(messages.into());
+        let mapped = intake.map(Now::default(), 2, &Adding);
+        let timestamps: Vec<_> = mapped.iter().map(|it| it.timestamp).collect();
+        assert_eq!(timestamps, [10, 10, 20, 20]);
     }
 
     #[test]

@@ -1,0 +1,67 @@
+//! Time at which a message was queued, encoded as two Subscription Identifiers of its delivery.
+//!
+//! Identifiers are stored and replicated with each queued message, and sent with each transmission. So the time survives
+//! restarts and failovers in a format that earlier versions can read (`.github/decisions/053`). Only the broker's own
+//! remote systems can request it.
+
+use std::num::NonZeroU32;
+
+use triomphe::ThinArc;
+
+use crate::Identifiers;
+
+/// Subscription Identifier with which a remote system requests timestamps.
+pub const REQUEST: NonZeroU32 = NonZeroU32::new(2).unwrap();
+
+/// Number of bits of the time in each identifier. The two bits above them tell the parts apart.
+const PART_BITS: u32 = 26;
+const PART_MASK: u32 = (1 << PART_BITS) - 1;
+const LOW: NonZeroU32 = NonZeroU32::new(1 << PART_BITS).unwrap();
+const HIGH: NonZeroU32 = NonZeroU32::new(2 << PART_BITS).unwrap();
+
+/// Encodes a time in milliseconds since 1970.
+pub fn encode(ms: u64) -> Identifiers {
+    let part = |bits: u64| bits as u32 & PART_MASK;
+    let parts = [HIGH | part(ms >> PART_BITS), LOW | part(ms)];
+    Identifiers::Many(ThinArc::from_header_and_slice((), &parts))
+}
+
+/// Returns the time in the Subscription Identifiers of a PUBLISH, or `None` if it has none.
+pub fn decode(identifiers: impl IntoIterator<Item = u32>) -> Option<u64> {
+    let mut identifiers = identifiers.into_iter();
+    let mut part = |tag: NonZeroU32| {
+        let identifier = identifiers.next()?;
+        (identifier & !PART_MASK == tag.get()).then_some(u64::from(identifier & PART_MASK))
+    };
+    Some(part(HIGH)? << PART_BITS | part(LOW)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn numbers(ms: u64) -> Vec<u32> {
+        encode(ms).as_slice().iter().map(|it| it.get()).collect()
+    }
+
+    #[test]
+    fn the_stored_encoding_never_changes() {
+        assert_eq!(REQUEST.get(), 2);
+        assert_eq!(numbers(0x19b_1234_5678), [0x0800_66c4, 0x0634_5678]);
+    }
+
+    #[test]
+    fn times_become_valid_identifiers() {
+        for ms in [0, 1, (1 << 26) - 1, 1 << 26, 253_402_300_799_999] {
+            assert!(numbers(ms).iter().all(|it| *it <= 268_435_455));
+            assert_eq!(decode(numbers(ms)), Some(ms));
+        }
+    }
+
+    #[test]
+    fn identifiers_from_earlier_versions_are_no_time() {
+        for identifiers in [&[][..], &[2], &[2, 2], &[HIGH.get()]] {
+            assert_eq!(decode(identifiers.iter().copied()), None);
+        }
+    }
+}
