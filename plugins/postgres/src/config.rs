@@ -1,0 +1,74 @@
+//! Configuration of the connector. `schema.json` describes the options.
+
+use std::time::Duration;
+
+use dunlin_sdk::tcp;
+use serde::Deserialize;
+
+use crate::statement::Statement;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Config {
+    pub hosts: Vec<String>,
+    pub user: String,
+    pub password: Option<String>,
+    pub database: Option<String>,
+    pub statement: Statement,
+    #[serde(default = "enabled")]
+    pub tls: bool,
+    #[serde(default = "enabled")]
+    pub deduplicate: bool,
+    #[serde(default = "default_progress_table")]
+    pub progress_table: String,
+    #[serde(default)]
+    pub reject_sqlstates: Vec<String>,
+    #[serde(default = "default_timeout_ms")]
+    pub timeout_ms: u32,
+}
+
+impl Config {
+    pub fn check(&self) -> Result<(), String> {
+        if self.hosts.is_empty() {
+            return Err("hosts must not be empty".into());
+        }
+        for address in &self.hosts {
+            tcp::split_address(address)?;
+        }
+        let texts = [
+            Some(&self.user),
+            self.password.as_ref(),
+            self.database.as_ref(),
+        ];
+        if texts.into_iter().flatten().any(|text| text.contains('\0')) {
+            return Err("user, password and database must not contain NUL".into());
+        }
+        // The name becomes part of SQL statements.
+        let is_name = |name: &str| {
+            name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
+                && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
+        };
+        if !self.progress_table.splitn(2, '.').all(is_name) {
+            return Err(
+                "progress_table must be TABLE or SCHEMA.TABLE, with letters, digits and _".into(),
+            );
+        }
+        Ok(())
+    }
+
+    pub fn timeout(&self) -> Duration {
+        Duration::from_millis(self.timeout_ms.into())
+    }
+}
+
+fn enabled() -> bool {
+    true
+}
+
+fn default_progress_table() -> String {
+    "dunlin_progress".into()
+}
+
+fn default_timeout_ms() -> u32 {
+    10_000
+}

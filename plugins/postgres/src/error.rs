@@ -1,0 +1,170 @@
+//! Errors of the connection and the server, and which of them a row has caused.
+
+use std::fmt;
+
+use dunlin_sdk::tcp;
+
+/// Maximum length of each part of a server's error. The server may quote a whole payload.
+const MAX_FIELD_BYTES: usize = 300;
+
+/// SQLSTATE classes of PostgreSQL ("Appendix A. PostgreSQL Error Codes") and TimescaleDB (TS) whose errors are retried.
+///
+/// The remaining classes depend on the values of a row: cardinality violations (21), data exceptions (22), constraint
+/// violations (23, 44), limits such as the size of an index entry (54), and exceptions that triggers raise, with the
+/// class P0 or one of their own.
+const RETRIED_CLASSES: &str = "00 01 02 03 08 09 0A 0B 0F 0L 0P 0Z 10 20 24 25 26 27 28 2B 2D 2F 34 38 39 3B 3D 3F \
+                             40 42 53 55 57 58 72 F0 HV TS XX";
+
+/// A data exception that isn't the row's fault.
+const SEQUENCE_EXHAUSTED: &str = "2200H";
+const QUERY_CANCELED: &str = "57014";
+pub const FEATURE_NOT_SUPPORTED: &str = "0A000";
+pub const INSUFFICIENT_PRIVILEGE: &str = "42501";
+
+#[derive(Debug)]
+pub enum Error {
+    /// The server answered with an error. The session can still be used.
+    Server(ServerError),
+    Network(tcp::Error),
+    Other(String),
+}
+
+/// Content of an ErrorResponse.
+#[derive(Debug, Default)]
+pub struct ServerError {
+    /// SQLSTATE.
+    pub code: String,
+    /// Whether the server closes the connection.
+    pub is_fatal: bool,
+    message: String,
+    detail: String,
+}
+
+impl Error {
+    pub fn malformed() -> Self {
+        Error::Other("the server sent a message that violates the PostgreSQL protocol".into())
+    }
+
+    pub fn has_code(&self, code: &str) -> bool {
+        matches!(self, Error::Server(error) if error.code == code)
+    }
+
+    pub fn is_timeout(&self) -> bool {
+        matches!(self, Error::Network(tcp::Error::TimedOut)) || self.has_code(QUERY_CANCELED)
+    }
+
+    /// Returns whether the values of a row have caused the error. `extra_codes` are further SQLSTATEs that count.
+    pub fn is_caused_by_row(&self, extra_codes: &[String]) -> bool {
+        let Error::Server(ServerError {
+            code,
+            is_fatal: false,
+            ..
+        }) = self
+        else {
+            return false;
+        };
+        let Some(class) = code.get(..2) else {
+            return false;
+        };
+        let is_retried =
+            code == SEQUENCE_EXHAUSTED || RETRIED_CLASSES.split(' ').any(|other| other == class);
+        !is_retried || extra_codes.contains(code)
+    }
+}
+
+impl ServerError {
+    /// Parses the body of an ErrorResponse, which may be truncated.
+    pub fn parse(body: &[u8]) -> Self {
+        let mut error = ServerError::default();
+        for (kind, value) in body
+            .split(|&byte| byte == 0)
+            .filter_map(<[u8]>::split_first)
+        {
+            match kind {
+                // Only `V` is never translated, but connection poolers don't send it.
+                b'S' | b'V' => error.is_fatal |= matches!(value, b"FATAL" | b"PANIC"),
+                b'C' => error.code = printable(value),
+                b'M' => error.message = printable(value),
+                b'D' => error.detail = printable(value),
+                _ => {}
+            }
+        }
+        error
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Error::Server(error) => {
+                write!(f, "{} (SQLSTATE {})", error.message, error.code)?;
+                if !error.detail.is_empty() {
+                    write!(f, ": {}", error.detail)?;
+                }
+                Ok(())
+            }
+            Error::Network(error) => error.fmt(f),
+            Error::Other(reason) => f.write_str(reason),
+        }
+    }
+}
+
+impl From<tcp::Error> for Error {
+    fn from(error: tcp::Error) -> Self {
+        Error::Network(error)
+    }
+}
+
+impl From<dunlin_scram::Error> for Error {
+    fn from(error: dunlin_scram::Error) -> Self {
+        Error::Other(error.to_string())
+    }
+}
+
+/// Returns the start of a text without control characters.
+fn printable(bytes: &[u8]) -> String {
+    let start = String::from_utf8_lossy(&bytes[..bytes.len().min(MAX_FIELD_BYTES)]);
+    let mut text = start.replace(char::is_control, " ");
+    if bytes.len() > MAX_FIELD_BYTES {
+        text.push_str("...");
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn error(severity: &str, code: &str) -> Error {
+        Error::Server(ServerError::parse(
+            format!("V{severity}\0C{code}\0Ma\nb\0Dc\0\0").as_bytes(),
+        ))
+    }
+
+    #[test]
+    fn only_errors_of_values_reject_a_row() {
+        for code in ["22P02", "23505", "23503", "P0001", "54000", "U1234"] {
+            assert!(error("ERROR", code).is_caused_by_row(&[]), "{code}");
+            assert!(!error("FATAL", code).is_caused_by_row(&[]), "{code}");
+        }
+        for code in [
+            "28P01", "42P01", "42703", "42501", "25006", "53100", "40P01", "0A000", "2200H",
+            "XX000", "",
+        ] {
+            assert!(!error("ERROR", code).is_caused_by_row(&[]), "{code}");
+        }
+        assert!(error("ERROR", "XX000").is_caused_by_row(&["XX000".into()]));
+    }
+
+    #[test]
+    fn reasons_are_one_short_line() {
+        assert_eq!(
+            error("ERROR", "22P02").to_string(),
+            "a b (SQLSTATE 22P02): c"
+        );
+        assert_eq!(
+            ServerError::parse(&[b'M'; 9000]).message.len(),
+            MAX_FIELD_BYTES + 3
+        );
+    }
+}

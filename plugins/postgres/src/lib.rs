@@ -1,0 +1,133 @@
+//! Connector that writes messages to PostgreSQL with a parameterised statement. It doesn't receive messages.
+//!
+//! Start reading at `writer`, which turns a batch into transactions. It builds on these modules:
+//!
+//! - `statement` replaces placeholders with parameters, and `rows` encodes their values.
+//! - `progress` records each batch in the database, so that a retry doesn't write rows twice.
+//! - `login` opens a `session`, which exchanges the messages of `wire` (protocol version 3.0).
+#![forbid(unsafe_code)]
+
+use dunlin_sdk::{
+    Connector, Import, Manifest, Plugin, clock,
+    connector::{Batch, Direction, Outcome},
+    log,
+};
+use serde::Deserialize;
+
+mod config;
+mod error;
+mod lexer;
+mod login;
+mod pipeline;
+mod progress;
+mod rows;
+mod session;
+mod statement;
+#[cfg(test)]
+mod tests;
+mod wire;
+mod writer;
+
+use config::Config;
+use session::Session;
+use writer::{History, Writer};
+
+/// Maximum duration of a call, as a multiple of the configured timeout.
+const TIMEOUTS_PER_CALL: u32 = 4;
+
+/// Plugin with its configuration and its connection.
+#[derive(Deserialize)]
+#[serde(transparent)]
+pub struct Postgres {
+    config: Config,
+    #[serde(skip)]
+    name: String,
+    #[serde(skip)]
+    session: Option<Session>,
+    /// Index of the host to try first.
+    #[serde(skip)]
+    next_host: usize,
+    #[serde(skip)]
+    history: History,
+}
+
+impl Plugin for Postgres {
+    fn describe() -> Manifest {
+        Manifest::new("postgres", env!("CARGO_PKG_VERSION"))
+            .needs([Import::Tcp, Import::Random])
+            .schema(include_str!("../schema.json"))
+    }
+
+    fn configure(self) -> Result<Self, String> {
+        self.config.check()?;
+        Ok(self)
+    }
+}
+
+impl Connector for Postgres {
+    fn open(&mut self, name: &str, _: Direction) -> Result<(), String> {
+        self.name = name.to_owned();
+        self.session = Some(self.take_session()?);
+        if !self.config.deduplicate {
+            log::info("deduplicate is off: rows can be written twice after a connection failure");
+        }
+        Ok(())
+    }
+
+    fn deliver(&mut self, batch: &Batch) -> Result<Vec<Outcome>, String> {
+        let mut session = self.take_session()?;
+        let writer = Writer {
+            config: &self.config,
+            name: &self.name,
+            batch,
+            session: &mut session,
+            history: &mut self.history,
+        };
+        let mut outcomes = Vec::with_capacity(batch.messages.len());
+        // After an error the session is dropped, which rolls back its transaction.
+        match writer.write(&mut outcomes) {
+            Ok(()) => self.session = Some(session),
+            Err(error) if outcomes.is_empty() => return Err(error.to_string()),
+            Err(error) => outcomes.resize(batch.messages.len(), Outcome::Retry(error.to_string())),
+        }
+        Ok(outcomes)
+    }
+
+    fn close(&mut self) {
+        if let Some(session) = self.session.take() {
+            session.close();
+        }
+    }
+}
+
+impl Postgres {
+    /// Returns the idle session, or connects to the first host that accepts writes. Starts the time limit of a call.
+    fn take_session(&mut self) -> Result<Session, String> {
+        let deadline = clock::monotonic() + self.config.timeout() * TIMEOUTS_PER_CALL;
+        if let Some(mut session) = self.session.take()
+            && !session.is_closed()
+        {
+            session.set_deadline(deadline);
+            return Ok(session);
+        }
+        let hosts = &self.config.hosts;
+        let mut errors = Vec::new();
+        while errors.len() < hosts.len() && clock::monotonic() < deadline {
+            let address = &hosts[self.next_host];
+            let session = login::connect(&self.config, address, &self.name, deadline).and_then(
+                |mut session| {
+                    progress::create_table(&mut session, &self.config)?;
+                    Ok(session)
+                },
+            );
+            match session {
+                Ok(session) => return Ok(session),
+                Err(error) => errors.push(format!("{address}: {error}")),
+            }
+            self.next_host = (self.next_host + 1) % hosts.len();
+        }
+        Err(errors.join("; "))
+    }
+}
+
+dunlin_sdk::connector!(Postgres);

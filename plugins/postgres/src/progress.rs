@@ -1,0 +1,160 @@
+//! Record of a batch in the database, which tells a retry what an earlier attempt has committed.
+//!
+//! Each transaction first locks the batch's row in the progress table, and updates it together with the inserted rows.
+//! COMMIT is only sent after the server has confirmed the lock. An earlier attempt has therefore either ended when a
+//! retry gets the lock, or can never commit.
+
+use std::collections::BTreeMap;
+
+use dunlin_sdk::{connector::Outcome, log};
+
+use crate::{
+    config::Config,
+    error::{Error, INSUFFICIENT_PRIVILEGE},
+    session::Session,
+    wire::Request,
+};
+
+const COLUMNS: &str = "batch bigint PRIMARY KEY, connector text NOT NULL, messages integer NOT NULL DEFAULT 0, \
+                       rejected text NOT NULL DEFAULT '{}', updated timestamptz NOT NULL DEFAULT now()";
+
+/// Age at which the rows that stopped instances have left are deleted.
+const RETENTION: &str = "30 days";
+
+/// Outcomes of the first messages of a batch.
+#[derive(Default)]
+pub struct Progress {
+    /// Number of messages that have an outcome.
+    pub messages: usize,
+    /// Reasons by the index of the message.
+    pub rejected: BTreeMap<usize, String>,
+}
+
+impl Progress {
+    /// Parses the result of [`lock`] for a batch of `max_messages`.
+    pub fn parse(row: &[String], max_messages: usize) -> Result<Self, Error> {
+        let parse = || {
+            let [messages, rejected] = row else {
+                return None;
+            };
+            Some(Progress {
+                messages: messages
+                    .parse()
+                    .ok()
+                    .filter(|&count| count <= max_messages)?,
+                rejected: serde_json::from_str(rejected).ok()?,
+            })
+        };
+        parse().ok_or_else(|| {
+            Error::Other("the progress table contains an invalid row for the batch".into())
+        })
+    }
+
+    pub fn outcomes(&self) -> impl Iterator<Item = Outcome> {
+        let reasons = (0..self.messages).map(|index| self.rejected.get(&index).cloned());
+        reasons.map(|reason| reason.map_or(Outcome::Done, Outcome::Rejected))
+    }
+
+    /// Adds the statements that store the progress and delete the row of the instance's previous batch.
+    pub fn store(&self, request: &mut Request, table: &str, batch: u64, previous: Option<u64>) {
+        // Only ASCII can be stored in every database encoding.
+        let mut rejected = String::new();
+        for unit in serde_json::to_string(&self.rejected)
+            .unwrap_or_default()
+            .encode_utf16()
+        {
+            match u8::try_from(unit) {
+                Ok(byte) if byte.is_ascii() => rejected.push(byte.into()),
+                _ => rejected.push_str(&format!("\\u{unit:04x}")),
+            }
+        }
+        let update = format!("UPDATE {table} SET messages = $2, rejected = $3 WHERE batch = $1");
+        request.run(
+            &update,
+            &[&key(batch), &self.messages.to_string(), &rejected],
+        );
+        match previous {
+            Some(previous) if previous == batch => {}
+            Some(previous) => {
+                request.run(
+                    &format!("DELETE FROM {table} WHERE batch = $1"),
+                    &[&key(previous)],
+                );
+            }
+            None => {
+                let delete = format!("DELETE FROM {table} WHERE updated < now() - $1::interval");
+                request.run(&delete, &[RETENTION]);
+            }
+        }
+    }
+}
+
+/// Creates the progress table if it is needed and missing.
+pub fn create_table(session: &mut Session, config: &Config) -> Result<(), Error> {
+    if !config.deduplicate {
+        return Ok(());
+    }
+    let table = &config.progress_table;
+    // CREATE TABLE IF NOT EXISTS needs the privilege even if the table exists.
+    let exists = "SELECT to_regclass($1) IS NOT NULL";
+    if session
+        .query(Request::default().run(exists, &[table]).sync())?
+        .row
+        == ["t"]
+    {
+        return Ok(());
+    }
+    let create = format!("CREATE TABLE IF NOT EXISTS {table} ({COLUMNS})");
+    match session.query(Request::default().run(&create, &[]).sync()) {
+        Ok(_) => log::info(format!("created the progress table {table}")),
+        Err(error) if error.has_code(INSUFFICIENT_PRIVILEGE) => {
+            return Err(Error::Other(format!(
+                "cannot create the table {table}, which prevents duplicate rows: {error}. Set deduplicate = false, \
+                 or run: {create}; GRANT SELECT, INSERT, UPDATE, DELETE ON {table} TO \"{}\"",
+                config.user
+            )));
+        }
+        Err(error) => return Err(error),
+    }
+    Ok(())
+}
+
+/// Adds the statement that locks and returns the row of a batch. It waits for earlier attempts that hold the lock.
+///
+/// It always writes. The commit thus also waits until an earlier attempt has reached the synchronous standbys.
+pub fn lock(request: &mut Request, table: &str, batch: u64, connector: &str) {
+    let upsert = format!(
+        "INSERT INTO {table} (batch, connector) VALUES ($1, $2) \
+         ON CONFLICT (batch) DO UPDATE SET updated = now() RETURNING messages, rejected"
+    );
+    request.run(&upsert, &[&key(batch), connector]);
+}
+
+/// Adds the statement that marks a transaction for [`end_earlier_attempts`].
+pub fn mark(request: &mut Request, batch: u64) {
+    request.run(
+        "SELECT pg_try_advisory_xact_lock_shared($1::bigint)",
+        &[&key(batch)],
+    );
+}
+
+/// Ends the server processes of earlier attempts. After a network failure they could otherwise hold their locks for
+/// hours, because no timeout of the server applies in the middle of a pipeline.
+pub fn end_earlier_attempts(session: &mut Session, batch: u64) -> Result<(), Error> {
+    let terminate = "SELECT pg_terminate_backend(pid) FROM pg_locks WHERE locktype = 'advisory' AND objsubid = 1 \
+                     AND (classid::bigint << 32 | objid::bigint) = $1 AND pid <> pg_backend_pid()";
+    match session.query(Request::default().run(terminate, &[&key(batch)]).sync()) {
+        Err(error) if error.has_code(INSUFFICIENT_PRIVILEGE) => {
+            log::warn(format!(
+                "cannot end earlier attempts, waiting for them instead: {error}"
+            ));
+            Ok(())
+        }
+        result => result.map(drop),
+    }
+}
+
+/// Returns the ID of a batch as a `bigint`.
+fn key(batch: u64) -> String {
+    batch.cast_signed().to_string()
+}

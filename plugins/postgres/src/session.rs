@@ -1,0 +1,213 @@
+//! Connection to a server: sends requests and reads their answers within time and size limits.
+
+use std::time::Duration;
+
+use dunlin_sdk::{clock, tcp};
+
+use crate::{
+    error::{Error, ServerError},
+    wire::{self, Oid, Request},
+};
+
+/// Number of bytes that are kept of a message whose content is only displayed or ignored.
+const MAX_MESSAGE_BYTES: usize = 256 << 10;
+
+/// Maximum size of a result row that the connector evaluates. The largest contains the reasons for rejected rows.
+const MAX_ROW_BYTES: usize = 16 << 20;
+
+const READ_BYTES: usize = 64 << 10;
+
+/// Lowest object ID that is not a built-in type.
+const FIRST_CUSTOM_OID: Oid = 10_000;
+
+const MAX_CACHED_TYPES: usize = 256;
+
+/// Query for the type on which a domain is based, or the type itself.
+const BASE_TYPE: &str = "WITH RECURSIVE chain (id, depth) AS (SELECT $1::oid, 0 UNION ALL \
+    SELECT typbasetype, depth + 1 FROM pg_type, chain WHERE oid = id AND typtype = 'd') \
+    SELECT id FROM chain ORDER BY depth DESC LIMIT 1";
+
+pub struct Session {
+    connection: tcp::Connection,
+    timeout: Duration,
+    /// Monotonic time at which the current call has to end.
+    deadline: Duration,
+    input: Vec<u8>,
+    /// Number of bytes at the start of `input` that have been processed.
+    consumed: usize,
+    /// Body of the latest message.
+    body: Vec<u8>,
+    /// Cached results of [`Session::base_type`].
+    base_types: Vec<(Oid, Oid)>,
+}
+
+/// Answer to the messages up to a Sync.
+#[derive(Default)]
+pub struct Answer {
+    /// Columns of the last result row. Only set by [`Session::query`].
+    pub row: Vec<String>,
+    pub parameter_types: Vec<Oid>,
+    /// Whether the last statement has committed a transaction. COMMIT can also roll back without an error.
+    pub is_committed: bool,
+}
+
+impl Session {
+    pub fn connect(address: &str, timeout: Duration, deadline: Duration) -> Result<Self, Error> {
+        let (host, port) = tcp::split_address(address).map_err(Error::Other)?;
+        let limit = timeout.min(deadline.saturating_sub(clock::monotonic()));
+        Ok(Session {
+            connection: tcp::Connection::connect(host, port, limit)?,
+            timeout,
+            deadline,
+            input: Vec::new(),
+            consumed: 0,
+            body: Vec::new(),
+            base_types: Vec::new(),
+        })
+    }
+
+    /// Switches to TLS. Must be called before any other request.
+    pub fn start_tls(&mut self) -> Result<(), Error> {
+        self.send(Request::default().ssl_request())?;
+        match self.limited()?.read_exact(1)?[..] {
+            [b'S'] => Ok(self.limited()?.start_tls()?),
+            [b'N'] => Err(Error::Other(
+                "the server doesn't support TLS; enable it there, or set tls = false".into(),
+            )),
+            // The text of an ErrorResponse isn't shown, because the server is not authenticated yet.
+            _ => Err(Error::Other(
+                "the server answered the request for TLS with an error".into(),
+            )),
+        }
+    }
+
+    pub fn set_deadline(&mut self, deadline: Duration) {
+        self.deadline = deadline;
+    }
+
+    pub fn is_closed(&mut self) -> bool {
+        self.connection.is_closed()
+    }
+
+    pub fn close(mut self) {
+        self.deadline = clock::monotonic() + self.timeout;
+        // Without this message, the server only logs that the connection was lost.
+        let _ = self.send(Request::default().terminate());
+    }
+
+    pub fn send(&mut self, request: &Request) -> Result<(), Error> {
+        Ok(self.limited()?.write_all(request.as_bytes())?)
+    }
+
+    /// Sends a request that ends with its only Sync, and returns the answer with the last result row.
+    pub fn query(&mut self, request: &Request) -> Result<Answer, Error> {
+        self.send(request)?;
+        self.read_answer(true)
+    }
+
+    /// Reads the answer up to the next Sync, and ignores result rows.
+    pub fn answer(&mut self) -> Result<Answer, Error> {
+        self.read_answer(false)
+    }
+
+    /// Returns the tag and the body of the next message. Truncates long bodies.
+    pub fn message(&mut self) -> Result<(u8, &[u8]), Error> {
+        let tag = self.read_message(MAX_MESSAGE_BYTES)?;
+        Ok((tag, &self.body))
+    }
+
+    /// Returns the type on which a domain is based, or the type itself.
+    pub fn base_type(&mut self, oid: Oid) -> Result<Oid, Error> {
+        if oid < FIRST_CUSTOM_OID {
+            return Ok(oid);
+        }
+        if let Some(&(_, base)) = self.base_types.iter().find(|&&(cached, _)| cached == oid) {
+            return Ok(base);
+        }
+        let answer = self.query(
+            Request::default()
+                .run(BASE_TYPE, &[&oid.to_string()])
+                .sync(),
+        )?;
+        let base = answer
+            .row
+            .first()
+            .and_then(|text| text.parse().ok())
+            .ok_or_else(Error::malformed)?;
+        if self.base_types.len() < MAX_CACHED_TYPES {
+            self.base_types.push((oid, base));
+        }
+        Ok(base)
+    }
+
+    fn read_answer(&mut self, keep_row: bool) -> Result<Answer, Error> {
+        let max_bytes = if keep_row {
+            MAX_ROW_BYTES
+        } else {
+            MAX_MESSAGE_BYTES
+        };
+        let mut answer = Answer::default();
+        let mut failure = None;
+        loop {
+            match self.read_message(max_bytes)? {
+                b'Z' => return failure.map_or(Ok(answer), |error| Err(Error::Server(error))),
+                b'E' => {
+                    let error = ServerError::parse(&self.body);
+                    if error.is_fatal {
+                        return Err(Error::Server(error));
+                    }
+                    failure.get_or_insert(error);
+                }
+                b'C' => answer.is_committed = self.body == b"COMMIT\0",
+                b'D' if keep_row => answer.row = wire::columns(&self.body)?,
+                b't' => answer.parameter_types = wire::parameter_types(&self.body)?,
+                // ParseComplete, BindComplete, DataRow, RowDescription, NoData, BackendKeyData, and the messages that
+                // can arrive at any time: NoticeResponse, NotificationResponse and ParameterStatus.
+                b'1' | b'2' | b'D' | b'T' | b'n' | b'K' | b'N' | b'A' | b'S' => {}
+                _ => return Err(Error::malformed()),
+            }
+        }
+    }
+
+    /// Reads a message, stores up to `max_bytes` of its body, and returns its tag.
+    fn read_message(&mut self, max_bytes: usize) -> Result<u8, Error> {
+        self.read(5, 5)?;
+        let mut header = self.body.as_slice();
+        let [tag] = wire::take(&mut header)?;
+        let length = usize::try_from(i32::from_be_bytes(wire::take(&mut header)?));
+        let length = length.ok().and_then(|length| length.checked_sub(4));
+        self.read(length.ok_or_else(Error::malformed)?, max_bytes)?;
+        Ok(tag)
+    }
+
+    /// Reads `count` bytes, and stores the first `max_bytes` in `body`.
+    fn read(&mut self, mut count: usize, max_bytes: usize) -> Result<(), Error> {
+        self.body.clear();
+        while count > 0 {
+            if self.consumed == self.input.len() {
+                self.input = self.limited()?.read(READ_BYTES)?;
+                self.consumed = 0;
+                if self.input.is_empty() {
+                    return Err(Error::Other("the server closed the connection".into()));
+                }
+            }
+            let available = count.min(self.input.len() - self.consumed);
+            let kept = available.min(max_bytes - self.body.len());
+            self.body
+                .extend_from_slice(&self.input[self.consumed..][..kept]);
+            self.consumed += available;
+            count -= available;
+        }
+        Ok(())
+    }
+
+    /// Returns the connection with the timeout for the next operation.
+    fn limited(&mut self) -> Result<&mut tcp::Connection, Error> {
+        let remaining = self.deadline.saturating_sub(clock::monotonic());
+        if remaining.is_zero() {
+            return Err(tcp::Error::TimedOut.into());
+        }
+        self.connection.set_timeout(self.timeout.min(remaining));
+        Ok(&mut self.connection)
+    }
+}

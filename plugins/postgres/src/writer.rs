@@ -1,0 +1,193 @@
+//! Transactions that write a batch.
+//!
+//! A batch normally takes one transaction with two round trips:
+//!
+//! ```text
+//!   BEGIN, lock the progress row, describe the statement  ->  progress of earlier attempts, parameter types
+//!   rows, update the progress row, COMMIT                 ->
+//! ```
+//!
+//! If a row is invalid, the transaction is repeated once with isolated rows. Describing the statement locks its tables,
+//! so the types cannot change before the commit.
+
+use dunlin_sdk::connector::{Batch, Outcome};
+
+use crate::{
+    config::Config,
+    error::{Error, FEATURE_NOT_SUPPORTED},
+    pipeline::Pipeline,
+    progress::{self, Progress},
+    rows::Rows,
+    session::Session,
+    wire::{Oid, Request},
+};
+
+/// Size of the encoded rows at which a transaction ends. It limits the memory for statements that repeat the payload.
+const MAX_TRANSACTION_BYTES: usize = 8 << 20;
+
+/// Settings for one transaction. With `synchronous_commit = off`, a crash would lose confirmed rows.
+const SETTINGS: &str = "SELECT set_config('statement_timeout', $1, true), set_config('lock_timeout', $2, true), \
+    set_config('idle_in_transaction_session_timeout', $1, true), set_config('client_min_messages', 'error', true), \
+    CASE current_setting('synchronous_commit') WHEN 'off' THEN set_config('synchronous_commit', 'on', true) END";
+
+/// State that an instance keeps between batches.
+#[derive(Default)]
+pub struct History {
+    /// ID of the batch with the latest commit.
+    committed_batch: Option<u64>,
+    /// Limit for the rows of a transaction. It is halved after a timeout, so that slow statements make progress.
+    max_rows: Option<usize>,
+    /// Whether the server has refused the statement with several rows, as it does with set-returning functions.
+    needs_single_rows: bool,
+}
+
+/// One attempt to write a batch.
+pub struct Writer<'a> {
+    pub config: &'a Config,
+    pub name: &'a str,
+    pub batch: &'a Batch,
+    pub session: &'a mut Session,
+    pub history: &'a mut History,
+}
+
+impl Writer<'_> {
+    /// Writes the batch. After an error, `outcomes` only covers the messages of committed transactions.
+    pub fn write(mut self, outcomes: &mut Vec<Outcome>) -> Result<(), Error> {
+        if self.batch.attempt > 0 {
+            progress::end_earlier_attempts(self.session, self.batch.id)?;
+        }
+        let mut isolate = false;
+        while outcomes.len() < self.batch.messages.len() {
+            let (mut progress, types) = self.begin()?;
+            progress.messages = progress.messages.max(outcomes.len());
+            match self.finish(&mut progress, &types, isolate) {
+                Ok(()) => {
+                    outcomes.extend(progress.outcomes().skip(outcomes.len()));
+                    continue;
+                }
+                Err(error)
+                    if error.has_code(FEATURE_NOT_SUPPORTED) && !self.history.needs_single_rows =>
+                {
+                    self.history.needs_single_rows = true;
+                }
+                Err(error) if error.is_caused_by_row(&self.config.reject_sqlstates) && !isolate => {
+                    isolate = true
+                }
+                Err(error) => return Err(error),
+            }
+            self.session
+                .query(Request::default().run("ROLLBACK", &[]).sync())?;
+        }
+        Ok(())
+    }
+
+    /// Starts a transaction. Returns the progress of earlier transactions and the types of the parameters.
+    fn begin(&mut self) -> Result<(Progress, Vec<Oid>), Error> {
+        let Self { config, batch, .. } = *self;
+        // The shorter timeout for locks lets the server report the cause before the connection times out.
+        let timeouts =
+            [config.timeout_ms, config.timeout_ms.div_ceil(2)].map(|millis| millis.to_string());
+        let mut request = Request::default();
+        request
+            .run("BEGIN", &[])
+            .run(SETTINGS, &[&timeouts[0], &timeouts[1]]);
+        progress::mark(&mut request, batch.id);
+        if config.deduplicate {
+            progress::lock(&mut request, &config.progress_table, batch.id, self.name);
+        }
+        request
+            .parse(&config.statement.sql(1), &[])
+            .describe()
+            .sync();
+        let answer = self.session.query(&request)?;
+        if answer.parameter_types.len() != config.statement.templates().len() {
+            return Err(Error::Other(
+                "the server found other parameters than the placeholders".into(),
+            ));
+        }
+        let progress = if config.deduplicate {
+            Progress::parse(&answer.row, batch.messages.len())?
+        } else {
+            Progress::default()
+        };
+        Ok((progress, answer.parameter_types))
+    }
+
+    /// Writes the messages that follow `progress`, advances it, and commits.
+    fn finish(
+        &mut self,
+        progress: &mut Progress,
+        types: &[Oid],
+        isolate: bool,
+    ) -> Result<(), Error> {
+        let base_types = types
+            .iter()
+            .map(|&oid| self.session.base_type(oid))
+            .collect::<Result<Vec<_>, _>>()?;
+        let mut rows = Rows::new(self.config.statement.templates(), &base_types);
+        let max_rows = self.history.max_rows.unwrap_or(usize::MAX);
+        let first = std::mem::replace(&mut progress.messages, self.batch.messages.len());
+        for (index, message) in self.batch.pending().filter(|&(index, _)| index >= first) {
+            if rows.count() >= max_rows || rows.encoded_bytes() >= MAX_TRANSACTION_BYTES {
+                progress.messages = index;
+                break;
+            }
+            if let Err(reason) = rows.push(index, message) {
+                progress.rejected.insert(index, reason);
+            }
+        }
+        let pipeline = Pipeline {
+            config: self.config,
+            types,
+            rows: &rows,
+        };
+        let result = self.commit(&pipeline, progress, isolate);
+        match &result {
+            Ok(()) => {
+                self.history.committed_batch = Some(self.batch.id);
+                // Slow growth keeps further timeouts rare.
+                if rows.count() == max_rows {
+                    self.history.max_rows = Some(max_rows + max_rows.div_ceil(8));
+                }
+            }
+            Err(error) if error.is_timeout() && rows.count() > 0 => {
+                self.history.max_rows = Some(rows.count().div_ceil(2));
+            }
+            Err(_) => {}
+        }
+        result
+    }
+
+    fn commit(
+        &mut self,
+        pipeline: &Pipeline<'_>,
+        progress: &mut Progress,
+        isolate: bool,
+    ) -> Result<(), Error> {
+        let mut request = Request::default();
+        if isolate {
+            pipeline.isolated(self.session, progress)?;
+        } else if self.history.needs_single_rows {
+            pipeline.together(&mut request, 1);
+        } else {
+            pipeline.together(&mut request, self.config.statement.max_rows());
+        }
+        if self.config.deduplicate {
+            let table = &self.config.progress_table;
+            progress.store(
+                &mut request,
+                table,
+                self.batch.id,
+                self.history.committed_batch,
+            );
+        }
+        self.session.send(request.run("COMMIT", &[]).sync())?;
+        if self.session.answer()?.is_committed {
+            Ok(())
+        } else {
+            Err(Error::Other(
+                "the server didn't commit the transaction".into(),
+            ))
+        }
+    }
+}
