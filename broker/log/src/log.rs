@@ -166,6 +166,13 @@ impl Log {
         appended
     }
 
+    /// Commits all appended records as soon as the disk is idle, as if they had [`Urgency::Now`].
+    pub fn commit_now(&self) {
+        if self.queue.lock().make_urgent() {
+            self.wake_committer.notify_one();
+        }
+    }
+
     /// Position of the last appended record.
     pub fn appended(&self) -> Position {
         Position(self.appended.load(Ordering::Acquire))

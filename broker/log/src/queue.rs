@@ -128,6 +128,13 @@ impl Queue {
         (Appended { position, segment }, wakes)
     }
 
+    /// Makes all appended records urgent. Returns whether to wake the committer thread.
+    pub fn make_urgent(&mut self) -> bool {
+        // Records that are appended later are not urgent, unless they join the same batch.
+        self.urgent_position = self.open.position - u64::from(self.open.records == 0);
+        self.is_urgent() && self.wait_state != WaitState::Running
+    }
+
     fn add(&mut self, records: &[&[u8]]) {
         let header = |open: &Batch| if open.records == 0 { HEADER_BYTES } else { 0 };
         let bytes = records.iter().map(|record| record_bytes(record) as u64);
@@ -199,5 +206,20 @@ impl Queue {
     /// Number of bytes appended but not yet committed.
     pub fn bytes(&self) -> usize {
         self.bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_records_that_were_appended_before_become_urgent() {
+        let mut queue = Queue::new(1, (0, HEADER_BYTES), &Options::default());
+        queue.wait_state = WaitState::UntilUrgent;
+        assert!(!queue.make_urgent());
+        queue.push(&[b"record"], Urgency::Later);
+        assert!(!queue.is_urgent());
+        assert!(queue.make_urgent() && queue.is_urgent());
     }
 }

@@ -259,6 +259,10 @@ impl Store for DiskStore {
         Commit(appended.position.0)
     }
 
+    fn commit_now(&self) {
+        self.log.commit_now();
+    }
+
     fn last_recorded(&self) -> Commit {
         Commit(self.log.appended().0)
     }

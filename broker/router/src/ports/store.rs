@@ -35,6 +35,9 @@ pub trait Store: Send + Sync + 'static {
     /// Appends changes to the log. After a crash, either all or none of them exist. Assigns an ID to each new message.
     fn record(&self, changes: &[Change<'_>], urgency: Urgency) -> Commit;
 
+    /// Commits all recorded changes as soon as possible, as if they had [`Urgency::Now`].
+    fn commit_now(&self) {}
+
     /// Returns the position of the newest change in the log.
     fn last_recorded(&self) -> Commit;
 

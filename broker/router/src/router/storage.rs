@@ -63,6 +63,14 @@ impl Router {
         self.store.wait_for_commit(commit).await;
     }
 
+    /// Like [`Router::wait_for_commit`], but doesn't let changes with [`Urgency::Later`] wait for their delay.
+    pub async fn commit_now(&self, commit: Commit) {
+        if !self.is_committed(commit, Durability::Full) {
+            self.store.commit_now();
+            self.store.wait_for_commit(commit).await;
+        }
+    }
+
     /// Wakes `waker` once the store's log is committed up to position `commit`, with full durability. Returns `false`,
     /// and doesn't wake it, if the log already is.
     pub fn wake_on_commit(&self, commit: Commit, waker: &Waker) -> bool {
