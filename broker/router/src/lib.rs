@@ -61,7 +61,7 @@ pub use publish::routing_plan::{
     NodeDelivery, NodeDeliveryState, PlannedGroup, PlannedSession, QueueState, RoutingPlan,
     ShareTarget,
 };
-pub use queues::dropped::{BRIDGE_CLIENT_ID_PREFIX, report_expired};
+pub use queues::dropped::report_expired;
 pub use restore::RestoredSession;
 pub use retained::limits::RetainedLimit;
 pub use retained::scan::ScanOutcome;
@@ -73,7 +73,7 @@ pub use sessions::control::{ANY_CONNECTION, Control};
 pub use sessions::detached::DetachedSession;
 pub use sessions::disconnects::DisconnectRecord;
 pub use sessions::queue::{PushOutcome, TakeOutcome};
-pub use sessions::session::{NODE_CLIENT_ID_PREFIX, Session};
+pub use sessions::session::{BRIDGE_CLIENT_ID_PREFIX, NODE_CLIENT_ID_PREFIX, Session};
 pub use sessions::traffic::{Traffic, TrafficRates};
 pub use settings::{QueueLimits, RetainedLimits, Settings};
 pub use subscriptions::groups::{Group, group_identifier};

@@ -9,12 +9,13 @@ use dunlin_metrics::{Counter, WorkerCounters};
 use dunlin_session::Delivery;
 use dunlin_time::Clock;
 
+use super::bridge_limits::BridgeLimits;
 use super::dropped::{self, BridgeDrops};
 use crate::memory::{CurrentPressure, MemoryPressure};
 use crate::ports::{PluginTime, ReadDecision, Urgency};
 use crate::sessions::access::{self, SessionAccess};
 use crate::sessions::queue::PushOutcome;
-use crate::sessions::session::Session;
+use crate::sessions::session::{QueueOwner, Session};
 use crate::settings::{QueueLimits, Settings};
 use crate::store_log::StoreLog;
 
@@ -27,6 +28,7 @@ pub(crate) struct Capacity {
     pub limits: QueueLimits,
     pub pressure: CurrentPressure,
     pub bridge_drops: BridgeDrops,
+    pub bridge_limits: BridgeLimits,
     node_queue_bytes: usize,
     pub clock: Clock,
     store: StoreLog,
@@ -38,6 +40,7 @@ impl Capacity {
             limits: settings.queue,
             pressure: CurrentPressure::default(),
             bridge_drops: BridgeDrops::default(),
+            bridge_limits: BridgeLimits::default(),
             node_queue_bytes: settings.node_queue_bytes,
             clock,
             store,
@@ -52,14 +55,14 @@ impl Capacity {
     #[inline]
     pub fn limits_of(&self, session: &Session) -> QueueLimits {
         let queue = self.limits;
-        if session.is_node_queue() {
-            QueueLimits {
+        match session.owner() {
+            QueueOwner::Client => queue,
+            QueueOwner::Bridge => self.bridge_limits.get(&session.client_id).unwrap_or(queue),
+            QueueOwner::Node => QueueLimits {
                 messages: usize::MAX,
                 bytes: self.node_queue_bytes.max(queue.bytes),
                 ..queue
-            }
-        } else {
-            queue
+            },
         }
     }
 

@@ -8,10 +8,7 @@ use std::sync::Arc;
 use dunlin_metrics::{Counter, Incident, Recipient, WorkerCounters};
 use parking_lot::Mutex;
 
-use crate::sessions::session::Session;
-
-/// Prefix of the client IDs of this broker's bridges and webhooks. Listeners refuse clients that use it.
-pub const BRIDGE_CLIENT_ID_PREFIX: &str = "$bridge.";
+use crate::sessions::session::{BRIDGE_CLIENT_ID_PREFIX, Session};
 
 /// Number of messages that the queue of each bridge and webhook has dropped. Sessions have no such counter, to keep
 /// them small.
@@ -57,7 +54,8 @@ pub fn report(session: &Session, topic: &str, is_short_of_memory: bool, counters
     let cause = || {
         let (messages, bytes) = session.queue_usage();
         let reason = if client_id.starts_with(BRIDGE_CLIENT_ID_PREFIX) {
-            "the destination of the bridge or webhook is unreachable or too slow"
+            "the destination of the bridge or webhook is unreachable or too slow; connectors have their own \
+             queued_messages and queued_bytes"
         } else if session.is_connected() {
             "the client reads too slowly"
         } else {

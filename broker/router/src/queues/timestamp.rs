@@ -3,8 +3,7 @@
 use dunlin_session::{Delivery, timestamp};
 use dunlin_time::Clock;
 
-use crate::BRIDGE_CLIENT_ID_PREFIX;
-use crate::sessions::session::Session;
+use crate::sessions::session::{QueueOwner, Session};
 
 /// Adds the current time to a delivery if its subscription requests it. Call it before the delivery is queued or stored.
 #[inline]
@@ -17,7 +16,7 @@ pub fn add_if_requested(session: &Session, delivery: &mut Delivery, clock: &Cloc
 #[cold]
 fn add(session: &Session, delivery: &mut Delivery, clock: &Clock) {
     // For other clients, the identifier has no special meaning.
-    if session.client_id.starts_with(BRIDGE_CLIENT_ID_PREFIX) {
+    if session.owner() == QueueOwner::Bridge {
         // The broker's wall-clock time ignores corrections of the system clock, so other systems can't use it.
         delivery.identifiers = timestamp::encode(clock.system_ms());
     }

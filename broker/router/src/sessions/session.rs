@@ -17,6 +17,31 @@ use super::traffic::{Traffic, TrafficRates};
 /// store follows.
 pub const NODE_CLIENT_ID_PREFIX: &str = "$node.";
 
+/// Prefix of the client IDs of this broker's bridges, webhooks and connectors. Listeners refuse clients that use it.
+pub const BRIDGE_CLIENT_ID_PREFIX: &str = "$bridge.";
+
+/// Kind of client that a queue belongs to, which determines its limits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum QueueOwner {
+    Client,
+    /// A bridge, webhook or connector of this broker.
+    Bridge,
+    /// Another node, for whose sessions this node queues messages.
+    Node,
+}
+
+impl QueueOwner {
+    fn of(client_id: &str) -> Self {
+        if client_id.starts_with(NODE_CLIENT_ID_PREFIX) {
+            QueueOwner::Node
+        } else if client_id.starts_with(BRIDGE_CLIENT_ID_PREFIX) {
+            QueueOwner::Bridge
+        } else {
+            QueueOwner::Client
+        }
+    }
+}
+
 /// Value of [`Session::back_pressure`]: the queue has space, so publishers needn't wait.
 pub(super) const INACTIVE: u8 = 0;
 /// Value of [`Session::back_pressure`]: the queue is more than half full, so publishers wait until it has space.
@@ -41,8 +66,7 @@ pub struct Session {
     /// Whether the session survives a restart of the process. If so, messages for it above QoS 0 are acknowledged to
     /// their publishers only after they are stored.
     stored: bool,
-    /// Whether this is the queue of messages for sessions on another node.
-    is_node_queue: bool,
+    owner: QueueOwner,
     /// Whether the queue has refused a message because it was full, and no message was removed since. Also set when the
     /// session ends. Read by senders on other threads, which don't lock the queue.
     pub(super) full: AtomicBool,
@@ -70,7 +94,7 @@ impl Session {
     pub(crate) fn new(id: SessionId, client_id: Arc<str>, worker: u16, stored: bool) -> Self {
         Session {
             id,
-            is_node_queue: client_id.starts_with(NODE_CLIENT_ID_PREFIX),
+            owner: QueueOwner::of(&client_id),
             client_id,
             worker: AtomicU16::new(worker),
             persistent: AtomicBool::new(stored),
@@ -105,9 +129,9 @@ impl Session {
         self.stored
     }
 
-    /// Returns whether this is the queue of messages for sessions on another node. Its client is that node.
-    pub(crate) fn is_node_queue(&self) -> bool {
-        self.is_node_queue
+    /// Returns the kind of client that the queue belongs to.
+    pub(crate) fn owner(&self) -> QueueOwner {
+        self.owner
     }
 
     /// Returns whether the queue has refused a message because it was full, and no message was removed since. Doesn't

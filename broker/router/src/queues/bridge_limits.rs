@@ -1,0 +1,31 @@
+//! Queue limits of remote systems that have their own, such as connectors.
+
+use std::collections::BTreeMap;
+
+use parking_lot::RwLock;
+
+use crate::settings::QueueLimits;
+
+/// Queue limits by client ID. They aren't part of sessions, to keep these small, and because they are set before the
+/// session exists.
+#[derive(Default)]
+pub struct BridgeLimits {
+    // Bounded by the number of names in the configuration. No other lock is taken while it is held.
+    by_client_id: RwLock<BTreeMap<Box<str>, QueueLimits>>,
+}
+
+impl BridgeLimits {
+    /// Sets or removes the limits of the remote system with this client ID.
+    pub fn set(&self, client_id: &str, limits: Option<QueueLimits>) {
+        let mut all = self.by_client_id.write();
+        match limits {
+            Some(limits) => all.insert(client_id.into(), limits),
+            None => all.remove(client_id),
+        };
+    }
+
+    /// Returns the limits of the remote system with this client ID, if it has its own.
+    pub fn get(&self, client_id: &str) -> Option<QueueLimits> {
+        self.by_client_id.read().get(client_id).copied()
+    }
+}
