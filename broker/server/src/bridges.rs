@@ -22,9 +22,9 @@ use tokio::time::sleep;
 
 use crate::cluster::Cluster;
 use crate::config::{Config, LoadedConfig};
-use crate::internal_connections::ConnectorFactory;
+use crate::internal_connections::{ConnectionTerms, ConnectorFactory};
 use crate::plugins::Plugins;
-use crate::remote_systems;
+use crate::{remote_systems, wiring};
 pub use prepared::{PreparedSystem, prepare};
 use removed::QueuedMessages;
 use running::RunningSystem;
@@ -74,22 +74,33 @@ impl Bridges {
     ) -> StartingBridges {
         let mut starting = StartingBridges::default();
         let mut before = std::mem::take(&mut self.running);
-        for (number, PreparedSystem { instance, access }) in prepared.into_iter().enumerate() {
+        for (number, prepared) in prepared.into_iter().enumerate() {
+            let PreparedSystem {
+                instance,
+                access,
+                limits,
+            } = prepared;
             let name = instance.spec.name.clone();
             let label = remote_systems::label(&name);
             let access = plugins.extend_bridge_policy(access, &label);
-            let access = access.with_managed(&self.managed);
+            let terms = ConnectionTerms {
+                access: access.with_managed(&self.managed),
+                inflight_bytes: limits.map(|limits| limits.inflight_bytes),
+            };
+            let queue = limits.map(|limits| wiring::system_queue_limits(config, limits));
+            self.router
+                .set_bridge_limits(&remote_systems::local_client_id(&name), queue);
             let at = before.iter().position(|running| running.spec.name == name);
             let earlier = match at.map(|at| before.remove(at)) {
-                Some(running) if running.can_continue_as(&instance) => {
-                    running.update(config, access, &instance.mapper);
+                Some(mut running) if running.can_continue_as(&instance) => {
+                    running.update(config, terms, &instance);
                     self.running.push(running);
                     continue;
                 }
                 Some(running) => Some(running.stop().1),
                 None => self.take_stopping(&name),
             };
-            let connector = self.connectors.create(config, &label, number, access);
+            let connector = self.connectors.create(config, &label, number, terms);
             let session = SystemSession::new(&name, self.router.clone(), connector.clone());
             let cluster = self.cluster.clone();
             match RunningSystem::start(instance, session, connector, earlier, cluster) {
@@ -157,8 +168,11 @@ impl Bridges {
 
     fn end_removed(&mut self, config: &Config, name: String, earlier: Option<JoinHandle<()>>) {
         let label = remote_systems::label(&name);
-        let access = AccessPolicy::new(AllowAnonymous::Yes);
-        let connector = self.connectors.create(config, &label, 0, access);
+        let terms = ConnectionTerms {
+            access: AccessPolicy::new(AllowAnonymous::Yes),
+            inflight_bytes: None,
+        };
+        let connector = self.connectors.create(config, &label, 0, terms);
         let session = SystemSession::new(&name, self.router.clone(), connector);
         let ending = removed::end_session(
             name.clone(),

@@ -160,9 +160,9 @@ pub enum Command {
         #[command(flatten)]
         api: ApiOptions,
     },
-    /// List bridges and webhooks with their state, queue and dropped messages
+    /// List bridges, webhooks and connectors with their state, queue and dropped messages
     Bridges {
-        /// Restart this bridge or webhook instead, so that it retries at once
+        /// Restart this bridge, webhook or connector instead, so that it retries at once
         #[arg(long, value_name = "NAME")]
         reconnect: Option<String>,
         #[command(flatten)]

@@ -50,12 +50,11 @@ pub use sections::limits::{EffectiveLimits, LimitsConfig, MachineResources, Memo
 pub use sections::listener::{ListenerConfig, Protocol, ProxyTls, TlsConfig, WebSocketConfig};
 pub use sections::logging::{LogDestination, LogFormat, LogLevel, LoggingConfig};
 pub use sections::opentelemetry::OpenTelemetryConfig;
-pub use sections::plugin::{
-    KeySetConfig, OnFailure, PluginConfig, PluginGrants, PluginLimits, Sha256Digest,
-};
+pub use sections::plugin::{KeySetConfig, OnFailure, PluginConfig, PluginGrants, PluginLimits};
 pub use sections::storage::{Durability, StoreKind};
 pub use snapshot::{ConfigSnapshot, FileCopies};
 
+pub use crate::remote_systems::connector::ConnectorConfig;
 pub use crate::remote_systems::mqtt::{
     BridgeConfig, BridgeDirection, BridgeStart, BridgeTls, BridgeTopic,
 };
@@ -63,6 +62,7 @@ pub use crate::remote_systems::webhook::WebhookConfig;
 pub use crate::schema::address::ListenAddress;
 pub use crate::schema::collection::{Auto, Override};
 pub use crate::schema::diagnostic::{Diagnostic, InvalidConfig};
+pub use crate::schema::digest::Sha256Digest;
 pub use crate::schema::freeform::FreeformTable;
 pub use crate::schema::quantity::ByteSize;
 pub use crate::schema::secret::Secret;

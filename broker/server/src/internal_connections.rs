@@ -32,6 +32,25 @@ pub struct Connector {
     context: Arc<ListenerContext>,
 }
 
+/// Terms of a remote system's connections that don't follow from the broker's configuration.
+pub struct ConnectionTerms {
+    pub access: AccessPolicy,
+    /// Minimum limit for the bytes of unacknowledged messages. If it is set, only the Receive Maximum of the remote
+    /// system limits their number.
+    pub inflight_bytes: Option<u32>,
+}
+
+impl ConnectionTerms {
+    fn server_options(&self, config: &Config) -> ServerOptions {
+        let mut options = wiring::server_options(config, &ListenerConfig::default());
+        if let Some(bytes) = self.inflight_bytes {
+            options.maximum_inflight = u16::MAX;
+            options.maximum_inflight_bytes = options.maximum_inflight_bytes.max(bytes);
+        }
+        options
+    }
+}
+
 impl ConnectorFactory {
     /// Creates a factory for connectors. The given worker threads serve their connections.
     pub fn new(workers: Workers, admissions: &Arc<Admissions>) -> Self {
@@ -47,10 +66,10 @@ impl ConnectorFactory {
         config: &Config,
         label: &str,
         number: usize,
-        access: AccessPolicy,
+        terms: ConnectionTerms,
     ) -> Arc<Connector> {
-        let terms = wiring::server_options(config, &ListenerConfig::default());
-        self.connector_with(label, number, access, terms, limits(config))
+        let options = terms.server_options(config);
+        self.connector_with(label, number, terms.access, options, limits(config))
     }
 
     /// Creates the connector for connections from other nodes of the cluster. `window` limits the messages in flight on
@@ -128,6 +147,11 @@ impl Connector {
         self.workers.try_assign(self.number, connection)
     }
 
+    /// Returns the MQTT options and limits of the connections.
+    pub fn options(&self) -> Arc<ServerOptions> {
+        self.context.options.load_full()
+    }
+
     /// Replaces the managed rules in the access policy.
     pub fn set_managed(&self, managed: &ManagedAccess) {
         let access = &self.context.access;
@@ -135,13 +159,14 @@ impl Connector {
     }
 
     /// Applies a new configuration and access policy to the connections that this connector has opened.
-    pub fn update(&self, config: &Config, access: AccessPolicy) {
+    pub fn update(&self, config: &Config, terms: ConnectionTerms) {
         let context = &self.context;
-        let terms = wiring::server_options(config, &ListenerConfig::default());
-        context.options.store(Arc::new(terms));
+        context
+            .options
+            .store(Arc::new(terms.server_options(config)));
         context.limits.store(Arc::new(limits(config)));
         // Store the access policy last: connections that notice a new policy then read the new limits, too.
-        context.access.store(Arc::new(access));
+        context.access.store(Arc::new(terms.access));
     }
 }
 

@@ -3,6 +3,7 @@
 //!
 //! Builds without the feature `plugins` use `disabled.rs` instead, which has the same interface.
 
+mod connector;
 mod digest;
 mod loaded;
 mod mapper;

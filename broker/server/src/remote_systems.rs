@@ -6,15 +6,16 @@
 //! in `registry.rs`.
 //!
 //! ```text
-//!  registry        list of all kinds ──▶ config, bridges
-//!  mqtt  webhook   one folder for each kind
-//!  system_config   interface that each kind implements
+//!  registry                   list of all kinds ──▶ config, bridges
+//!  connector  mqtt  webhook   one folder for each kind
+//!  system_config              interface that each kind implements
 //! ```
 
+pub mod connector;
 pub mod mqtt;
 mod registry;
 mod system_config;
 pub mod webhook;
 
 pub use registry::RemoteSystems;
-pub use system_config::{SystemConfig, label, local_client_id};
+pub use system_config::{ConnectorPlugins, SessionLimits, SystemConfig, label, local_client_id};

@@ -5,7 +5,8 @@
 //! [`config`](crate::config) and [`remote_systems`](crate::remote_systems).
 //!
 //! ```text
-//!  address  freeform  quantity  versions   types of values
+//!  address  digest  freeform
+//!  quantity  versions                      types of values
 //!  declare                                 section! and choices!
 //!  collection  scalar                      texts, numbers, lists and optional values
 //!  setting                                 conversion between untyped and typed values
@@ -22,6 +23,7 @@ pub mod checker;
 pub mod collection;
 pub mod declare;
 pub mod diagnostic;
+pub mod digest;
 pub mod freeform;
 pub mod key_reference;
 pub mod quantity;

@@ -6,6 +6,6 @@ mod options;
 mod sockets;
 
 pub use access::{LoginState, check_listeners, has_logins, load_access_policy};
-pub use limits::{effective_limits, router_settings};
+pub use limits::{effective_limits, router_settings, system_queue_limits};
 pub use options::{connection_limits, server_options};
 pub use sockets::{load_transport, socket_settings};

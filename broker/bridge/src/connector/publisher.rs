@@ -143,6 +143,9 @@ impl Publisher {
                 Err(_) => self.intake.drop_message(message.origin),
             }
         }
+        if self.waiting.is_empty() && self.in_flight.is_empty() {
+            self.retry_at = None;
+        }
         if has_qos_0 {
             self.ping = Some(local.ping());
         }

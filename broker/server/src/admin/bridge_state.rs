@@ -23,6 +23,8 @@ pub struct BridgeState {
     pub taken: usize,
     /// Maximum number of messages in the queue.
     pub queue_limit: usize,
+    /// Percentage of the queue's limit in bytes that is in use.
+    pub bytes_percent: usize,
     /// Whether the queue drops new messages.
     pub is_queue_full: bool,
     /// Number of messages that didn't fit into the queue.
@@ -57,7 +59,7 @@ async fn read_all(admin: &Admin, stats: Vec<BridgeStats>) -> Vec<BridgeState> {
 impl BridgeState {
     async fn read(admin: &Admin, stats: BridgeStats) -> Self {
         let (router, client_id) = (&admin.router, local_client_id(&stats.name));
-        let limits = router.settings().queue;
+        let limits = router.bridge_limits(&client_id);
         let mut state = BridgeState {
             stats,
             queue_limit: limits.messages,
@@ -69,7 +71,10 @@ impl BridgeState {
         };
         let details = timeout(DETAILS_TIMEOUT, session.details()).await;
         let (messages, bytes) = session.queue_usage();
-        state.is_queue_full = messages >= limits.messages || bytes >= limits.bytes;
+        // A queue refuses a message that would exceed its limit, so it is full before it has reached the limit.
+        let average_bytes = bytes / messages.max(1);
+        state.is_queue_full = messages >= limits.messages || bytes + average_bytes > limits.bytes;
+        state.bytes_percent = bytes.saturating_mul(100) / limits.bytes.max(1);
         state.queued = match details {
             Ok(Some(details)) if session.is_connected() => messages + details.inflight,
             _ => router.pending_messages(&client_id),
@@ -88,8 +93,22 @@ impl BridgeState {
         self.stats.kind == "webhook"
     }
 
-    /// Returns the state in the API: `working`, `failing`, `connecting` before the first attempt of a bridge has ended,
-    /// or `idle` before the first request of a webhook has ended.
+    /// Returns whether the remote system is an MQTT broker. Other kinds get batches, and keep QoS 0 messages in memory
+    /// while they fail.
+    pub fn is_mqtt(&self) -> bool {
+        !matches!(self.stats.kind, "webhook" | "connector")
+    }
+
+    /// Returns the configuration keys that limit the queue.
+    pub fn limit_keys(&self) -> &'static str {
+        match self.stats.kind {
+            "connector" => "queued_messages and queued_bytes of the connector",
+            _ => "limits.queued_messages, limits.queued_bytes",
+        }
+    }
+
+    /// Returns the state in the API: `working`, `failing`, `connecting` before the first attempt of a bridge or connector
+    /// has ended, or `idle` before the first request of a webhook has ended.
     pub fn condition(&self) -> &'static str {
         let status = &self.stats.status;
         match (status.connected, &status.last_error) {
@@ -107,10 +126,10 @@ impl BridgeState {
 
     /// Returns the state for a sentence that begins with the name: "not connected" or "failing".
     pub fn down_text(&self) -> &'static str {
-        if self.is_webhook() {
-            "failing"
-        } else {
+        if self.is_mqtt() || self.condition() == "connecting" {
             "not connected"
+        } else {
+            "failing"
         }
     }
 
@@ -133,10 +152,9 @@ impl BridgeState {
     pub fn effect_text(&self) -> String {
         let queue = self.queue_text();
         if self.is_queue_full {
-            format!(
-                "Its queue is full ({queue}), so new messages are dropped (limits.queued_messages, limits.queued_bytes)."
-            )
-        } else if self.is_webhook() {
+            let keys = self.limit_keys();
+            format!("Its queue is full ({queue}), so new messages are dropped ({keys}).")
+        } else if !self.is_mqtt() {
             format!("QoS 1 and 2 are queued: {queue}. QoS 0 is kept in memory while there is room.")
         } else {
             format!("QoS 1 and 2 are queued: {queue}. QoS 0 is dropped.")

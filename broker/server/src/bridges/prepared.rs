@@ -11,7 +11,7 @@ use dunlin_bridge::{RemoteSystem, SystemSettings};
 use super::replaceable::ReplaceableMapper;
 use crate::config::Config;
 use crate::plugins::Plugins;
-use crate::remote_systems::SystemConfig;
+use crate::remote_systems::{SessionLimits, SystemConfig};
 
 /// Settings and files from which a remote system was created. A reload of the configuration compares them to detect
 /// changes.
@@ -34,6 +34,12 @@ impl PartialEq for SystemSpec {
 }
 
 impl SystemSpec {
+    /// Applies the parts of an equal specification that can change while the remote system runs.
+    pub fn update(&mut self, next: &SystemSpec) {
+        self.settings.update(&*next.settings);
+        self.address.clone_from(&next.address);
+    }
+
     /// Returns the kind of the remote system, such as `webhook`.
     pub fn kind(&self) -> &'static str {
         self.settings.id().kind().name
@@ -51,6 +57,8 @@ pub struct PreparedSystem {
     pub instance: SystemInstance,
     /// Access rules for the connections to this broker.
     pub access: AccessPolicy,
+    /// Limits of the session in this broker, if it has its own.
+    pub limits: Option<SessionLimits>,
 }
 
 /// A remote system that can be started, and the specification from which it was created.
@@ -84,7 +92,7 @@ impl PreparedSystem {
         plugins: &Plugins,
         generation: u32,
     ) -> Result<Self, String> {
-        let settings = system.settings()?;
+        let settings = system.settings(plugins)?;
         let map = system
             .map()
             .map(|plugin| plugins.bridge_mapper(plugin, system.name()))
@@ -102,7 +110,11 @@ impl PreparedSystem {
             },
         };
         let access = access(config, system.local_username(), generation)?;
-        Ok(PreparedSystem { instance, access })
+        Ok(PreparedSystem {
+            instance,
+            access,
+            limits: system.session_limits(),
+        })
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use dunlin_auth::{AccessPolicy, ManagedAccess};
+use dunlin_auth::ManagedAccess;
 use dunlin_bridge::{RemoteSystem, SystemStatus};
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
@@ -17,7 +17,7 @@ use super::session::SystemSession;
 use super::stats::BridgeStats;
 use crate::cluster::Cluster;
 use crate::config::Config;
-use crate::internal_connections::Connector;
+use crate::internal_connections::{ConnectionTerms, Connector};
 
 /// Interval at which a remote system checks whether this node may run it, while it waits for another node of the
 /// cluster.
@@ -99,9 +99,10 @@ impl RunningSystem {
     }
 
     /// Applies a new configuration that doesn't require a restart.
-    pub fn update(&self, config: &Config, access: AccessPolicy, mapper: &ReplaceableMapper) {
-        self.connector.update(config, access);
-        self.mapper.replace(mapper);
+    pub fn update(&mut self, config: &Config, terms: ConnectionTerms, next: &SystemInstance) {
+        self.connector.update(config, terms);
+        self.mapper.replace(&next.mapper);
+        self.spec.update(&next.spec);
     }
 
     /// Replaces the managed access rules.

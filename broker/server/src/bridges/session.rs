@@ -5,8 +5,8 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_bridge::LocalBroker;
-use dunlin_codec::{Connect, Disconnect, Packet, Version, encode};
+use dunlin_bridge::{LocalBroker, PendingCommit, TransitMessage};
+use dunlin_codec::{Connect, Disconnect, Packet, Qos, Version, encode};
 use dunlin_connection::BRIDGE_CLIENT_ID_PREFIX;
 use dunlin_router::Router;
 use parking_lot::Mutex;
@@ -118,5 +118,28 @@ impl LocalBroker for SystemSession {
             // Sending fails if the receiver was dropped.
             let _ = subscribed.send(());
         }
+    }
+
+    fn may_serve(&self) -> bool {
+        self.router.may_serve(self.router.now().monotonic)
+    }
+
+    fn commit(&self) -> PendingCommit {
+        let (router, recorded) = (self.router.clone(), self.router.last_recorded());
+        Box::pin(async move { router.commit_now(recorded).await })
+    }
+
+    fn check_publish(&self, message: &TransitMessage) -> Result<(), String> {
+        let options = self.connector.options();
+        if message.payload.len() > options.maximum_payload_bytes {
+            return Err("its payload exceeds limits.payload_size".into());
+        }
+        // The broker would close the connection because of an invalid topic or response topic.
+        let check = |topic| options.check_message(Qos::AtMostOnce, false, topic);
+        check(&message.topic).map_err(|limit| limit.to_string())?;
+        if let Some(topic) = message.properties.as_properties().response_topic() {
+            check(topic).map_err(|limit| format!("response topic: {limit}"))?;
+        }
+        Ok(())
     }
 }

@@ -79,6 +79,8 @@ pub fn file_digests(config: &Config) -> BTreeMap<String, [u8; 32]> {
     }
     let plugins = config.plugins.iter();
     files.extend(plugins.map(|it| (format!("plugin {}", it.name), Some(&it.path))));
+    let connectors = config.remote_systems.connectors.iter();
+    files.extend(connectors.map(|it| (format!("connector {}", it.name), Some(&it.path))));
     let digest = |file: &PathBuf| {
         // Startup rejects unreadable files, so a file that can't be read here was removed or became unreadable later.
         std::fs::read(file).map_or(MISSING_FILE_DIGEST, |bytes| Sha256::digest(bytes).into())

@@ -44,7 +44,7 @@ pub fn bridges(options: &ApiOptions, reconnect: Option<&str>) -> Result<(), Stri
         "ERROR",
     ];
     let out = if rows.is_empty() {
-        "No bridges or webhooks are running.\n".to_owned()
+        "No bridges, webhooks or connectors are running.\n".to_owned()
     } else {
         format_table(titles, &rows)
     };

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use super::Config;
+use crate::remote_systems::connector::ConnectorConfig;
 
 /// Returns the files that a configuration refers to, such as ACL files, certificates and plugins.
 pub fn referenced_files(config: &Config) -> Vec<PathBuf> {
@@ -20,6 +21,8 @@ pub fn referenced_files(config: &Config) -> Vec<PathBuf> {
     }
     let remote_systems = config.remote_systems.iter();
     files.extend(remote_systems.flat_map(|(_, system)| system.referenced_files()));
+    let connectors = config.remote_systems.connectors.iter();
+    files.extend(connectors.flat_map(ConnectorConfig::plugin_files));
     files.extend(config.opentelemetry.headers.referenced_files());
     files.extend(config.opentelemetry.authorities.iter().cloned());
     for plugin in &config.plugins {

@@ -8,10 +8,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use dunlin_auth::AccessPolicy;
-use dunlin_bridge::Mapper;
+use dunlin_bridge::{ConnectorPlugin, Mapper};
 use dunlin_router::{Dispatch, Router};
 
 use crate::config::{Config, ListenerConfig};
+use crate::remote_systems::ConnectorPlugins;
 pub use stats::PluginStats;
 
 /// `dunlin plugin check` and `dunlin plugin test`. Both fail in this build.
@@ -32,6 +33,12 @@ pub mod tool {
 
 /// Placeholder for the loaded plugins.
 pub struct Plugins(());
+
+impl ConnectorPlugins for Plugins {
+    fn connector(&self, _: &str) -> Result<Arc<dyn ConnectorPlugin>, String> {
+        Err("this dunlin was built without plugins; use one built with the default features".into())
+    }
+}
 
 impl Plugins {
     pub fn start(_: &Config, _: &Arc<Router>, _: &Rc<RefCell<Dispatch>>) -> Result<Self, String> {

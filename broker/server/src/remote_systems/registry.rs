@@ -4,6 +4,7 @@ use std::iter;
 
 use dunlin_bridge::check_dead_letter_topic;
 
+use super::connector::ConnectorConfig;
 use super::mqtt::BridgeConfig;
 use super::system_config::SystemConfig;
 use super::webhook::WebhookConfig;
@@ -40,6 +41,8 @@ remote_systems! {
     bridges: BridgeConfig,
     /// Webhooks: HTTP servers that receive messages.
     webhooks: WebhookConfig,
+    /// Connectors: plugins that exchange messages with systems such as Kafka or a database.
+    connectors: ConnectorConfig,
 }
 
 fn with_paths<'c, C: SystemConfig>(
@@ -73,7 +76,7 @@ fn check_name(name: &str, earlier: &[&str], path: &str, checker: &mut Checker<'_
         let text = "needs 1 to 64 letters, digits, \"-\", \"_\" and \".\", such as \"cloud\"";
         checker.report_error(&key, text);
     } else if earlier.contains(&name) {
-        let text = format!("another bridge or webhook is already named {name:?}");
+        let text = format!("another bridge, webhook or connector is already named {name:?}");
         checker.report_error(&key, &text);
     }
 }

@@ -1,8 +1,9 @@
 //! Interface that the configuration of each kind of remote system implements.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
-use dunlin_bridge::SystemSettings;
+use dunlin_bridge::{ConnectorPlugin, SystemSettings};
 
 use crate::schema::checker::Checker;
 
@@ -29,6 +30,11 @@ pub trait SystemConfig {
     /// Returns the files that the configuration refers to. If one of them changes, the remote system is restarted.
     fn referenced_files(&self) -> Vec<PathBuf>;
 
+    /// Returns the limits of the session in this broker, or `None` if those of ordinary clients apply.
+    fn session_limits(&self) -> Option<SessionLimits> {
+        None
+    }
+
     /// Checks the configuration for missing and contradicting keys. `path` is the path of its section, such as
     /// `webhooks[0]`. The name has already been checked.
     fn check(&self, path: &str, checker: &mut Checker<'_>);
@@ -40,7 +46,27 @@ pub trait SystemConfig {
     ///
     /// # Errors
     /// A referenced file or environment variable cannot be read, or the kind is not part of this build.
-    fn settings(&self) -> Result<Box<dyn SystemSettings>, String>;
+    fn settings(&self, plugins: &dyn ConnectorPlugins) -> Result<Box<dyn SystemSettings>, String>;
+}
+
+/// The loaded plugins of connectors.
+pub trait ConnectorPlugins {
+    /// Returns the plugin of the connector with this name.
+    ///
+    /// # Errors
+    /// The plugin is not loaded.
+    fn connector(&self, name: &str) -> Result<Arc<dyn ConnectorPlugin>, String>;
+}
+
+/// Limits of a remote system's session in this broker that replace those of ordinary clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SessionLimits {
+    /// Maximum number of queued messages.
+    pub queued_messages: u32,
+    /// Maximum bytes of queued messages, or `None` for a share of the broker's memory.
+    pub queued_bytes: Option<u64>,
+    /// Bytes of unacknowledged messages that the broker must allow. Only the remote system limits their number.
+    pub inflight_bytes: u32,
 }
 
 /// Returns the listener name under which access rules, plugins and logs refer to the remote system with this name.

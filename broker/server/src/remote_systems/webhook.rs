@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use dunlin_bridge::SystemSettings;
 
-use super::system_config::SystemConfig;
+use super::system_config::{ConnectorPlugins, SystemConfig};
 use crate::schema::checker::Checker;
 
 pub use config::WebhookConfig;
@@ -64,12 +64,12 @@ impl SystemConfig for WebhookConfig {
     }
 
     #[cfg(feature = "plugins")]
-    fn settings(&self) -> Result<Box<dyn SystemSettings>, String> {
+    fn settings(&self, _: &dyn ConnectorPlugins) -> Result<Box<dyn SystemSettings>, String> {
         Ok(Box::new(settings::webhook_settings(self)?))
     }
 
     #[cfg(not(feature = "plugins"))]
-    fn settings(&self) -> Result<Box<dyn SystemSettings>, String> {
+    fn settings(&self, _: &dyn ConnectorPlugins) -> Result<Box<dyn SystemSettings>, String> {
         let text =
             "this dunlin was built without webhooks; use one built with the default features";
         Err(text.into())

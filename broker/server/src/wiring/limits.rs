@@ -4,6 +4,7 @@ use dunlin_router::{QueueLimits, RetainedLimits, Settings};
 
 use crate::config::{ByteSize, Config, EffectiveLimits, WorkerCount};
 use crate::process::machine;
+use crate::remote_systems::SessionLimits;
 
 /// Minimum limit in bytes for the client IDs, filters and wills of all sessions. It is enough for 100,000 sessions with
 /// a few filters, also on machines with little memory. If memory still runs out, the stages of
@@ -34,6 +35,21 @@ pub fn router_settings(config: &Config) -> Settings {
         maximum_subscriptions: limits.subscriptions as usize,
         maximum_sessions: count(share.sessions),
         session_bytes,
+    }
+}
+
+/// Returns the queue limits of a remote system that has its own.
+pub fn system_queue_limits(config: &Config, limits: SessionLimits) -> QueueLimits {
+    let share = || {
+        let connectors = config.remote_systems.connectors.iter();
+        let senders = connectors.filter(|it| !it.topics.is_empty()).count();
+        let memory = effective_limits(config).memory_bytes?;
+        Some(memory / 4 / senders.max(1) as u64)
+    };
+    QueueLimits {
+        messages: limits.queued_messages as usize,
+        bytes: bytes(limits.queued_bytes.or_else(share).map(ByteSize)),
+        keep_qos_0: config.sessions.queue_qos0,
     }
 }
 

@@ -92,7 +92,7 @@ async fn details_of(call: Call) -> Reply {
             .filter(|seconds| *seconds < u32::MAX),
         "inflight": details.map(|details| details.inflight),
         "inflight_limit": details.map(|details| details.inflight_limit),
-        "queue_limit": finite(router.settings().queue.messages),
+        "queue_limit": finite(router.queue_limits(&session).messages),
         "received": details.map(|details| details.received),
         "sent": details.map(|details| details.sent),
         "subscriptions": subscriptions(router, &session),

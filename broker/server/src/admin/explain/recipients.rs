@@ -160,7 +160,7 @@ impl BridgeDelivery {
         let (obstacle, text) = if bridge.is_down() {
             let error = stats.status.last_error.as_ref();
             let error = error.map_or(String::new(), |error| format!(" Last error: {error}."));
-            let effect = if is_qos_0 && !bridge.is_webhook() {
+            let effect = if is_qos_0 && bridge.is_mqtt() {
                 "It gets this topic with QoS 0, so the message is dropped.".to_owned()
             } else {
                 bridge.effect_text()

@@ -13,7 +13,7 @@ use crate::admin::route::Route;
 pub const ROUTES: &[Route] = &[
     Route::get(
         "bridges",
-        "Bridges and webhooks with their state and queue",
+        "Bridges, webhooks and connectors with their state and queue",
         |call| {
             Box::pin(async move { list(&call.admin.name, &bridge_state::all(&call.admin).await) })
         },
@@ -22,7 +22,7 @@ pub const ROUTES: &[Route] = &[
     .on_all_nodes(|answers| answers.merge_lists("bridges", None)),
     Route::post(
         "bridges/{name}/reconnect",
-        "Restart a bridge or webhook",
+        "Restart a bridge, webhook or connector",
         |call| Box::pin(reconnect(call)),
     )
     .with_parameters(&[NODE])

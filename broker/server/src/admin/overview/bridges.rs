@@ -12,6 +12,7 @@ pub fn find(bridge: &BridgeState) -> Option<Problem> {
     let (name, status) = (&bridge.stats.name, &bridge.stats.status);
     let subject = format!("{} \"{name}\"", capitalize(bridge.stats.kind));
     let is_nearly_full = bridge.is_queue_full
+        || bridge.bytes_percent >= MIN_QUEUE_PERCENT
         || bridge.queued.saturating_mul(100) / bridge.queue_limit.max(1) >= MIN_QUEUE_PERCENT;
     let (kind, title, mut text) = match &status.last_error {
         Some(error) if !status.connected => (
@@ -26,10 +27,10 @@ pub fn find(bridge: &BridgeState) -> Option<Problem> {
             "bridge_queue_nearly_full",
             format!("{subject} cannot keep up"),
             format!(
-                "{} does not accept messages fast enough. Queued: {}. A full queue drops new messages \
-                 (limits.queued_messages, limits.queued_bytes).",
+                "{} does not accept messages fast enough. Queued: {}. A full queue drops new messages ({}).",
                 bridge.stats.address,
-                bridge.queue_text()
+                bridge.queue_text(),
+                bridge.limit_keys()
             ),
         ),
         _ => return None,
@@ -60,5 +61,19 @@ mod tests {
         (webhook.stats.status.connected, webhook.queued) = (true, 400);
         let title = find(&webhook).map(|problem| problem.title);
         assert_eq!(title.as_deref(), Some("Webhook \"alarms\" cannot keep up"));
+    }
+
+    #[test]
+    fn a_connector_has_its_own_queue_limits() {
+        let mut connector = BridgeState {
+            queue_limit: 500,
+            bytes_percent: 90,
+            ..BridgeState::default()
+        };
+        (connector.stats.kind, connector.stats.name) = ("connector", "kafka".into());
+        connector.stats.status.connected = true;
+        let problem = find(&connector).expect("a problem");
+        assert_eq!(problem.title, "Connector \"kafka\" cannot keep up");
+        assert!(problem.text.contains("queued_bytes of the connector"));
     }
 }

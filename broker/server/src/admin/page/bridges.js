@@ -13,30 +13,30 @@ export async function bridges(signal) {
   await Promise.all([
     poll(signal, UPDATE_SECONDS, () => "bridges", ({ bridges }) => fill(bridgeList, bridges.length
       ? bridges.map((one) => bridge(one, bridgeRates.of(one, one.out.messages + one.in.messages)))
-      : h("li.nothing", "No bridges or webhooks. Configure them with [[bridges]] or [[webhooks]].")))(),
+      : h("li.nothing", "No bridges, webhooks or connectors. Configure them with [[bridges]], [[webhooks]] or [[connectors]].")))(),
     poll(signal, UPDATE_SECONDS, () => "plugins", ({ plugins }) => fill(pluginList, plugins.length
       ? plugins.map((one) => plugin(one, pluginRates.of(one, one.calls)))
       : h("li.nothing", "No plugins. Configure them with [[plugins]].")))(),
   ]);
   return { body: [
-    heading("Bridges and plugins", "State and throughput of bridges, webhooks and plugins"),
-    h("section", h("h2", "Bridges and webhooks"), bridgeList), h("section", h("h2", "Plugins"), pluginList),
+    heading("Bridges and plugins", "State and throughput of bridges, webhooks, connectors and plugins"),
+    h("section", h("h2", "Bridges, webhooks and connectors"), bridgeList), h("section", h("h2", "Plugins"), pluginList),
   ] };
 }
 
-/** Describes a bridge or webhook. Nodes of version 0.1 report no kind, state, queue or time of the last success. */
+/** Describes a remote system. Nodes of version 0.1 report no kind, state, queue or time of the last success. */
 function bridge(one, rates) {
-  const isWebhook = one.kind === "webhook", { name, last_success_at: success } = one;
+  const isWebhook = one.kind === "webhook", isConnector = one.kind === "connector", { name, last_success_at: success } = one;
   const [shape, state] = {
     working: [one.queue_full ? "warn" : "on", one.queue_full ? "Queue full" : "Working"],
     idle: ["away", "No request yet"], connecting: ["away", "Connecting"],
-    failing: ["bad", isWebhook ? "Requests fail" : "Not connected"],
+    failing: ["bad", isWebhook ? "Requests fail" : isConnector ? "Failing" : "Not connected"],
   }[one.state ?? (one.connected ? "working" : "failing")];
   const skipped = one.last_skipped_topic && `Last skipped: ${one.last_skipped_topic} (${one.last_skipped_reason})`;
   // The API replaces the path of a webhook's URL, because it may contain a secret.
   const hidePath = (text) => text?.replaceAll("/(secret)", "/…");
   return row(one, rates, {
-    to: (isWebhook ? "Webhook to " : "Bridge to ") + hidePath(one.address), shape,
+    to: (isWebhook ? "Webhook to " : isConnector ? "Connector to " : "Bridge to ") + hidePath(one.address), shape,
     state: state + ": " + one.topics.join(", "), error: one.connected ? skipped : hidePath(one.last_error),
     figures: facts([
       ["Queued", one.queue_limit && queueText(one)],

@@ -77,7 +77,7 @@ export function refused(signal) {
     fill(found, total ? `${count(drops.length)} of ${count(total)} shown.` : nothing,
       omitted > 0 && ` The list is full, and lacks ${some(omitted, "occurrence")}.`,
       missing.length > 0 && ` No response from ${nodeList(missing)}.`,
-      " Messages that bridges and webhooks drop are counted under ", h("a", { href: "#bridges" }, "Bridges"), ".");
+      " Messages that bridges, webhooks and connectors drop are counted under ", h("a", { href: "#bridges" }, "Bridges"), ".");
   }
   table.toggleAttribute("hidden", true);
   return { select, body: [heading("Refused and dropped", "Logins, subscriptions and messages, with the reason"),

@@ -10,7 +10,7 @@ use crate::schema::checker::Checker;
 pub fn check(config: &Config, checker: &mut Checker<'_>) {
     for (index, plugin) in config.plugins.iter().enumerate() {
         let path = format!("plugins[{index}]");
-        check_name(&config.plugins[..index], plugin, &path, checker);
+        check_name(&config.plugins[..index], &plugin.name, &path, checker);
         if plugin.path.as_os_str().is_empty() {
             let text = "is missing; set it to the plugin's .wasm file";
             checker.report_error(&format!("{path}.path"), text);
@@ -32,21 +32,21 @@ pub fn check(config: &Config, checker: &mut Checker<'_>) {
             check_key_set(earlier, key_set, &format!("{path}.key_sets[{at}]"), checker);
         }
     }
+    // Connectors are plugins, too. Their names also follow the rules for remote systems, which are checked elsewhere.
+    for (index, connector) in config.remote_systems.connectors.iter().enumerate() {
+        let path = format!("connectors[{index}]");
+        check_name(&config.plugins, &connector.name, &path, checker);
+    }
 }
 
-fn check_name(
-    earlier: &[PluginConfig],
-    plugin: &PluginConfig,
-    path: &str,
-    checker: &mut Checker<'_>,
-) {
+fn check_name(earlier: &[PluginConfig], name: &str, path: &str, checker: &mut Checker<'_>) {
     let key = format!("{path}.name");
     let fits = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-    if plugin.name.is_empty() || plugin.name.len() > 64 || !plugin.name.bytes().all(fits) {
+    if name.is_empty() || name.len() > 64 || !name.bytes().all(fits) {
         let text = "needs 1 to 64 lowercase letters, digits and \"-\", such as \"my-acl\"";
         checker.report_error(&key, text);
-    } else if earlier.iter().any(|other| other.name == plugin.name) {
-        let text = format!("another plugin is already named {:?}", plugin.name);
+    } else if earlier.iter().any(|other| other.name == name) {
+        let text = format!("another plugin is already named {name:?}");
         checker.report_error(&key, &text);
     }
 }

@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use crate::schema::collection::Override;
 use crate::schema::declare::{choices, section};
+use crate::schema::digest::Sha256Digest;
 use crate::schema::freeform::FreeformTable;
 use crate::schema::quantity::ByteSize;
-use crate::schema::scalar::{Scalar, setting_from_scalar};
 use crate::schema::secret::Secret;
-use crate::schema::tree::Value;
 
 section! {
     /// A plugin. Authentication plugins run after the password file, ACL plugins in addition to the
@@ -30,9 +29,9 @@ section! {
         pub grants: PluginGrants = PluginGrants::default(),
         /// Keys with which the plugin can verify tokens, such as JSON Web Tokens.
         pub key_sets: Vec<KeySetConfig> = Vec::new(),
-        /// Names of the listeners that use the plugin; all if empty. Bridges and webhooks are named
-        /// `"bridge/NAME"`. Plugins that transform bridge messages serve the bridges that refer to
-        /// them.
+        /// Names of the listeners that use the plugin; all if empty. Bridges, webhooks and
+        /// connectors are named `"bridge/NAME"`. Plugins that transform bridge messages serve the
+        /// bridges that refer to them.
         pub listeners: Vec<String> = Vec::new(),
         /// What to do with a message if a filter plugin fails.
         pub on_failure: OnFailure = OnFailure::Refuse,
@@ -107,33 +106,6 @@ choices! {
         Pass = "pass",
     }
 }
-
-/// SHA-256 digest of a plugin file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sha256Digest(pub [u8; 32]);
-
-impl Scalar for Sha256Digest {
-    const EXPECTED: &'static str = "a SHA-256: 64 hexadecimal digits";
-    const NONE: Option<&'static str> = Some("");
-
-    fn from_text(text: &str) -> Option<Self> {
-        let mut bytes = [0; 32];
-        if text.len() != 64 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-            return None;
-        }
-        for (at, byte) in bytes.iter_mut().enumerate() {
-            *byte = u8::from_str_radix(&text[2 * at..2 * at + 2], 16).ok()?;
-        }
-        Some(Sha256Digest(bytes))
-    }
-
-    fn to_value(&self) -> Value {
-        let digits = self.0.iter().map(|byte| format!("{byte:02x}"));
-        Value::Text(digits.collect())
-    }
-}
-
-setting_from_scalar!(Sha256Digest);
 
 #[cfg(test)]
 mod tests {

@@ -16,7 +16,7 @@ const PAGES = {
   cluster: "dunlin cluster init",
   refused: "Nothing has been refused or dropped",
   explain: "Check whether a message would be delivered",
-  bridges: "No bridges or webhooks",
+  bridges: "No bridges, webhooks or connectors",
   settings: "admin.address",
 };
 

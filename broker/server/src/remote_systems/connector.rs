@@ -1,0 +1,118 @@
+//! Connectors: plugins that exchange messages with systems such as Kafka or a database.
+
+mod checks;
+mod config;
+
+use std::path::PathBuf;
+
+use dunlin_bridge::{
+    BatchSettings, ConnectorSettings, PluginSlot, Qos, RestartDelay, SystemSettings,
+};
+use dunlin_codec::MAX_PACKET_SIZE;
+
+use super::system_config::{ConnectorPlugins, SessionLimits, SystemConfig, local_client_id};
+use crate::schema::checker::Checker;
+
+pub use config::ConnectorConfig;
+
+/// Bytes that a message in flight is assumed to need in addition to its payload.
+const MESSAGE_OVERHEAD_BYTES: u64 = 1024;
+
+impl SystemConfig for ConnectorConfig {
+    fn kind(&self) -> &'static str {
+        "connector"
+    }
+
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Returns the granted addresses, because only the plugin knows which of its settings is the address.
+    fn address(&self) -> String {
+        let granted = self.grants.tcp.iter().chain(&self.grants.http);
+        let granted: Vec<_> = granted
+            .map(|it| it.trim_start_matches("private:"))
+            .collect();
+        if granted.is_empty() {
+            return "(no address granted)".into();
+        }
+        granted.join(", ")
+    }
+
+    fn local_username(&self) -> Option<&String> {
+        self.local_username.as_ref()
+    }
+
+    fn map(&self) -> Option<&String> {
+        self.map.as_ref()
+    }
+
+    fn dead_letter_topic(&self) -> Option<&String> {
+        self.dead_letter_topic.as_ref()
+    }
+
+    /// Returns no files: those in [`ConnectorConfig::plugin_files`] only replace the plugin.
+    fn referenced_files(&self) -> Vec<PathBuf> {
+        Vec::new()
+    }
+
+    fn session_limits(&self) -> Option<SessionLimits> {
+        let batch = self.batch_bytes.0 + u64::from(self.batch_messages) * MESSAGE_OVERHEAD_BYTES;
+        Some(SessionLimits {
+            queued_messages: self.queued_messages,
+            queued_bytes: self.queued_bytes.0.map(|size| size.0),
+            // One batch is being delivered while the next one arrives.
+            inflight_bytes: u32::try_from(2 * batch).unwrap_or(u32::MAX),
+        })
+    }
+
+    fn check(&self, path: &str, checker: &mut Checker<'_>) {
+        checks::check(self, path, checker);
+    }
+
+    fn mask(&mut self) {
+        self.config = self.config.masked();
+    }
+
+    fn settings(&self, plugins: &dyn ConnectorPlugins) -> Result<Box<dyn SystemSettings>, String> {
+        Ok(Box::new(ConnectorSettings {
+            batches: self.batch_settings(),
+            incoming_topics: self.incoming_topics.clone(),
+            plugin: PluginSlot::new(plugins.connector(&self.name)?),
+        }))
+    }
+}
+
+impl ConnectorConfig {
+    /// Returns the files from which the connector's plugin is loaded.
+    pub fn plugin_files(&self) -> Vec<PathBuf> {
+        let mut files = self.config.referenced_files();
+        files.push(self.path.clone());
+        files.extend(self.tls.files().chain(&self.cases).cloned());
+        files
+    }
+
+    fn batch_settings(&self) -> BatchSettings {
+        let qos = Qos::from_u8(self.qos).unwrap_or(Qos::ExactlyOnce);
+        let bytes = |size: u64| usize::try_from(size).unwrap_or(usize::MAX);
+        let topics = self.topics.iter().map(|filter| (filter.clone(), qos));
+        BatchSettings {
+            name: self.name.clone(),
+            topics: topics.collect(),
+            batch_messages: self.batch_messages,
+            batch_bytes: bytes(self.batch_bytes.0),
+            batch_delay: self.batch_delay,
+            restart: RestartDelay {
+                base: self.restart_pause,
+                cap: Some(self.restart_pause_max),
+            },
+            local_client_id: Some(local_client_id(&self.name)),
+            local_username: self.local_username.clone(),
+            pending_bytes: bytes(self.pending_bytes.0),
+            // Messages that are too large for the plugin must reach the connector to become dead letters.
+            max_incoming_packet_bytes: MAX_PACKET_SIZE as u32,
+            dead_letter_topic: self.dead_letter_topic.clone(),
+            ..BatchSettings::default()
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Checks of a connector that involve several keys. Its plugin is checked when it is loaded.
+
+use dunlin_topic::{Subscription, TopicFilter};
+
+use super::config::{ConnectorConfig, ConnectorTls};
+use crate::schema::checker::Checker;
+
+pub fn check(connector: &ConnectorConfig, path: &str, checker: &mut Checker<'_>) {
+    if connector.path.as_os_str().is_empty() {
+        let text = "is missing; set it to the connector's .wasm file";
+        checker.report_error(&format!("{path}.path"), text);
+    } else {
+        checker.check_file(&format!("{path}.path"), Some(&connector.path));
+    }
+    checker.check_file(&format!("{path}.cases"), connector.cases.as_deref());
+    check_topics(connector, path, checker);
+    check_tls(&connector.tls, &format!("{path}.tls"), checker);
+}
+
+fn check_topics(connector: &ConnectorConfig, path: &str, checker: &mut Checker<'_>) {
+    let receives = !connector.incoming_topics.is_empty();
+    if connector.topics.is_empty() && !receives {
+        let text = "is missing; set topics to send messages, or incoming_topics to receive them";
+        checker.report_error(&format!("{path}.topics"), text);
+    }
+    for (at, filter) in connector.topics.iter().enumerate() {
+        let key = format!("{path}.topics[{at}]");
+        match Subscription::new(filter) {
+            Err(error) => checker.report_error(&key, &error.to_string()),
+            Ok(subscription) if receives && subscription.share.is_some() => {
+                let text = "cannot be a shared subscription, because the connector has incoming_topics \
+                            and would get its own messages back";
+                checker.report_error(&key, text);
+            }
+            Ok(_) => {}
+        }
+    }
+    for (at, filter) in connector.incoming_topics.iter().enumerate() {
+        if let Err(error) = TopicFilter::new(filter) {
+            checker.report_error(&format!("{path}.incoming_topics[{at}]"), &error.to_string());
+        }
+    }
+}
+
+fn check_tls(tls: &ConnectorTls, path: &str, checker: &mut Checker<'_>) {
+    if tls.authorities.len() > 1 {
+        let text = "has more than one file; put all certificates into one PEM file";
+        checker.report_error(&format!("{path}.authorities"), text);
+    }
+    let files = [
+        ("authorities[0]", tls.authorities.first()),
+        ("certificate", tls.certificate.as_ref()),
+        ("key", tls.key.as_ref()),
+    ];
+    for (name, file) in files {
+        checker.check_file(&format!("{path}.{name}"), file.map(AsRef::as_ref));
+    }
+    if tls.certificate.is_some() != tls.key.is_some() {
+        checker.report_error(path, "needs both certificate and key, or neither");
+    }
+}
