@@ -176,7 +176,7 @@ def report(scenario: Scenario, fault: str, marks: list[int]) -> bool:
     has_passed = not any(lost) and not reordered and max(duplicates) <= allowed
     rows = {
         "sent": f"{publisher.sent:,} in {publisher.seconds:.0f} s ({publisher.sent / publisher.seconds:,.0f}/s), none twice",
-        "acknowledged": f"{sum(map(len, publisher.acknowledged)):,} on {len(starts)} connections",
+        "acknowledged": f"{sum(map(len, publisher.acknowledged)):,} (connections: {len(starts)})",
         "at the target": f"{len(ids):,} with {sum(seen):,} IDs",
         "lost": f"{sum(lost):,}, per fault {lost}",
         "duplicates": f"{sum(duplicates):,}, per fault {duplicates} (allowed: {allowed} each)",

@@ -123,7 +123,7 @@ class Kafka(Target):
 
 
 class Postgres(Target):
-    name, plugin, order = "postgres", "postgres", "by transaction and command"
+    name, plugin, order = "postgres", "postgres", "by identity column"
     places: ClassVar = [("payload", "bytea"), ("payload", "text"), ("json", "text")]
 
     def __init__(self, directory: pathlib.Path) -> None:
@@ -156,18 +156,13 @@ class Postgres(Target):
         return self.create_for_values(name, "{payload}", "text")
 
     def writer(self, name: str) -> list[str]:
-        return [*self.psql, "-c", f"COPY {name} FROM STDIN"]
+        return [*self.psql, "-c", f"COPY {name} (topic, payload) FROM STDIN"]
 
     def ids(self, name: str) -> list[int]:
-        return [
-            int(it)
-            for it in self.query(
-                f"SELECT substr(payload, 7, 9) FROM {name} ORDER BY xmin::text::bigint, cmin::text::bigint, ctid"
-            )
-        ]
+        return [int(it) for it in self.query(f"SELECT substr(payload, 7, 9) FROM {name} ORDER BY number")]
 
     def create_for_values(self, name: str, template: str, part: str) -> dict[str, object]:
-        self.query(f"CREATE TABLE {name} (topic text, payload {part})")
+        self.query(f"CREATE TABLE {name} (number bigint GENERATED ALWAYS AS IDENTITY, topic text, payload {part})")
         statement = f"INSERT INTO {name} (topic, payload) VALUES ({{topic}}, {template})"
         login = {"user": "dunlin", "password": "dunlin", "database": "dunlin"}
         return {"hosts": [self.address], "tls": False, "statement": statement, **login}
