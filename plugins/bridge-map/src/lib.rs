@@ -6,13 +6,13 @@
 
 use std::collections::BTreeMap;
 
-use dunlin_sdk::{Bridge, Fate, Manifest, Plugin, Qos, bridge::Message, metrics, topic};
+use dunlin_sdk::{
+    Bridge, Fate, Manifest, Plugin, Qos, bridge::Message, metrics, template::Template, topic,
+};
 use serde::Deserialize;
 
 pub mod envelope;
 pub mod template;
-
-use template::Template;
 
 /// Plugin with its configuration.
 #[derive(Deserialize)]
@@ -92,7 +92,7 @@ impl Rule {
             return Err("a user property must not contain U+0000".into());
         }
         let template = self.topic.as_deref();
-        let template = template.map(|text| Template::new(text, &self.filter));
+        let template = template.map(|text| template::parse(text, &self.filter));
         self.template = template.transpose()?;
         Ok(())
     }
@@ -113,15 +113,18 @@ impl Rule {
         if !self.changes() {
             return Fate::Pass;
         }
+        // Placeholders refer to the original message, and the envelope contains the original topic.
+        let template = self.template.as_ref();
+        let topic = template.map(|template| template::render(template, &message));
+        if topic == Some(None) {
+            metrics::add("topics_impossible", 1);
+            return Fate::Drop;
+        }
         // An empty retained message clears the topic, so its payload must stay empty.
         if self.envelope && !(message.retain && message.payload.is_empty()) {
             envelope::wrap(bridge, &mut message);
         }
-        if let Some(template) = &self.template {
-            let Some(topic) = template.render(&self.filter, &message.topic) else {
-                metrics::add("topics_impossible", 1);
-                return Fate::Drop;
-            };
+        if let Some(topic) = topic.flatten() {
             message.topic = topic;
         }
         message.qos = match self.qos {

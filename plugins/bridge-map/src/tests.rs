@@ -18,6 +18,26 @@ fn invalid_topic_is_counted() {
 }
 
 #[test]
+fn topics_can_contain_fields_of_the_original_payload() {
+    let rules =
+        r##"{"egress": [{"filter": "#", "topic": "{payload.id}/{topic.-1}", "envelope": true}]}"##;
+    let mut plugin: BridgeMap = cases::configure(rules).unwrap();
+    let Fate::Replace(message) = plugin.egress("b", Message::new("a/b", r#"{"id": 7}"#)) else {
+        panic!("the message is not replaced");
+    };
+    assert_eq!(message.topic, "7/b");
+    for payload in [
+        "",
+        r#"{"id": "x/y"}"#,
+        r#"{"id": "+"}"#,
+        r#"{"id": "$SYS"}"#,
+    ] {
+        assert_eq!(plugin.egress("b", Message::new("a", payload)), Fate::Drop);
+    }
+    assert_eq!(mock::counter("topics_impossible"), 4);
+}
+
+#[test]
 fn invalid_configuration_is_explained() {
     for (rule, expected) in [
         (r#"{"filter": "a/#/b"}"#, "not a topic filter"),
