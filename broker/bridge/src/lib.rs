@@ -61,4 +61,4 @@ pub use system::status::{SkippedMessage, StatusSnapshot, SystemStatus, TrafficSn
 pub use system::{AnySettings, RemoteSystem, SystemSettings};
 pub use topics::{Direction, TopicRule};
 #[cfg(feature = "webhooks")]
-pub use webhook::settings::WebhookSettings;
+pub use webhook::settings::{BodyFormat, HttpMethod, WebhookSettings};

@@ -1,6 +1,6 @@
 //! Webhooks, which send messages of the local broker to a web server.
 //!
-//! A request is a POST with `application/json`. Its body is an array with one object per message:
+//! By default, a request is a POST with `application/json`. Its body is an array with one object per message:
 //!
 //! - `topic`, `qos` and `retain`
 //! - `payload` if the payload is valid UTF-8, otherwise `payload_base64`
@@ -8,11 +8,14 @@
 //!   if the message has them
 //! - `expiry`: remaining lifetime in seconds when the message was first put into a batch, if the message expires
 //!
+//! Templates can replace these objects, and add headers and a path. `encoder.rs` builds the requests. Only consecutive
+//! messages with the same URL and headers share one.
+//!
 //! Repeated requests for a batch have the same `Idempotency-Key`, so that the server can recognize duplicates.
 //!
 //! | Response | Effect |
 //! |---|---|
-//! | 2xx | The batch is delivered. |
+//! | 2xx | The batch is delivered. For Elasticsearch, the body has a result for each message. |
 //! | 401, 408, 409, 425, 429, 5xx, timeout, connection error | The batch is sent again after a delay. |
 //! | 400, 413, 422, if the batch has several messages | The batch is sent again in two halves. |
 //! | Others, including redirects | The messages are skipped: counted, logged, and published as dead letters. |
@@ -21,11 +24,14 @@
 //! `Idempotency-Key`, unless this process has restarted in between.
 
 mod body;
+mod bulk;
+mod encoder;
 mod outcome;
 mod request;
 mod sender;
 pub(crate) mod settings;
 mod target;
+mod templates;
 
 use std::sync::Arc;
 

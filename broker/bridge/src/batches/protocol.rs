@@ -15,6 +15,19 @@ pub trait BatchProtocol: Send + 'static {
     /// Returns the address of the remote system for the log, without secrets.
     fn address(&self) -> String;
 
+    /// Checks a message before it is encoded.
+    ///
+    /// # Errors
+    /// The message can never be sent. It is skipped, and the rest of its batch stays together.
+    fn check(&self, _message: &TransitMessage) -> Result<(), String> {
+        Ok(())
+    }
+
+    /// Returns how many of the first messages can share a request. The others are sent in later requests.
+    fn request_len(&self, messages: &[TransitMessage]) -> usize {
+        messages.len()
+    }
+
     /// Encodes a batch of at least one message.
     ///
     /// # Errors
@@ -49,4 +62,7 @@ pub enum Outcome {
         /// error. The batch is then split. Otherwise, its messages are skipped.
         divisible: bool,
     },
+    /// The remote system has answered each message separately. Messages with [`Outcome::Retry`] or without an outcome
+    /// are encoded and sent again.
+    PerMessage(Vec<Outcome>),
 }

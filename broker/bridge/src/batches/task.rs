@@ -28,8 +28,8 @@ pub(super) struct BatchTask<P: BatchProtocol> {
     protocol: P,
     /// Minimum delay before a batch is sent again.
     min_pause: Duration,
-    /// Batches that the remote system has not accepted yet: a single one, or the remaining parts of a batch that was
-    /// split. The first one is being sent or will be sent next.
+    /// Batches that the remote system has not accepted yet: a single one, or the remaining parts of a batch that
+    /// needs several requests. The first one is being sent or will be sent next.
     batches: VecDeque<Batch<P::Request>>,
     /// Outcome of sending the first batch.
     open_request: Option<PendingOutcome>,
@@ -79,7 +79,7 @@ impl<P: BatchProtocol> BatchTask<P> {
         }
         if self.batches.is_empty() && self.source.is_batch_due(now.monotonic) {
             let messages = self.source.take_batch(now);
-            self.add_batch(now, messages);
+            self.add_requests(now, messages);
         }
         if let Some(batch) = self.batches.front() {
             self.open_request = Some(self.protocol.send(&batch.request));
@@ -97,6 +97,26 @@ impl<P: BatchProtocol> BatchTask<P> {
             return Some(self.retry_at);
         }
         Some(self.source.next_batch_at()?.max(self.retry_at))
+    }
+
+    /// Divides new messages into requests. Skips those that the protocol can't send.
+    fn add_requests(&mut self, now: Now, mut messages: Vec<TransitMessage>) {
+        messages.retain(|message| {
+            let checked = self.protocol.check(message);
+            checked
+                .inspect_err(|error| self.skip(now, message, error))
+                .is_ok()
+        });
+        let mut starts = Vec::new();
+        let mut start = 0;
+        while start < messages.len() {
+            starts.push(start);
+            start += self.protocol.request_len(&messages[start..]).max(1);
+        }
+        // Each batch is added at the front.
+        for start in starts.into_iter().rev() {
+            self.add_batch(now, messages.drain(start..).collect());
+        }
     }
 
     /// Creates the batch to send next from new messages or half of a rejected batch. Skips messages that can't be
@@ -137,6 +157,32 @@ impl<P: BatchProtocol> BatchTask<P> {
                 self.backoff.reset();
                 self.on_rejected(now, batch.messages, &error, divisible);
             }
+            Outcome::PerMessage(outcomes) => self.on_each_answered(now, batch.messages, &outcomes),
+        }
+    }
+
+    /// Handles a separate outcome for each message of a request.
+    fn on_each_answered(&mut self, now: Now, messages: Vec<TransitMessage>, outcomes: &[Outcome]) {
+        let (mut delivered, mut remaining) = (Vec::new(), Vec::new());
+        let mut retry = ("the response has no result for a message", None);
+        for (index, message) in messages.into_iter().enumerate() {
+            match outcomes.get(index) {
+                Some(Outcome::Delivered) => delivered.push(message),
+                Some(Outcome::Rejected { error, .. }) => self.skip(now, &message, error),
+                Some(Outcome::Retry { error, after }) => {
+                    retry = (error, *after);
+                    remaining.push(message);
+                }
+                Some(Outcome::PerMessage(_)) | None => remaining.push(message),
+            }
+        }
+        if !delivered.is_empty() {
+            self.on_delivered(delivered);
+        }
+        if !remaining.is_empty() {
+            self.is_failing = true;
+            self.add_batch(now, remaining);
+            self.schedule_retry(now, retry.0, retry.1);
         }
     }
 
@@ -183,13 +229,16 @@ impl<P: BatchProtocol> BatchTask<P> {
             self.add_batch(now, second);
             return self.add_batch(now, messages);
         }
+        for message in &messages {
+            self.skip(now, message, error);
+        }
+    }
+
+    fn skip(&mut self, now: Now, message: &TransitMessage, error: &str) {
         let server = self.protocol.address();
         self.context.status.set_remote_error(&server, error);
-        for message in &messages {
-            self.source
-                .intake
-                .skip_message(now.monotonic, message.into(), error);
-        }
+        let intake = &mut self.source.intake;
+        intake.skip_message(now.monotonic, message.into(), error);
     }
 }
 

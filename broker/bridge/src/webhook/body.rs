@@ -1,4 +1,4 @@
-//! Encodes messages as the JSON body of a webhook request.
+//! Encodes messages as JSON objects, for webhooks without a body template.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -48,13 +48,12 @@ impl<'m> JsonMessage<'m> {
     }
 }
 
-/// Encodes messages as a JSON array.
+/// Appends the JSON object for a message.
 ///
 /// # Errors
-/// The messages cannot be encoded.
-pub(crate) fn encode(messages: &[TransitMessage]) -> Result<Vec<u8>, String> {
-    let elements: Vec<_> = messages.iter().map(JsonMessage::new).collect();
-    serde_json::to_vec(&elements).map_err(|error| error.to_string())
+/// The message cannot be encoded.
+pub(crate) fn append(message: &TransitMessage, body: &mut Vec<u8>) -> Result<(), String> {
+    serde_json::to_writer(body, &JsonMessage::new(message)).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]
@@ -63,16 +62,17 @@ mod tests {
 
     use super::*;
 
-    fn text(messages: &[TransitMessage]) -> String {
-        String::from_utf8(encode(messages).unwrap()).unwrap()
+    fn text(message: &TransitMessage) -> String {
+        let mut body = Vec::new();
+        append(message, &mut body).unwrap();
+        String::from_utf8(body).unwrap()
     }
 
     #[test]
     fn members_without_a_value_are_omitted() {
         let message = TransitMessage::new("a/b".into(), b"say \"hi\"\n".to_vec());
-        let expected = r#"[{"topic":"a/b","payload":"say \"hi\"\n","qos":0,"retain":false}]"#;
-        assert_eq!(text(&[message]), expected);
-        assert_eq!(text(&[]), "[]");
+        let expected = r#"{"topic":"a/b","payload":"say \"hi\"\n","qos":0,"retain":false}"#;
+        assert_eq!(text(&message), expected);
     }
 
     #[test]
@@ -90,10 +90,10 @@ mod tests {
             message.properties.push(property).unwrap();
         }
         let expected = concat!(
-            r#"[{"topic":"t","payload_base64":"/wAB","qos":2,"retain":true,"#,
+            r#"{"topic":"t","payload_base64":"/wAB","qos":2,"retain":true,"#,
             r#""content_type":"text/x","response_topic":"r","correlation_data":"AAEC","#,
-            r#""user_properties":[["b","1"],["a","2"],["b","3"]],"expiry":60}]"#,
+            r#""user_properties":[["b","1"],["a","2"],["b","3"]],"expiry":60}"#,
         );
-        assert_eq!(text(&[message]), expected);
+        assert_eq!(text(&message), expected);
     }
 }

@@ -2,8 +2,14 @@
 
 use bytes::Bytes;
 
-/// Body and idempotency key of a request. Retries use the same ones.
+use super::target::Target;
+
+/// Contents of a request. Retries use the same ones.
+#[derive(Clone)]
 pub(crate) struct Request {
+    pub target: Target,
+    /// Number of documents for which the response must have a result. `None` if only its status matters.
+    pub bulk_items: Option<usize>,
     pub key: String,
     pub body: Bytes,
 }

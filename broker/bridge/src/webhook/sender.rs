@@ -13,10 +13,11 @@ use ureq::http::{self, Method, Response};
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 use ureq::{Agent, Body};
 
-use super::body;
+use super::bulk;
+use super::encoder::Encoder;
 use super::outcome::{interpret, no_response};
 use super::request::{IdempotencyKeys, Request};
-use super::settings::WebhookSettings;
+use super::settings::{BodyFormat, HttpMethod, WebhookSettings};
 use super::target::{IDEMPOTENCY_KEY, Target};
 use crate::batches::protocol::{BatchProtocol, Outcome, PendingOutcome};
 use crate::system::mapper::TransitMessage;
@@ -32,7 +33,8 @@ const MAX_IDLE_AGE: Duration = Duration::from_secs(4);
 /// HTTP client for the URL of a webhook. Dropping it cancels the open request.
 pub(crate) struct HttpSender {
     agent: Agent,
-    target: Target,
+    encoder: Encoder,
+    method: Method,
     keys: IdempotencyKeys,
 }
 
@@ -40,11 +42,11 @@ impl HttpSender {
     /// Creates an HTTP client for the URL of a webhook.
     ///
     /// # Errors
-    /// The URL, a header or the timeout is invalid, or TLS files cannot be used. The error message contains no header
+    /// The URL, a header, a template or the timeout is invalid, or TLS files cannot be used. The error message contains no header
     /// values.
     pub fn new(settings: &WebhookSettings) -> Result<Self, String> {
         settings.check_timeout()?;
-        let target = Target::new(&settings.url, &settings.headers)?;
+        let encoder = Encoder::new(settings)?;
         let config = Agent::config_builder()
             .http_status_as_error(false)
             .proxy(None)
@@ -56,14 +58,19 @@ impl HttpSender {
             .max_idle_connections(1)
             .max_idle_connections_per_host(1)
             .max_idle_age(MAX_IDLE_AGE);
-        let config: Config = if target.is_encrypted() {
+        let config: Config = if encoder.base.is_encrypted() {
             config.tls_config(tls_config(settings)?).build()
         } else {
             config.build()
         };
         Ok(HttpSender {
             agent: config.new_agent(),
-            target,
+            encoder,
+            method: match settings.method {
+                HttpMethod::Post => Method::POST,
+                HttpMethod::Put => Method::PUT,
+                HttpMethod::Patch => Method::PATCH,
+            },
             keys: IdempotencyKeys::new()?,
         })
     }
@@ -74,21 +81,31 @@ impl BatchProtocol for HttpSender {
 
     /// Returns scheme, host and port of the web server.
     fn address(&self) -> String {
-        self.target.origin()
+        self.encoder.base.origin()
+    }
+
+    fn check(&self, message: &TransitMessage) -> Result<(), String> {
+        self.encoder.check(message)
+    }
+
+    fn request_len(&self, messages: &[TransitMessage]) -> usize {
+        self.encoder.request_len(messages)
     }
 
     fn encode(&mut self, messages: &[TransitMessage]) -> Result<Request, String> {
+        let is_bulk = self.encoder.format == BodyFormat::Elasticsearch;
         Ok(Request {
-            body: body::encode(messages)?.into(),
+            target: self.encoder.target(&messages[0])?,
+            bulk_items: is_bulk.then_some(messages.len()),
+            body: self.encoder.body(messages)?.into(),
             key: self.keys.next(),
         })
     }
 
     /// Sends the request on a thread for blocking calls.
     fn send(&mut self, request: &Request) -> PendingOutcome {
-        let (agent, target) = (self.agent.clone(), self.target.clone());
-        let (key, body) = (request.key.clone(), request.body.clone());
-        let open = spawn_blocking(move || post(&agent, target, &key, &body));
+        let (agent, method, request) = (self.agent.clone(), self.method.clone(), request.clone());
+        let open = spawn_blocking(move || exchange(&agent, method, request));
         Box::pin(async {
             open.await
                 .unwrap_or_else(|error| no_response(format!("the request was aborted: {error}")))
@@ -102,24 +119,27 @@ impl Drop for HttpSender {
     }
 }
 
-fn post(agent: &Agent, target: Target, key: &str, body: &[u8]) -> Outcome {
-    let Target { url, headers } = target;
-    let mut request = http::Request::new(body);
-    *request.method_mut() = Method::POST;
+fn exchange(agent: &Agent, method: Method, contents: Request) -> Outcome {
+    let Target { url, headers } = contents.target;
+    let mut request = http::Request::new(&contents.body[..]);
+    *request.method_mut() = method;
     *request.uri_mut() = url;
     *request.headers_mut() = headers;
-    match HeaderValue::from_str(key) {
+    match HeaderValue::from_str(&contents.key) {
         Ok(key) => request.headers_mut().insert(IDEMPOTENCY_KEY, key),
         Err(error) => return no_response(error.to_string()),
     };
     match agent.run(request) {
-        Ok(response) => read_response(response),
+        Ok(response) => read_response(response, contents.bulk_items),
         Err(error) => no_response(error.to_string()),
     }
 }
 
-fn read_response(response: Response<Body>) -> Outcome {
+fn read_response(response: Response<Body>, bulk_items: Option<usize>) -> Outcome {
     let (head, mut body) = response.into_parts();
+    if let Some(count) = bulk_items.filter(|_| head.status.is_success()) {
+        return bulk::interpret(body.as_reader(), count);
+    }
     let retry_after = head.headers.get(RETRY_AFTER);
     let retry_after = retry_after.and_then(|value| value.to_str().ok());
     let outcome = interpret(head.status.as_u16(), retry_after);

@@ -18,6 +18,18 @@ pub struct WebhookSettings {
     /// Additional request headers, such as `Authorization`. At most 64 headers of 8 KiB each. Headers that the webhook
     /// sets itself are rejected. Values are never logged.
     pub headers: Vec<(String, String)>,
+    /// Template that is appended to `url`. Begins with `/` or `?`, or with `&` if `url` has a query.
+    pub path_template: Option<String>,
+    /// Names and templates of headers that depend on the message.
+    pub header_templates: Vec<(String, String)>,
+    /// Template for each message in the body. Default: an object with the topic, payload and properties.
+    pub body_template: Option<String>,
+    /// Structure of the body.
+    pub body_format: BodyFormat,
+    /// Content type of the body. The default depends on `body_format`.
+    pub content_type: Option<String>,
+    /// Method of the requests.
+    pub method: HttpMethod,
     /// Timeout of a request, from name resolution to the end of the response. 1 ms to 1 h, default 10 s.
     pub timeout: Duration,
     /// PEM files with certificate authorities to trust, and directories with `.pem` and `.crt` files. If empty, the
@@ -27,11 +39,45 @@ pub struct WebhookSettings {
     pub batches: BatchSettings,
 }
 
+/// Structure of the body of a webhook request.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum BodyFormat {
+    /// JSON array with one element for each message.
+    #[default]
+    Array,
+    /// Newline-delimited JSON.
+    Lines,
+    /// Two lines of JSON for each message, for the bulk API. The response has a result for each message.
+    Elasticsearch,
+    /// JSON for one message.
+    Single,
+    /// Result of the template for one message, without escaping.
+    Raw,
+}
+
+/// Method of webhook requests.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum HttpMethod {
+    /// `POST`.
+    #[default]
+    Post,
+    /// `PUT`.
+    Put,
+    /// `PATCH`.
+    Patch,
+}
+
 impl Default for WebhookSettings {
     fn default() -> Self {
         WebhookSettings {
             url: String::new(),
             headers: Vec::new(),
+            path_template: None,
+            header_templates: Vec::new(),
+            body_template: None,
+            body_format: BodyFormat::default(),
+            content_type: None,
+            method: HttpMethod::default(),
             timeout: Duration::from_secs(10),
             authorities: Vec::new(),
             batches: BatchSettings::default(),

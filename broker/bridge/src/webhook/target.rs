@@ -32,7 +32,7 @@ const RESERVED: [&str; 13] = [
 ];
 
 /// Validated URL and headers of webhook requests.
-#[derive(Clone)]
+#[derive(Clone, PartialEq)]
 pub(crate) struct Target {
     pub url: Uri,
     pub headers: HeaderMap,
@@ -50,6 +50,17 @@ impl Target {
         })
     }
 
+    /// Replaces the default content type.
+    ///
+    /// # Errors
+    /// The text is not a valid header value.
+    pub fn set_content_type(&mut self, text: &str) -> Result<(), String> {
+        let value =
+            HeaderValue::from_str(text).map_err(|error| format!("content_type: {error}"))?;
+        self.headers.insert(CONTENT_TYPE, value);
+        Ok(())
+    }
+
     pub fn is_encrypted(&self) -> bool {
         self.url.scheme() == Some(&Scheme::HTTPS)
     }
@@ -65,7 +76,11 @@ impl Target {
     }
 }
 
-fn parse(text: &str) -> Result<Uri, String> {
+/// Parses the URL of a request.
+///
+/// # Errors
+/// The URL is invalid. The error message doesn't contain its path.
+pub(crate) fn parse(text: &str) -> Result<Uri, String> {
     if text.len() > MAX_URL_BYTES {
         return Err("the url is too long".into());
     }
@@ -88,20 +103,38 @@ fn parse(text: &str) -> Result<Uri, String> {
     Ok(url)
 }
 
-fn fields(given: &[(String, String)]) -> Result<HeaderMap, String> {
-    if given.len() > MAX_FIELDS {
+/// Checks the number of configured headers.
+///
+/// # Errors
+/// There are too many.
+pub(crate) fn check_header_count(count: usize) -> Result<(), String> {
+    if count > MAX_FIELDS {
         return Err(format!("more than {MAX_FIELDS} headers"));
     }
+    Ok(())
+}
+
+/// Parses the name of a configured header.
+///
+/// # Errors
+/// The name is invalid or reserved.
+pub(crate) fn header_name(name: &str) -> Result<HeaderName, String> {
+    let name = HeaderName::from_bytes(name.as_bytes())
+        .map_err(|_| format!("{name:?} is not a valid header name"))?;
+    if RESERVED.contains(&name.as_str()) {
+        return Err(format!("the header {name} cannot be configured"));
+    }
+    Ok(name)
+}
+
+fn fields(given: &[(String, String)]) -> Result<HeaderMap, String> {
+    check_header_count(given.len())?;
     let mut headers = HeaderMap::with_capacity(given.len() + 2);
     for (name, value) in given {
         if name.len() + value.len() > MAX_FIELD_BYTES {
             return Err(format!("a header is longer than {MAX_FIELD_BYTES} bytes"));
         }
-        let name = HeaderName::from_bytes(name.as_bytes())
-            .map_err(|_| format!("{name:?} is not a valid header name"))?;
-        if RESERVED.contains(&name.as_str()) {
-            return Err(format!("the header {name} cannot be configured"));
-        }
+        let name = header_name(name)?;
         // Rejects line breaks, NUL and other characters that RFC 9110, section 5.5, forbids.
         let value = HeaderValue::from_bytes(value.as_bytes())
             .map_err(|_| format!("the value of the header {name} contains a control character"))?;

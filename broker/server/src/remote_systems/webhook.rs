@@ -59,8 +59,7 @@ impl SystemConfig for WebhookConfig {
     }
 
     fn mask(&mut self) {
-        self.headers = self.headers.masked();
-        self.url = self.masked_url();
+        self.mask_secrets();
     }
 
     #[cfg(feature = "plugins")]

@@ -5,6 +5,8 @@ use std::net::TcpListener;
 
 use dunlin_codec::Qos;
 
+mod templates;
+
 use super::daemon::{Daemon, LISTENER};
 use super::dead_letters::expect_dead_letter;
 
@@ -16,6 +18,10 @@ struct Request {
 
 /// Accepts one HTTP request, answers it with this status, and returns the request.
 fn answer(server: &TcpListener, status: &str) -> Request {
+    answer_with_body(server, status, "")
+}
+
+fn answer_with_body(server: &TcpListener, status: &str, response: &str) -> Request {
     let (stream, _) = server.accept().expect("a request");
     let mut reader = BufReader::new(stream);
     let mut head = String::new();
@@ -27,7 +33,10 @@ fn answer(server: &TcpListener, status: &str) -> Request {
     let length = length.lines().next().and_then(|length| length.parse().ok());
     let mut body = vec![0; length.expect("a number")];
     reader.read_exact(&mut body).expect("a body");
-    let text = format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
+    let text = format!(
+        "HTTP/1.1 {status}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{response}",
+        response.len()
+    );
     reader
         .get_mut()
         .write_all(text.as_bytes())

@@ -3,14 +3,43 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::schema::declare::section;
+use crate::schema::declare::{choices, section};
 use crate::schema::freeform::FreeformTable;
 use crate::schema::quantity::ByteSize;
+use crate::schema::secret::MASK;
+
+choices! {
+    /// Structure of the body of a webhook request.
+    pub enum BodyFormat {
+        /// JSON array with one element for each message.
+        Array = "array",
+        /// Newline-delimited JSON.
+        Lines = "lines",
+        /// Request to the bulk API of Elasticsearch.
+        Elasticsearch = "elasticsearch",
+        /// JSON for one message.
+        Single = "single",
+        /// Any data for one message.
+        Raw = "raw",
+    }
+}
+
+choices! {
+    /// Method of webhook requests.
+    pub enum HttpMethod {
+        /// `POST`.
+        Post = "POST",
+        /// `PUT`.
+        Put = "PUT",
+        /// `PATCH`.
+        Patch = "PATCH",
+    }
+}
 
 section! {
-    /// A webhook sends messages to an HTTP server, as POST requests with batches in JSON. It has a
-    /// persistent session: messages that cannot be sent are queued, up to `limits.queued_messages`
-    /// and `limits.queued_bytes`.
+    /// A webhook sends messages to an HTTP server, by default as POST requests with batches in JSON.
+    /// Its persistent session queues messages that cannot be sent, up to
+    /// `limits.queued_messages` and `limits.queued_bytes`.
     pub struct WebhookConfig {
         /// Name of the webhook in logs, metrics and client IDs. Must differ from the names of all
         /// bridges. May contain letters, digits, `-`, `_` and `.`.
@@ -26,6 +55,21 @@ section! {
         /// single key `from_file` or `from_env` is replaced with the text from that file or
         /// environment variable.
         pub headers: FreeformTable = FreeformTable::default(),
+        /// Template that is appended to `url`, such as `"/rooms/{topic.2}"`. Begins with `/` or `?`,
+        /// or with `&` if `url` has a query.
+        pub path_template: Option<String> = None,
+        /// Headers whose values are templates, such as `{ X-Room = "{topic.2}" }`.
+        pub header_templates: FreeformTable = FreeformTable::default(),
+        /// Template for each message in the body, such as `'{"text": "{payload}"}'`. Defaults to an
+        /// object with the topic, payload and properties.
+        pub body_template: Option<String> = None,
+        /// Structure of the body: a JSON `array`, JSON `lines`, lines for the bulk API of
+        /// `elasticsearch`, or one message per request, as JSON (`single`) or unescaped (`raw`).
+        pub body_format: BodyFormat = BodyFormat::Array,
+        /// Content type of the requests. The default depends on `body_format`.
+        pub content_type: Option<String> = None,
+        /// Method of the requests.
+        pub method: HttpMethod = HttpMethod::Post,
         /// Maximum number of messages per request.
         pub batch_messages: u16 = 100; 1..=10_000,
         /// Maximum bytes of payload in a request with several messages.
@@ -56,6 +100,16 @@ section! {
 }
 
 impl WebhookConfig {
+    /// Masks the URL and the headers, including their templates.
+    pub fn mask_secrets(&mut self) {
+        self.headers = self.headers.masked();
+        self.header_templates = self.header_templates.masked();
+        self.url = self.masked_url();
+        if let Some(path) = &mut self.path_template {
+            *path = MASK.into();
+        }
+    }
+
     /// Returns the URL for display. The path and query are masked, because many services use URLs
     /// that contain secrets.
     pub fn masked_url(&self) -> String {

@@ -3,8 +3,10 @@
 use dunlin_bridge::{BatchSettings, Qos, RestartDelay, WebhookSettings};
 use serde_json::Value;
 
-use super::config::WebhookConfig;
+use super::config::{BodyFormat, HttpMethod, WebhookConfig};
 use crate::remote_systems::system_config::local_client_id;
+use crate::schema::setting::Setting;
+use crate::schema::tree;
 
 /// Converts the configuration of a webhook into [`WebhookSettings`].
 ///
@@ -17,6 +19,22 @@ pub fn webhook_settings(config: &WebhookConfig) -> Result<WebhookSettings, Strin
     Ok(WebhookSettings {
         url: config.url.clone(),
         headers: headers(config)?,
+        path_template: config.path_template.clone(),
+        header_templates: header_templates(config)?,
+        body_template: config.body_template.clone(),
+        body_format: match config.body_format {
+            BodyFormat::Array => dunlin_bridge::BodyFormat::Array,
+            BodyFormat::Lines => dunlin_bridge::BodyFormat::Lines,
+            BodyFormat::Elasticsearch => dunlin_bridge::BodyFormat::Elasticsearch,
+            BodyFormat::Single => dunlin_bridge::BodyFormat::Single,
+            BodyFormat::Raw => dunlin_bridge::BodyFormat::Raw,
+        },
+        content_type: config.content_type.clone(),
+        method: match config.method {
+            HttpMethod::Post => dunlin_bridge::HttpMethod::Post,
+            HttpMethod::Put => dunlin_bridge::HttpMethod::Put,
+            HttpMethod::Patch => dunlin_bridge::HttpMethod::Patch,
+        },
         timeout: config.timeout,
         authorities: config.authorities.clone(),
         batches: BatchSettings {
@@ -36,6 +54,25 @@ pub fn webhook_settings(config: &WebhookConfig) -> Result<WebhookSettings, Strin
             ..BatchSettings::default()
         },
     })
+}
+
+/// Returns the header templates. References to files and environment variables are not resolved, so that secrets never
+/// become templates.
+fn header_templates(config: &WebhookConfig) -> Result<Vec<(String, String)>, String> {
+    let Some(tree::Value::Table(entries)) = config.header_templates.value() else {
+        return Ok(Vec::new());
+    };
+    let header = |(name, node): (String, tree::Node)| match node.value {
+        tree::Value::Text(text) | tree::Value::Raw(text)
+            if name != "from_file" && name != "from_env" =>
+        {
+            Ok((name, text))
+        }
+        _ => Err(format!(
+            "header_templates.{name}: needs text; put secrets from files or the environment into headers"
+        )),
+    };
+    entries.into_iter().map(header).collect()
 }
 
 fn headers(config: &WebhookConfig) -> Result<Vec<(String, String)>, String> {
