@@ -32,7 +32,7 @@ pub enum Escape {
     /// Values must not contain control characters. At most 8 KiB.
     Header,
     /// MQTT topic name. Values must not contain wildcards or U+0000, or start the topic with `$`.
-    /// Only values from the message's topic may contain slashes.
+    /// Only values from the message's topic and the plugin's own placeholders may contain slashes.
     Topic,
 }
 
@@ -188,7 +188,7 @@ impl<'b> Output<'b> {
     fn topic(&mut self, source: &Source, text: &str) -> Result<(), Reason> {
         let has_levels = matches!(
             source,
-            Source::Topic | Source::Levels(_) | Source::MultiWildcard(_)
+            Source::Topic | Source::Levels(_) | Source::MultiWildcard(_) | Source::Named(_)
         );
         // The filter of a rule decides which levels `{1}` and `{#}` can be.
         let is_wildcard = matches!(source, Source::SingleWildcard(_) | Source::MultiWildcard(_));

@@ -111,6 +111,10 @@ fn lookup<'a>(
         Source::ContentType => text(fields.content_type),
         Source::ResponseTopic => text(fields.response_topic),
         Source::CorrelationData => bytes(fields.correlation_data.ok_or(Reason::Missing)?),
+        Source::Named(index) => {
+            let value = input.named.get(*index).copied().flatten();
+            bytes(value.ok_or(Reason::Missing)?)
+        }
         Source::Property(name) => {
             text(fields.user_properties.and_then(|all| all.first_value(name)))
         }

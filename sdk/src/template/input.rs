@@ -12,6 +12,7 @@ use crate::{Property, Qos, connector::Message};
 /// Message for rendering templates. Validates a JSON payload on first use, and only once.
 pub struct Input<'a> {
     pub(super) fields: Fields<'a>,
+    pub(super) named: &'a [Option<&'a [u8]>],
     document: OnceCell<Option<&'a str>>,
 }
 
@@ -67,6 +68,13 @@ impl<'a> Input<'a> {
         })
     }
 
+    /// Adds the values for [`Template::parse_with_names`](super::Template::parse_with_names), in the
+    /// order of the names. `None` is a missing value.
+    #[must_use]
+    pub fn with_named(self, named: &'a [Option<&'a [u8]>]) -> Self {
+        Input { named, ..self }
+    }
+
     /// Returns the whole payload as a JSON value.
     ///
     /// # Errors
@@ -86,6 +94,7 @@ impl<'a> From<Fields<'a>> for Input<'a> {
     fn from(fields: Fields<'a>) -> Self {
         Input {
             fields,
+            named: &[],
             document: OnceCell::new(),
         }
     }

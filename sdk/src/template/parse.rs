@@ -9,10 +9,15 @@ use super::{
 };
 
 /// Parses a template. `{1}` and `{#}` refer to the wildcards of the topic filter.
-pub fn parts(text: &str, topic_filter: Option<&str>) -> Result<Vec<Part>, ParseError> {
+pub fn parts(
+    text: &str,
+    topic_filter: Option<&str>,
+    names: &[&str],
+) -> Result<Vec<Part>, ParseError> {
     let mut parser = Parser {
         text,
         topic_filter,
+        names,
         at: 0,
     };
     let mut parts = Vec::new();
@@ -54,6 +59,8 @@ pub fn parts(text: &str, topic_filter: Option<&str>) -> Result<Vec<Part>, ParseE
 struct Parser<'t> {
     text: &'t str,
     topic_filter: Option<&'t str>,
+    /// Names of the plugin's own placeholders.
+    names: &'t [&'t str],
     at: usize,
 }
 
@@ -78,10 +85,16 @@ impl<'t> Parser<'t> {
                 self.expect(".")?;
                 Source::Property(self.name("")?)
             }
-            _ => {
-                let reason = "unknown placeholder (expected topic, payload, timestamp, qos, retain, \
-                    content_type, response_topic, correlation_data or property; write {{ for a literal {)";
-                return Err(self.error(start, reason));
+            word => {
+                let Some(index) = self.names.iter().position(|name| *name == word) else {
+                    let names: String = self.names.iter().flat_map(|name| [name, ", "]).collect();
+                    let reason = format!(
+                        "unknown placeholder (expected {names}topic, payload, timestamp, qos, retain, \
+                        content_type, response_topic, correlation_data or property; write {{{{ for a literal {{)"
+                    );
+                    return Err(self.error(start, reason));
+                };
+                Source::Named(index)
             }
         })
     }

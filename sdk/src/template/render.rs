@@ -43,7 +43,10 @@ pub fn split(text: &str) -> Result<Vec<Segment>, ParseError> {
             Template::parse(&text[span]).map(Segment::Placeholder)
         }
     };
-    parse::parts(text, None)?.into_iter().map(segment).collect()
+    parse::parts(text, None, &[])?
+        .into_iter()
+        .map(segment)
+        .collect()
 }
 
 impl Template {
@@ -52,7 +55,7 @@ impl Template {
     /// # Errors
     /// If a placeholder is invalid.
     pub fn parse(text: &str) -> Result<Self, ParseError> {
-        Self::new(text, None)
+        Self::new(text, None, &[])
     }
 
     /// Parses a template for messages that match a topic filter. `{1}` stands for the level that
@@ -61,12 +64,31 @@ impl Template {
     /// # Errors
     /// If a placeholder is invalid, or the filter doesn't have the wildcard.
     pub fn parse_with_filter(text: &str, filter: &str) -> Result<Self, ParseError> {
-        Self::new(text, Some(filter))
+        Self::new(text, Some(filter), &[])
     }
 
-    fn new(text: &str, filter: Option<&str>) -> Result<Self, ParseError> {
+    /// Parses a template with additional placeholders, such as `{key}` for the key of a received
+    /// record. [`Input::with_named`] provides their values.
+    ///
+    /// ```
+    /// use dunlin_sdk::template::{Fields, Input, Template};
+    ///
+    /// let template = Template::parse_with_names("{key}/{shard|default:0}", &["key", "shard"])?;
+    /// let values = [Some("a/b".as_bytes()), None];
+    /// let input = Input::from(Fields::default()).with_named(&values);
+    /// assert_eq!(template.text(&input)?, "a/b/0");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    /// If a placeholder is invalid.
+    pub fn parse_with_names(text: &str, names: &[&str]) -> Result<Self, ParseError> {
+        Self::new(text, None, names)
+    }
+
+    fn new(text: &str, filter: Option<&str>, names: &[&str]) -> Result<Self, ParseError> {
         Ok(Template {
-            parts: parse::parts(text, filter)?,
+            parts: parse::parts(text, filter, names)?,
             text: text.to_owned(),
         })
     }

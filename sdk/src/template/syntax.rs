@@ -42,6 +42,8 @@ pub enum Source {
     ResponseTopic,
     CorrelationData,
     Property(String),
+    /// Value that the plugin provides, by the index of its name.
+    Named(usize),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
