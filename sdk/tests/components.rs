@@ -17,6 +17,7 @@ fn built_plugins_export_their_world() {
         ("bridge-map", "bridge", &[]),
         ("filter-json", "filter", &[]),
         ("influx", "connector", &["http"]),
+        ("kafka", "connector", &["random", "tcp"]),
     ] {
         let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../plugins/dist");
         let component = fs::read(file.join(format!("{plugin}.wasm"))).expect("it is built");

@@ -1,0 +1,195 @@
+//! Connection to one broker, with at most one request in progress.
+
+use std::time::Duration;
+
+use dunlin_sdk::{clock, metrics, tcp};
+
+use crate::protocol::{
+    api::{API_VERSIONS, Api, SASL_HANDSHAKE, Versions},
+    metadata::Address,
+    wire::{Malformed, Reader, Writer},
+};
+
+/// Maximum size of a response.
+const MAX_RESPONSE_BYTES: usize = 24 << 20;
+
+/// Time limits of one call into the plugin.
+#[derive(Clone, Copy, Default)]
+pub struct Budget {
+    /// Limit for each network operation.
+    pub timeout: Duration,
+    /// Monotonic time at which the call should end.
+    pub deadline: Duration,
+}
+
+impl Budget {
+    /// Returns the timeout for the next operation.
+    fn next(self) -> Duration {
+        let left = self.deadline.saturating_sub(clock::monotonic());
+        self.timeout.min(left).max(Duration::from_millis(1))
+    }
+
+    pub fn is_spent(self) -> bool {
+        clock::monotonic() >= self.deadline
+    }
+}
+
+/// Connection to a broker. After an error, it must be dropped.
+pub struct Connection {
+    stream: tcp::Connection,
+    client_id: String,
+    versions: Versions,
+    correlation_id: i32,
+    /// Type and version of the last request.
+    request: (Api, i16),
+    /// Monotonic time until which the broker ignores requests, because the client has exceeded a quota.
+    throttled_until: Duration,
+    /// Monotonic time after which the connection must be replaced, because its SASL session ends soon.
+    pub expires: Option<Duration>,
+}
+
+/// Response to a request.
+pub struct Response {
+    pub version: i16,
+    body: Vec<u8>,
+}
+
+impl Response {
+    pub fn reader(&self) -> Reader<'_> {
+        Reader(&self.body)
+    }
+}
+
+impl Connection {
+    /// Connects and negotiates versions.
+    pub fn open(
+        address: &Address,
+        tls: bool,
+        client_id: &str,
+        budget: Budget,
+    ) -> Result<Self, String> {
+        let connected = tcp::Connection::connect(&address.host, address.port, budget.next());
+        let mut stream = connected.map_err(|error| match error {
+            tcp::Error::NotGranted(_) => format!(
+                "{error}; add \"{address}\" to grants.tcp, which must cover all addresses that Kafka advertises"
+            ),
+            _ => format!("cannot connect: {error}"),
+        })?;
+        if tls {
+            stream.set_timeout(budget.next());
+            stream.start_tls()?;
+        }
+        let mut connection = Connection {
+            stream,
+            client_id: client_id.to_owned(),
+            versions: Versions::initial(),
+            correlation_id: 0,
+            request: (API_VERSIONS, 0),
+            throttled_until: Duration::ZERO,
+            expires: None,
+        };
+        let response = connection.call(API_VERSIONS, budget, |_, _| {});
+        let advice = if tls {
+            ""
+        } else {
+            " (if the listener uses TLS, set tls = true)"
+        };
+        let response = response.map_err(|error| error + advice)?;
+        let (code, versions) = Versions::decode(&mut response.reader())?;
+        code.check("cannot negotiate versions")?;
+        connection.versions = versions;
+        Ok(connection)
+    }
+
+    /// Returns whether the connection can take another request. Brokers close idle connections.
+    pub fn is_usable(&mut self) -> bool {
+        self.expires.is_none_or(|time| clock::monotonic() < time) && !self.stream.is_closed()
+    }
+
+    /// Returns how long the broker still ignores requests.
+    pub fn throttle_time(&self) -> Duration {
+        self.throttled_until.saturating_sub(clock::monotonic())
+    }
+
+    /// Waits, by reading while no response is due. Returns early if the connection is closed.
+    pub fn pause(&mut self, time: Duration, budget: Budget) -> Result<(), String> {
+        self.stream.set_timeout(time.min(budget.next()));
+        match self.stream.read(1) {
+            Ok(bytes) if !bytes.is_empty() => Err(Malformed.into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Sends a request. `body` appends its fields for the negotiated version.
+    pub fn send(
+        &mut self,
+        api: Api,
+        budget: Budget,
+        body: impl FnOnce(&mut Vec<u8>, i16),
+    ) -> Result<(), String> {
+        let version = self.versions.choose(api)?;
+        self.request = (api, version);
+        self.correlation_id = self.correlation_id.wrapping_add(1);
+        let mut request = vec![0; 4];
+        request.i16(api.key);
+        request.i16(version);
+        request.i32(self.correlation_id);
+        request.string(&self.client_id);
+        body(&mut request, version);
+        let length = request.len() as i32 - 4;
+        request[..4].copy_from_slice(&length.to_be_bytes());
+        self.stream.set_timeout(budget.next());
+        let written = self.stream.write_all(&request);
+        written.map_err(|error| format!("cannot send {} request: {error}", api.name))
+    }
+
+    /// Waits for the response to the last request.
+    pub fn receive(&mut self, budget: Budget) -> Result<Response, String> {
+        let (api, version) = self.request;
+        let body = self.read_response(budget);
+        // A SASL listener closes the connection if the second request doesn't start an authentication.
+        let unauthenticated = self.correlation_id == 2 && api != SASL_HANDSHAKE;
+        let advice = if unauthenticated {
+            " (if the listener needs a login, set sasl)"
+        } else {
+            ""
+        };
+        let body = body.map_err(|error| format!("{} request failed: {error}{advice}", api.name))?;
+        let throttle_time = api.throttle_time(version, &body);
+        if !throttle_time.is_zero() {
+            metrics::add("throttled_ms", throttle_time.as_millis() as u64);
+            self.throttled_until = clock::monotonic() + throttle_time;
+        }
+        Ok(Response { version, body })
+    }
+
+    /// Sends a request and waits for its response.
+    pub fn call(
+        &mut self,
+        api: Api,
+        budget: Budget,
+        body: impl FnOnce(&mut Vec<u8>, i16),
+    ) -> Result<Response, String> {
+        self.send(api, budget, body)?;
+        self.receive(budget)
+    }
+
+    fn read_response(&mut self, budget: Budget) -> Result<Vec<u8>, String> {
+        self.stream.set_timeout(budget.next());
+        let header = self.stream.read_exact(8)?;
+        let mut header = Reader(&header);
+        let length = (header.i32()? as u32 as usize)
+            .checked_sub(4)
+            .ok_or(Malformed)?;
+        if header.i32()? != self.correlation_id {
+            return Err(Malformed.into());
+        }
+        if length > MAX_RESPONSE_BYTES {
+            return Err(format!(
+                "the response has {length} bytes, and the limit is {MAX_RESPONSE_BYTES}"
+            ));
+        }
+        self.stream.set_timeout(budget.next());
+        Ok(self.stream.read_exact(length)?)
+    }
+}

@@ -1,0 +1,95 @@
+//! Fetched record batches of one partition, which are decoded when they are needed.
+
+use std::{cmp::Reverse, collections::BTreeSet, ops::ControlFlow};
+
+use crate::protocol::{
+    fetch::{Aborted, Fetched},
+    records::{Header, Record},
+    wire::Reader,
+};
+
+pub struct Buffer {
+    batches: Vec<u8>,
+    /// Number of bytes in `batches` that have been decoded.
+    consumed: usize,
+    /// Aborted transactions that start after the decoded batches, the next one last.
+    aborted: Vec<Aborted>,
+    /// Producers whose current transaction is aborted.
+    aborting: BTreeSet<i64>,
+    current: Option<Current>,
+}
+
+/// Record batch that is being read.
+struct Current {
+    header: Header,
+    records: Vec<u8>,
+    consumed: usize,
+}
+
+impl Buffer {
+    pub fn new(mut fetched: Fetched) -> Self {
+        fetched
+            .aborted
+            .sort_unstable_by_key(|it| Reverse(it.first_offset));
+        Buffer {
+            batches: fetched.batches.to_vec(),
+            consumed: 0,
+            aborted: fetched.aborted,
+            aborting: BTreeSet::new(),
+            current: None,
+        }
+    }
+
+    /// Passes the records from `offset` on to `accept`, and advances `offset`. Skips transaction markers and aborted
+    /// records. If `accept` breaks, its record stays in the buffer.
+    pub fn read(
+        &mut self,
+        offset: &mut i64,
+        mut accept: impl FnMut(&Record) -> ControlFlow<()>,
+    ) -> Result<ControlFlow<()>, String> {
+        loop {
+            if let Some(current) = &mut self.current {
+                while current.consumed < current.records.len() {
+                    let mut reader = Reader(&current.records[current.consumed..]);
+                    let record = current.header.record(&mut reader)?;
+                    // A response starts with the whole batch that contains the requested offset.
+                    if record.offset >= *offset {
+                        if accept(&record).is_break() {
+                            return Ok(ControlFlow::Break(()));
+                        }
+                        *offset = record.offset + 1;
+                    }
+                    current.consumed = current.records.len() - reader.0.len();
+                }
+                *offset = current.header.next_offset.max(*offset);
+                self.current = None;
+            }
+            let data = &self.batches[self.consumed..];
+            let Some(header) = Header::decode(data)? else {
+                return Ok(ControlFlow::Continue(()));
+            };
+            self.consumed += header.bytes;
+            while let Some(aborted) = self
+                .aborted
+                .pop_if(|it| it.first_offset < header.next_offset)
+            {
+                self.aborting.insert(aborted.producer_id);
+            }
+            let producer_id = header.sequence.producer_id;
+            let is_aborted = header.is_transactional() && self.aborting.contains(&producer_id);
+            if header.is_control() {
+                self.aborting.remove(&producer_id);
+            }
+            let skip = is_aborted || header.is_control() || header.count == 0;
+            self.current = Some(Current {
+                header,
+                records: if skip {
+                    Vec::new()
+                } else {
+                    header.records(data)?
+                },
+                consumed: 0,
+            });
+        }
+    }
+}

@@ -1,0 +1,276 @@
+//! Consumer that reads all partitions of its topics, and keeps its offsets in a consumer group without joining it.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    ops::ControlFlow,
+    time::Duration,
+};
+
+use dunlin_sdk::{
+    clock,
+    connector::{Message, PollLimits},
+    log,
+};
+
+mod buffer;
+mod group;
+mod message;
+mod positions;
+
+use crate::{
+    cluster::Cluster,
+    config::{Config, Consume},
+    protocol::{api::FETCH, code::Code, fetch, metadata::Address},
+};
+use buffer::Buffer;
+use group::Group;
+use positions::Positions;
+
+/// Amount of buffered data above which further responses are dropped, to be fetched again later.
+const MAX_BUFFERED_BYTES: usize = 8 << 20;
+
+/// Memory that a header takes in addition to its name and value.
+const HEADER_OVERHEAD: usize = 48;
+
+/// Longest wait for records if there are several leaders. An idle leader delays the records of the others by it.
+const SHARED_WAIT: Duration = Duration::from_millis(100);
+
+/// Minimum interval between warnings about problems that only affect some partitions.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+pub struct Consumer {
+    cluster: Cluster,
+    positions: Positions,
+    /// Fetched data with the index of its topic and its partition. Positions only change otherwise while it is empty.
+    buffers: VecDeque<(usize, usize, Buffer)>,
+    /// Whether messages have been returned since the last call of `commit`.
+    unconfirmed: bool,
+    /// Whether the last requests returned data, so that the next ones shouldn't wait for an idle leader.
+    busy: bool,
+    /// Rotates the order of brokers and partitions, because the first ones can use up the size limits.
+    turn: usize,
+    /// Monotonic time until which warnings are suppressed.
+    quiet_until: Duration,
+}
+
+impl Consumer {
+    pub fn new(config: &Config, consume: &Consume, name: &str) -> Self {
+        let group = consume
+            .group
+            .clone()
+            .unwrap_or_else(|| format!("dunlin-{name}"));
+        Consumer {
+            cluster: Cluster::new(config, name),
+            positions: Positions::new(Group::new(group), &consume.topics, consume.start),
+            buffers: VecDeque::new(),
+            unconfirmed: false,
+            busy: false,
+            turn: 0,
+            quiet_until: Duration::ZERO,
+        }
+    }
+
+    /// Connects and stores the start offsets. Fails unless at least one topic can be read.
+    pub fn open(&mut self) -> Result<(), String> {
+        self.cluster.pool.start_call();
+        self.cluster.invalidate();
+        let problem = self.prepare()?;
+        let none = self
+            .positions
+            .topics
+            .iter()
+            .all(|topic| topic.partitions.is_empty());
+        problem.filter(|_| none).map_or(Ok(()), Err)
+    }
+
+    pub fn poll(&mut self, consume: &Consume, limits: PollLimits) -> Result<Vec<Message>, String> {
+        self.cluster.pool.start_call();
+        let mut problem = None;
+        let mut messages = self.drain(consume, limits, &mut problem);
+        if messages.is_empty() && self.buffers.is_empty() {
+            let prepared = self.prepare().inspect_err(|_| self.cluster.invalidate())?;
+            problem = problem.or(prepared);
+            let answered = self.fetch(limits.wait, &mut problem);
+            messages = self.drain(consume, limits, &mut problem);
+            if let Some(problem) = &problem {
+                self.cluster.invalidate();
+                // An error makes the host pause, which would also delay the partitions that work.
+                if messages.is_empty() && (self.busy || !answered) {
+                    return Err(problem.clone());
+                }
+            }
+        }
+        let now = clock::monotonic();
+        if let Some(problem) = problem.filter(|_| now >= self.quiet_until) {
+            log::warn(problem);
+            self.quiet_until = now + WARNING_INTERVAL;
+        }
+        self.unconfirmed |= !messages.is_empty();
+        Ok(messages)
+    }
+
+    pub fn commit(&mut self) -> Result<(), String> {
+        self.cluster.pool.start_call();
+        self.unconfirmed = false;
+        self.positions.confirm();
+        self.positions.commit(&mut self.cluster)
+    }
+
+    /// Updates the positions. Commits those that have changed without a message, such as the start offsets.
+    fn prepare(&mut self) -> Result<Option<String>, String> {
+        let problem = self.positions.update(&mut self.cluster)?;
+        if !self.unconfirmed {
+            self.positions.confirm();
+        }
+        self.positions.commit(&mut self.cluster)?;
+        Ok(problem)
+    }
+
+    /// Fills the buffers with one request to each leader. Returns whether a leader has answered without errors.
+    fn fetch(&mut self, wait: Duration, problem: &mut Option<String>) -> bool {
+        self.turn = self.turn.wrapping_add(1);
+        let mut requests = BTreeMap::<Address, Vec<_>>::new();
+        for topic in &self.positions.topics {
+            for (partition, position) in (0..).zip(&topic.partitions) {
+                match self.cluster.leader(&topic.name, partition) {
+                    Ok((address, leader_epoch)) => {
+                        let offset = position.next;
+                        let entry = (
+                            topic.name.as_str(),
+                            partition,
+                            fetch::Position {
+                                offset,
+                                leader_epoch,
+                            },
+                        );
+                        requests.entry(address.clone()).or_default().push(entry);
+                    }
+                    Err(code) => {
+                        problem.get_or_insert(format!(
+                            "topic {}, partition {partition}: {code}",
+                            topic.name
+                        ));
+                    }
+                }
+            }
+        }
+        let leaders = requests.len().max(1);
+        let wait = match (leaders, self.busy) {
+            (1, _) => wait,
+            (_, true) => Duration::ZERO,
+            (_, false) => wait.min(SHARED_WAIT),
+        };
+        let wait = wait.min(self.cluster.pool.budget.timeout / 2);
+        let mut sent = Vec::new();
+        for (address, mut partitions) in requests {
+            let first = self.turn / leaders % partitions.len();
+            partitions.rotate_left(first);
+            let body = |out: &mut Vec<u8>, version| fetch::encode(out, version, &partitions, wait);
+            let result = self.cluster.pool.send(&address, FETCH, body);
+            sent.push((address, result));
+        }
+        let first = self.turn % leaders;
+        sent.rotate_left(first);
+        let (mut buffered, mut answered) = (0, false);
+        for (address, result) in sent {
+            match result.and_then(|()| self.receive(&address, &mut buffered, problem)) {
+                Ok(clean) => answered |= clean,
+                Err(error) => {
+                    self.cluster.note_failure(&address);
+                    problem.get_or_insert(error);
+                }
+            }
+        }
+        self.busy = buffered > 0;
+        answered
+    }
+
+    /// Buffers the response of a leader. Returns whether it has no errors.
+    fn receive(
+        &mut self,
+        address: &Address,
+        buffered: &mut usize,
+        problem: &mut Option<String>,
+    ) -> Result<bool, String> {
+        let response = self.cluster.pool.receive(address)?;
+        let (code, partitions) = fetch::decode(&mut response.reader(), response.version)?;
+        code.check("cannot fetch records")?;
+        let mut clean = true;
+        for (name, partition, fetched) in partitions {
+            let topics = &mut self.positions.topics;
+            let unrequested = "Kafka's response contains a partition that wasn't requested";
+            let topic = topics
+                .iter()
+                .position(|topic| topic.name == name)
+                .ok_or(unrequested)?;
+            let position = topics[topic]
+                .partitions
+                .get_mut(partition as usize)
+                .ok_or(unrequested)?;
+            match fetched.code {
+                Code::NONE if fetched.batches.is_empty() || *buffered > MAX_BUFFERED_BYTES => {}
+                Code::NONE => {
+                    *buffered += fetched.batches.len();
+                    self.buffers
+                        .push_back((topic, partition as usize, Buffer::new(fetched)));
+                }
+                Code::OFFSET_OUT_OF_RANGE => {
+                    position.out_of_range = true;
+                    self.cluster.invalidate();
+                }
+                code => {
+                    clean = false;
+                    problem.get_or_insert(format!("topic {name}, partition {partition}: {code}"));
+                }
+            }
+        }
+        Ok(clean)
+    }
+
+    /// Converts buffered records to messages, up to the limits.
+    fn drain(
+        &mut self,
+        consume: &Consume,
+        limits: PollLimits,
+        problem: &mut Option<String>,
+    ) -> Vec<Message> {
+        let (mut messages, mut bytes) = (Vec::new(), 0);
+        while let Some((topic, partition, buffer)) = self.buffers.front_mut() {
+            let topic = &mut self.positions.topics[*topic];
+            let offset = &mut topic.partitions[*partition].next;
+            let result = buffer.read(offset, |record| {
+                if record.value.is_none() && consume.skip_tombstones {
+                    return ControlFlow::Continue(());
+                }
+                let headers = record
+                    .headers
+                    .iter()
+                    .map(|it| it.0.len() + it.1.len() + HEADER_OVERHEAD);
+                bytes += headers.sum::<usize>() + record.value.unwrap_or_default().len();
+                if messages.len() >= limits.max_messages
+                    || (bytes > limits.max_bytes && !messages.is_empty())
+                {
+                    return ControlFlow::Break(());
+                }
+                let (message, error) =
+                    message::convert(consume, &topic.name, *partition as i32, record);
+                bytes += message.topic.len();
+                messages.push(message);
+                *problem = problem.take().or(error);
+                ControlFlow::Continue(())
+            });
+            match result {
+                Ok(ControlFlow::Break(())) => break,
+                Ok(ControlFlow::Continue(())) => {}
+                Err(error) => {
+                    let name = &topic.name;
+                    *problem = Some(format!(
+                        "cannot read topic {name}, partition {partition} at offset {offset}: {error}"
+                    ));
+                }
+            }
+            self.buffers.pop_front();
+        }
+        messages
+    }
+}

@@ -1,0 +1,150 @@
+//! Authenticated connections by address, which are opened on demand.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use dunlin_sdk::{clock, metrics};
+
+use crate::{
+    config::{Config, Sasl},
+    connection::{Budget, Connection, Response},
+    protocol::{api::Api, metadata::Address},
+    sasl,
+};
+
+/// Number of timeouts that one call into the plugin may take. By default, this is 40 s of the deadline of 60 s.
+const TIMEOUTS_PER_CALL: u32 = 4;
+
+/// Maximum number of connections. The host allows 256.
+const MAX_CONNECTIONS: usize = 250;
+
+/// Remainder of a throttle time that is ignored, because a pause may end slightly early.
+const TIMER_TOLERANCE_MS: u128 = 10;
+
+pub struct Pool {
+    tls: bool,
+    sasl: Option<Sasl>,
+    client_id: String,
+    pub budget: Budget,
+    connections: BTreeMap<Address, Connection>,
+}
+
+impl Pool {
+    pub fn new(config: &Config, name: &str) -> Self {
+        let client_id = config.client_id.clone();
+        Pool {
+            tls: config.tls,
+            sasl: config.sasl.clone(),
+            client_id: client_id.unwrap_or_else(|| format!("dunlin-{name}")),
+            budget: Budget {
+                timeout: config.timeout(),
+                ..Budget::default()
+            },
+            connections: BTreeMap::new(),
+        }
+    }
+
+    /// Starts the time limit of a call into the plugin.
+    pub fn start_call(&mut self) {
+        self.budget.deadline = clock::monotonic() + self.budget.timeout * TIMEOUTS_PER_CALL;
+    }
+
+    /// Sends a request. If this succeeds, the caller must call [`Pool::receive`] before it sends another one there.
+    pub fn send(
+        &mut self,
+        address: &Address,
+        api: Api,
+        body: impl FnOnce(&mut Vec<u8>, i16),
+    ) -> Result<(), String> {
+        let budget = self.budget;
+        if budget.is_spent() {
+            return Err(at(address, "timed out"));
+        }
+        if self.throttle_time(address) > Duration::ZERO {
+            self.with(address, |it| it.pause(it.throttle_time(), budget))?;
+        }
+        let existing = self.connections.get_mut(address);
+        if !existing.is_some_and(Connection::is_usable) {
+            self.connections.remove(address);
+            let connection = self.connect(address).map_err(|error| at(address, &error))?;
+            self.connections.insert(address.clone(), connection);
+        }
+        let throttled_ms = self.throttle_time(address).as_millis();
+        if throttled_ms > TIMER_TOLERANCE_MS {
+            let reason = format!("a quota is exceeded, waiting for another {throttled_ms} ms");
+            return Err(at(address, &reason));
+        }
+        self.with(address, |it| it.send(api, budget, body))
+    }
+
+    /// Waits for the response to the request that was sent to an address.
+    pub fn receive(&mut self, address: &Address) -> Result<Response, String> {
+        let budget = self.budget;
+        self.with(address, |it| it.receive(budget))
+    }
+
+    /// Sends a request and waits for its response.
+    pub fn call(
+        &mut self,
+        address: &Address,
+        api: Api,
+        body: impl FnOnce(&mut Vec<u8>, i16),
+    ) -> Result<Response, String> {
+        self.send(address, api, body)?;
+        self.receive(address)
+    }
+
+    /// Waits while no request is in progress. A plugin can only wait for a connection, so this returns at once if
+    /// there is none.
+    pub fn pause(&mut self, time: Duration) {
+        self.connections
+            .retain(|_, connection| connection.is_usable());
+        if let Some(mut first) = self.connections.first_entry()
+            && first.get_mut().pause(time, self.budget).is_err()
+        {
+            first.remove();
+        }
+    }
+
+    /// Closes the connections to all addresses for which `keep` returns false.
+    pub fn retain(&mut self, keep: impl Fn(&Address) -> bool) {
+        self.connections.retain(|address, _| keep(address));
+    }
+
+    fn throttle_time(&self, address: &Address) -> Duration {
+        let connection = self.connections.get(address);
+        connection.map_or(Duration::ZERO, Connection::throttle_time)
+    }
+
+    fn connect(&self, address: &Address) -> Result<Connection, String> {
+        if self.connections.len() >= MAX_CONNECTIONS {
+            return Err(format!(
+                "the plugin supports at most {MAX_CONNECTIONS} brokers"
+            ));
+        }
+        let mut connection = Connection::open(address, self.tls, &self.client_id, self.budget)?;
+        if let Some(settings) = &self.sasl {
+            sasl::authenticate(&mut connection, settings, self.budget)
+                .map_err(|error| format!("cannot authenticate: {error}"))?;
+        }
+        metrics::add("connections_opened", 1);
+        Ok(connection)
+    }
+
+    /// Runs an operation on a connection, and closes the connection if it fails.
+    fn with<T>(
+        &mut self,
+        address: &Address,
+        operation: impl FnOnce(&mut Connection) -> Result<T, String>,
+    ) -> Result<T, String> {
+        let connection = self.connections.get_mut(address);
+        let result = connection.map_or_else(|| Err("not connected".into()), operation);
+        result.map_err(|error| {
+            self.connections.remove(address);
+            at(address, &error)
+        })
+    }
+}
+
+fn at(address: &Address, error: &str) -> String {
+    format!("Kafka broker {address}: {error}")
+}

@@ -1,0 +1,279 @@
+//! One exchange of Produce requests and responses with all leaders.
+
+use std::{collections::BTreeMap, mem};
+
+use dunlin_sdk::{connector::Outcome, log, metrics};
+
+use super::{
+    sequences::Sequences,
+    unknown::Unknown,
+    work::{Partition, Record, Sealed, Work},
+};
+use crate::{
+    cluster::Cluster,
+    config::Config,
+    protocol::{
+        api::PRODUCE,
+        code::Code,
+        metadata::Address,
+        produce::{self, Written},
+        records::{self, Sequence},
+    },
+};
+
+/// Maximum uncompressed size of a request with several records. Kafka accepts record batches of about 1 MB by default,
+/// and Event Hubs requests of that size.
+const REQUEST_BYTES: usize = 950_000;
+
+/// Upper bounds for the bytes that a request adds to each record, and to each record batch without its topic.
+const RECORD_OVERHEAD: usize = 24;
+const BATCH_OVERHEAD: usize = 128;
+
+/// State of one round.
+pub struct Round<'a> {
+    pub config: &'a Config,
+    pub cluster: &'a mut Cluster,
+    pub sequences: &'a mut Sequences,
+    pub unknown: &'a mut Unknown,
+    pub work: &'a mut Work,
+    /// First error that calls for a retry.
+    pub error: Option<String>,
+}
+
+impl Round<'_> {
+    /// Runs the round. Returns an error if records are left that need a retry.
+    pub fn run(mut self) -> Result<(), String> {
+        let topics = self.work.topics().into_iter();
+        self.cluster.load(topics, self.config.create_topics)?;
+        self.assign();
+        let mut requests = self.prepare()?;
+        requests.retain(|address, partitions| {
+            let sent = self.send(address, partitions);
+            sent.map_err(|error| self.broker_failed(address, error))
+                .is_ok()
+        });
+        for (address, partitions) in requests {
+            if let Err(error) = self.receive(&address, &partitions) {
+                self.broker_failed(&address, error);
+            }
+        }
+        self.error.map_or(Ok(()), Err)
+    }
+
+    /// Assigns records to partitions. They stay there if the topic gets more partitions, because Kafka may have
+    /// written them already.
+    fn assign(&mut self) {
+        for (topic, records) in mem::take(&mut self.work.unassigned) {
+            match self.cluster.leaders(&topic) {
+                Ok(leaders) => self.work.assign(&topic, records, leaders.len()),
+                Err(code) => {
+                    let reason = format!("topic {topic}: {code}");
+                    if self.unknown.is_final(self.config, &topic, None, code) {
+                        self.work.reject(records, &reason);
+                    } else {
+                        self.error.get_or_insert(reason);
+                        self.work.unassigned.insert(topic, records);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Encodes record batches, and returns the partitions for the request to each leader.
+    fn prepare(&mut self) -> Result<BTreeMap<Address, Vec<Partition>>, String> {
+        let mut requests = BTreeMap::<Address, (usize, Vec<Partition>)>::new();
+        for partition in Vec::from_iter(self.work.queues.keys().cloned()) {
+            let address = match self.cluster.leader(&partition.0, partition.1) {
+                Ok((address, _)) => address.clone(),
+                Err(code) => {
+                    self.no_leader(&partition, code);
+                    continue;
+                }
+            };
+            let bytes = self.seal(&partition)? + partition.0.len() + BATCH_OVERHEAD;
+            let (total, partitions) = requests.entry(address).or_default();
+            if partitions.is_empty() || *total + bytes <= REQUEST_BYTES {
+                *total += bytes;
+                partitions.push(partition);
+            }
+        }
+        Ok(requests
+            .into_iter()
+            .map(|(address, request)| (address, request.1))
+            .collect())
+    }
+
+    /// Encodes the next record batch of a partition unless there is one. Returns its size.
+    fn seal(&mut self, partition: &Partition) -> Result<usize, String> {
+        let Some(queue) = self.work.queues.get_mut(partition) else {
+            return Ok(0);
+        };
+        if let Some(sealed) = &queue.sealed {
+            return Ok(sealed.bytes.len());
+        }
+        let sequence = if self.config.idempotent {
+            self.sequences.next(partition, self.cluster)?
+        } else {
+            Sequence::NONE
+        };
+        let mut total = 0;
+        let fitting = queue.records.iter().take_while(|record| {
+            total += record.body.len() + RECORD_OVERHEAD;
+            total <= REQUEST_BYTES
+        });
+        let count = fitting.count().clamp(1, queue.max_records);
+        let bodies = &self.work.bodies;
+        let records = queue.records.range(..count);
+        let records = records.map(|record| (record.timestamp, &bodies[record.body.clone()]));
+        let sealed = queue.sealed.insert(Sealed {
+            bytes: records::encode(records, sequence, self.config.compression)?,
+            records: count,
+            sequence,
+            attempts: 0,
+        });
+        Ok(sealed.bytes.len())
+    }
+
+    fn send(&mut self, address: &Address, partitions: &[Partition]) -> Result<(), String> {
+        let mut batches = Vec::new();
+        for (partition, queue) in &mut self.work.queues {
+            if let Some(sealed) = &mut queue.sealed
+                && partitions.binary_search(partition).is_ok()
+            {
+                sealed.attempts = sealed.attempts.saturating_add(1);
+                batches.push((partition.0.as_str(), partition.1, sealed.bytes.as_slice()));
+            }
+        }
+        // The broker gives up first, so that the error says why.
+        let timeout = self.config.timeout() / 5 * 4;
+        let body = |out: &mut Vec<u8>, _| produce::encode(out, &batches, timeout);
+        self.cluster.pool.send(address, PRODUCE, body)
+    }
+
+    fn receive(&mut self, address: &Address, partitions: &[Partition]) -> Result<(), String> {
+        let response = self.cluster.pool.receive(address)?;
+        let results = produce::decode(&mut response.reader(), response.version)?.into_iter();
+        let results: BTreeMap<_, _> = results.map(|it| ((it.0, it.1), it.2)).collect();
+        for partition in partitions {
+            let written = results.get(&(partition.0.as_str(), partition.1));
+            self.apply(
+                partition,
+                written.ok_or("a partition is missing in Kafka's response")?,
+            );
+        }
+        Ok(())
+    }
+
+    /// Handles Kafka's answer to the record batch of a partition.
+    fn apply(&mut self, partition: &Partition, Written { code, detail }: &Written) {
+        let Some(queue) = self.work.queues.get_mut(partition) else {
+            return;
+        };
+        let Some(sealed) = queue.sealed.take() else {
+            return;
+        };
+        let (topic, number) = partition;
+        let reason = || {
+            format!(
+                "topic {topic}, partition {number}: {}",
+                code.describe(detail)
+            )
+        };
+        match *code {
+            Code::NONE | Code::DUPLICATE_SEQUENCE_NUMBER => {
+                for record in queue.records.drain(..sealed.records) {
+                    self.work.outcomes[record.index] = Some(Outcome::Done);
+                }
+                queue.max_records = queue.max_records.saturating_mul(2);
+                self.sequences
+                    .advance(partition, sealed.sequence.after(sealed.records));
+                self.unknown.clear(topic, *number);
+                metrics::add("produced_bytes", sealed.bytes.len() as u64);
+            }
+            // The data may have been damaged on the way. Before version 2.4, Kafka also uses this code for invalid records.
+            Code::CORRUPT_MESSAGE if sealed.attempts == 1 => queue.sealed = Some(sealed),
+            Code::MESSAGE_TOO_LARGE
+            | Code::RECORD_LIST_TOO_LARGE
+            | Code::INVALID_RECORD
+            | Code::CORRUPT_MESSAGE => {
+                // A refused batch uses no sequence numbers, but Kafka may have accepted an earlier attempt.
+                if sealed.attempts > 1 + u32::from(*code == Code::CORRUPT_MESSAGE) {
+                    self.sequences.restart(partition, sealed.sequence);
+                }
+                queue.max_records = sealed.records.div_ceil(2);
+                if let Some(record) = queue.records.pop_front_if(|_| sealed.records == 1) {
+                    self.work.outcomes[record.index] = Some(Outcome::Rejected(reason()));
+                }
+            }
+            // Kafka has not written the batch, and never will with this producer ID.
+            Code::OUT_OF_ORDER_SEQUENCE_NUMBER
+            | Code::UNKNOWN_PRODUCER_ID
+            | Code::INVALID_PRODUCER_EPOCH
+            | Code::INVALID_PRODUCER_ID_MAPPING
+            | Code::PRODUCER_FENCED => {
+                log::warn(format!("{}; continuing with a new producer ID", reason()));
+                metrics::add("producer_restarts", 1);
+                self.sequences.restart(partition, sealed.sequence);
+                self.error.get_or_insert_with(reason);
+            }
+            _ => {
+                queue.sealed = Some(sealed);
+                // A broker that is no longer a replica also calls a partition unknown, so only metadata decides that.
+                if *code != Code::UNKNOWN_TOPIC_OR_PARTITION
+                    && self.unknown.is_final(self.config, topic, None, *code)
+                {
+                    // Without earlier attempts, the sequence numbers are certainly unused.
+                    queue.sealed.take_if(|sealed| sealed.attempts == 1);
+                    let records = self.abandon(partition);
+                    self.work.reject(records, &reason());
+                } else {
+                    self.error.get_or_insert_with(reason);
+                }
+                return;
+            }
+        }
+        if queue.records.is_empty() {
+            self.work.queues.remove(partition);
+        }
+    }
+
+    /// Handles a partition for which the metadata has no leader.
+    fn no_leader(&mut self, partition: &Partition, code: Code) {
+        let (topic, number) = partition;
+        let reason = format!("topic {topic}, partition {number}: {code}");
+        let missing = self.cluster.leaders(topic).is_ok().then_some(*number);
+        if self.unknown.is_final(self.config, topic, missing, code) {
+            let records = self.abandon(partition);
+            return self.work.reject(records, &reason);
+        }
+        if missing.is_some()
+            && code == Code::UNKNOWN_TOPIC_OR_PARTITION
+            && self.config.partition.is_none()
+        {
+            // The topic has been created again with fewer partitions.
+            let records = self.abandon(partition);
+            self.work
+                .unassigned
+                .entry(topic.clone())
+                .or_default()
+                .extend(records);
+        }
+        self.error.get_or_insert(reason);
+    }
+
+    /// Removes the queue of a partition and returns its records.
+    fn abandon(&mut self, partition: &Partition) -> Vec<Record> {
+        let Some(queue) = self.work.queues.remove(partition) else {
+            return Vec::new();
+        };
+        if let Some(sealed) = queue.sealed.filter(|sealed| sealed.attempts > 0) {
+            self.sequences.restart(partition, sealed.sequence);
+        }
+        queue.records.into()
+    }
+
+    fn broker_failed(&mut self, address: &Address, error: String) {
+        self.cluster.note_failure(address);
+        self.error.get_or_insert(error);
+    }
+}

@@ -1,0 +1,64 @@
+//! Producer IDs and sequence numbers, with which Kafka recognizes repeated record batches.
+//!
+//! Kafka tracks producers per partition. If a partition's sequence breaks, only this partition changes to a new
+//! producer ID. The others keep theirs, so their unconfirmed record batches are still recognized.
+
+use std::collections::BTreeMap;
+
+use super::work::Partition;
+use crate::{
+    cluster::Cluster,
+    protocol::{api::INIT_PRODUCER_ID, produce, records::Sequence},
+};
+
+/// Number of partitions above which all of them start again with a new producer ID.
+const MAX_PARTITIONS: usize = 50_000;
+
+#[derive(Default)]
+pub struct Sequences {
+    /// First sequence of the newest producer ID, which no partition outside of `next` has used.
+    first: Option<Sequence>,
+    next: BTreeMap<Partition, Sequence>,
+}
+
+impl Sequences {
+    /// Returns the sequence for the next record batch of a partition. Requests a producer ID if one is needed.
+    pub fn next(
+        &mut self,
+        partition: &Partition,
+        cluster: &mut Cluster,
+    ) -> Result<Sequence, String> {
+        if let Some(sequence) = self.next.get(partition).copied().or(self.first) {
+            return Ok(sequence);
+        }
+        let response = cluster.ask_any(INIT_PRODUCER_ID, produce::encode_init_producer_id)?;
+        let (code, first) = produce::decode_init_producer_id(&mut response.reader())?;
+        code.check("")
+            .map_err(|error| format!("cannot get a producer ID: {error}"))?;
+        self.first = Some(first);
+        Ok(first)
+    }
+
+    /// Sets the next sequence after Kafka has written a record batch.
+    pub fn advance(&mut self, partition: &Partition, next: Sequence) {
+        if let Some(sequence) = self.next.get_mut(partition) {
+            *sequence = next;
+        } else {
+            self.next.insert(partition.clone(), next);
+        }
+    }
+
+    /// Makes a partition continue with another producer ID than that of `used`.
+    pub fn restart(&mut self, partition: &Partition, used: Sequence) {
+        self.next.remove(partition);
+        self.first
+            .take_if(|first| first.producer_id == used.producer_id);
+    }
+
+    /// Limits the memory for partitions. Must only be called while no record batch is unconfirmed.
+    pub fn trim(&mut self) {
+        if self.next.len() > MAX_PARTITIONS {
+            *self = Sequences::default();
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Topics and partitions that messages have selected, but that don't exist or are forbidden.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use dunlin_sdk::clock;
+
+use crate::{config::Config, protocol::code::Code};
+
+/// Number of destinations above which all are forgotten.
+const MAX_DESTINATIONS: usize = 10_000;
+
+/// Monotonic time at which Kafka first refused each topic or partition.
+#[derive(Default)]
+pub struct Unknown(BTreeMap<(String, Option<i32>), Duration>);
+
+impl Unknown {
+    /// Notes an error for a topic or a partition. Returns whether its messages must be rejected instead of retried.
+    ///
+    /// Outages never lead to a rejection, and neither does a destination that is the same for all messages.
+    pub fn is_final(
+        &mut self,
+        config: &Config,
+        topic: &str,
+        partition: Option<i32>,
+        code: Code,
+    ) -> bool {
+        let from_message = match partition {
+            None => config.constant_topic().is_none(),
+            Some(_) => config.partition.as_ref().is_some_and(|template| {
+                !template.is_constant() || config.constant_topic().is_none()
+            }),
+        };
+        let refused = matches!(
+            code,
+            Code::UNKNOWN_TOPIC_OR_PARTITION
+                | Code::TOPIC_AUTHORIZATION_FAILED
+                | Code::INVALID_TOPIC_EXCEPTION
+        );
+        if !from_message || !refused {
+            return false;
+        }
+        let now = clock::monotonic();
+        let since = *self.0.entry((topic.to_owned(), partition)).or_insert(now);
+        now >= since + config.unknown_topic_timeout()
+    }
+
+    /// Forgets the errors of a partition and its topic after a successful write.
+    pub fn clear(&mut self, topic: &str, partition: i32) {
+        if !self.0.is_empty() {
+            self.0.remove(&(topic.to_owned(), None));
+            self.0.remove(&(topic.to_owned(), Some(partition)));
+        }
+    }
+
+    /// Limits the memory for destinations. Called between batches, so that a batch's timeout always expires.
+    pub fn trim(&mut self) {
+        if self.0.len() > MAX_DESTINATIONS {
+            self.0.clear();
+        }
+    }
+}

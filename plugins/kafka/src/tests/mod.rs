@@ -1,0 +1,166 @@
+//! Tests with a simulated cluster. `tests/kafka` uses a real one.
+
+use std::time::Duration;
+
+use dunlin_sdk::{
+    Connector, cases,
+    connector::{Batch, Direction, Message, PollLimits},
+    mock,
+};
+use serde_json::{Value, json};
+
+use crate::{
+    Kafka,
+    protocol::{
+        compression::Compression,
+        records::{self, Sequence},
+    },
+};
+
+mod fake;
+mod producer;
+
+const LIMITS: PollLimits = PollLimits {
+    max_messages: 10,
+    max_bytes: 100,
+    wait: Duration::ZERO,
+};
+
+fn configure(mut config: Value) -> Result<Kafka, String> {
+    if config["brokers"].is_null() {
+        config["brokers"] = json!(["kafka:3", "kafka:1"]);
+    }
+    cases::configure(&config.to_string())
+}
+
+fn consumer() -> Kafka {
+    configure(json!({"consume": {"topics": ["in"], "mqtt_topic": "{key}"}})).unwrap()
+}
+
+/// Returns a record batch with three records that have the key `k` and the value `value`.
+fn log() -> Vec<u8> {
+    let records = [(0, &b"\x02k\x0avalue\0"[..]); 3].into_iter();
+    records::encode(records, Sequence::NONE, Compression::None).unwrap()
+}
+
+#[test]
+fn test_cases_pass() {
+    cases::connector::<Kafka>(
+        include_str!("../../config.json"),
+        include_str!("../../cases.jsonl"),
+    );
+}
+
+#[test]
+fn invalid_configurations_name_the_option() {
+    for (config, expected) in [
+        (json!({"brokers": []}), "brokers"),
+        (json!({"brokers": ["kafka"]}), "HOST:PORT"),
+        (json!({"topic": "a/b"}), "topic: invalid Kafka topic"),
+        (json!({"partition": "-1"}), "partition"),
+        (json!({"key": "{key}"}), "unknown placeholder"),
+        (json!({"value": "{\"a\": {payload}"}), "value: "),
+        (
+            json!({"consume": {"topics": ["a"], "mqtt_topic": "a/#"}}),
+            "consume.mqtt_topic",
+        ),
+        (
+            json!({"consume": {"topics": ["a"], "mqtt_topic": "{ky}"}}),
+            "expected key, partition, offset",
+        ),
+    ] {
+        let error = configure(config).err().unwrap();
+        assert!(error.contains(expected), "{error}");
+    }
+    assert!(
+        consumer()
+            .check(Direction::Send)
+            .unwrap_err()
+            .contains("`topic`")
+    );
+    assert_eq!(consumer().check(Direction::Receive), Ok(()));
+}
+
+#[test]
+fn offsets_are_committed_only_by_commit_and_at_the_new_coordinator() {
+    let fake = fake::start();
+    fake.borrow_mut().log = log();
+    let mut kafka = consumer();
+    kafka.open("test", Direction::Receive).unwrap();
+    assert_eq!(
+        kafka.poll(LIMITS).unwrap(),
+        vec![Message::new("k", "value"); 3]
+    );
+    assert_eq!(kafka.poll(LIMITS).unwrap(), []);
+    assert_eq!(fake.borrow().committed, Some(0));
+    fake.borrow_mut().brokers.reverse();
+    kafka.commit().unwrap();
+    assert_eq!(fake.borrow().committed, Some(3));
+
+    // Kafka deletes offsets that are never committed again.
+    fake.borrow_mut().committed = None;
+    mock::pass(Duration::from_secs(3600));
+    assert_eq!(kafka.poll(LIMITS).unwrap(), []);
+    assert_eq!(fake.borrow().committed, Some(3));
+}
+
+#[test]
+fn poll_respects_the_size_limit_but_returns_a_larger_message() {
+    fake::start().borrow_mut().log = log();
+    let mut kafka = consumer();
+    kafka.open("test", Direction::Receive).unwrap();
+    let counts = [1, 12, 12].map(|max_bytes| {
+        kafka
+            .poll(PollLimits {
+                max_bytes,
+                ..LIMITS
+            })
+            .unwrap()
+            .len()
+    });
+    assert_eq!(counts, [1, 2, 0]);
+}
+
+#[test]
+fn damaged_record_batch_is_not_skipped() {
+    let fake = fake::start();
+    fake.borrow_mut().log = log();
+    fake.borrow_mut().log[70] ^= 1;
+    let mut kafka = consumer();
+    kafka.open("test", Direction::Receive).unwrap();
+    let error = kafka.poll(LIMITS).unwrap_err();
+    assert_eq!(
+        error,
+        "cannot read topic in, partition 0 at offset 0: wrong checksum"
+    );
+    fake.borrow_mut().log = log();
+    assert_eq!(kafka.poll(LIMITS).unwrap().len(), 3);
+}
+
+#[test]
+fn damaged_responses_cause_no_panic() {
+    let run = |damage| {
+        let fake = fake::start();
+        (fake.borrow_mut().log, fake.borrow_mut().damage) = (log(), damage);
+        let mut sender = configure(json!({"topic": "out"})).unwrap();
+        let mut receiver = consumer();
+        let results = [
+            sender.open("test", Direction::Send),
+            sender
+                .deliver(&Batch::new([Message::new("a", "1")]))
+                .map(drop),
+            receiver.open("test", Direction::Receive),
+            receiver.poll(LIMITS).map(drop),
+            receiver.commit(),
+        ];
+        (
+            results.iter().all(Result::is_ok),
+            fake.borrow().response_bytes,
+        )
+    };
+    let (works, bytes) = run(None);
+    assert!(works);
+    let damages =
+        (0..bytes).flat_map(|position| [1, 0x7f, 0x80, 0xff].map(|mask| (position, mask)));
+    assert!(damages.filter(|damage| !run(Some(*damage)).0).count() > 0);
+}
