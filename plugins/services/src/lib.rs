@@ -1,5 +1,5 @@
-//! Services behind the imports of plugins: HTTP client, token verification, metrics and rate
-//! limits.
+//! Services behind the imports of plugins: TCP and HTTP clients, token verification, metrics and
+//! rate limits.
 //!
 //! The crate contains no WebAssembly, so it can be tested as ordinary Rust. `dunlin-plugins` calls
 //! it when a plugin uses an import:
@@ -7,6 +7,8 @@
 //! | Import in `sdk/wit/0.1.0/host.wit` | Implementation |
 //! |---|---|
 //! | `http.send` | [`HttpClient::send`], blocks until the response or the deadline |
+//! | `http.send` of connectors | [`ConnectorHttpClient::send`], also ends on [`Cancellation`] |
+//! | `tcp.connection` | [`TcpClient::connect`] and [`TcpConnection`] |
 //! | `crypto.verify-token` | [`KeySets::verify`], never waits for the network |
 //! | `log.write`, `broker` | [`RateLimiter::try_acquire`] |
 //! | `metrics.add`, `metrics.set` | [`PluginMetrics`], exported at `/metrics` |
@@ -44,7 +46,7 @@
 //!
 //! Input from plugins, servers and files is untrusted: sizes, counts, durations and threads are
 //! limited by constants next to the code that uses them. All types are `Sync`. The instances of a
-//! plugin share them.
+//! plugin share them, except that each instance of a connector has its own clients.
 //!
 //! The crate deliberately doesn't
 //!
@@ -57,17 +59,21 @@
 //! - issue tokens, hash passwords (see `dunlin-auth`) or generate random bytes.
 //!
 //! Start reading at `http.rs`, then `http/resolve.rs`, which rejects addresses that are not
-//! allowed. For tokens, start at `keys.rs`, then `keys/token.rs`.
+//! allowed. For TCP, start at `tcp.rs`. For tokens, start at `keys.rs`, then `keys/token.rs`.
 #![forbid(unsafe_code)]
 
 mod http;
 mod keys;
 mod metrics;
+mod net;
 mod rate_limiter;
+mod tcp;
 #[cfg(test)]
 mod test_server;
 
-pub use http::{HttpClient, HttpError, Request, Response};
+pub use http::{ConnectorHttpClient, HttpClient, HttpError, Request, Response};
 pub use keys::{KeySetSettings, KeySets, KeySource, TokenError};
 pub use metrics::{MetricValue, PluginMetrics};
+pub use net::{cancellation::Cancellation, error::TcpError, tls::ClientTls, tls::TlsFiles};
 pub use rate_limiter::RateLimiter;
+pub use tcp::{TcpClient, TcpConnection, TcpGrants};

@@ -8,7 +8,10 @@ use std::thread;
 use std::time::Duration;
 
 use rustls::pki_types::PrivateKeyDer;
-use rustls::{ServerConfig, ServerConnection, StreamOwned};
+use rustls::server::WebPkiClientVerifier;
+use rustls::{RootCertStore, ServerConfig, ServerConnection, StreamOwned};
+
+use crate::net::tls::{ClientTls, TlsFiles};
 
 /// Maximum time that tests wait for an expected event.
 pub const TEST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -67,6 +70,14 @@ impl TestServer {
         answer: impl Fn(&ReceivedRequest) -> ServerAction + Send + Sync + 'static,
     ) -> Self {
         Self::start(Arc::new(answer), Some(Arc::clone(&authority.server)))
+    }
+
+    /// Starts a server that requires a client certificate.
+    pub fn with_mutual_tls(
+        authority: &TestCa,
+        answer: impl Fn(&ReceivedRequest) -> ServerAction + Send + Sync + 'static,
+    ) -> Self {
+        Self::start(Arc::new(answer), Some(Arc::clone(&authority.mutual_server)))
     }
 
     fn start(answer: Handler, tls: Option<Arc<ServerConfig>>) -> Self {
@@ -206,7 +217,11 @@ impl<T: Read + Write> ReadWrite for T {}
 /// Certificate authority that has signed a server certificate.
 pub struct TestCa {
     pub root_pem: String,
-    server: Arc<ServerConfig>,
+    pub server: Arc<ServerConfig>,
+    /// Configuration of a server that requires a client certificate from this authority.
+    pub mutual_server: Arc<ServerConfig>,
+    client_pem: String,
+    client_key_pem: String,
 }
 
 impl TestCa {
@@ -223,15 +238,42 @@ impl TestCa {
         let certificate = params.signed_by(&key, &issuer).unwrap();
         let private = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let server = ServerConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .unwrap()
-            .with_no_client_auth()
-            .with_single_cert(vec![certificate.der().clone()], private)
-            .unwrap();
+        let mut roots = RootCertStore::empty();
+        roots.add(issuer.der().clone()).unwrap();
+        let verifier =
+            WebPkiClientVerifier::builder_with_provider(roots.into(), Arc::clone(&provider));
+        let server = |verifier| {
+            let config = ServerConfig::builder_with_provider(Arc::clone(&provider))
+                .with_safe_default_protocol_versions()
+                .unwrap()
+                .with_client_cert_verifier(verifier)
+                .with_single_cert(vec![certificate.der().clone()], private.clone_key());
+            Arc::new(config.unwrap())
+        };
+        let client_key = rcgen::KeyPair::generate().unwrap();
+        let client = rcgen::CertificateParams::new(["client".to_owned()]).unwrap();
         Self {
             root_pem: issuer.pem(),
-            server: Arc::new(server),
+            server: server(WebPkiClientVerifier::no_client_auth()),
+            mutual_server: server(verifier.build().unwrap()),
+            client_pem: client.signed_by(&client_key, &issuer).unwrap().pem(),
+            client_key_pem: client_key.serialize_pem(),
         }
+    }
+
+    /// Returns the configuration of a client that trusts only this authority.
+    pub fn client(&self, has_certificate: bool) -> ClientTls {
+        let directory = tempfile::tempdir().unwrap();
+        let file = |name: &str, pem: &str| {
+            let path = directory.path().join(name);
+            std::fs::write(&path, pem).unwrap();
+            Some(path)
+        };
+        let files = TlsFiles {
+            authorities: file("ca.pem", &self.root_pem),
+            certificate: file("client.pem", &self.client_pem).filter(|_| has_certificate),
+            key: file("key.pem", &self.client_key_pem).filter(|_| has_certificate),
+        };
+        ClientTls::load(&files).unwrap()
     }
 }

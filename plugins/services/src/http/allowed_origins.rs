@@ -3,7 +3,8 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::address::{AddressScope, address_scope};
-use super::url::{Host, Origin};
+use super::url::Origin;
+use crate::net::host::Host;
 
 /// Maximum number of origins per plugin.
 const MAX_ORIGINS: usize = 256;

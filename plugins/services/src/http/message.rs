@@ -12,7 +12,7 @@ pub struct Request {
     /// At most 64 header fields of at most 8 KiB each. Fields that control the connection, such as
     /// `Host`, `Content-Length` and `Connection`, are not allowed.
     pub headers: Vec<(String, String)>,
-    /// Body of at most 1 MiB. Empty if there is none.
+    /// Body of at most 1 MiB, or more for connectors. Empty if there is none.
     pub body: Vec<u8>,
 }
 
@@ -24,7 +24,7 @@ pub struct Response {
     /// At most 64 header fields with lower-case names. Invalid UTF-8 in values is replaced by
     /// U+FFFD.
     pub headers: Vec<(String, String)>,
-    /// Body of at most 1 MiB.
+    /// Body of at most 1 MiB, or more for connectors.
     pub body: Vec<u8>,
 }
 

@@ -8,7 +8,7 @@ use ureq::http::{self, HeaderMap, HeaderName, HeaderValue, Method};
 use super::message::{HttpError, Request, Response};
 use super::url::Url;
 
-/// Maximum body size of requests and responses.
+/// Maximum body size of requests and responses, except for connectors.
 pub(super) const MAX_BODY_BYTES: usize = 1 << 20;
 
 /// Maximum number of header fields in requests and responses.
@@ -44,11 +44,11 @@ pub(super) struct PreparedRequest {
 
 impl PreparedRequest {
     /// Validates everything in a request except its origin.
-    pub(super) fn new(request: &Request) -> Result<Self, HttpError> {
+    pub(super) fn new(request: &Request, max_body_bytes: usize) -> Result<Self, HttpError> {
         let failed = HttpError::Failed;
         let method = method(&request.method).map_err(failed)?;
         let url = Url::parse(&request.url).map_err(failed)?;
-        if request.body.len() > MAX_BODY_BYTES {
+        if request.body.len() > max_body_bytes {
             let length = request.body.len();
             return Err(failed(format!("request body is too long: {length} bytes")));
         }
@@ -158,6 +158,10 @@ fn headers(fields: &[(String, String)]) -> Result<HeaderMap, String> {
 mod tests {
     use super::*;
 
+    fn prepare(request: &Request) -> Result<PreparedRequest, HttpError> {
+        PreparedRequest::new(request, MAX_BODY_BYTES)
+    }
+
     fn request() -> Request {
         Request {
             method: "POST".to_owned(),
@@ -183,7 +187,7 @@ mod tests {
     }
 
     fn next(status: u16, location: &str) -> PreparedRequest {
-        let exchange = PreparedRequest::new(&request()).unwrap();
+        let exchange = prepare(&request()).unwrap();
         exchange
             .follow_redirect(&redirect(status, location))
             .unwrap()
@@ -210,7 +214,7 @@ mod tests {
             ("x\u{e4}", "a"),
         ] {
             let headers = vec![(name.to_owned(), value.to_owned())];
-            let sent = PreparedRequest::new(&Request {
+            let sent = prepare(&Request {
                 headers,
                 ..request()
             });
@@ -233,7 +237,7 @@ mod tests {
             "Expect",
         ] {
             let headers = vec![(name.to_owned(), "1".to_owned())];
-            let sent = PreparedRequest::new(&Request {
+            let sent = prepare(&Request {
                 headers,
                 ..request()
             });
@@ -310,7 +314,7 @@ mod tests {
             ),
         ];
         for (index, (request, fit)) in table.iter().enumerate() {
-            assert_eq!(PreparedRequest::new(request).is_ok(), *fit, "{index}");
+            assert_eq!(prepare(request).is_ok(), *fit, "{index}");
         }
     }
 
@@ -348,7 +352,7 @@ mod tests {
 
     #[test]
     fn redirects_need_a_status_and_a_location() {
-        let exchange = PreparedRequest::new(&request()).unwrap();
+        let exchange = prepare(&request()).unwrap();
         for status in [200, 201, 300, 304, 305, 404] {
             assert!(
                 exchange

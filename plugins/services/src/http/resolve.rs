@@ -4,11 +4,10 @@
 //! connects to. A host name that resolves differently later (DNS rebinding) cannot bypass it.
 //! Connections in the pool keep the address that was checked.
 
-use std::fmt;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, mpsc};
-use std::{io, thread};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use std::{fmt, io};
 
 use ureq::config::Config;
 use ureq::http::Uri;
@@ -18,22 +17,18 @@ use ureq::{Error, Timeout};
 
 use super::allowed_origins::{AllowedAddresses, AllowedOrigins};
 use super::url::{Origin, Url};
-
-/// Maximum number of concurrent DNS lookups of one HTTP client. A lookup with the system's resolver
-/// cannot be cancelled, so it can occupy a thread beyond the deadline.
-const MAX_LOOKUPS: usize = 64;
+use crate::net::cancellation::Cancellation;
+use crate::net::error::TcpError;
+use crate::net::lookup::{Lookup, NameResolver};
 
 /// Maximum number of addresses to try per connection.
 const MAX_ADDRESSES: usize = 8;
 
-/// Function that resolves a host name.
-pub(super) type Lookup = Arc<dyn Fn(&str) -> io::Result<Vec<IpAddr>> + Send + Sync>;
-
 /// DNS resolver that rejects addresses that the configuration doesn't allow for the URL's host.
 pub(super) struct CheckedResolver {
     grants: Arc<AllowedOrigins>,
-    lookup: Lookup,
-    lookups: Arc<AtomicUsize>,
+    names: NameResolver,
+    cancellation: Cancellation,
 }
 
 /// Error for an origin or address that is not allowed.
@@ -41,11 +36,15 @@ pub(super) struct CheckedResolver {
 pub(super) struct AddressDenied(pub String);
 
 impl CheckedResolver {
-    pub(super) fn new(grants: Arc<AllowedOrigins>, lookup: Lookup) -> Self {
+    pub(super) fn new(
+        grants: Arc<AllowedOrigins>,
+        lookup: Lookup,
+        cancellation: Cancellation,
+    ) -> Self {
         Self {
             grants,
-            lookup,
-            lookups: Arc::default(),
+            names: NameResolver::new(lookup),
+            cancellation,
         }
     }
 
@@ -67,27 +66,21 @@ impl CheckedResolver {
         Ok(addresses)
     }
 
-    /// Resolves a host name on a separate thread, because the system's resolver doesn't support
-    /// deadlines.
     fn look_up(&self, name: String, timeout: NextTimeout) -> Result<Vec<IpAddr>, Error> {
-        let permit = LookupPermit::take(&self.lookups)
-            .ok_or_else(|| io::Error::other("too many concurrent DNS lookups"))?;
-        let (answer, answered) = mpsc::sync_channel(1);
-        let lookup = Arc::clone(&self.lookup);
-        thread::Builder::new()
-            .name("dunlin-resolve".to_owned())
-            .spawn(move || {
-                let _permit = permit;
-                // Ignores the error if the deadline has passed and the caller no longer waits for
-                // the addresses.
-                let _ = answer.send(lookup(&name));
-            })?;
-        match answered.recv_timeout(*timeout.after) {
-            Ok(result) => result.map_err(Error::from),
-            Err(mpsc::RecvTimeoutError::Timeout) => Err(Error::Timeout(Timeout::Resolve)),
-            Err(mpsc::RecvTimeoutError::Disconnected) => Err(Error::HostNotFound),
-        }
+        let found = self
+            .names
+            .resolve(name, deadline_of(timeout), &self.cancellation);
+        found.map_err(|error| match error {
+            TcpError::TimedOut => Error::Timeout(Timeout::Resolve),
+            error => io::Error::other(error).into(),
+        })
     }
+}
+
+/// Converts a timeout of the `ureq` crate, which may be infinite, to a deadline.
+pub(super) fn deadline_of(timeout: NextTimeout) -> Instant {
+    const MAX_TIMEOUT: Duration = Duration::from_secs(86_400);
+    Instant::now() + MAX_TIMEOUT.min(*timeout.after)
 }
 
 impl Resolver for CheckedResolver {
@@ -135,37 +128,8 @@ fn check_addresses(
     }
 }
 
-/// Returns the system's resolver, which uses the hosts file, DNS and other configured sources.
-pub(super) fn system_lookup() -> Lookup {
-    Arc::new(|name| {
-        Ok((name, 0)
-            .to_socket_addrs()?
-            .map(|address| address.ip())
-            .collect())
-    })
-}
-
-fn denied(why: String) -> Error {
+pub(super) fn denied(why: String) -> Error {
     Error::Other(Box::new(AddressDenied(why)))
-}
-
-/// Permission for one of `MAX_LOOKUPS` concurrent DNS lookups, released when dropped.
-struct LookupPermit(Arc<AtomicUsize>);
-
-impl LookupPermit {
-    fn take(lookups: &Arc<AtomicUsize>) -> Option<Self> {
-        let more = |taken| (taken < MAX_LOOKUPS).then_some(taken + 1);
-        lookups
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, more)
-            .ok()?;
-        Some(Self(Arc::clone(lookups)))
-    }
-}
-
-impl Drop for LookupPermit {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
-    }
 }
 
 impl fmt::Debug for CheckedResolver {

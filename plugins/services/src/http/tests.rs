@@ -7,6 +7,7 @@
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, mpsc};
+use std::time::Duration;
 
 use super::*;
 use crate::test_server::{
@@ -159,7 +160,7 @@ fn other_origins_are_not_connected() {
 
 #[test]
 fn proxies_from_the_environment_are_ignored() {
-    assert!(http(&[]).agent.config().proxy().is_none());
+    assert!(http(&[]).sender.agent.config().proxy().is_none());
 }
 
 #[test]

@@ -6,11 +6,8 @@
 
 use std::fmt;
 use std::io::{self, Read, Write};
-use std::sync::Arc;
 
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use rustls::{ClientConnection, StreamOwned};
 use ureq::Error;
 use ureq::unversioned::transport::time::{Duration, Instant};
 use ureq::unversioned::transport::{
@@ -18,81 +15,20 @@ use ureq::unversioned::transport::{
     TransportAdapter,
 };
 
-use super::url::{Host, Url};
-
-/// Trusted root certificates.
-///
-/// Uses the certificates of the system instead of a compiled-in list. Operators can then add or
-/// remove authorities for the whole machine, and updates don't need a new broker version.
-#[derive(Clone, Debug)]
-pub(super) struct TrustedRoots(RootCertStore);
-
-impl TrustedRoots {
-    pub(super) fn empty() -> Self {
-        Self(RootCertStore::empty())
-    }
-
-    /// Loads the certificates of the system, or those in `SSL_CERT_FILE` and `SSL_CERT_DIR` if set.
-    pub(super) fn system() -> Self {
-        let mut roots = RootCertStore::empty();
-        let loaded = rustls_native_certs::load_native_certs();
-        for error in &loaded.errors {
-            tracing::warn!(%error, "cannot read one of the system's root certificates, ignoring it");
-        }
-        roots.add_parsable_certificates(loaded.certs);
-        Self(roots)
-    }
-
-    /// Adds the certificates of a PEM text, which must contain at least one.
-    pub(super) fn add(&mut self, pem: &str) -> Result<(), String> {
-        let before = self.0.len();
-        for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
-            let certificate = certificate.map_err(|error| format!("not PEM: {error}"))?;
-            self.0
-                .add(certificate)
-                .map_err(|error| format!("not a root certificate: {error}"))?;
-        }
-        if self.0.len() == before {
-            return Err("the text contains no certificate".to_owned());
-        }
-        Ok(())
-    }
-}
+use super::url::Url;
+use crate::net::tls::ClientTls;
 
 /// Establishes TLS on connections to `https` origins.
-pub(super) struct TlsConnector {
-    /// TLS configuration, or `None` if there are no trusted root certificates.
-    config: Option<Arc<ClientConfig>>,
-}
+pub(super) struct TlsConnector(pub(super) ClientTls);
 
 impl TlsConnector {
-    pub(super) fn new(trust: &TrustedRoots) -> Result<Self, String> {
-        if trust.0.is_empty() {
-            return Ok(Self { config: None });
-        }
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let config = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(|error| error.to_string())?
-            .with_root_certificates(trust.0.clone())
-            .with_no_client_auth();
-        Ok(Self {
-            config: Some(Arc::new(config)),
-        })
-    }
-
     fn handshake<In: Transport>(
         &self,
         details: &ConnectionDetails,
         connection: In,
     ) -> Result<TlsTransport, Error> {
-        let config = self.config.clone().ok_or_else(|| {
-            io::Error::other(
-                "no trusted root certificates found; install the system's CA certificates",
-            )
-        })?;
-        let mut session = ClientConnection::new(config, server_name(details)?)
-            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+        let url = Url::parse(&details.uri.to_string()).map_err(Error::BadUri)?;
+        let mut session = self.0.session(&url.origin.host).map_err(io::Error::other)?;
         let mut socket = TransportAdapter::new(connection.boxed(), details.current_time.clone());
         socket.set_timeout(remaining(details));
         session.complete_io(&mut socket).map_err(unwrap_error)?;
@@ -101,15 +37,6 @@ impl TlsConnector {
             buffers: LazyBuffers::new(config.input_buffer_size(), config.output_buffer_size()),
             stream: StreamOwned::new(session, socket),
         })
-    }
-}
-
-fn server_name(details: &ConnectionDetails) -> Result<ServerName<'static>, Error> {
-    let url = Url::parse(&details.uri.to_string()).map_err(Error::BadUri)?;
-    match url.origin.host {
-        Host::Address(address) => Ok(ServerName::from(address)),
-        Host::Name(name) => ServerName::try_from(name)
-            .map_err(|error| Error::from(io::Error::new(io::ErrorKind::InvalidInput, error))),
     }
 }
 

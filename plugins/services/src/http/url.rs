@@ -5,28 +5,18 @@
 //! numeric address formats, and drops fragments. Internationalized names must be in ASCII form.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::Ipv6Addr;
+
+use crate::net::host::Host;
 
 /// Maximum length of a URL.
 pub(super) const MAX_URL_BYTES: usize = 8 << 10;
-
-/// Maximum length of a host name (RFC 1035, 2.3.4).
-const MAX_NAME_BYTES: usize = 253;
 
 /// URL scheme.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scheme {
     Http,
     Https,
-}
-
-/// Host of a URL.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Host {
-    /// Host name in lower case.
-    Name(String),
-    /// IP address.
-    Address(IpAddr),
 }
 
 /// Scheme, host and port (RFC 6454, 4).
@@ -134,25 +124,6 @@ impl Origin {
     }
 }
 
-impl Host {
-    /// Parses a host name or an IPv4 address.
-    fn parse(text: &str) -> Option<Self> {
-        if let Ok(address) = text.parse::<IpAddr>() {
-            return Some(Self::Address(address));
-        }
-        let label = |label: &str| {
-            let allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
-            (1..=63).contains(&label.len()) && label.bytes().all(allowed)
-        };
-        // Rejects numeric formats such as `127.1` and `0x7f.0.0.1`, which some resolvers accept as
-        // addresses. No top-level domain starts with a digit (RFC 3696, 2).
-        let last = text.rsplit('.').next().unwrap_or_default();
-        let named = !last.starts_with(|first: char| first.is_ascii_digit());
-        (text.len() <= MAX_NAME_BYTES && named && text.split('.').all(label))
-            .then(|| Self::Name(text.to_ascii_lowercase()))
-    }
-}
-
 impl Scheme {
     fn parse(text: &str) -> Result<Self, String> {
         match text.to_ascii_lowercase().as_str() {
@@ -227,16 +198,6 @@ impl fmt::Display for Scheme {
             Self::Http => "http",
             Self::Https => "https",
         })
-    }
-}
-
-impl fmt::Display for Host {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Name(name) => out.write_str(name),
-            Self::Address(IpAddr::V4(address)) => write!(out, "{address}"),
-            Self::Address(IpAddr::V6(address)) => write!(out, "[{address}]"),
-        }
     }
 }
 

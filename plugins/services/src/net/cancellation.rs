@@ -1,0 +1,60 @@
+//! Cancellation of blocking operations from another thread.
+
+use std::io::{self, PipeReader, PipeWriter};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+
+use super::error::TcpError;
+
+/// Signal that ends the current and all future operations of a connector instance. Clones share
+/// the signal.
+#[derive(Clone, Debug, Default)]
+pub struct Cancellation(Arc<Signal>);
+
+#[derive(Debug, Default)]
+struct Signal {
+    is_cancelled: AtomicBool,
+    /// Pipe that waiting threads poll together with their socket. Closing the writer wakes them.
+    /// Created for the first socket.
+    pipe: Mutex<Option<(Arc<PipeReader>, PipeWriter)>>,
+}
+
+impl Cancellation {
+    /// Creates a signal that is not cancelled.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Cancels all operations, without waiting for them to end.
+    pub fn cancel(&self) {
+        self.0.is_cancelled.store(true, Ordering::SeqCst);
+        *self.0.pipe.lock() = None;
+    }
+
+    /// Returns whether [`cancel`](Self::cancel) has been called.
+    pub fn is_cancelled(&self) -> bool {
+        self.0.is_cancelled.load(Ordering::SeqCst)
+    }
+
+    /// Returns an error after cancellation.
+    pub(crate) fn check(&self) -> Result<(), TcpError> {
+        if self.is_cancelled() {
+            return Err(TcpError::failed("the connector is stopping"));
+        }
+        Ok(())
+    }
+
+    /// Returns a pipe that becomes readable on cancellation.
+    pub(crate) fn pipe(&self) -> Result<Arc<PipeReader>, TcpError> {
+        let mut pipe = self.0.pipe.lock();
+        // Checked under the lock, so that `cancel` closes every pipe that is created.
+        self.check()?;
+        if let Some((reader, _)) = &*pipe {
+            return Ok(Arc::clone(reader));
+        }
+        let (reader, writer) = io::pipe()?;
+        Ok(Arc::clone(&pipe.insert((Arc::new(reader), writer)).0))
+    }
+}

@@ -1,0 +1,45 @@
+//! Host names and IP addresses.
+
+use std::fmt;
+use std::net::IpAddr;
+
+/// Maximum length of a host name (RFC 1035, 2.3.4).
+const MAX_NAME_BYTES: usize = 253;
+
+/// Host of a URL or a TCP connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Host {
+    /// Host name in lower case.
+    Name(String),
+    /// IP address.
+    Address(IpAddr),
+}
+
+impl Host {
+    /// Parses a host name or an IP address without brackets.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        if let Ok(address) = text.parse::<IpAddr>() {
+            return Some(Self::Address(address));
+        }
+        let label = |label: &str| {
+            let allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
+            (1..=63).contains(&label.len()) && label.bytes().all(allowed)
+        };
+        // Rejects numeric formats such as `127.1` and `0x7f.0.0.1`, which some resolvers accept as
+        // addresses. No top-level domain starts with a digit (RFC 3696, 2).
+        let last = text.rsplit('.').next().unwrap_or_default();
+        let named = !last.starts_with(|first: char| first.is_ascii_digit());
+        (text.len() <= MAX_NAME_BYTES && named && text.split('.').all(label))
+            .then(|| Self::Name(text.to_ascii_lowercase()))
+    }
+}
+
+impl fmt::Display for Host {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Name(name) => out.write_str(name),
+            Self::Address(IpAddr::V4(address)) => write!(out, "{address}"),
+            Self::Address(IpAddr::V6(address)) => write!(out, "[{address}]"),
+        }
+    }
+}

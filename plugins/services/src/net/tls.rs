@@ -1,0 +1,164 @@
+//! TLS configuration of clients: trusted authorities and client certificate.
+
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::{ClientConfig, ClientConnection, RootCertStore};
+
+use super::error::TcpError;
+use super::host::Host;
+
+/// Maximum size of a PEM file.
+const MAX_FILE_BYTES: u64 = 4 << 20;
+
+/// PEM files for the TLS connections of a connector.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TlsFiles {
+    /// Certificate authorities to trust instead of those of the system.
+    pub authorities: Option<PathBuf>,
+    /// Client certificate, followed by its intermediate certificates. Needs `key`.
+    pub certificate: Option<PathBuf>,
+    /// Private key of the client certificate.
+    pub key: Option<PathBuf>,
+}
+
+/// TLS configuration of a client. Clones share the sessions that can be resumed.
+#[derive(Clone, Debug)]
+pub struct ClientTls {
+    /// `None` if there are no trusted root certificates.
+    config: Option<Arc<ClientConfig>>,
+}
+
+/// Certificate chain and private key of a client.
+type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
+
+impl ClientTls {
+    /// Reads the authorities and the client certificate.
+    ///
+    /// # Errors
+    /// If a file cannot be read or is invalid, or the key doesn't belong to the certificate.
+    pub fn load(files: &TlsFiles) -> Result<Self, String> {
+        let roots = match &files.authorities {
+            None => TrustedRoots::system(),
+            Some(path) => parse_file(path, |pem| {
+                let mut roots = TrustedRoots::empty();
+                roots.add(pem).map(|()| roots)
+            })?,
+        };
+        let identity = match (&files.certificate, &files.key) {
+            (None, None) => None,
+            (Some(certificate), Some(key)) => Some((
+                parse_file(certificate, certificate_chain)?,
+                parse_file(key, private_key)?,
+            )),
+            _ => return Err("a client certificate and its key must be set together".to_owned()),
+        };
+        Self::new(&roots, identity)
+    }
+
+    pub(crate) fn new(roots: &TrustedRoots, identity: Option<Identity>) -> Result<Self, String> {
+        if roots.0.is_empty() {
+            return Ok(Self { config: None });
+        }
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let builder = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .map_err(|error| error.to_string())?
+            .with_root_certificates(roots.0.clone());
+        let config = match identity {
+            None => builder.with_no_client_auth(),
+            Some((chain, key)) => builder.with_client_auth_cert(chain, key).map_err(|error| {
+                format!("cannot use the client certificate with its key: {error}")
+            })?,
+        };
+        Ok(Self {
+            config: Some(Arc::new(config)),
+        })
+    }
+
+    /// Starts a TLS session that only accepts a certificate for `host`.
+    pub(crate) fn session(&self, host: &Host) -> Result<ClientConnection, TcpError> {
+        let config = self.config.clone().ok_or_else(|| {
+            TcpError::failed(
+                "no trusted root certificates found; install the system's CA certificates",
+            )
+        })?;
+        let name = match host {
+            Host::Address(address) => ServerName::from(*address),
+            Host::Name(name) => ServerName::try_from(name.clone()).map_err(TcpError::failed)?,
+        };
+        ClientConnection::new(config, name).map_err(TcpError::failed)
+    }
+}
+
+/// Trusted root certificates.
+///
+/// Uses the certificates of the system instead of a compiled-in list. Operators can then add or
+/// remove authorities for the whole machine, and updates don't need a new broker version.
+#[derive(Clone, Debug)]
+pub(crate) struct TrustedRoots(RootCertStore);
+
+impl TrustedRoots {
+    pub(crate) fn empty() -> Self {
+        Self(RootCertStore::empty())
+    }
+
+    /// Loads the certificates of the system, or those in `SSL_CERT_FILE` and `SSL_CERT_DIR` if set.
+    pub(crate) fn system() -> Self {
+        let mut roots = RootCertStore::empty();
+        let loaded = rustls_native_certs::load_native_certs();
+        for error in &loaded.errors {
+            tracing::warn!(%error, "cannot read one of the system's root certificates, ignoring it");
+        }
+        roots.add_parsable_certificates(loaded.certs);
+        Self(roots)
+    }
+
+    /// Adds the certificates of a PEM text, which must contain at least one.
+    pub(crate) fn add(&mut self, pem: &str) -> Result<(), String> {
+        let before = self.0.len();
+        for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
+            let certificate = certificate.map_err(|error| format!("not PEM: {error}"))?;
+            self.0
+                .add(certificate)
+                .map_err(|error| format!("not a root certificate: {error}"))?;
+        }
+        if self.0.len() == before {
+            return Err("the text contains no certificate".to_owned());
+        }
+        Ok(())
+    }
+}
+
+fn parse_file<T>(path: &Path, parse: impl FnOnce(&str) -> Result<T, String>) -> Result<T, String> {
+    let mut pem = String::new();
+    let read =
+        File::open(path).and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_string(&mut pem));
+    let parsed = match read {
+        Err(error) => Err(format!("cannot read file: {error}")),
+        Ok(bytes) if bytes as u64 > MAX_FILE_BYTES => {
+            Err(format!("larger than {} MiB", MAX_FILE_BYTES >> 20))
+        }
+        Ok(_) => parse(&pem),
+    };
+    parsed.map_err(|error| format!("{}: {error}", path.display()))
+}
+
+fn certificate_chain(pem: &str) -> Result<Vec<CertificateDer<'static>>, String> {
+    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
+    match chain {
+        Ok(chain) if chain.is_empty() => Err("the file contains no certificate".to_owned()),
+        Ok(chain) => Ok(chain),
+        Err(error) => Err(format!("not PEM: {error}")),
+    }
+}
+
+fn private_key(pem: &str) -> Result<PrivateKeyDer<'static>, String> {
+    // The error omits the details, because they may contain parts of the key.
+    PrivateKeyDer::from_pem_slice(pem.as_bytes())
+        .map_err(|_| "the file contains no unencrypted private key in PEM format".to_owned())
+}

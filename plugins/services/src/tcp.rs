@@ -1,0 +1,117 @@
+//! TCP client for connectors, restricted to granted hosts and ports.
+//!
+//! ```text
+//!   host, port -> Patterns (granted?) -> NameResolver -> Socket (addresses forbidden?)
+//!              -> TcpConnection, with TLS after `start_tls`
+//! ```
+
+mod connection;
+mod patterns;
+#[cfg(test)]
+mod tests;
+mod usage;
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::sync::Arc;
+use std::time::Instant;
+
+use crate::net::cancellation::Cancellation;
+use crate::net::error::TcpError;
+use crate::net::host::Host;
+use crate::net::lookup::{NameResolver, system_lookup};
+use crate::net::socket::Socket;
+use crate::net::tls::ClientTls;
+pub use connection::TcpConnection;
+use patterns::{Patterns, parse_host};
+use usage::{Lease, Usage};
+
+/// Hosts and ports that the instances of a connector may connect to.
+///
+/// Patterns have the form `HOST:PORT`:
+///
+/// - `HOST` is a name, `*.suffix` for all names below a domain, an IP address, or a network such
+///   as `10.0.0.0/8` or `[fd00::/8]`. Addresses and networks don't match names that resolve to them.
+/// - `PORT` is a number, a range such as `9092-9094`, or `*`.
+///
+/// Private and loopback addresses are allowed. Link-local, unspecified, multicast and cloud
+/// metadata addresses never are. The client checks the addresses that it connects to, so a second
+/// DNS lookup cannot redirect it.
+pub struct TcpGrants {
+    patterns: Patterns,
+    names: NameResolver,
+}
+
+impl TcpGrants {
+    /// Parses at most 256 patterns.
+    ///
+    /// # Errors
+    /// If a pattern is invalid. The error names the pattern and the fix.
+    pub fn new(patterns: &[String]) -> Result<Self, String> {
+        Ok(Self {
+            patterns: Patterns::parse(patterns)?,
+            names: NameResolver::new(system_lookup()),
+        })
+    }
+}
+
+/// Opens the connections of one connector instance, at most 256 at a time.
+pub struct TcpClient {
+    grants: Arc<TcpGrants>,
+    tls: ClientTls,
+    cancellation: Cancellation,
+    usage: Arc<Usage>,
+}
+
+impl TcpClient {
+    /// Creates a client. `cancellation` ends its operations and those of its connections.
+    pub fn new(grants: Arc<TcpGrants>, tls: ClientTls, cancellation: Cancellation) -> Self {
+        Self {
+            grants,
+            tls,
+            cancellation,
+            usage: Arc::default(),
+        }
+    }
+
+    /// Resolves a host and connects to it, blocking the thread until the deadline at most.
+    ///
+    /// # Errors
+    /// If the host and port are not granted, or no address of the host accepts the connection.
+    pub fn connect(
+        &self,
+        host: &str,
+        port: u16,
+        deadline: Instant,
+    ) -> Result<TcpConnection, TcpError> {
+        let Some(host) = parse_host(host) else {
+            return Err(TcpError::Failed(format!(
+                "\"{}\" is not a host name or an IP address",
+                host.escape_debug().take(300).collect::<String>()
+            )));
+        };
+        if !self.grants.patterns.allows(&host, port) {
+            return Err(TcpError::NotGranted(format!(
+                "{host}:{port} is not in grants.tcp"
+            )));
+        }
+        let lease = Lease::take(&self.usage)?;
+        let addresses = self.addresses(&host, deadline)?;
+        let socket = Socket::connect(&addresses, port, deadline, &self.cancellation)?;
+        Ok(TcpConnection::new(socket, host, self.tls.clone(), lease))
+    }
+
+    fn addresses(&self, host: &Host, deadline: Instant) -> Result<Vec<IpAddr>, TcpError> {
+        match host {
+            Host::Address(address) => Ok(vec![*address]),
+            // `localhost` always stands for a loopback address (RFC 6761, 6.3).
+            Host::Name(name) if name == "localhost" => {
+                Ok(vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()])
+            }
+            Host::Name(name) => {
+                self.grants
+                    .names
+                    .resolve(name.clone(), deadline, &self.cancellation)
+            }
+        }
+    }
+}
