@@ -23,6 +23,7 @@ wasmtime::component::bindgen!({
             include dunlin:plugin/acl-plugin@0.1.0;
             include dunlin:plugin/filter-plugin@0.1.0;
             include dunlin:plugin/bridge-plugin@0.1.0;
+            include dunlin:plugin/connector-plugin@0.1.0;
         }
     ",
     world: "dunlin:host/every",

@@ -17,9 +17,13 @@
 //! `http` lists the responses to the plugin's HTTP requests. `then` lists the client's responses in
 //! an enhanced authentication. Only the fields in `expect` are compared. Bridge plugins (`egress`,
 //! `ingress`) may also be expected to return `{"error": "..."}`.
+//!
+//! Cases for connectors have `deliver` or `poll`, and `tcp` lists the replies of their servers. See
+//! `sdk/README.md`.
 
 mod bridge_batch;
 mod case;
+mod connector;
 mod input;
 mod output;
 mod run;

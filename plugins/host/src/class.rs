@@ -13,11 +13,20 @@ pub enum PluginClass {
     Filter,
     /// Maps messages that pass through a bridge. Runs inline on the thread of the bridge.
     Bridge,
+    /// Exchanges messages with a remote system. Each instance has its own thread and may wait for
+    /// the network.
+    Connector,
 }
 
 impl PluginClass {
     /// All plugin classes.
-    pub const ALL: [PluginClass; 4] = [Self::Auth, Self::Acl, Self::Filter, Self::Bridge];
+    pub const ALL: [PluginClass; 5] = [
+        Self::Auth,
+        Self::Acl,
+        Self::Filter,
+        Self::Bridge,
+        Self::Connector,
+    ];
 
     /// Returns the name for logs and metrics, which is also the name of the exported interface.
     pub fn as_str(self) -> &'static str {
@@ -26,6 +35,7 @@ impl PluginClass {
             Self::Acl => "acl",
             Self::Filter => "filter",
             Self::Bridge => "bridge",
+            Self::Connector => "connector",
         }
     }
 
@@ -36,19 +46,22 @@ impl PluginClass {
             Self::Acl => "acl-plugin",
             Self::Filter => "filter-plugin",
             Self::Bridge => "bridge-plugin",
+            Self::Connector => "connector-plugin",
         }
     }
 
     /// Returns whether the plugin runs inline, which means on the calling thread.
     pub(crate) fn is_inline(self) -> bool {
-        self != Self::Auth
+        !matches!(self, Self::Auth | Self::Connector)
     }
 
     /// Returns whether plugins of this class may import an interface of the plugin API.
     pub(crate) fn may_import(self, interface: &str) -> bool {
         match interface {
-            "types" | "log" | "metrics" | "clock" | "random" | "crypto" | "broker" => true,
-            "http" => self == Self::Auth,
+            "types" | "log" | "metrics" | "clock" | "random" | "crypto" => true,
+            "broker" => self != Self::Connector,
+            "http" => matches!(self, Self::Auth | Self::Connector),
+            "tcp" => self == Self::Connector,
             _ => false,
         }
     }

@@ -7,7 +7,9 @@ pub(crate) mod engine;
 pub(crate) mod hashing;
 pub(crate) mod imports;
 mod memory;
+pub(crate) mod network;
 pub(crate) mod pool;
+pub(crate) mod recorded_network;
 pub(crate) mod state;
 pub(crate) mod ticker;
 
@@ -16,6 +18,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use dunlin_plugin_services::Cancellation;
 use wasmtime::{
     Engine, Store,
     component::{Instance as Linked, InstancePre},
@@ -161,8 +164,10 @@ impl<W: World> InstanceFactory<W> {
         shared: &Arc<PluginContext>,
         limits: &Limits,
         config: &str,
+        cancellation: Option<Cancellation>,
     ) -> Result<Instance<W>, Fault> {
         let mut instance = self.instantiate(ticker, shared, Phase::Serving, limits)?;
+        instance.store.data_mut().call.cancellation = cancellation;
         let configured = instance.setup(ticker, limits, |plugin, store| {
             plugin.call_configure(store, config)
         })?;

@@ -1,7 +1,8 @@
-//! WebAssembly host for plugins that authenticate and authorize clients and change their messages.
+//! WebAssembly host for plugins that authenticate and authorize clients, change their messages and
+//! exchange them with remote systems.
 //!
 //! A [`Host`] loads components that implement one of the worlds in `sdk/wit`. All plugin classes
-//! except bridge plugins implement a trait of `dunlin-auth`:
+//! except bridge plugins and connectors implement a trait of `dunlin-auth`:
 //!
 //! | Class | Trait |
 //! |---|---|
@@ -9,6 +10,7 @@
 //! | [`AclPlugin`] | `Authorizer` |
 //! | [`FilterPlugin`] | `PublishFilter` |
 //! | [`BridgePlugin`] | none; the server crate connects it to bridges |
+//! | [`ConnectorPlugin`] | none; the caller owns its instances and calls them on its own threads |
 //!
 //! Start reading at [`Host::load`] and [`PluginSettings`].
 //!
@@ -36,8 +38,8 @@
 //! ```
 //!
 //! This crate is the only one that depends on wasmtime. It doesn't handle MQTT packets or
-//! configuration files. `dunlin-plugin-services` implements HTTP, key sets and rate limits for the
-//! imports.
+//! configuration files. `dunlin-plugin-services` implements TCP, HTTP, key sets and rate limits
+//! for the imports.
 #![deny(unsafe_code)]
 
 mod bindings;
@@ -55,7 +57,7 @@ mod settings;
 pub use cases::{Case, CaseResult, parse_cases, replay};
 pub use class::PluginClass;
 pub use component::manifest::{GrantName, Manifest};
-pub use dunlin_plugin_services::{KeySetSettings, KeySource, MetricValue};
+pub use dunlin_plugin_services::{Cancellation, KeySetSettings, KeySource, MetricValue, TlsFiles};
 pub use error::LoadError;
 pub use fault::FaultKind;
 pub use host::inspect::{Inspection, inspect};
@@ -67,6 +69,12 @@ pub use plugin::auth::AuthPlugin;
 pub use plugin::breaker::BreakerState;
 pub use plugin::bridge::BridgePlugin;
 pub use plugin::bridge_convert::{BridgeMessage, BridgeOutput, MappedMessage};
+pub use plugin::connector::ConnectorPlugin;
+pub use plugin::connector_convert::{
+    ConnectorBatch, ConnectorDirection, ConnectorError, ConnectorMessage, Outcome, PollLimits,
+    Polled,
+};
+pub use plugin::connector_instance::ConnectorInstance;
 pub use plugin::filter::FilterPlugin;
 pub use plugin::plugin_core::PluginStatus;
 pub use settings::{Grants, LimitSettings, Limits, OnFailure, PluginSettings};

@@ -8,14 +8,17 @@ pub(crate) mod bridge;
 pub(crate) mod bridge_convert;
 pub(crate) mod client;
 mod client_breakers;
+pub(crate) mod connector;
+pub(crate) mod connector_convert;
+pub(crate) mod connector_instance;
 pub(crate) mod filter;
 pub(crate) mod plugin_core;
 
 use std::sync::Arc;
 
 use crate::{
-    AclPlugin, AuthPlugin, BridgePlugin, FilterPlugin, Manifest, PluginClass, PluginStatus,
-    plugin::plugin_core::ComponentInfo,
+    AclPlugin, AuthPlugin, BridgePlugin, ConnectorPlugin, FilterPlugin, Manifest, PluginClass,
+    PluginStatus, plugin::plugin_core::ComponentInfo,
 };
 
 /// Loaded and configured plugin.
@@ -32,6 +35,8 @@ pub enum Plugin {
     Filter(Arc<FilterPlugin>),
     /// Maps messages that pass through a bridge.
     Bridge(Arc<BridgePlugin>),
+    /// Exchanges messages with a remote system.
+    Connector(Arc<ConnectorPlugin>),
 }
 
 impl Plugin {
@@ -42,6 +47,7 @@ impl Plugin {
             Self::Acl(plugin) => &plugin.core.context.name,
             Self::Filter(plugin) => &plugin.core.context.name,
             Self::Bridge(plugin) => &plugin.core.context.name,
+            Self::Connector(plugin) => &plugin.core.context.name,
         }
     }
 
@@ -52,6 +58,7 @@ impl Plugin {
             Self::Acl(_) => PluginClass::Acl,
             Self::Filter(_) => PluginClass::Filter,
             Self::Bridge(_) => PluginClass::Bridge,
+            Self::Connector(_) => PluginClass::Connector,
         }
     }
 
@@ -67,6 +74,7 @@ impl Plugin {
             Self::Acl(plugin) => plugin.core.status(),
             Self::Filter(plugin) => plugin.core.status(),
             Self::Bridge(plugin) => plugin.core.status(),
+            Self::Connector(plugin) => plugin.status(),
         }
     }
 
@@ -76,6 +84,7 @@ impl Plugin {
             Self::Acl(plugin) => &plugin.core.component,
             Self::Filter(plugin) => &plugin.core.component,
             Self::Bridge(plugin) => &plugin.core.component,
+            Self::Connector(plugin) => &plugin.core.component,
         }
     }
 }

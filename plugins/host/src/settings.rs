@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use dunlin_plugin_services::KeySetSettings;
+use dunlin_plugin_services::{KeySetSettings, TlsFiles};
 use serde_json::Value;
 
 use crate::PluginClass;
@@ -27,6 +27,8 @@ pub struct PluginSettings {
     pub grants: Grants,
     /// Key sets for `crypto.verify-token`.
     pub key_sets: Vec<KeySetSettings>,
+    /// Authorities and client certificate for the TCP and HTTPS connections of a connector.
+    pub tls: TlsFiles,
     /// Limits that differ from the defaults of the plugin's class.
     pub limits: LimitSettings,
     /// Action for messages for which a filter plugin fails.
@@ -44,6 +46,7 @@ impl PluginSettings {
             config: Value::Object(serde_json::Map::new()),
             grants: Grants::default(),
             key_sets: Vec::new(),
+            tls: TlsFiles::default(),
             limits: LimitSettings::default(),
             on_failure: OnFailure::default(),
             cases: None,
@@ -62,6 +65,8 @@ pub struct Grants {
     pub broker: bool,
     /// Origins to which the plugin may send HTTP requests. If the list is empty, it may send none.
     pub http: Vec<String>,
+    /// Hosts and ports to which a connector may connect, such as `*.example.com:9092-9094`.
+    pub tcp: Vec<String>,
 }
 
 /// Action for messages for which a filter plugin fails. Messages that are too large for the plugin
@@ -91,25 +96,27 @@ pub struct LimitSettings {
 /// Resource limits of a plugin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Linear memory per instance: 64 KiB to 256 MiB, 16 MiB by default.
+    /// Linear memory per instance: 64 KiB to 256 MiB. The default is 128 MiB for connectors and
+    /// 16 MiB for other plugins.
     pub memory_bytes: usize,
     /// Time limit for a plugin call: 1 ms to 60 s. The host then interrupts the plugin, usually
-    /// within 2 ms. All plugins except auth plugins get up to 1 s longer if the system suspends
-    /// their thread.
+    /// within 2 ms, or 100 ms for connectors. Plugins that run inline get up to 1 s longer if the
+    /// system suspends their thread.
     ///
-    /// The default is 5 s for auth plugins, 50 ms for bridge plugins, and 1 ms for ACL and filter
-    /// plugins. Large messages get a multiple of it: one deadline per 256 KiB for bridge plugins,
-    /// and one per 8 KiB for filter plugins.
+    /// The default is 60 s for connectors, 5 s for auth plugins, 50 ms for bridge plugins, and 1 ms
+    /// for ACL and filter plugins. Large messages get a multiple of it: one deadline per 256 KiB
+    /// for bridge plugins, and one per 8 KiB for filter plugins.
     pub deadline: Duration,
     /// Maximum number of instances, from 1 to 128. They are created on demand.
     ///
     /// The default is 16 for auth plugins and 1 for bridge plugins. ACL and filter plugins get one
-    /// per CPU, but at least 4.
+    /// per CPU, but at least 4. Connectors ignore the limit: they have one instance per direction.
     pub instances: usize,
     /// Maximum size of a plugin's answer, and of the arguments when the plugin calls a host
     /// function: 4 KiB to 16 MiB, 1 MiB by default.
     ///
-    /// Answers of bridge plugins may additionally take twice the size of their batch.
+    /// Answers of bridge plugins may additionally take twice the size of their batch. Connectors
+    /// may additionally use `memory_bytes`.
     pub answer_bytes: usize,
 }
 
@@ -129,9 +136,14 @@ impl Limits {
                 (Duration::from_millis(1), cpus().clamp(4, 128))
             }
             PluginClass::Bridge => (Duration::from_millis(50), 1),
+            PluginClass::Connector => (Duration::from_secs(60), 2),
         };
         Limits {
-            memory_bytes: 16 << 20,
+            memory_bytes: if class == PluginClass::Connector {
+                128 << 20
+            } else {
+                16 << 20
+            },
             deadline,
             instances,
             answer_bytes: 1 << 20,

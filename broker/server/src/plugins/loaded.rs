@@ -159,7 +159,7 @@ impl Plugins {
                 Plugin::Acl(plugin) => access.with_authorizer(plugin.clone()).with_details(),
                 Plugin::Filter(plugin) => access.with_filter(plugin.clone()).with_details(),
                 // Bridges call these plugins directly, not through access policies.
-                Plugin::Bridge(_) => access,
+                Plugin::Bridge(_) | Plugin::Connector(_) => access,
             };
         }
         access
@@ -205,6 +205,7 @@ impl Plugins {
                 PluginClass::Acl => "authorizes clients",
                 PluginClass::Filter => "filters published messages",
                 PluginClass::Bridge => "maps bridged messages",
+                PluginClass::Connector => "connects to a remote system",
             };
             let path = wanted.path.display();
             format!("{} {what}: {path}, version {}", wanted.name, status.version)

@@ -1,6 +1,8 @@
 //! Converts the configuration of a plugin into the settings of the plugin host.
 
-use dunlin_plugins::{Grants, KeySetSettings, KeySource, LimitSettings, OnFailure, PluginSettings};
+use dunlin_plugins::{
+    Grants, KeySetSettings, KeySource, LimitSettings, OnFailure, PluginSettings, TlsFiles,
+};
 
 use crate::config;
 use crate::schema::text_file::read_secret_file;
@@ -20,7 +22,9 @@ pub fn plugin_settings(wanted: &config::PluginConfig) -> Result<PluginSettings, 
             crypto: wanted.grants.crypto,
             broker: wanted.grants.broker,
             http: wanted.grants.http.clone(),
+            tcp: Vec::new(),
         },
+        tls: TlsFiles::default(),
         key_sets: wanted
             .key_sets
             .iter()

@@ -131,6 +131,8 @@ fn load(file: &Path, config: Option<&Path>, table: Option<&Path>) -> Result<Plug
                 crypto: true,
                 broker: true,
                 http: vec!["https://example.org".to_owned()],
+                // Test cases only reach their recorded servers.
+                tcp: vec!["example.org:*".to_owned()],
             },
             ..PluginSettings::new(file)
         },

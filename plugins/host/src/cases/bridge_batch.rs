@@ -28,12 +28,12 @@ pub(crate) struct Batch {
 
 #[derive(Clone, Debug, Deserialize)]
 #[serde(try_from = "MessageFields")]
-struct JsonMessage(MappedMessage);
+pub(super) struct JsonMessage(pub(super) MappedMessage);
 
 /// Message in a test case, with the fields of the WIT record `bridge.message`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct MessageFields {
+pub(super) struct MessageFields {
     topic: String,
     #[serde(default)]
     payload: JsonBytes,
@@ -141,7 +141,7 @@ fn output_json(mapped: &BridgeOutput) -> Value {
     }
 }
 
-fn message_json(message: &MappedMessage) -> Value {
+pub(super) fn message_json(message: &MappedMessage) -> Value {
     let properties = message.properties.as_properties();
     let pairs: Vec<_> = properties.user_properties().collect();
     json!({

@@ -8,6 +8,7 @@ use serde_json::Value;
 use crate::{
     cases::{
         bridge_batch::Batch,
+        connector::{ConnectorCall, Deliver, Poll, RecordedServer},
         input::{Authenticate, Authorize, CaseInput, Publish},
         values::{JsonBytes, RecordedResponse},
     },
@@ -58,6 +59,12 @@ struct Line {
     #[serde(default)]
     ingress: Option<Batch>,
     #[serde(default)]
+    deliver: Option<Deliver>,
+    #[serde(default)]
+    poll: Option<Poll>,
+    #[serde(default)]
+    tcp: Vec<RecordedServer>,
+    #[serde(default)]
     http: Vec<RecordedResponse>,
     expect: Value,
 }
@@ -91,12 +98,16 @@ fn parse(line: &str, number: usize) -> Result<Case, String> {
             .map(|batch| CaseInput::Bridge(Direction::Egress, batch)),
         line.ingress
             .map(|batch| CaseInput::Bridge(Direction::Ingress, batch)),
+        line.deliver
+            .map(|call| CaseInput::Connector(ConnectorCall::Deliver(call), line.tcp.clone())),
+        line.poll
+            .map(|call| CaseInput::Connector(ConnectorCall::Poll(call), line.tcp)),
     ];
     let mut inputs = inputs.into_iter().flatten();
     let (Some(input), None) = (inputs.next(), inputs.next()) else {
         return Err(
             "a test case needs exactly one of the keys `authenticate`, `authorize`, `publish`, \
-                    `egress` and `ingress`"
+                    `egress`, `ingress`, `deliver` and `poll`"
                 .into(),
         );
     };
@@ -134,6 +145,18 @@ mod tests {
         for (line, expected) in [
             ("[]", "invalid test case"),
             (r#"{"expect": 1}"#, "one of the keys"),
+            (
+                r#"{"deliver": {"batch": []}, "expect": 1}"#,
+                "at least one message",
+            ),
+            (
+                r#"{"deliver": {"batch": [{"topic": "a"}], "settled": [1]}, "expect": 1}"#,
+                "`settled`",
+            ),
+            (
+                r#"{"deliver": {"batch": [{"topic": "a", "time": 1}]}, "expect": 1}"#,
+                "time",
+            ),
             (r#"{"authenticate": {"client_id": "c"}}"#, "expect"),
             (
                 r#"{"authenticate": {"client": "c"}, "expect": 1}"#,

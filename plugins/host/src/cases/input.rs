@@ -15,6 +15,7 @@ use crate::{
     },
     cases::{
         bridge_batch::Batch,
+        connector::{ConnectorCall, RecordedServer},
         values::{JsonBytes, check_topic_name},
     },
     plugin::bridge::Direction,
@@ -28,6 +29,8 @@ pub(crate) enum CaseInput {
     Authorize(Authorize),
     Publish(Publish),
     Bridge(Direction, Batch),
+    /// Call to a connector, and the server for each of its connections.
+    Connector(ConnectorCall, Vec<RecordedServer>),
 }
 
 /// Authentication request in a test case, with the fields of the WIT record `auth.request`.
@@ -142,6 +145,7 @@ impl CaseInput {
                 check_topic_name(&message.topic)
             }
             Self::Bridge(_, batch) => batch.check(),
+            Self::Connector(call, _) => call.check(),
         }
     }
 }

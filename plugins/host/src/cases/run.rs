@@ -9,6 +9,7 @@ use crate::{
     cases::{
         bridge_batch,
         case::{Case, CaseResult},
+        connector,
         input::{Authenticate, Authorize, CaseInput, Publish},
         output::{answers_json, fault_json, matches, outcome_json, verdict_json},
         values::JsonBytes,
@@ -39,6 +40,9 @@ pub fn replay(plugin: &Plugin, case: &Case) -> Result<CaseResult, String> {
         (Plugin::Bridge(plugin), CaseInput::Bridge(direction, batch)) => {
             bridge_batch::replay(plugin, http, *direction, batch)
         }
+        (Plugin::Connector(plugin), CaseInput::Connector(call, servers)) => {
+            connector::replay(plugin, http, call, servers)
+        }
         (plugin, _) => {
             return Err(format!(
                 "not a test case for the world {}",
@@ -50,8 +54,12 @@ pub fn replay(plugin: &Plugin, case: &Case) -> Result<CaseResult, String> {
         Ok(answer) => answer.clone(),
         Err(fault) => fault_json(fault),
     };
+    let is_expected = match case.input {
+        CaseInput::Connector(..) => connector::is_expected(&case.expect, &actual),
+        _ => matches(&case.expect, &actual),
+    };
     Ok(CaseResult {
-        passed: run.answer.is_ok() && matches(&case.expect, &actual),
+        passed: run.answer.is_ok() && is_expected,
         actual,
         elapsed: run.elapsed,
         peak_memory_bytes: run.memory_bytes,

@@ -43,6 +43,8 @@ pub enum GrantName {
     Crypto,
     /// The plugin may send HTTP requests to the origins in the configuration.
     Http,
+    /// The connector may connect to the hosts and ports in the configuration.
+    Tcp,
     /// The plugin may publish messages, disconnect clients and invalidate cached answers.
     Broker,
 }
@@ -54,13 +56,20 @@ impl GrantName {
             Self::Random => "random",
             Self::Crypto => "crypto",
             Self::Http => "http",
+            Self::Tcp => "tcp",
             Self::Broker => "broker",
         }
     }
 
     /// Returns the grant that a plugin needs to import an interface, or `None` if it needs none.
     pub(crate) fn from_interface(name: &str) -> Option<Self> {
-        let all = [Self::Random, Self::Crypto, Self::Http, Self::Broker];
+        let all = [
+            Self::Random,
+            Self::Crypto,
+            Self::Http,
+            Self::Tcp,
+            Self::Broker,
+        ];
         all.into_iter().find(|grant| grant.as_str() == name)
     }
 }
@@ -113,7 +122,10 @@ impl Manifest {
                     "invalid manifest: {n} topics, at most {MAX_TOPICS} are allowed"
                 ));
             }
-            (PluginClass::Auth | PluginClass::Acl | PluginClass::Bridge, 1..) => {
+            (
+                PluginClass::Auth | PluginClass::Acl | PluginClass::Bridge | PluginClass::Connector,
+                1..,
+            ) => {
                 return Err("invalid manifest: only filter plugins may have `topics`".into());
             }
             _ => {}

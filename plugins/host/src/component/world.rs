@@ -38,7 +38,7 @@ fn class(exports: &[&str]) -> Result<PluginClass, String> {
     let mut interfaces = Vec::new();
     for name in exports.iter().filter(|name| name.starts_with("dunlin:")) {
         match interface(name)? {
-            Some(interface @ ("plugin" | "auth" | "acl" | "filter" | "bridge")) => {
+            Some(interface @ ("plugin" | "auth" | "acl" | "filter" | "bridge" | "connector")) => {
                 interfaces.push(interface);
             }
             _ => {
@@ -57,8 +57,8 @@ fn class(exports: &[&str]) -> Result<PluginClass, String> {
         [class] => class,
         [] => {
             return Err(
-                "not a Dunlin plugin: exports none of the interfaces auth, acl, filter and bridge \
-                 of dunlin:plugin@0.1.0; in Rust, export the plugin with a macro such as \
+                "not a Dunlin plugin: exports none of the interfaces auth, acl, filter, bridge and \
+                 connector of dunlin:plugin@0.1.0; in Rust, export the plugin with a macro such as \
                  dunlin_sdk::acl!(MyPlugin), see sdk/README.md"
                     .into(),
             );
@@ -83,7 +83,11 @@ fn import(class: PluginClass, name: &str) -> Result<&str, String> {
     match interface(name)? {
         Some(interface) if class.may_import(interface) => Ok(interface),
         Some("http") => Err(format!(
-            "imports http, which is only available to auth plugins, not in the world {}",
+            "imports http, which is only available to auth plugins and connectors, not in the world {}",
+            class.world()
+        )),
+        Some("tcp") => Err(format!(
+            "imports tcp, which is only available to connectors, not in the world {}",
             class.world()
         )),
         _ if name.starts_with("wasi:") => Err(format!(
@@ -126,6 +130,7 @@ mod tests {
             ("dunlin:plugin/acl@0.1.7", PluginClass::Acl),
             ("dunlin:plugin/filter@0.1.0", PluginClass::Filter),
             ("dunlin:plugin/bridge@0.1.0", PluginClass::Bridge),
+            ("dunlin:plugin/connector@0.1.0", PluginClass::Connector),
         ] {
             assert_eq!(class(&both(name)), Ok(expected));
             assert!(
@@ -164,6 +169,7 @@ mod tests {
         );
         for (name, expected) in [
             ("dunlin:plugin/http@0.1.0", "only available to auth plugins"),
+            ("dunlin:plugin/tcp@0.1.0", "only available to connectors"),
             ("dunlin:plugin/log@0.2.0", "log@0.2.0"),
             ("dunlin:plugin/files@0.1.0", "files"),
             ("wasi:cli/environment@0.2.6", "WASI is not available"),

@@ -4,7 +4,10 @@ use crate::{
     GrantName, Host, Limits, LoadError, Manifest, PluginClass,
     component::{link, manifest::required_grants},
     host::{load::describe, runtime::Runtime},
-    plugin::{acl::AclWorld, auth::AuthWorld, bridge::BridgeWorld, filter::FilterWorld},
+    plugin::{
+        acl::AclWorld, auth::AuthWorld, bridge::BridgeWorld, connector::ConnectorWorld,
+        filter::FilterWorld,
+    },
 };
 
 /// Properties of a component, as shown by `dunlin plugin check`.
@@ -46,6 +49,7 @@ fn inspect_component(runtime: &Runtime, bytes: &[u8]) -> Result<Inspection, Stri
         PluginClass::Acl => describe::<AclWorld>(runtime, name, &linked, &limits)?.0,
         PluginClass::Filter => describe::<FilterWorld>(runtime, name, &linked, &limits)?.0,
         PluginClass::Bridge => describe::<BridgeWorld>(runtime, name, &linked, &limits)?.0,
+        PluginClass::Connector => describe::<ConnectorWorld>(runtime, name, &linked, &limits)?.0,
     };
     Ok(Inspection {
         class: linked.class,

@@ -9,8 +9,8 @@ use dunlin_plugin_services::{HttpClient, KeySetSettings, KeySets, PluginMetrics,
 use sha2::{Digest, Sha256};
 
 use crate::{
-    AclPlugin, AuthPlugin, BridgePlugin, FilterPlugin, GrantName, Grants, Limits, Manifest, Plugin,
-    PluginClass, PluginSettings, cases,
+    AclPlugin, AuthPlugin, BridgePlugin, ConnectorPlugin, FilterPlugin, GrantName, Grants, Limits,
+    Manifest, Plugin, PluginClass, PluginSettings, cases,
     component::{
         LinkedComponent,
         cache::{CodeOrigin, hex},
@@ -20,11 +20,14 @@ use crate::{
     },
     fault::{Fault, FaultKind, error_chain},
     host::runtime::Runtime,
-    instance::{InstanceFactory, World, call::Phase, context::PluginContext},
+    instance::{
+        InstanceFactory, World, call::Phase, context::PluginContext, network::NetworkGrants,
+    },
     plugin::{
         acl::AclWorld,
         auth::AuthWorld,
         bridge::BridgeWorld,
+        connector::ConnectorWorld,
         filter::FilterWorld,
         plugin_core::{ComponentInfo, PluginCore},
     },
@@ -61,6 +64,11 @@ pub(crate) fn load(
         PluginClass::Bridge => {
             let core = build::<BridgeWorld>(runtime, name, settings, linked)?;
             Plugin::Bridge(Arc::new(BridgePlugin::new(core)))
+        }
+        PluginClass::Connector => {
+            let network = NetworkGrants::new(&settings.grants, &settings.tls)?;
+            let core = build::<ConnectorWorld>(runtime, name, settings, linked)?;
+            Plugin::Connector(Arc::new(ConnectorPlugin::new(core, network)))
         }
     };
     if let Some(path) = &settings.cases {
@@ -158,6 +166,8 @@ fn new_context(
 ) -> Result<Arc<PluginContext>, String> {
     let http = match grants.http.as_slice() {
         [] => None,
+        // Each instance of a connector has its own client.
+        _ if class == PluginClass::Connector => None,
         origins => Some(HttpClient::new(origins).map_err(|error| format!("grants.http: {error}"))?),
     };
     Ok(Arc::new(PluginContext {
@@ -191,6 +201,7 @@ fn check_grants(imports: &[String], manifest: &Manifest, grants: &Grants) -> Res
             GrantName::Crypto => (grants.crypto, "true"),
             GrantName::Broker => (grants.broker, "true"),
             GrantName::Http => (!grants.http.is_empty(), "[\"https://auth.example.com\"]"),
+            GrantName::Tcp => (!grants.tcp.is_empty(), "[\"db.example.com:5432\"]"),
         };
         if !granted {
             return Err(format!(

@@ -1,7 +1,7 @@
 //! Functions that the broker provides to plugins.
 //!
 //! Each submodule implements one interface of `host.wit`, and borrows only what the interface needs
-//! from the state of the instance. HTTP, token verification and rate limits are implemented in
+//! from the state of the instance. TCP, HTTP, token verification and rate limits are implemented in
 //! `dunlin-plugin-services`.
 
 mod broker;
@@ -11,6 +11,7 @@ mod http;
 mod log;
 mod metrics;
 mod random;
+mod tcp;
 
 use wasmtime::{
     Engine,
@@ -19,7 +20,7 @@ use wasmtime::{
 
 use self::{
     broker::BrokerImport, clock::ClockImport, crypto::CryptoImport, http::HttpImport,
-    log::LogImport, metrics::MetricsImport, random::RandomImport,
+    log::LogImport, metrics::MetricsImport, random::RandomImport, tcp::TcpImport,
 };
 use crate::{
     PluginClass, bindings::dunlin::plugin as contract, fault::error_chain,
@@ -63,11 +64,18 @@ fn define(linker: &mut Linker<InstanceState>, class: PluginClass) -> wasmtime::R
         effects: &mut state.effects,
         epoch: &state.context.epoch,
     })?;
-    if class == PluginClass::Auth {
+    if class.may_import("http") {
         contract::http::add_to_linker::<_, HttpImport<'static>>(linker, |state| HttpImport {
             call: &state.call,
             client: state.context.http.as_ref(),
             recorded: state.recorded_responses.as_mut(),
+            network: state.network.as_mut(),
+        })?;
+    }
+    if class.may_import("tcp") {
+        contract::tcp::add_to_linker::<_, TcpImport<'static>>(linker, |state| TcpImport {
+            call: &state.call,
+            network: state.network.as_mut(),
         })?;
     }
     Ok(())

@@ -9,6 +9,7 @@ use crate::instance::{
     context::PluginContext,
     effects::Effects,
     memory::MemoryLimiter,
+    network::Network,
 };
 
 /// Host state of an instance, stored in its wasmtime store.
@@ -21,6 +22,9 @@ pub(crate) struct InstanceState {
     /// HTTP responses from a test case, which the plugin receives instead of responses from the
     /// network.
     pub(crate) recorded_responses: Option<VecDeque<Response>>,
+    /// Network of a connector instance. `None` for other plugins, and while a connector is
+    /// configured or checked.
+    pub(crate) network: Option<Network>,
 }
 
 impl InstanceState {
@@ -31,6 +35,7 @@ impl InstanceState {
             context,
             effects: Effects::default(),
             recorded_responses: None,
+            network: None,
         }
     }
 }

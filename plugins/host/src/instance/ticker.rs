@@ -18,6 +18,10 @@ pub(crate) const TICK: Duration = Duration::from_millis(1);
 /// call has to wake it up.
 const IDLE_TICKS: u32 = 100;
 
+/// Interval at which the timer thread increments the epoch while only connectors are running. Their
+/// calls mostly wait for the network, and their deadlines are long.
+const CONNECTOR_TICK: Duration = Duration::from_millis(100);
+
 /// Thread that increments the engine's epoch while plugins are running, so that wasmtime can
 /// interrupt them.
 pub(crate) struct Ticker {
@@ -28,12 +32,16 @@ pub(crate) struct Ticker {
 #[derive(Default)]
 struct State {
     in_flight: AtomicUsize,
+    connectors_in_flight: AtomicUsize,
+    /// Whether the thread has stopped ticking at the interval [`TICK`].
     parked: AtomicBool,
+    /// Whether the thread has stopped ticking for connectors too.
+    asleep: AtomicBool,
     stop: AtomicBool,
 }
 
 /// Guard that keeps the timer thread awake while a plugin is running.
-pub(crate) struct RunningGuest<'a>(&'a State);
+pub(crate) struct RunningGuest<'a>(&'a AtomicUsize);
 
 impl Ticker {
     /// Starts the timer thread.
@@ -52,16 +60,25 @@ impl Ticker {
 
     /// Registers a running plugin and wakes the timer thread if necessary.
     pub(crate) fn track_guest(&self) -> RunningGuest<'_> {
+        self.track(&self.state.in_flight, &self.state.parked)
+    }
+
+    /// Registers a running connector, for which the timer thread ticks slowly.
+    pub(crate) fn track_connector(&self) -> RunningGuest<'_> {
+        self.track(&self.state.connectors_in_flight, &self.state.asleep)
+    }
+
+    fn track<'a>(&self, in_flight: &'a AtomicUsize, is_sleeping: &AtomicBool) -> RunningGuest<'a> {
         // This function and the timer thread each write their own flag and then read the other's,
         // with sequential consistency. So either the thread notices this plugin call before it
         // parks, or this function notices that the thread is about to park.
-        self.state.in_flight.fetch_add(1, Ordering::SeqCst);
-        if self.state.parked.load(Ordering::SeqCst)
+        in_flight.fetch_add(1, Ordering::SeqCst);
+        if is_sleeping.load(Ordering::SeqCst)
             && let Some(thread) = &self.thread
         {
             thread.thread().unpark();
         }
-        RunningGuest(&self.state)
+        RunningGuest(in_flight)
     }
 
     /// Returns whether the timer thread is sleeping.
@@ -84,7 +101,7 @@ impl Drop for Ticker {
 
 impl Drop for RunningGuest<'_> {
     fn drop(&mut self) {
-        self.0.in_flight.fetch_sub(1, Ordering::Release);
+        self.0.fetch_sub(1, Ordering::Release);
     }
 }
 
@@ -101,17 +118,26 @@ impl State {
                 _ => 0,
             };
             if idle >= IDLE_TICKS {
-                self.park();
+                self.park(engine);
                 idle = 0;
             }
         }
     }
 
-    /// Sleeps until a plugin call starts or the ticker is dropped.
-    fn park(&self) {
+    /// Sleeps until a plugin call starts or the ticker is dropped. Ticks slowly during the calls of
+    /// connectors.
+    fn park(&self, engine: &Engine) {
         self.parked.store(true, Ordering::SeqCst);
         while self.in_flight.load(Ordering::SeqCst) == 0 && !self.stop.load(Ordering::SeqCst) {
-            thread::park();
+            self.asleep.store(true, Ordering::SeqCst);
+            if self.connectors_in_flight.load(Ordering::SeqCst) == 0 {
+                thread::park();
+            } else {
+                self.asleep.store(false, Ordering::SeqCst);
+                thread::park_timeout(CONNECTOR_TICK);
+                engine.increment_epoch();
+            }
+            self.asleep.store(false, Ordering::SeqCst);
         }
         self.parked.store(false, Ordering::SeqCst);
     }
@@ -129,6 +155,17 @@ mod tests {
             assert!(started.elapsed() < Duration::from_secs(30), "in time");
             thread::yield_now();
         }
+    }
+
+    #[test]
+    fn connectors_do_not_start_the_fast_ticks() {
+        let ticker = Ticker::start(&Engine::default()).expect("a thread");
+        let _running = ticker.track_connector();
+        wait_until(&ticker, true);
+        let guest = ticker.track_guest();
+        wait_until(&ticker, false);
+        drop(guest);
+        wait_until(&ticker, true);
     }
 
     #[test]

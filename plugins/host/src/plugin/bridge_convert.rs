@@ -171,6 +171,12 @@ pub(crate) fn convert_output(
 const MAX_STRING_BYTES: usize = 65_535;
 
 fn message(message: MessageResult) -> Result<MappedMessage, String> {
+    let properties = check_message(&message)?;
+    Ok(mapped_message(message, properties))
+}
+
+/// Checks that an MQTT packet can hold a plugin's message, and returns its encoded properties.
+pub(crate) fn check_message(message: &MessageResult) -> Result<PropertiesBuf, String> {
     for topic in [Some(&message.topic), message.response_topic.as_ref()] {
         topic
             .map_or(Ok(()), |topic| TopicName::new(topic).map(drop))
@@ -183,16 +189,19 @@ fn message(message: MessageResult) -> Result<MappedMessage, String> {
     if texts.any(|text| text.len() > MAX_STRING_BYTES || text.contains('\0')) {
         return Err("a user property or the content type is too long or contains U+0000".into());
     }
-    let properties =
-        properties(&message).map_err(|error| format!("invalid property in a message: {error}"))?;
-    Ok(MappedMessage {
+    properties(message).map_err(|error| format!("invalid property in a message: {error}"))
+}
+
+/// Converts a plugin's message. `properties` is the result of [`check_message`].
+pub(crate) fn mapped_message(message: MessageResult, properties: PropertiesBuf) -> MappedMessage {
+    MappedMessage {
         topic: message.topic,
         payload: message.payload,
         qos: codec_qos(message.qos),
         retain: message.retain,
         properties,
         expiry: message.expires_in,
-    })
+    }
 }
 
 fn properties(message: &MessageResult) -> Result<PropertiesBuf, dunlin_codec::EncodeError> {

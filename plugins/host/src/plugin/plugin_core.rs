@@ -7,7 +7,7 @@ use std::{
 };
 
 use dunlin_metrics::HistogramSnapshot;
-use dunlin_plugin_services::{MetricValue, RateLimiter, Response};
+use dunlin_plugin_services::{Cancellation, MetricValue, RateLimiter, Response};
 use tracing::warn;
 use wasmtime::Store;
 
@@ -24,7 +24,7 @@ use crate::{
 
 /// Loaded plugin, with everything that plugins of all classes have in common. `W` is its WIT world.
 pub(crate) struct PluginCore<W: World> {
-    ticker: Arc<Ticker>,
+    pub(crate) ticker: Arc<Ticker>,
     pub(crate) context: Arc<PluginContext>,
     pub(crate) limits: Limits,
     pub(crate) component: ComponentInfo,
@@ -75,7 +75,8 @@ pub struct PluginStatus {
     pub log_lines_dropped: u64,
     /// Counters and gauges set by the plugin.
     pub metrics: Vec<(String, MetricValue)>,
-    /// Total duration of all calls.
+    /// Total duration of all calls. The durations of a connector's calls don't include the time
+    /// that it waits for the network.
     pub busy_time: Duration,
     /// Histogram of call durations.
     pub call_durations: HistogramSnapshot,
@@ -162,7 +163,7 @@ impl<W: World> PluginCore<W> {
         factory: InstanceFactory<W>,
         config: String,
     ) -> Result<Self, Fault> {
-        let first = factory.create(&ticker, &context, &limits, &config)?;
+        let first = factory.create(&ticker, &context, &limits, &config, None)?;
         Ok(PluginCore {
             pool: Pool::new(limits.instances, first),
             ticker,
@@ -320,10 +321,30 @@ impl<W: World> PluginCore<W> {
         (answer, ended.min(end) - call_start)
     }
 
+    /// Drops the instance that was created when the plugin was loaded, if it is idle.
+    pub(crate) fn drop_first_instance(&self) {
+        if let Some(mut checkout) = self.pool.acquire(Instant::now) {
+            checkout.instance = None;
+        }
+    }
+
     /// Creates and configures a new instance of the plugin.
     pub(crate) fn new_instance(&self) -> Result<Instance<W>, Fault> {
-        self.factory
-            .create(&self.ticker, &self.context, &self.limits, &self.config)
+        self.new_cancellable_instance(None)
+    }
+
+    /// Creates and configures an instance whose calls end on `cancellation`.
+    pub(crate) fn new_cancellable_instance(
+        &self,
+        cancellation: Option<Cancellation>,
+    ) -> Result<Instance<W>, Fault> {
+        self.factory.create(
+            &self.ticker,
+            &self.context,
+            &self.limits,
+            &self.config,
+            cancellation,
+        )
     }
 
     /// Creates a new instance and calls it for a test case. Doesn't update call and fault

@@ -1,28 +1,25 @@
 //! Import `http`: requests to the origins in the plugin's grants.
 
-use std::{
-    collections::VecDeque,
-    time::{Duration, Instant},
-};
+use std::collections::VecDeque;
 
 use dunlin_plugin_services::{HttpClient, HttpError, Request as Outgoing, Response as Incoming};
 use wasmtime::component::HasData;
 
 use crate::{
     bindings::dunlin::plugin::http::{Error, Host, Request, Response},
-    instance::call::PluginCall,
+    instance::{
+        call::PluginCall,
+        network::{NO_NETWORK, Network},
+    },
 };
-
-/// Time before the plugin call's deadline that is reserved for processing the HTTP response, but at
-/// most a tenth of the remaining time.
-const PROCESSING_TIME: Duration = Duration::from_millis(50);
 
 pub(super) struct HttpImport<'a> {
     pub(super) call: &'a PluginCall,
-    /// HTTP client. `None` if the plugin has no `http` grant.
+    /// HTTP client. `None` for connectors, and if the plugin has no `http` grant.
     pub(super) client: Option<&'a HttpClient>,
     /// Responses from a test case, which the plugin receives instead of responses from the network.
     pub(super) recorded: Option<&'a mut VecDeque<Incoming>>,
+    pub(super) network: Option<&'a mut Network>,
 }
 
 impl HasData for HttpImport<'static> {
@@ -32,6 +29,9 @@ impl HasData for HttpImport<'static> {
 impl Host for HttpImport<'_> {
     fn send(&mut self, request: Request) -> wasmtime::Result<Result<Response, Error>> {
         self.call.check_serving()?;
+        if self.call.is_connector() && self.network.is_none() {
+            return Err(NO_NETWORK.into());
+        }
         let response = self.respond(request);
         self.call.check_deadline()?;
         Ok(match response {
@@ -53,24 +53,23 @@ impl Host for HttpImport<'_> {
 
 impl HttpImport<'_> {
     fn respond(&mut self, request: Request) -> Result<Incoming, HttpError> {
-        if let Some(recorded) = &mut self.recorded {
+        if let (Some(recorded), None) = (&mut self.recorded, &self.network) {
             let next = recorded.pop_front();
             return next.ok_or_else(|| {
                 HttpError::Failed("the test case has no more HTTP responses".into())
             });
         }
-        let Some(http) = self.client else {
-            return Err(HttpError::NotGranted(request.url));
-        };
-        let left = self.call.remaining_time();
-        let timeout = Duration::from_millis(request.timeout_ms.into());
-        let deadline = Instant::now() + timeout.min(left - PROCESSING_TIME.min(left / 10));
+        let deadline = self.call.network_deadline(request.timeout_ms);
         let outgoing = Outgoing {
             method: request.method,
             url: request.url,
             headers: request.headers,
             body: request.body,
         };
-        http.send(&outgoing, deadline)
+        match (self.client, &mut self.network) {
+            (Some(client), _) => client.send(&outgoing, deadline),
+            (None, Some(network)) => network.send_http(&outgoing, deadline),
+            (None, None) => Err(HttpError::NotGranted(outgoing.url)),
+        }
     }
 }

@@ -1,0 +1,96 @@
+//! Import `tcp`: connections to the hosts and ports in a connector's grants.
+
+use std::time::Instant;
+
+use dunlin_plugin_services::TcpError;
+use wasmtime::component::{HasData, Resource};
+
+use crate::{
+    bindings::dunlin::plugin::tcp::{Connection, Error, Host, HostConnection},
+    instance::{
+        call::PluginCall,
+        network::{NO_NETWORK, Network},
+    },
+};
+
+pub(super) struct TcpImport<'a> {
+    pub(super) call: &'a PluginCall,
+    pub(super) network: Option<&'a mut Network>,
+}
+
+/// Result of an operation for the plugin, or a trap.
+type ImportResult<T> = wasmtime::Result<Result<T, Error>>;
+
+impl HasData for TcpImport<'static> {
+    type Data<'a> = TcpImport<'a>;
+}
+
+impl Host for TcpImport<'_> {}
+
+impl HostConnection for TcpImport<'_> {
+    fn connect(
+        &mut self,
+        host: String,
+        port: u16,
+        timeout_ms: u32,
+    ) -> ImportResult<Resource<Connection>> {
+        self.run(timeout_ms, |network, deadline| {
+            network
+                .connect(&host, port, deadline)
+                .map(Resource::new_own)
+        })
+    }
+
+    fn start_tls(&mut self, connection: Resource<Connection>, timeout_ms: u32) -> ImportResult<()> {
+        self.run(timeout_ms, |network, deadline| {
+            network.start_tls(connection.rep(), deadline)
+        })
+    }
+
+    fn write(
+        &mut self,
+        connection: Resource<Connection>,
+        bytes: Vec<u8>,
+        timeout_ms: u32,
+    ) -> ImportResult<()> {
+        self.run(timeout_ms, |network, deadline| {
+            network.write(connection.rep(), &bytes, deadline)
+        })
+    }
+
+    fn read(
+        &mut self,
+        connection: Resource<Connection>,
+        max_bytes: u32,
+        timeout_ms: u32,
+    ) -> ImportResult<Vec<u8>> {
+        self.run(timeout_ms, |network, deadline| {
+            network.read(connection.rep(), max_bytes as usize, deadline)
+        })
+    }
+
+    fn drop(&mut self, connection: Resource<Connection>) -> wasmtime::Result<()> {
+        if let Some(network) = &mut self.network {
+            network.close(connection.rep());
+        }
+        Ok(())
+    }
+}
+
+impl TcpImport<'_> {
+    fn run<T>(
+        &mut self,
+        timeout_ms: u32,
+        operation: impl FnOnce(&mut Network, Instant) -> Result<T, TcpError>,
+    ) -> ImportResult<T> {
+        self.call.check_serving()?;
+        let network = self.network.as_deref_mut().ok_or(NO_NETWORK)?;
+        let result = operation(network, self.call.network_deadline(timeout_ms));
+        self.call.check_deadline()?;
+        Ok(result.map_err(|error| match error {
+            TcpError::NotGranted(what) => Error::NotGranted(what),
+            TcpError::TimedOut => Error::TimedOut,
+            TcpError::Failed(why) => Error::Failed(why),
+        }))
+    }
+}

@@ -1,0 +1,114 @@
+//! Servers of a test case, which a connector reaches instead of the network.
+
+use std::collections::VecDeque;
+
+use dunlin_plugin_services::{HttpError, Request, Response, TcpError};
+
+use crate::fault::shorten;
+
+/// Maximum amount of data that a connector may send in a test case.
+const MAX_SENT_BYTES: usize = 64 << 20;
+
+/// Recorded replies, and the data that the connector has sent.
+#[derive(Default)]
+pub(crate) struct RecordedNetwork {
+    /// Servers for future connections.
+    servers: VecDeque<ScriptedServer>,
+    /// Servers that the connector has connected to. The index is the handle of the connection.
+    pub(crate) connected: Vec<ScriptedServer>,
+    responses: VecDeque<Response>,
+    pub(crate) requests: Vec<Request>,
+    sent_bytes: usize,
+}
+
+/// Server's side of one TCP connection.
+pub(crate) struct ScriptedServer {
+    pub(crate) readable: VecDeque<u8>,
+    /// Each write of the connector makes the next reply readable.
+    pub(crate) replies: VecDeque<Vec<u8>>,
+    /// Whether the server closes the connection after its last reply.
+    pub(crate) closes: bool,
+    pub(crate) received: Vec<u8>,
+}
+
+impl ScriptedServer {
+    fn is_closed(&self) -> bool {
+        self.closes && self.replies.is_empty()
+    }
+}
+
+impl RecordedNetwork {
+    pub(crate) fn new(servers: VecDeque<ScriptedServer>, responses: Vec<Response>) -> Self {
+        RecordedNetwork {
+            servers,
+            responses: responses.into(),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn send_http(&mut self, request: &Request) -> Result<Response, HttpError> {
+        /// Memory that a request or a header field takes in addition to its text.
+        const OVERHEAD: usize = 128;
+        let fields = request.headers.iter();
+        let head: usize = fields
+            .map(|(name, value)| OVERHEAD + name.len() + value.len())
+            .sum();
+        let bytes = OVERHEAD + request.method.len() + request.url.len() + head + request.body.len();
+        self.count_sent(bytes).map_err(HttpError::Failed)?;
+        self.requests.push(request.clone());
+        let response = self.responses.pop_front();
+        response.ok_or_else(|| HttpError::Failed("the test case has no more HTTP responses".into()))
+    }
+
+    pub(super) fn connect(&mut self, host: &str, port: u16) -> Result<u32, TcpError> {
+        let Some(server) = self.servers.pop_front() else {
+            let mut error = format!("no recorded connection for {host}:{port}");
+            shorten(&mut error, 1_000);
+            return Err(TcpError::Failed(error));
+        };
+        self.connected.push(server);
+        // The size of a test case file limits the number of servers.
+        Ok(self.connected.len() as u32 - 1)
+    }
+
+    pub(super) fn write(&mut self, handle: u32, bytes: &[u8]) -> Result<(), TcpError> {
+        self.count_sent(bytes.len()).map_err(TcpError::Failed)?;
+        let server = self.server(handle)?;
+        if server.is_closed() {
+            return Err(closed());
+        }
+        server.received.extend(bytes);
+        server
+            .readable
+            .extend(server.replies.pop_front().unwrap_or_default());
+        Ok(())
+    }
+
+    pub(super) fn read(&mut self, handle: u32, max_bytes: usize) -> Result<Vec<u8>, TcpError> {
+        let server = self.server(handle)?;
+        if server.readable.is_empty() && !server.is_closed() {
+            return Err(TcpError::TimedOut);
+        }
+        let count = max_bytes.min(server.readable.len());
+        Ok(server.readable.drain(..count).collect())
+    }
+
+    fn server(&mut self, handle: u32) -> Result<&mut ScriptedServer, TcpError> {
+        self.connected.get_mut(handle as usize).ok_or_else(closed)
+    }
+
+    fn count_sent(&mut self, bytes: usize) -> Result<(), String> {
+        self.sent_bytes = self.sent_bytes.saturating_add(bytes);
+        if self.sent_bytes > MAX_SENT_BYTES {
+            return Err(format!(
+                "a test case may send at most {} MiB",
+                MAX_SENT_BYTES >> 20
+            ));
+        }
+        Ok(())
+    }
+}
+
+fn closed() -> TcpError {
+    TcpError::Failed("the server has closed the connection".into())
+}
