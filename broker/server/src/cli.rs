@@ -276,6 +276,8 @@ pub enum PluginKind {
     Auth,
     /// Transform messages on bridges
     Bridge,
+    /// Exchange messages with a remote system, such as a database
+    Connector,
     /// Filter or change published messages
     Filter,
 }

@@ -32,6 +32,8 @@ fn included_plugins_pass_their_recorded_cases() {
         "auth-scram",
         "bridge-map",
         "filter-json",
+        "influx",
+        "postgres",
     ] {
         let component = dist(name);
         let arguments = ["plugin", "test", component.to_str().expect("a path")];
@@ -92,4 +94,23 @@ fn new_creates_a_plugin_that_uses_the_local_sdk() {
     );
     let (good, text) = dunlin(&["plugin", "new", "acl", "My_Acl"], directory.path());
     assert!(!good && text.contains("lowercase letters"), "{text}");
+}
+
+#[test]
+fn new_creates_a_connector() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (good, text) = dunlin(&["plugin", "new", "connector", "lines"], directory.path());
+    assert!(good, "{text}");
+    let source = std::fs::read_to_string(directory.path().join("lines/src/lib.rs"));
+    assert!(source.expect("a file").contains("connector!("));
+}
+
+#[test]
+fn check_shows_the_world_and_grants_of_a_connector() {
+    let component = dist("postgres");
+    let arguments = ["plugin", "check", component.to_str().expect("a path")];
+    let (good, text) = dunlin(&arguments, &guest("postgres"));
+    assert!(good && text.contains("connector-plugin"), "{text}");
+    let grants = text.lines().find(|line| line.starts_with("grants"));
+    assert!(grants.is_some_and(|line| line.contains("tcp")), "{text}");
 }

@@ -59,7 +59,7 @@ fn check_exports(component: &[u8]) -> Result<(), String> {
     }
     Err(
         "the crate exports no plugin; add the macro for its kind to src/lib.rs: \
-         dunlin_sdk::acl!(MyPlugin), or auth!, filter! or bridge!"
+         dunlin_sdk::acl!(MyPlugin), or auth!, filter!, bridge! or connector!"
             .into(),
     )
 }

@@ -50,6 +50,7 @@ pub fn create(kind: PluginKind, directory: &Path) -> Result<(), String> {
         PluginKind::Acl => "acl",
         PluginKind::Auth => "auth",
         PluginKind::Bridge => "bridge",
+        PluginKind::Connector => "connector",
         PluginKind::Filter => "filter",
     };
     let cannot = |error: io::Error| format!("cannot write {}: {error}", directory.display());
@@ -115,6 +116,7 @@ mod tests {
             PluginKind::Acl,
             PluginKind::Auth,
             PluginKind::Bridge,
+            PluginKind::Connector,
             PluginKind::Filter,
         ] {
             let directory = tempfile::tempdir().expect("temporary directory");
