@@ -6,19 +6,22 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use dunlin_auth::AccessPolicy;
-use dunlin_bridge::Mapper;
+use dunlin_bridge::{ConnectorPlugin, Mapper};
 use dunlin_plugins::{
-    BreakerState, Host, HostSettings, MetricValue, Plugin, PluginClass, PluginSettings,
+    BreakerState, ConnectorDirection, Host, HostSettings, MetricValue, Plugin, PluginClass,
+    PluginSettings,
 };
 use dunlin_router::{Dispatch, Router};
 use tokio::task::spawn_local;
 
+use super::connector::PluginConnector;
 use super::digest::{file_digest, hex};
 use super::mapper::PluginMapper;
 use super::requests::{PluginRequests, execute_requests, request_channel};
-use super::settings::plugin_settings;
+use super::settings::{connector_settings, plugin_settings};
 use super::stats::PluginStats;
 use crate::config::{self, Config, ListenerConfig, StoreKind};
+use crate::remote_systems::{ConnectorPlugins, SystemConfig};
 
 /// Loaded plugins, in the order in which they are called.
 pub struct Plugins {
@@ -28,10 +31,18 @@ pub struct Plugins {
     loaded: Vec<LoadedPlugin>,
 }
 
+#[derive(Clone)]
 struct LoadedPlugin {
-    wanted: config::PluginConfig,
+    name: String,
+    /// Names of the listeners that use the plugin; all if empty.
+    listeners: Vec<String>,
     settings: PluginSettings,
+    /// Digests of the TLS files from which the plugin was loaded.
+    tls_digests: [Option<[u8; 32]>; 3],
     plugin: Plugin,
+    /// The plugin as the bridge crate calls it, if it is a connector. A running connector replaces its instances when it
+    /// gets another `Arc`.
+    connector: Option<Arc<PluginConnector>>,
     /// Whether the next reload of the configuration loads the plugin again, even if its file and settings are
     /// unchanged.
     needs_reload: Cell<bool>,
@@ -77,9 +88,10 @@ impl Plugins {
     /// # Errors
     /// A plugin cannot be loaded. The current plugins are not affected.
     pub fn load(&self, config: &Config) -> Result<Self, String> {
-        let load = |wanted: &config::PluginConfig| self.load_one(wanted);
-        let loaded = config.plugins.iter().map(load);
-        let loaded = loaded.collect::<Result<Vec<_>, _>>()?;
+        let plugins = config.plugins.iter().map(|it| self.load_plugin(it));
+        let connectors = config.remote_systems.connectors.iter();
+        let connectors = connectors.map(|it| self.load_connector(it));
+        let loaded = plugins.chain(connectors).collect::<Result<_, _>>()?;
         Ok(Plugins {
             host: self.host.clone(),
             host_settings: self.host_settings.clone(),
@@ -87,24 +99,70 @@ impl Plugins {
         })
     }
 
-    fn load_one(&self, wanted: &config::PluginConfig) -> Result<LoadedPlugin, String> {
-        let settings = plugin_settings(wanted);
-        let settings = settings.map_err(|error| format!("plugin {}: {error}", wanted.name))?;
-        let digest = file_digest(&wanted.path);
+    fn load_plugin(&self, wanted: &config::PluginConfig) -> Result<LoadedPlugin, String> {
+        let invalid = |error: &str| format!("plugin {}: {error}", wanted.name);
+        let settings = plugin_settings(wanted).map_err(|error| invalid(&error))?;
+        let mut loaded = self.reuse_or_load(&wanted.name, settings)?;
+        if let Plugin::Connector(_) = loaded.plugin {
+            return Err(invalid("it is a connector; configure it in [[connectors]]"));
+        }
+        loaded.listeners.clone_from(&wanted.listeners);
+        Ok(loaded)
+    }
+
+    fn load_connector(&self, wanted: &config::ConnectorConfig) -> Result<LoadedPlugin, String> {
+        let invalid = |error: &str| format!("connector {}: {error}", wanted.name);
+        let settings = connector_settings(wanted).map_err(|error| invalid(&error))?;
+        let mut loaded = self.reuse_or_load(&wanted.name, settings)?;
+        let Plugin::Connector(plugin) = &loaded.plugin else {
+            let (path, class) = (wanted.path.display(), loaded.plugin.status().class);
+            let text = format!(
+                "{path} is no connector, its class is {class}; configure it in [[plugins]]"
+            );
+            return Err(invalid(&text));
+        };
+        let directions = [
+            ("topics", &wanted.topics, ConnectorDirection::Send),
+            (
+                "incoming_topics",
+                &wanted.incoming_topics,
+                ConnectorDirection::Receive,
+            ),
+        ];
+        for (key, _, direction) in directions.iter().filter(|it| !it.1.is_empty()) {
+            let checked = plugin.check(*direction);
+            checked.map_err(|error| {
+                invalid(&format!("{key} is set, but the plugin reports: {error}"))
+            })?;
+        }
+        let (address, plugin) = (wanted.address(), plugin.clone());
+        loaded
+            .connector
+            .get_or_insert_with(|| Arc::new(PluginConnector { address, plugin }));
+        Ok(loaded)
+    }
+
+    fn reuse_or_load(&self, name: &str, settings: PluginSettings) -> Result<LoadedPlugin, String> {
+        let (digest, tls) = (file_digest(&settings.path), &settings.tls);
+        let tls_files = [&tls.authorities, &tls.certificate, &tls.key];
+        let tls_digests = tls_files.map(|file| file_digest(file.as_ref()?));
         let same = |loaded: &&LoadedPlugin| {
-            loaded.wanted.name == wanted.name
+            loaded.name == name
                 && !loaded.needs_reload.get()
                 && loaded.settings == settings
+                && loaded.tls_digests == tls_digests
                 && Some(loaded.plugin.status().sha256) == digest
         };
-        let plugin = match self.loaded.iter().find(same) {
-            Some(loaded) => loaded.plugin.clone(),
-            None => self.load_new(&wanted.name, &settings)?,
-        };
+        if let Some(loaded) = self.loaded.iter().find(same) {
+            return Ok(loaded.clone());
+        }
         Ok(LoadedPlugin {
-            wanted: wanted.clone(),
+            name: name.to_owned(),
+            listeners: Vec::new(),
+            plugin: self.load_new(name, &settings)?,
             settings,
-            plugin,
+            tls_digests,
+            connector: None,
             needs_reload: Cell::new(false),
         })
     }
@@ -148,8 +206,10 @@ impl Plugins {
         label: &str,
         authenticates: bool,
     ) -> AccessPolicy {
-        for LoadedPlugin { wanted, plugin, .. } in &self.loaded {
-            let listeners = &wanted.listeners;
+        for LoadedPlugin {
+            listeners, plugin, ..
+        } in &self.loaded
+        {
             if !listeners.is_empty() && !listeners.iter().any(|name| name == label) {
                 continue;
             }
@@ -171,7 +231,7 @@ impl Plugins {
     /// There is no such plugin, or it is not a bridge plugin.
     pub fn bridge_mapper(&self, name: &str, bridge: &str) -> Result<Arc<dyn Mapper>, String> {
         let mut loaded = self.loaded.iter();
-        match loaded.find(|loaded| loaded.wanted.name == name) {
+        match loaded.find(|loaded| loaded.name == name) {
             Some(LoadedPlugin {
                 plugin: Plugin::Bridge(plugin),
                 ..
@@ -187,7 +247,7 @@ impl Plugins {
     /// Makes the next reload of the configuration load a plugin again. Returns whether the plugin exists.
     pub fn mark_for_reload(&self, name: &str) -> bool {
         let mut loaded = self.loaded.iter();
-        let found = loaded.find(|loaded| loaded.wanted.name == name);
+        let found = loaded.find(|loaded| loaded.name == name);
         found.map(|loaded| loaded.needs_reload.set(true)).is_some()
     }
 
@@ -198,7 +258,12 @@ impl Plugins {
 
     /// Describes each plugin for `dunlin check`.
     pub fn describe(&self) -> Vec<String> {
-        let describe = |LoadedPlugin { wanted, plugin, .. }: &LoadedPlugin| {
+        let describe = |LoadedPlugin {
+                            name,
+                            settings,
+                            plugin,
+                            ..
+                        }: &LoadedPlugin| {
             let status = plugin.status();
             let what = match status.class {
                 PluginClass::Auth => "authenticates clients",
@@ -207,19 +272,29 @@ impl Plugins {
                 PluginClass::Bridge => "maps bridged messages",
                 PluginClass::Connector => "connects to a remote system",
             };
-            let path = wanted.path.display();
-            format!("{} {what}: {path}, version {}", wanted.name, status.version)
+            let path = settings.path.display();
+            format!("{name} {what}: {path}, version {}", status.version)
         };
         self.loaded.iter().map(describe).collect()
     }
 }
 
-fn stats_of(LoadedPlugin { wanted, plugin, .. }: &LoadedPlugin) -> PluginStats {
+impl ConnectorPlugins for Plugins {
+    fn connector(&self, name: &str) -> Result<Arc<dyn ConnectorPlugin>, String> {
+        let loaded = self.loaded.iter().find(|loaded| loaded.name == name);
+        match loaded.and_then(|loaded| loaded.connector.clone()) {
+            Some(connector) => Ok(connector),
+            None => Err("its plugin is not loaded".into()),
+        }
+    }
+}
+
+fn stats_of(LoadedPlugin { name, plugin, .. }: &LoadedPlugin) -> PluginStats {
     let status = plugin.status();
     let faults = status.faults.iter();
     let numbers = status.metrics.into_iter();
     PluginStats {
-        name: wanted.name.clone(),
+        name: name.clone(),
         class: status.class.as_str(),
         version: status.version,
         sha256: hex(&status.sha256),

@@ -40,7 +40,8 @@ fn map(
     Ok(())
 }
 
-fn message(mapped: &TransitMessage) -> BridgeMessage<'_> {
+/// Returns a message as plugins see it.
+pub fn message(mapped: &TransitMessage) -> BridgeMessage<'_> {
     BridgeMessage {
         topic: &mapped.topic,
         payload: &mapped.payload,
@@ -58,12 +59,14 @@ fn apply_output(answer: Vec<BridgeOutput>, batch: Vec<TransitMessage>) -> Vec<Tr
     let carry = |mapped| match mapped {
         BridgeOutput::Pass(place) => take(place),
         BridgeOutput::Replace(place, message) => take(place).map(|it| replaced(it, message)),
-        BridgeOutput::Add(message) => Some(replaced(
-            TransitMessage::new(String::new(), Vec::new()),
-            message,
-        )),
+        BridgeOutput::Add(message) => Some(added(message)),
     };
     answer.into_iter().filter_map(carry).collect()
+}
+
+/// Converts a message that a plugin has created.
+pub fn added(message: MappedMessage) -> TransitMessage {
+    replaced(TransitMessage::new(String::new(), Vec::new()), message)
 }
 
 fn replaced(mut mapped: TransitMessage, message: MappedMessage) -> TransitMessage {

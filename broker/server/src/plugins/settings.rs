@@ -44,6 +44,38 @@ pub fn plugin_settings(wanted: &config::PluginConfig) -> Result<PluginSettings, 
     })
 }
 
+/// Converts the configuration of a connector into [`PluginSettings`].
+///
+/// # Errors
+/// A value of the plugin's configuration comes from a file or variable that is missing.
+pub fn connector_settings(wanted: &config::ConnectorConfig) -> Result<PluginSettings, String> {
+    Ok(PluginSettings {
+        path: wanted.path.clone(),
+        sha256: wanted.sha256.map(|digest| digest.0),
+        config: wanted.config.resolve("config")?,
+        grants: Grants {
+            random: wanted.grants.random,
+            crypto: wanted.grants.crypto,
+            broker: false,
+            http: wanted.grants.http.clone(),
+            tcp: wanted.grants.tcp.clone(),
+        },
+        tls: TlsFiles {
+            authorities: wanted.tls.authorities.first().cloned(),
+            certificate: wanted.tls.certificate.clone(),
+            key: wanted.tls.key.clone(),
+        },
+        key_sets: Vec::new(),
+        limits: LimitSettings {
+            memory_bytes: Some(usize::try_from(wanted.limits.memory.0).unwrap_or(usize::MAX)),
+            deadline: Some(wanted.limits.deadline),
+            ..LimitSettings::default()
+        },
+        on_failure: OnFailure::Refuse,
+        cases: wanted.cases.clone(),
+    })
+}
+
 fn key_set(wanted: &config::KeySetConfig) -> Result<KeySetSettings, String> {
     let secret = |text: &str| KeySource::Secret(text.as_bytes().to_vec());
     let source = if let Some(url) = &wanted.url {

@@ -7,7 +7,7 @@ use dunlin_metrics::HistogramSnapshot;
 pub struct PluginStats {
     /// Name of the plugin in the configuration.
     pub name: String,
-    /// Plugin class: `auth`, `acl`, `filter` or `bridge`.
+    /// Plugin class: `auth`, `acl`, `filter`, `bridge` or `connector`.
     pub class: &'static str,
     /// Version from the plugin's manifest.
     pub version: String,

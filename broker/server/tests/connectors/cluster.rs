@@ -1,0 +1,67 @@
+//! A connector runs on one node of a cluster, and continues on another one after a failure.
+
+use std::process::Command;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+
+use crate::daemon::{BINARY, Daemon, LISTENER};
+use crate::database::Database;
+use crate::ports::free_port;
+use crate::{BATCH, connector, publish};
+
+/// Starts three nodes with the same connector, and waits until each has a replica.
+fn three_nodes(connector: &str) -> [Daemon; 3] {
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut init = Command::new(BINARY);
+    init.args(["cluster", "init", "--nodes", "2"]);
+    let output = init.current_dir(&directory).output().expect("it runs");
+    let output = String::from_utf8(output.stdout).expect("text");
+    let token = output.split("--token ").nth(1).expect("a token").trim();
+    let node = |port: u16, more: &str| {
+        format!(
+            "cluster.address = \"127.0.0.1:{port}\"\ncluster.takeover = \"1s\"\n{more}{LISTENER}{connector}"
+        )
+    };
+    let port = free_port();
+    let first = Daemon::prepared(directory, &node(port, ""));
+    let join = format!("cluster.join = [\"127.0.0.1:{port}\"]\ncluster.token = \"{token}\"\n");
+    let [second, third] = [(); 2].map(|()| Daemon::start(&node(0, &join)));
+    let start = Instant::now();
+    loop {
+        let (_, status) = first.http("GET", "/api/v1/cluster", "");
+        let status: Value = serde_json::from_str(&status).expect("JSON");
+        let nodes = status["nodes"].as_array().into_iter().flatten();
+        if status["voters"] == 3 && nodes.filter(|it| it["copy"].is_string()).count() == 3 {
+            return [first, second, third];
+        }
+        assert!(start.elapsed() < Duration::from_secs(60), "{status}");
+        sleep(Duration::from_millis(100));
+    }
+}
+
+#[test]
+fn a_failover_repeats_at_most_one_batch_and_the_return_none() {
+    let database = Database::start();
+    // The first node runs the connector, because it starts before the others.
+    let [mut first, second, _third] = three_nodes(&connector(&database));
+    publish(&second, 0..100);
+    assert_eq!(database.expect_all(100), 0);
+    first.expect_metric(
+        "bridge_messages_total{bridge=\"db\",direction=\"out\"}",
+        100,
+    );
+    database.set_down(true);
+    publish(&second, 100..2000);
+    database.set_down(false);
+    database.wait_for(700);
+    first.crash();
+    publish(&second, 2000..2100);
+    let duplicates = database.expect_all(2100);
+    assert!(duplicates <= BATCH, "{duplicates}");
+    first.start_again();
+    publish(&second, 2100..2200);
+    assert_eq!(database.expect_all(2200), duplicates);
+    first.expect_metric("bridge_connected{bridge=\"db\"}", 1);
+}
