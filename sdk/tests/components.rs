@@ -18,6 +18,7 @@ fn built_plugins_export_their_world() {
         ("filter-json", "filter", &[]),
         ("influx", "connector", &["http"]),
         ("kafka", "connector", &["random", "tcp"]),
+        ("postgres", "connector", &["tcp", "random"]),
     ] {
         let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../plugins/dist");
         let component = fs::read(file.join(format!("{plugin}.wasm"))).expect("it is built");

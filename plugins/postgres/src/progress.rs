@@ -21,6 +21,9 @@ const COLUMNS: &str = "batch bigint PRIMARY KEY, connector text NOT NULL, messag
 /// Age at which the rows that stopped instances have left are deleted.
 const RETENTION: &str = "30 days";
 
+/// Maximum length of all stored reasons of a batch. With escape sequences, the row stays below the limit for reading it.
+const MAX_STORED_CHARS: usize = 1 << 20;
+
 /// Outcomes of the first messages of a batch.
 #[derive(Default)]
 pub struct Progress {
@@ -57,17 +60,7 @@ impl Progress {
 
     /// Adds the statements that store the progress and delete the row of the instance's previous batch.
     pub fn store(&self, request: &mut Request, table: &str, batch: u64, previous: Option<u64>) {
-        // Only ASCII can be stored in every database encoding.
-        let mut rejected = String::new();
-        for unit in serde_json::to_string(&self.rejected)
-            .unwrap_or_default()
-            .encode_utf16()
-        {
-            match u8::try_from(unit) {
-                Ok(byte) if byte.is_ascii() => rejected.push(byte.into()),
-                _ => rejected.push_str(&format!("\\u{unit:04x}")),
-            }
-        }
+        let rejected = self.encode_rejected();
         let update = format!("UPDATE {table} SET messages = $2, rejected = $3 WHERE batch = $1");
         request.run(
             &update,
@@ -86,6 +79,27 @@ impl Progress {
                 request.run(&delete, &[RETENTION]);
             }
         }
+    }
+
+    /// Returns the reasons as JSON in ASCII, which every database encoding can store. Shortens them if there are many.
+    fn encode_rejected(&self) -> String {
+        let max_chars = MAX_STORED_CHARS / self.rejected.len().max(1);
+        let mut json = String::from("{");
+        for (index, reason) in &self.rejected {
+            let separator = if json.len() > 1 { "," } else { "" };
+            json.push_str(&format!("{separator}\"{index}\":\""));
+            for c in reason.chars().take(max_chars) {
+                if matches!(c, ' '..='~') && !matches!(c, '"' | '\\') {
+                    json.push(c);
+                } else {
+                    for unit in c.encode_utf16(&mut [0; 2]) {
+                        json.push_str(&format!("\\u{unit:04x}"));
+                    }
+                }
+            }
+            json.push('"');
+        }
+        json + "}"
     }
 }
 
@@ -121,7 +135,7 @@ pub fn create_table(session: &mut Session, config: &Config) -> Result<(), Error>
 
 /// Adds the statement that locks and returns the row of a batch. It waits for earlier attempts that hold the lock.
 ///
-/// It always writes. The commit thus also waits until an earlier attempt has reached the synchronous standbys.
+/// The statement always writes, so the commit also waits until an earlier attempt has reached the synchronous standbys.
 pub fn lock(request: &mut Request, table: &str, batch: u64, connector: &str) {
     let upsert = format!(
         "INSERT INTO {table} (batch, connector) VALUES ($1, $2) \
@@ -157,4 +171,29 @@ pub fn end_earlier_attempts(session: &mut Session, batch: u64) -> Result<(), Err
 /// Returns the ID of a batch as a `bigint`.
 fn key(batch: u64) -> String {
     batch.cast_signed().to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_reasons_are_bounded_and_can_be_read() {
+        let reason = "\"é😀\\\n".repeat(100);
+        for (count, expected_chars) in [(2, 500), (1 << 13, 128)] {
+            let rejected = (0..count).map(|index| (index, reason.clone())).collect();
+            let json = Progress {
+                messages: count,
+                rejected,
+            }
+            .encode_rejected();
+            assert!(json.is_ascii());
+            let read = Progress::parse(&[count.to_string(), json], count).unwrap();
+            assert_eq!(read.rejected.len(), count);
+            assert_eq!(
+                read.rejected[&1],
+                reason.chars().take(expected_chars).collect::<String>()
+            );
+        }
+    }
 }
