@@ -45,7 +45,9 @@ impl Backoff {
     pub fn next(&mut self) -> Duration {
         // If the system provides no random numbers, use the longest delay, which is always within the limits.
         let random = getrandom::u32().unwrap_or(u32::MAX);
-        self.pick(f64::from(random) / f64::from(u32::MAX))
+        let delay = self.pick(f64::from(random) / f64::from(u32::MAX));
+        // Whole milliseconds are easier to read in the log.
+        delay - Duration::from_nanos(u64::from(delay.subsec_nanos() % 1_000_000))
     }
 
     /// Returns the delay before the next connection attempt. `random` is a number between 0 and 1.

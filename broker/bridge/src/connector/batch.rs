@@ -14,8 +14,8 @@ use crate::system::mapper::TransitMessage;
 const TRAPS_BEFORE_SPLIT: u32 = 2;
 /// Number of traps after which a single message is skipped, if other messages have passed since the first trap.
 const TRAPS_WITH_EVIDENCE: u32 = 2;
-/// Number of traps after which a single message is skipped in any case. The delays between them grow, so that a plugin
-/// that traps on all messages skips few of them.
+/// Number of traps after which a single message becomes a dead letter even if no other message has passed. The delays
+/// between them grow, so that a plugin that traps on all messages skips few of them.
 const TRAPS_WITHOUT_EVIDENCE: u32 = 8;
 
 /// Messages that are acknowledged together to the local broker.
@@ -138,23 +138,21 @@ impl Batch {
     }
 
     /// Records that the instance has trapped in an attempt. Returns whether the next attempt has other messages, because
-    /// the batch was split or its only message is rejected.
-    pub fn on_trap(&mut self, error: &str) -> bool {
+    /// the batch was split or its only message is rejected. Unless the connector `keeps_dead_letters`, a message is only
+    /// rejected if others pass, because a plugin may trap on all messages during an outage.
+    pub fn on_trap(&mut self, error: &str, keeps_dead_letters: bool) -> bool {
         let Some(part) = self.parts.front_mut() else {
             return false;
         };
-        part.traps += 1;
+        part.traps = part.traps.saturating_add(1);
         self.has_trapped = true;
         let (traps, range) = (part.traps, part.range.clone());
         let unsettled = range.clone().filter(|at| self.outcomes[*at].is_none());
         let unsettled: Vec<_> = unsettled.collect();
         if let [alone] = unsettled[..] {
-            let limit = if self.has_evidence {
-                TRAPS_WITH_EVIDENCE
-            } else {
-                TRAPS_WITHOUT_EVIDENCE
-            };
-            if traps < limit {
+            let is_guilty = self.has_evidence && traps >= TRAPS_WITH_EVIDENCE
+                || keeps_dead_letters && traps >= TRAPS_WITHOUT_EVIDENCE;
+            if !is_guilty {
                 return false;
             }
             let reason = format!("the plugin fails on this message: {error}");
@@ -171,5 +169,24 @@ impl Batch {
             return false;
         }
         true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_plugin_that_always_traps_drops_no_message() {
+        for keeps_dead_letters in [false, true] {
+            let messages = [(); 2].map(|()| TransitMessage::new("t".into(), Vec::new()));
+            let mut batch = Batch::new(messages.into(), &[1, 1], 100);
+            for _ in 0..100 {
+                batch.on_trap("panic", keeps_dead_letters);
+            }
+            assert_eq!(batch.is_finished(), keeps_dead_letters);
+            let rejected = batch.outcomes().filter(|(_, outcome)| outcome.is_some());
+            assert_eq!(rejected.count(), if keeps_dead_letters { 2 } else { 0 });
+        }
     }
 }

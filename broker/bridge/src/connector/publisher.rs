@@ -192,7 +192,7 @@ impl Publisher {
                     connector,
                     topic,
                     reason,
-                    "local broker refused a message of the connector, retrying: check the queues of its subscribers and the disk"
+                    "local broker refused a message of the connector, retrying: check the queues of its subscribers, the disk and filter plugins"
                 );
                 let error = format!("local broker: refused a message on {topic:?}: {reason}");
                 self.context.status.set_error(error);

@@ -112,13 +112,14 @@ impl Receiver {
     pub fn on_reply(&mut self, now: Monotonic, reply: Reply<Vec<PolledMessage>>) {
         match self.runner.on_reply(now, reply) {
             None => {}
-            Some(Ok(messages)) => {
+            Some(Ok(messages)) if messages.is_empty() => {
                 self.runner.on_success();
                 self.step = Step::Poll;
-                if !messages.is_empty() {
-                    self.publisher.add(now, messages);
-                    (self.step, self.poll_at) = (Step::Publish, now);
-                }
+            }
+            // Only the commit counts as a success. If it keeps trapping, the same messages are repeated less and less often.
+            Some(Ok(messages)) => {
+                self.publisher.add(now, messages);
+                (self.step, self.poll_at) = (Step::Publish, now);
             }
             Some(Err(error)) => {
                 self.runner.on_failure(now, error.text());

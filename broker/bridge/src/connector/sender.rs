@@ -143,7 +143,10 @@ impl Sender {
         match result.and_then(|it| batch.on_outcomes(it).map_err(CallError::Returned)) {
             Ok(()) => self.runner.on_success(),
             Err(error) => {
-                if matches!(error, CallError::Trapped(_)) && batch.on_trap(error.text()) {
+                let keeps_dead_letters = self.context.dead_letter_topic.is_some();
+                if matches!(error, CallError::Trapped(_))
+                    && batch.on_trap(error.text(), keeps_dead_letters)
+                {
                     self.runner.reset_delay();
                 }
                 self.runner.on_failure(now, error.text());

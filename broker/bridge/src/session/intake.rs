@@ -278,6 +278,10 @@ impl Intake {
     /// Returns the number of messages in the next batch, and whether the batch is full. A batch has at most `most`
     /// messages, and at most `most_bytes` of payload unless a single message is larger.
     pub fn next_batch_len(&self, most: usize, most_bytes: usize) -> (usize, bool) {
+        // Avoids a scan for each message while the batch fills.
+        if self.queue.len() < most && self.bytes <= most_bytes {
+            return (self.queue.len().max(1), false);
+        }
         let mut bytes = 0;
         let fits = |mapped: &&TransitMessage| {
             bytes += mapped.payload.len();
@@ -310,6 +314,7 @@ mod tests {
             let messages = sizes.iter().map(|size| vec![0; *size]);
             let messages = messages.map(|payload| TransitMessage::new("t".into(), payload));
             intake.queue = messages.collect();
+            intake.bytes = sizes.iter().sum();
         };
         for (queue, expected) in [
             (&[1, 1][..], (2, false)),

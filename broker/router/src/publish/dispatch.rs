@@ -154,7 +154,7 @@ impl Dispatch {
     /// Queues retained messages for a session's new subscriptions, as many as fit. Only the session's own connection
     /// may call this.
     pub fn queue_retained(&mut self, session: &Session, wall: WallTime) -> ScanOutcome {
-        let (retained, limits) = (&self.router.retained, &self.router.settings().queue);
+        let (retained, limits) = (&self.router.retained, &self.router.queue_limits(session));
         let fan_out = &mut self.fan_out;
         let mut turn = ScanTurn {
             wall,
