@@ -14,6 +14,7 @@ use std::{
 use common::{Guest, TestHost, acl_answer, as_acl, bob, publish};
 use dunlin_auth::{Authorizer, Principal, PublishFilter, PublishedMessage};
 use dunlin_codec::{Properties, Qos};
+use dunlin_plugins::{BridgeMessage, Cancellation, ConnectorBatch, ConnectorMessage, Plugin};
 use dunlin_topic::TopicName;
 use rustix::time::{ClockId, clock_gettime};
 
@@ -57,8 +58,45 @@ fn main() {
     report("filter, 64 bytes", 5_000, || {
         filter.on_publish(&plain, &message)
     });
+    deliver(&test_host);
     load_time(&test_host);
     memory(&test_host);
+}
+
+/// Measures the cost of passing a batch to a connector that answers `done` for every message.
+fn deliver(test_host: &TestHost) {
+    let export = "dunlin:plugin/connector@0.1.0#";
+    let body = format!(
+        r#"(func (export "{export}check") (param i32) (result i32) (i32.const 32))
+        (func (export "{export}open") (param i32 i32 i32) (result i32) (i32.const 32))
+        (func (export "{export}deliver") (param i64 i32 i32) (param $count i32) (param i32 i32)
+          (result i32)
+          (call $reset)
+          (i32.store (i32.const 68) (i32.const 4096))
+          (i32.store (i32.const 72) (local.get $count))
+          (i32.const 64))
+        (func (export "{export}poll") (param i32 i32 i32) (result i32) unreachable)
+        (func (export "{export}commit") (result i32) unreachable)
+        (func (export "{export}close"))"#
+    );
+    let Plugin::Connector(plugin) = test_host.load(&Guest::new("connector-plugin", body)) else {
+        panic!("a connector");
+    };
+    let mut instance = plugin.instance(&Cancellation::new()).expect("an instance");
+    let message = ConnectorMessage {
+        message: BridgeMessage::new("plant/hall/7/temperature", &[b'x'; 200]),
+        timestamp_ms: 1,
+    };
+    let messages = vec![message; 1_000];
+    let batch = ConnectorBatch {
+        id: 1,
+        attempt: 0,
+        messages: &messages,
+        settled: &[],
+    };
+    report("deliver, 1,000 messages of 200 bytes", 20, || {
+        instance.deliver(&batch).expect("outcomes")
+    });
 }
 
 /// Measures the resident memory per loaded plugin.

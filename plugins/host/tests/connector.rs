@@ -428,18 +428,23 @@ fn cases_use_recorded_servers() {
 }
 
 #[test]
-fn an_included_connector_passes_its_cases() {
+fn included_connectors_pass_their_cases() {
     let (test_host, plugins) = (
         TestHost::new(),
         Path::new(env!("CARGO_MANIFEST_DIR")).join(".."),
     );
-    let mut settings = PluginSettings::new(plugins.join("dist/influx.wasm"));
-    let config = fs::read(plugins.join("influx/config.json")).expect("readable");
-    settings.config = serde_json::from_slice(&config).expect("JSON");
-    settings.grants.http = vec!["http://influx.invalid".into()];
-    settings.cases = Some(plugins.join("influx/cases.jsonl"));
-    test_host
-        .host
-        .load("influx", &settings)
-        .expect("the cases pass");
+    for name in ["influx", "kafka", "postgres"] {
+        let mut settings = PluginSettings::new(plugins.join(format!("dist/{name}.wasm")));
+        let config = fs::read(plugins.join(name).join("config.json")).expect("readable");
+        settings.config = serde_json::from_slice(&config).expect("JSON");
+        // Test cases only reach their recorded servers.
+        settings.grants.http = vec!["http://server.invalid".into()];
+        settings.grants.tcp = vec!["server.invalid:*".into()];
+        (settings.grants.random, settings.grants.crypto) = (true, true);
+        settings.cases = Some(plugins.join(name).join("cases.jsonl"));
+        test_host
+            .host
+            .load(name, &settings)
+            .expect("the cases pass");
+    }
 }

@@ -33,6 +33,7 @@ fn included_plugins_pass_their_recorded_cases() {
         "bridge-map",
         "filter-json",
         "influx",
+        "kafka",
         "postgres",
     ] {
         let component = dist(name);
