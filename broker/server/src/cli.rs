@@ -261,7 +261,8 @@ pub enum PluginCommand {
         /// Plugin settings in JSON, as passed to `configure`
         #[arg(long, value_name = "FILE")]
         config: Option<PathBuf>,
-        /// Keys of the [[plugins]] table in TOML; without them, the plugin has all permissions
+        /// Keys of the [[plugins]] or [[connectors]] table in TOML; without them, the plugin has
+        /// all permissions
         #[arg(long, value_name = "FILE")]
         settings: Option<PathBuf>,
     },

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use toml::Spanned;
 use toml::de::{DeInteger, DeTable, DeValue};
 
-use super::PluginConfig;
 use crate::mosquitto;
 use crate::schema::diagnostic::Diagnostic;
 use crate::schema::setting::{Reader, Setting};
@@ -47,14 +46,14 @@ pub(super) fn read_despite_errors(path: &Path) -> Option<Node> {
     })
 }
 
-/// Reads a file with the keys of a `[[plugins]]` table.
+/// Reads a file with the keys of a `[[plugins]]` or `[[connectors]]` table.
 ///
 /// # Errors
 /// The file cannot be read, or is invalid. Only the first error is returned.
-pub fn read_plugin(path: &Path) -> Result<PluginConfig, String> {
+pub fn read_plugin<T: Setting>(path: &Path) -> Result<T, String> {
     let node = read(path, &mut Vec::new()).map_err(|error| error.to_string())?;
     let mut reader = Reader::default();
-    let plugin = PluginConfig::read(&node, &mut reader);
+    let plugin = T::read(&node, &mut reader);
     match (plugin, reader.errors.first()) {
         (Some(plugin), None) => Ok(plugin),
         (_, Some(error)) => Err(error.to_string()),

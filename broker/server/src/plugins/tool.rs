@@ -5,11 +5,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use dunlin_plugins::{
-    Broker, Grants, Host, HostSettings, Plugin, PluginSettings, inspect, parse_cases, replay,
+    Broker, Grants, Host, HostSettings, Plugin, PluginClass, PluginSettings, inspect, parse_cases,
+    replay,
 };
 
 use super::digest::hex;
-use super::settings::plugin_settings;
+use super::settings::{connector_settings, plugin_settings};
 use crate::config;
 use crate::schema::text_file;
 
@@ -123,7 +124,11 @@ pub fn test(
 /// Loads a plugin with the settings in the file `table`, or with default settings and all kinds of grants if `table` is
 /// `None`.
 fn load(file: &Path, config: Option<&Path>, table: Option<&Path>) -> Result<Plugin, String> {
+    let host = host()?;
     let mut wanted = match table {
+        Some(table) if is_connector(&host, file) => {
+            connector_settings(&config::file::read_plugin(table)?)?
+        }
         Some(table) => plugin_settings(&config::file::read_plugin(table)?)?,
         None => PluginSettings {
             grants: Grants {
@@ -144,6 +149,14 @@ fn load(file: &Path, config: Option<&Path>, table: Option<&Path>) -> Result<Plug
         let parsed = serde_json::from_slice(&text);
         wanted.config = parsed.map_err(|error| at(format!("invalid JSON: {error}")))?;
     }
-    let loaded = host()?.load("test", &wanted);
+    let loaded = host.load("test", &wanted);
     loaded.map_err(|error| error.to_string())
+}
+
+/// Returns whether a file contains a connector. Errors are reported when the file is loaded.
+fn is_connector(host: &Host, file: &Path) -> bool {
+    let found = fs::read(file)
+        .ok()
+        .and_then(|bytes| inspect(host, &bytes).ok());
+    found.is_some_and(|found| found.class == PluginClass::Connector)
 }

@@ -115,3 +115,28 @@ fn check_shows_the_world_and_grants_of_a_connector() {
     let grants = text.lines().find(|line| line.starts_with("grants"));
     assert!(grants.is_some_and(|line| line.contains("tcp")), "{text}");
 }
+
+#[test]
+fn settings_of_a_connector_have_the_keys_of_its_table() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (component, settings) = (dist("influx"), directory.path().join("settings.toml"));
+    let test = |keys: &str| {
+        std::fs::write(&settings, keys).expect("a file");
+        let paths = [&component, &settings].map(|path| path.to_str().expect("a path"));
+        let arguments = [
+            "plugin",
+            "test",
+            paths[0],
+            "cases.jsonl",
+            "--config",
+            "config.json",
+            "--settings",
+            paths[1],
+        ];
+        dunlin(&arguments, &guest("influx"))
+    };
+    let (good, text) = test("topics = ['#']\ngrants.http = ['http://server.invalid']");
+    assert!(good && text.contains("all as expected"), "{text}");
+    let (good, text) = test("topics = ['#']");
+    assert!(!good && text.contains("needs the grant http"), "{text}");
+}
