@@ -78,6 +78,11 @@ impl Client {
         if config["brokers"].is_null() {
             config["brokers"] = json!([server.address()]);
         }
+        // On a loaded machine, the defaults could cause duplicates without idempotence, or reject messages for a new topic.
+        config["timeout_ms"] = json!(60_000);
+        if config["unknown_topic_timeout_ms"].is_null() {
+            config["unknown_topic_timeout_ms"] = json!(DEADLINE.as_millis() as u64);
+        }
         let plugin = cases::configure(&config.to_string()).unwrap();
         Client { plugin, batches: 0 }
     }

@@ -65,7 +65,9 @@ pub fn leader_change_causes_no_loss_and_no_duplicates(server: &Server) {
         server.describe("none").contains("2 brokers")
     });
     server.create_topic("moved", &[&[2, 1], &[1, 2], &[2, 1]], &[]);
-    assert!(server.describe("moved").contains("leader 2"));
+    eventually("the second broker is a leader", || {
+        server.describe("moved").contains("leader 2")
+    });
     // The clients only have the address of the broker that stops.
     let mut consumer = Client::consumer(&second, "moved", json!({}));
     let mut producer = Client::producer(&second, json!({"topic": "moved", "partition": "0"}));

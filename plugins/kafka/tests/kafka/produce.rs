@@ -133,11 +133,9 @@ pub fn sasl_works_beyond_the_session_lifetime(server: &Server) {
         client
     });
     let start = Instant::now();
-    let plain_listener = error(config(server.address(), "PLAIN", "secret"));
-    assert!(
-        plain_listener.contains("doesn't use SASL"),
-        "{plain_listener}"
-    );
+    eventually("the plain listener refuses SASL", || {
+        error(config(server.address(), "PLAIN", "secret")).contains("doesn't use SASL")
+    });
     eventually("the sessions expire", || {
         start.elapsed().as_millis() > SESSION_MS.into()
     });

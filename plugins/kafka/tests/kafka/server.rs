@@ -16,6 +16,9 @@ const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../.ci/servers/kaf
 /// Lifetime of SASL sessions.
 pub const SESSION_MS: u64 = 5000;
 
+/// Number of attempts to start a broker. Another process can take a port before Kafka binds it.
+const START_ATTEMPTS: usize = 5;
+
 pub struct Server {
     process: Child,
     node: i32,
@@ -26,20 +29,25 @@ pub struct Server {
 
 impl Server {
     /// Starts the first broker of a cluster, or the second one next to `first`.
+    /// Tries other ports if Kafka exits.
     pub fn start(first: Option<&Server>) -> Self {
-        let listeners = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-        let mut ports = listeners.map(|listener| listener.local_addr().unwrap().port());
-        ports[1] = first.map_or(ports[1], |first| first.ports[1]);
         let node = 1 + i32::from(first.is_some());
-        let directory = TempDir::new().unwrap();
-        let mut server = Server {
-            process: spawn(node, &directory, ports),
-            node,
-            directory,
-            ports,
-        };
-        server.wait_until_ready();
-        server
+        for _ in 0..START_ATTEMPTS {
+            let listeners = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+            let mut ports = listeners.map(|listener| listener.local_addr().unwrap().port());
+            ports[1] = first.map_or(ports[1], |first| first.ports[1]);
+            let directory = TempDir::new().unwrap();
+            let mut server = Server {
+                process: spawn(node, &directory, ports),
+                node,
+                directory,
+                ports,
+            };
+            if server.wait_until_ready() {
+                return server;
+            }
+        }
+        panic!("cannot start Kafka");
     }
 
     pub fn address(&self) -> String {
@@ -54,11 +62,16 @@ impl Server {
         self.process.id()
     }
 
-    /// Starts the broker again after it has been killed.
+    /// Starts the broker again after it has been killed. All attempts use the same ports, which the clients know.
     pub fn restart(&mut self) {
         self.process.wait().unwrap();
-        self.process = spawn(self.node, &self.directory, self.ports);
-        self.wait_until_ready();
+        for _ in 0..START_ATTEMPTS {
+            self.process = spawn(self.node, &self.directory, self.ports);
+            if self.wait_until_ready() {
+                return;
+            }
+        }
+        panic!("cannot restart Kafka");
     }
 
     pub fn kcat(&self, arguments: &[&str]) -> Command {
@@ -141,12 +154,12 @@ impl Server {
         );
     }
 
-    /// Returns kcat's description of a topic and the brokers.
+    /// Returns kcat's description of a topic and the brokers. It is empty after a timeout.
     pub fn describe(&self, topic: &str) -> String {
         let mut kcat = self.kcat(&[
             "-L",
             "-m",
-            "1",
+            "5",
             "-t",
             topic,
             "-X",
@@ -181,12 +194,25 @@ impl Server {
         assert!(response.ends_with(&[0, 0]), "request {key}: {response:?}");
     }
 
-    fn wait_until_ready(&mut self) {
-        let line = format!("broker {} at", self.node);
+    /// Returns false if Kafka exits instead.
+    fn wait_until_ready(&mut self) -> bool {
+        let line = format!("broker {} at {}", self.node, self.address());
+        let mut has_exited = false;
         eventually("Kafka starts", || {
-            assert_eq!(self.process.try_wait().unwrap(), None, "Kafka has exited");
-            TcpStream::connect(self.address()).is_ok() && self.describe("none").contains(&line)
+            let is_ready =
+                TcpStream::connect(self.address()).is_ok() && self.describe("none").contains(&line);
+            has_exited = self.process.try_wait().unwrap().is_some();
+            is_ready || has_exited
         });
+        if has_exited {
+            self.print_log();
+        }
+        !has_exited
+    }
+
+    fn print_log(&self) {
+        let log = fs::read_to_string(self.directory.path().join("log"));
+        eprintln!("log of Kafka:\n{:.5000}", log.unwrap_or_default());
     }
 }
 
@@ -195,8 +221,7 @@ impl Drop for Server {
         let _ = self.process.kill();
         let _ = self.process.wait();
         if std::thread::panicking() {
-            let log = fs::read_to_string(self.directory.path().join("log"));
-            eprintln!("log of Kafka:\n{:.5000}", log.unwrap_or_default());
+            self.print_log();
         }
     }
 }
