@@ -189,15 +189,21 @@ impl Consume {
     }
 }
 
-/// Returns the escaping of a key, a value or a header: JSON if the template starts like an object or an array.
+/// Returns the escaping of a key, a value or a header: JSON if the template looks like an object, an array or a string.
 pub fn escape(template: &Template) -> Escape {
-    let text = template.as_str().trim_start();
-    let members = text.strip_prefix('{').map(str::trim_start);
-    if text.starts_with('[') || members.is_some_and(|members| members.starts_with('"')) {
-        Escape::Json
-    } else {
-        Escape::None
-    }
+    let is_blank = |c: char| c.is_whitespace() || c == '\u{feff}';
+    let text = template.as_str().trim_matches(is_blank);
+    let is_json = match text.as_bytes() {
+        // A placeholder.
+        [b'{', next, ..] if next.is_ascii_alphanumeric() => false,
+        // A literal brace, which may be written as `{{`.
+        [b'{', ..] => text.contains(['"', ':']),
+        [b'[', ..] => true,
+        // CSV can also start and end with a quote.
+        [b'"', .., b'"'] => template.check(Escape::Json).is_ok(),
+        _ => false,
+    };
+    if is_json { Escape::Json } else { Escape::None }
 }
 
 pub fn check_topic(name: &str) -> Result<(), String> {

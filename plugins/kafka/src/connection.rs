@@ -73,11 +73,18 @@ impl Connection {
             tcp::Error::NotGranted(_) => format!(
                 "{error}; add \"{address}\" to grants.tcp, which must cover all addresses that Kafka advertises"
             ),
+            // The caller names the address. The host's text is only kept if it has another one, the resolved address.
+            tcp::Error::Failed(why) if why.starts_with("cannot connect") => {
+                why.replacen(&format!(" to {address}:"), ":", 1)
+            }
             _ => format!("cannot connect: {error}"),
         })?;
         if tls {
             stream.set_timeout(budget.next());
-            stream.start_tls()?;
+            stream.start_tls().map_err(|error| match error {
+                tcp::Error::TimedOut => format!("cannot start TLS: {error}"),
+                _ => error.to_string(),
+            })?;
         }
         let mut connection = Connection {
             stream,

@@ -57,7 +57,10 @@ impl Pool {
     ) -> Result<(), String> {
         let budget = self.budget;
         if budget.is_spent() {
-            return Err(at(address, "timed out"));
+            return Err(at(
+                address,
+                &format!("cannot send {} request: timed out", api.name),
+            ));
         }
         if self.throttle_time(address) > Duration::ZERO {
             self.with(address, |it| it.pause(it.throttle_time(), budget))?;

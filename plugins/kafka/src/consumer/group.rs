@@ -54,22 +54,28 @@ impl Group {
         result.map_err(|error| format!("cannot read the offsets of group {}: {error}", self.name))
     }
 
+    /// Stores offsets. Returns the partitions that the coordinator doesn't know, whose offsets are not stored.
     pub fn commit(
         &mut self,
         cluster: &mut Cluster,
         offsets: &[(&str, i32, i64)],
-    ) -> Result<(), String> {
+    ) -> Result<Vec<(String, i32)>, String> {
         let body = |out: &mut Vec<u8>, version, group: &str| {
             offsets::encode_commit(out, version, group, offsets);
         };
         let result = self.request(cluster, OFFSET_COMMIT, body, |response| {
             let entries = offsets::decode_commit(&mut response.reader())?;
             check_complete(entries.len(), offsets.len())?;
-            // A deleted topic needs no offsets, and must not stop the other topics.
-            let mut entries = entries
-                .iter()
-                .filter(|it| it.2 != Code::UNKNOWN_TOPIC_OR_PARTITION);
-            entries.try_for_each(|(topic, _, code)| code.check(topic))
+            let mut unknown = Vec::new();
+            for (topic, partition, code) in entries {
+                // A deleted topic must not stop the other topics.
+                if code == Code::UNKNOWN_TOPIC_OR_PARTITION {
+                    unknown.push((topic.to_owned(), partition));
+                } else {
+                    code.check(topic)?;
+                }
+            }
+            Ok(unknown)
         });
         result.map_err(|error| format!("cannot commit the offsets of group {}: {error}", self.name))
     }

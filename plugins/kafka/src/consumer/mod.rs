@@ -75,11 +75,7 @@ impl Consumer {
         self.cluster.pool.start_call();
         self.cluster.invalidate();
         let problem = self.prepare()?;
-        let none = self
-            .positions
-            .topics
-            .iter()
-            .all(|topic| topic.partitions.is_empty());
+        let none = !self.positions.any_committed();
         problem.filter(|_| none).map_or(Ok(()), Err)
     }
 
@@ -113,7 +109,8 @@ impl Consumer {
         self.cluster.pool.start_call();
         self.unconfirmed = false;
         self.positions.confirm();
-        self.positions.commit(&mut self.cluster)
+        // The next poll repeats the commit for partitions that Kafka doesn't know, and reports them.
+        self.positions.commit(&mut self.cluster).map(drop)
     }
 
     /// Updates the positions. Commits those that have changed without a message, such as the start offsets.
@@ -122,8 +119,8 @@ impl Consumer {
         if !self.unconfirmed {
             self.positions.confirm();
         }
-        self.positions.commit(&mut self.cluster)?;
-        Ok(problem)
+        let uncommitted = self.positions.commit(&mut self.cluster)?;
+        Ok(problem.or(uncommitted))
     }
 
     /// Fills the buffers with one request to each leader. Returns whether a leader has answered without errors.

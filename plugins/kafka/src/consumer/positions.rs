@@ -86,8 +86,9 @@ impl Positions {
         }
     }
 
-    /// Commits the confirmed offsets that the group doesn't have.
-    pub fn commit(&mut self, cluster: &mut Cluster) -> Result<(), String> {
+    /// Commits the confirmed offsets that the group doesn't have. Returns the first problem of a single partition, whose
+    /// offset the next call commits again.
+    pub fn commit(&mut self, cluster: &mut Cluster) -> Result<Option<String>, String> {
         let now = clock::monotonic();
         let renew = now >= self.renewal;
         let mut offsets = Vec::new();
@@ -99,20 +100,30 @@ impl Positions {
             }
         }
         if offsets.is_empty() {
-            return Ok(());
+            return Ok(None);
         }
-        self.group.commit(cluster, &offsets)?;
-        for position in self
-            .topics
-            .iter_mut()
-            .flat_map(|topic| &mut topic.partitions)
-        {
-            position.committed = Some(position.confirmed);
+        let unknown = self.group.commit(cluster, &offsets)?;
+        for topic in &mut self.topics {
+            for (partition, position) in (0..).zip(&mut topic.partitions) {
+                let refused = unknown
+                    .iter()
+                    .any(|it| it.1 == partition && it.0 == topic.name);
+                position.committed = (!refused).then_some(position.confirmed);
+            }
         }
         if renew {
             self.renewal = now + RENEWAL_INTERVAL;
         }
-        Ok(())
+        Ok(unknown.first().map(|(topic, partition)| {
+            let code = Code::UNKNOWN_TOPIC_OR_PARTITION;
+            format!("cannot commit the offset of topic {topic}, partition {partition}: {code}")
+        }))
+    }
+
+    /// Returns whether the group has stored an offset for any partition.
+    pub fn any_committed(&self) -> bool {
+        let mut positions = self.topics.iter().flat_map(|topic| &topic.partitions);
+        positions.any(|position| position.committed.is_some())
     }
 }
 

@@ -52,7 +52,8 @@ impl Producer {
     pub fn open(&mut self, config: &Config) -> Result<(), String> {
         self.cluster.pool.start_call();
         let topics = config.constant_topic().into_iter();
-        self.cluster.load(topics, config.create_topics)
+        let loaded = self.cluster.load(topics, config.create_topics);
+        loaded.inspect_err(|_| self.unknown.reset())
     }
 
     pub fn deliver(&mut self, config: &Config, batch: &Batch) -> Result<Vec<Outcome>, String> {

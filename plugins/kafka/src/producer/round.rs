@@ -44,7 +44,8 @@ impl Round<'_> {
     /// Runs the round. Returns an error if records are left that need a retry.
     pub fn run(mut self) -> Result<(), String> {
         let topics = self.work.topics().into_iter();
-        self.cluster.load(topics, self.config.create_topics)?;
+        let loaded = self.cluster.load(topics, self.config.create_topics);
+        loaded.inspect_err(|_| self.unknown.reset())?;
         self.assign();
         let mut requests = self.prepare()?;
         requests.retain(|address, partitions| {

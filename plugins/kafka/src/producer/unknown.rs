@@ -36,6 +36,10 @@ impl Unknown {
                 | Code::TOPIC_AUTHORIZATION_FAILED
                 | Code::INVALID_TOPIC_EXCEPTION
         );
+        if !refused {
+            // Kafka has another problem with the topic, and that time must not count.
+            self.0.retain(|(name, _), _| name != topic);
+        }
         if !from_message || !refused {
             return false;
         }
@@ -50,6 +54,11 @@ impl Unknown {
             self.0.remove(&(topic.to_owned(), None));
             self.0.remove(&(topic.to_owned(), Some(partition)));
         }
+    }
+
+    /// Forgets all errors, so that the time of an outage doesn't count. A starting broker may not know all topics yet.
+    pub fn reset(&mut self) {
+        self.0.clear();
     }
 
     /// Limits the memory for destinations. Called between batches, so that a batch's timeout always expires.

@@ -224,7 +224,7 @@ fn encode_body(
     Ok(hash)
 }
 
-/// Renders a template into `scratch`. Values are escaped if the template is a JSON object or array.
+/// Renders a template into `scratch`. Values are escaped if the template looks like JSON.
 fn render<'a>(
     option: &str,
     template: &Template,

@@ -30,6 +30,8 @@ pub struct Fake {
     /// Record batches that Fetch returns for offset 0.
     pub log: Vec<u8>,
     pub committed: Option<i64>,
+    /// Error with which the coordinator refuses commits.
+    pub commit_error: Option<Code>,
     /// Increased to close all connections.
     pub generation: u32,
     /// Position of a byte in all further responses, and the mask with which it is damaged.
@@ -147,11 +149,11 @@ impl Fake {
                 request.skip(14)?;
                 let offsets = request.partitions(|it| Ok((it.i64()?, it.string()?).0))?;
                 let code = if broker == leader {
-                    Code::NONE
+                    self.commit_error.unwrap_or(Code::NONE)
                 } else {
                     Code::NOT_COORDINATOR
                 };
-                if broker == leader {
+                if code == Code::NONE {
                     self.committed = Some(offsets[0].2);
                 }
                 out.partitions(&offsets, |out, _| out.i16(code.0));

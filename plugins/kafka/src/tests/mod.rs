@@ -5,13 +5,14 @@ use std::time::Duration;
 use dunlin_sdk::{
     Connector, cases,
     connector::{Batch, Direction, Message, PollLimits},
-    mock,
+    mock, tcp,
 };
 use serde_json::{Value, json};
 
 use crate::{
     Kafka,
     protocol::{
+        code::Code,
         compression::Compression,
         records::{self, Sequence},
     },
@@ -58,6 +59,9 @@ fn invalid_configurations_name_the_option() {
         (json!({"brokers": ["kafka"]}), "HOST:PORT"),
         (json!({"topic": "a/b"}), "topic: invalid Kafka topic"),
         (json!({"partition": "-1"}), "partition"),
+        (json!({"key": "{{{topic}: 1}"}), "key: "),
+        (json!({"headers": {"a": "{'a': '{topic}'}"}}), "headers: "),
+        (json!({"value": "\u{feff}{\"a\": \"{topic}\"}"}), "value: "),
         (json!({"key": "{key}"}), "unknown placeholder"),
         (json!({"value": "{\"a\": {payload}"}), "value: "),
         (
@@ -102,6 +106,48 @@ fn offsets_are_committed_only_by_commit_and_at_the_new_coordinator() {
     mock::pass(Duration::from_secs(3600));
     assert_eq!(kafka.poll(LIMITS).unwrap(), []);
     assert_eq!(fake.borrow().committed, Some(3));
+}
+
+#[test]
+fn commit_for_an_unknown_partition_is_repeated() {
+    let fake = fake::start();
+    let refuse = |on: bool| {
+        fake.borrow_mut().commit_error = on.then_some(Code::UNKNOWN_TOPIC_OR_PARTITION);
+    };
+    fake.borrow_mut().log = log();
+    let mut kafka = consumer();
+    refuse(true);
+    let error = kafka.open("test", Direction::Receive).unwrap_err();
+    assert!(
+        error.contains("cannot commit the offset of topic in"),
+        "{error}"
+    );
+    refuse(false);
+    kafka.open("test", Direction::Receive).unwrap();
+    assert_eq!(fake.borrow().committed, Some(0));
+
+    assert_eq!(kafka.poll(LIMITS).unwrap().len(), 3);
+    refuse(true);
+    kafka.commit().unwrap();
+    assert_eq!(fake.borrow().committed, Some(0));
+    refuse(false);
+    assert_eq!(kafka.poll(LIMITS).unwrap(), []);
+    assert_eq!(fake.borrow().committed, Some(3));
+}
+
+#[test]
+fn connection_errors_name_the_operation_and_each_address_once() {
+    let refused = tcp::Error::Failed("cannot connect to 127.0.0.1:1: refused".into());
+    for (address, error, expected) in [
+        ("127.0.0.1:1", refused.clone(), "cannot connect: refused"),
+        ("kafka:1", refused, "cannot connect to 127.0.0.1:1: refused"),
+        ("kafka:1", tcp::Error::TimedOut, "cannot connect: timed out"),
+    ] {
+        mock::tcp(move |_, _| Err(error.clone()));
+        let mut kafka = configure(json!({"brokers": [address], "topic": "t"})).unwrap();
+        let expected = format!("Kafka broker {address}: {expected}");
+        assert_eq!(kafka.open("test", Direction::Send), Err(expected));
+    }
 }
 
 #[test]

@@ -207,3 +207,55 @@ fn large_batches_are_split_and_oversized_records_rejected() {
     );
     assert_eq!(fake.borrow().sequences(), [(1, 0, 2), (1, 2, 1), (1, 3, 1)]);
 }
+
+#[test]
+fn outage_restarts_the_timeout_of_unknown_destinations() {
+    let unknown = Code::UNKNOWN_TOPIC_OR_PARTITION;
+    for (config, brokers_stop) in [
+        (json!({"topic": "{topic}"}), true),
+        (json!({"topic": "t", "partition": "{topic}"}), true),
+        (json!({"topic": "{topic}"}), false),
+    ] {
+        let fake = fake::start();
+        fake.borrow_mut().topic_errors.insert("1", unknown);
+        let mut kafka = open(config);
+        assert_eq!(deliver(&mut kafka, 1, &["1"]), "r");
+        if brokers_stop {
+            fake.borrow_mut().brokers.clear();
+        } else {
+            fake.borrow_mut()
+                .topic_errors
+                .insert("1", Code::LEADER_NOT_AVAILABLE);
+        }
+        assert_eq!(deliver(&mut kafka, 1, &["1"]), "r");
+        mock::pass(Duration::from_secs(3600));
+        fake.borrow_mut().brokers = vec![1, 2];
+        fake.borrow_mut().topic_errors.insert("1", unknown);
+        assert_eq!(deliver(&mut kafka, 1, &["1"]), "r");
+        mock::pass(Duration::from_secs(30));
+        assert_eq!(deliver(&mut kafka, 1, &["1"]), "x");
+    }
+}
+
+#[test]
+fn values_are_escaped_in_templates_that_look_like_json() {
+    for (template, expected) in [
+        (r#"{"a": "{payload}"}"#, r#"{"a": "x\"y"}"#),
+        (r#"{{"a": "{payload}"}"#, r#"{"a": "x\"y"}"#),
+        ("\n {{\n\"a\": \"{payload}\"}", r#""a": "x\"y"}"#),
+        (r#" [{{"a": "{payload}"}]"#, r#"[{"a": "x\"y"}]"#),
+        (r#""{payload}""#, r#""x\"y""#),
+        (r#""{topic}","{payload}""#, r#""a","x"y""#),
+        ("{topic}: {payload}", r#"a: x"y"#),
+        ("{{{payload}}", r#"{x"y}"#),
+    ] {
+        let fake = fake::start();
+        let mut kafka = open(json!({
+            "topic": "t", "compression": "none", "key": template, "value": template, "headers": {"h": template},
+        }));
+        let outcomes = kafka.deliver(&Batch::new([Message::new("a", r#"x"y"#)]));
+        assert_eq!(outcomes, Ok(vec![Outcome::Done]));
+        let batch = String::from_utf8_lossy(&fake.borrow().produced[0].2).into_owned();
+        assert_eq!(batch.matches(expected).count(), 3, "{template}: {batch:?}");
+    }
+}
