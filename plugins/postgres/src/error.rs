@@ -25,7 +25,8 @@ pub const INSUFFICIENT_PRIVILEGE: &str = "42501";
 pub enum Error {
     /// The server answered with an error. The session can still be used.
     Server(ServerError),
-    Network(tcp::Error),
+    /// Failed operation, such as "cannot connect", and the cause.
+    Network(&'static str, tcp::Error),
     Other(String),
 }
 
@@ -50,7 +51,7 @@ impl Error {
     }
 
     pub fn is_timeout(&self) -> bool {
-        matches!(self, Error::Network(tcp::Error::TimedOut)) || self.has_code(QUERY_CANCELED)
+        matches!(self, Error::Network(_, tcp::Error::TimedOut)) || self.has_code(QUERY_CANCELED)
     }
 
     /// Returns whether the values of a row have caused the error. `extra_codes` are further SQLSTATEs that count.
@@ -103,15 +104,9 @@ impl fmt::Display for Error {
                 }
                 Ok(())
             }
-            Error::Network(error) => error.fmt(f),
+            Error::Network(operation, error) => write!(f, "{operation}: {error}"),
             Error::Other(reason) => f.write_str(reason),
         }
-    }
-}
-
-impl From<tcp::Error> for Error {
-    fn from(error: tcp::Error) -> Self {
-        Error::Network(error)
     }
 }
 

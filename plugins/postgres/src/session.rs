@@ -17,6 +17,8 @@ const MAX_ROW_BYTES: usize = 16 << 20;
 
 const READ_BYTES: usize = 64 << 10;
 
+const CANNOT_READ: &str = "cannot read the server's answer";
+
 /// Lowest object ID that is not a built-in type.
 const FIRST_CUSTOM_OID: Oid = 10_000;
 
@@ -55,8 +57,16 @@ impl Session {
     pub fn connect(address: &str, timeout: Duration, deadline: Duration) -> Result<Self, Error> {
         let (host, port) = tcp::split_address(address).map_err(Error::Other)?;
         let limit = timeout.min(deadline.saturating_sub(clock::monotonic()));
+        let connection =
+            tcp::Connection::connect(host, port, limit).map_err(|error| match error {
+                // The caller names the address. The host's text is only kept if it has another one, the resolved address.
+                tcp::Error::Failed(why) if why.starts_with("cannot connect") => {
+                    Error::Other(why.replacen(&format!(" to {address}:"), ":", 1))
+                }
+                _ => Error::Network("cannot connect", error),
+            })?;
         Ok(Session {
-            connection: tcp::Connection::connect(host, port, limit)?,
+            connection,
             timeout,
             deadline,
             input: Vec::new(),
@@ -69,8 +79,8 @@ impl Session {
     /// Switches to TLS. Must be called before any other request.
     pub fn start_tls(&mut self) -> Result<(), Error> {
         self.send(Request::default().ssl_request())?;
-        match self.limited()?.read_exact(1)?[..] {
-            [b'S'] => Ok(self.limited()?.start_tls()?),
+        match self.limited(CANNOT_READ, |it| it.read_exact(1))?[..] {
+            [b'S'] => self.limited("cannot encrypt the connection", tcp::Connection::start_tls),
             [b'N'] => Err(Error::Other(
                 "the server doesn't support TLS; enable it there, or set tls = false".into(),
             )),
@@ -96,7 +106,9 @@ impl Session {
     }
 
     pub fn send(&mut self, request: &Request) -> Result<(), Error> {
-        Ok(self.limited()?.write_all(request.as_bytes())?)
+        self.limited("cannot send a request", |it| {
+            it.write_all(request.as_bytes())
+        })
     }
 
     /// Sends a request that ends with its only Sync, and returns the answer with the last result row.
@@ -185,7 +197,7 @@ impl Session {
         self.body.clear();
         while count > 0 {
             if self.consumed == self.input.len() {
-                self.input = self.limited()?.read(READ_BYTES)?;
+                self.input = self.limited(CANNOT_READ, |it| it.read(READ_BYTES))?;
                 self.consumed = 0;
                 if self.input.is_empty() {
                     return Err(Error::Other("the server closed the connection".into()));
@@ -201,13 +213,17 @@ impl Session {
         Ok(())
     }
 
-    /// Returns the connection with the timeout for the next operation.
-    fn limited(&mut self) -> Result<&mut tcp::Connection, Error> {
+    /// Runs an operation within the time limits. Its errors start with `failure`.
+    fn limited<T>(
+        &mut self,
+        failure: &'static str,
+        operation: impl FnOnce(&mut tcp::Connection) -> Result<T, tcp::Error>,
+    ) -> Result<T, Error> {
         let remaining = self.deadline.saturating_sub(clock::monotonic());
         if remaining.is_zero() {
-            return Err(tcp::Error::TimedOut.into());
+            return Err(Error::Network(failure, tcp::Error::TimedOut));
         }
         self.connection.set_timeout(self.timeout.min(remaining));
-        Ok(&mut self.connection)
+        operation(&mut self.connection).map_err(|error| Error::Network(failure, error))
     }
 }

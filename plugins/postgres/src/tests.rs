@@ -136,6 +136,25 @@ fn the_primary_is_chosen_among_several_hosts() {
 }
 
 #[test]
+fn network_errors_name_the_operation_and_each_address_once() {
+    let silent = server(answers("off")[..3].to_vec());
+    let error = deliver(&silent, &json!({})).unwrap_err();
+    assert_eq!(error, "cannot read the server's answer: timed out");
+
+    let refused = tcp::Error::Failed("cannot connect to 127.0.0.1:1: refused".into());
+    for (address, error, expected) in [
+        ("127.0.0.1:1", refused.clone(), "cannot connect: refused"),
+        ("db:1", refused, "cannot connect to 127.0.0.1:1: refused"),
+        ("db:1", tcp::Error::TimedOut, "cannot connect: timed out"),
+    ] {
+        mock::tcp(move |_, _| Err(error.clone()));
+        let mut connector = configure(&json!({"hosts": [address]})).unwrap();
+        let expected = format!("{address}: {expected}");
+        assert_eq!(connector.open("test", Direction::Send), Err(expected));
+    }
+}
+
+#[test]
 fn commit_is_only_sent_after_the_lock_is_confirmed() {
     let server = server(answers("off")[..3].to_vec());
     assert!(deliver(&server, &json!({})).is_err());
