@@ -20,6 +20,8 @@
 //! | 400, 413, 422, if the batch has several messages | The batch is sent again in two halves. |
 //! | Others, including redirects | The messages are skipped: counted, logged, and published as dead letters. |
 //!
+//! With templates, `outcome.rs` treats 403, 404 and 409 differently.
+//!
 //! Messages are duplicated if the server accepts a batch but its response is lost. The duplicate has the same
 //! `Idempotency-Key`, unless this process has restarted in between.
 

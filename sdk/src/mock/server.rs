@@ -2,7 +2,7 @@
 
 use std::{cell::RefCell, collections::VecDeque, fmt, rc::Rc, time::Duration};
 
-use super::Peer;
+use super::peer::Peer;
 use crate::calls::TcpError;
 
 /// TCP server that follows a script and records what it receives. Clones share their state.

@@ -134,7 +134,9 @@ impl Batch {
                 }
             }
         }
-        result.inspect(|()| drop(self.parts.pop_front()))
+        result?;
+        self.parts.pop_front();
+        Ok(())
     }
 
     /// Records that the instance has trapped in an attempt. Returns whether the next attempt has other messages, because

@@ -59,6 +59,8 @@ pub(crate) fn interpret(body: impl Read, count: usize) -> Outcome {
 }
 
 fn outcome(Item { status, error }: Item) -> Outcome {
+    // A full disk or an operator has made the index read-only.
+    let is_blocked = (error.as_ref()).is_some_and(|it| it.r#type == "cluster_block_exception");
     let details = match error {
         None if (200..300).contains(&status) => return Outcome::Delivered,
         None => String::new(),
@@ -69,6 +71,7 @@ fn outcome(Item { status, error }: Item) -> Outcome {
     ));
     match status {
         408 | 429 | 500..=599 => Outcome::Retry { error, after: None },
+        _ if is_blocked => Outcome::Retry { error, after: None },
         // Includes 409: a document with this ID exists, which a retry doesn't change.
         _ => Outcome::Rejected {
             error,
@@ -101,6 +104,14 @@ mod tests {
             },
         ];
         assert_eq!(interpret(&body[..], 3), Outcome::PerMessage(expected));
+    }
+
+    #[test]
+    fn documents_for_a_read_only_index_are_retried() {
+        let body = br#"{"errors": true, "items": [{"create": {"status": 403, "error": {"type": "cluster_block_exception", "reason": "x"}}}]}"#;
+        let error = "the server answered 403 for the document: cluster_block_exception: x";
+        let expected = vec![no_response(error.into())];
+        assert_eq!(interpret(&body[..], 1), Outcome::PerMessage(expected));
     }
 
     #[test]

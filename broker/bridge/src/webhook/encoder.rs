@@ -1,6 +1,7 @@
 //! Builds the URL, headers and body of webhook requests from messages.
 
 use super::body;
+use super::outcome::Templating;
 use super::settings::{BodyFormat, WebhookSettings};
 use super::target::Target;
 use super::templates::{Templates, with_input};
@@ -36,6 +37,17 @@ impl Encoder {
             format: settings.body_format,
             templates: Templates::new(settings)?,
         })
+    }
+
+    /// Returns which parts of a request come from templates.
+    pub fn templating(&self) -> Templating {
+        if self.templates.changes_target() {
+            Templating::Target
+        } else if self.templates.has_body() {
+            Templating::Body
+        } else {
+            Templating::None
+        }
     }
 
     /// Checks that a message fits all templates.

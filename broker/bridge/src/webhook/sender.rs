@@ -15,7 +15,7 @@ use ureq::{Agent, Body};
 
 use super::bulk;
 use super::encoder::Encoder;
-use super::outcome::{interpret, no_response};
+use super::outcome::{Templating, interpret, no_response};
 use super::request::{IdempotencyKeys, Request};
 use super::settings::{BodyFormat, HttpMethod, WebhookSettings};
 use super::target::{IDEMPOTENCY_KEY, Target};
@@ -105,7 +105,8 @@ impl BatchProtocol for HttpSender {
     /// Sends the request on a thread for blocking calls.
     fn send(&mut self, request: &Request) -> PendingOutcome {
         let (agent, method, request) = (self.agent.clone(), self.method.clone(), request.clone());
-        let open = spawn_blocking(move || exchange(&agent, method, request));
+        let templating = self.encoder.templating();
+        let open = spawn_blocking(move || exchange(&agent, method, request, templating));
         Box::pin(async {
             open.await
                 .unwrap_or_else(|error| no_response(format!("the request was aborted: {error}")))
@@ -119,7 +120,7 @@ impl Drop for HttpSender {
     }
 }
 
-fn exchange(agent: &Agent, method: Method, contents: Request) -> Outcome {
+fn exchange(agent: &Agent, method: Method, contents: Request, templating: Templating) -> Outcome {
     let Target { url, headers } = contents.target;
     let mut request = http::Request::new(&contents.body[..]);
     *request.method_mut() = method;
@@ -130,19 +131,23 @@ fn exchange(agent: &Agent, method: Method, contents: Request) -> Outcome {
         Err(error) => return no_response(error.to_string()),
     };
     match agent.run(request) {
-        Ok(response) => read_response(response, contents.bulk_items),
+        Ok(response) => read_response(response, contents.bulk_items, templating),
         Err(error) => no_response(error.to_string()),
     }
 }
 
-fn read_response(response: Response<Body>, bulk_items: Option<usize>) -> Outcome {
+fn read_response(
+    response: Response<Body>,
+    bulk_items: Option<usize>,
+    templating: Templating,
+) -> Outcome {
     let (head, mut body) = response.into_parts();
     if let Some(count) = bulk_items.filter(|_| head.status.is_success()) {
         return bulk::interpret(body.as_reader(), count);
     }
     let retry_after = head.headers.get(RETRY_AFTER);
     let retry_after = retry_after.and_then(|value| value.to_str().ok());
-    let outcome = interpret(head.status.as_u16(), retry_after);
+    let outcome = interpret(head.status.as_u16(), retry_after, templating);
     // The status determines the outcome. The body is read only to reuse the connection.
     let rest = io::copy(&mut body.as_reader().take(MAX_BODY_BYTES), &mut io::sink());
     if let Err(error) = rest {
