@@ -8,7 +8,7 @@
 //!
 //! Instances of the plugin may block, so each has its own thread. Everything else runs in one task, which exchanges one
 //! request and one reply with the thread for each batch. This module doesn't depend on WebAssembly: the program
-//! implements [`ConnectorPlugin`].
+//! implements [`ConnectorPlugin`](plugin::ConnectorPlugin).
 
 mod barrier;
 mod batch;
@@ -17,51 +17,22 @@ mod publisher;
 mod receiver;
 mod runner;
 mod sender;
+pub(crate) mod settings;
 mod task;
 mod thread;
 
 use std::any::Any;
 use std::sync::Arc;
 
-use tokio::sync::watch;
-
-use crate::batches::settings::BatchSettings;
+use crate::kind;
 use crate::system::kind::{Kind, SystemId};
 use crate::system::mapper::Mapper;
 use crate::system::{RemoteSystem, SystemSettings};
 use crate::topics::{Direction, TopicRule, Topics};
-use plugin::ConnectorPlugin;
+use settings::ConnectorSettings;
 use task::ConnectorTask;
 
-const KIND: Kind = crate::kind!(connector);
-
-/// Settings of a connector.
-#[derive(PartialEq)]
-pub struct ConnectorSettings {
-    /// Settings of the session and of the batches in both directions. Without topics, nothing is sent.
-    pub batches: BatchSettings,
-    /// Topic filters on which the connector may publish. Without any, nothing is received.
-    pub incoming_topics: Vec<String>,
-    /// Plugin that implements the protocol of the remote system.
-    pub plugin: PluginSlot,
-}
-
-/// The plugin of a connector. All slots are equal, because [`SystemSettings::update`] replaces the plugin without a
-/// restart of the connector.
-pub struct PluginSlot(watch::Sender<Arc<dyn ConnectorPlugin>>);
-
-impl PluginSlot {
-    /// Creates a slot that contains `plugin`.
-    pub fn new(plugin: Arc<dyn ConnectorPlugin>) -> Self {
-        PluginSlot(watch::Sender::new(plugin))
-    }
-}
-
-impl PartialEq for PluginSlot {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
+const KIND: Kind = kind!(connector);
 
 impl SystemSettings for ConnectorSettings {
     fn id(&self) -> SystemId {

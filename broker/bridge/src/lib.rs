@@ -46,7 +46,7 @@ pub use connector::plugin::{
     CallError, ConnectorPlugin, Delivery, Instance, InstanceFactory, MessageOutcome, PollLimits,
     PolledMessage, Role,
 };
-pub use connector::{ConnectorSettings, PluginSlot};
+pub use connector::settings::{ConnectorSettings, PluginSlot};
 pub use dunlin_codec::{PropertiesBuf, Qos, Version};
 pub use dunlin_net::client::TlsSettings;
 pub use mqtt::settings::{BridgeSettings, StartMode};
