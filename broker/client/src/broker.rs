@@ -137,9 +137,10 @@ impl Broker {
     }
 
     fn unreachable(&self, error: &str) -> String {
-        let address = self.display_address();
+        let prefix = format!("cannot connect to {}: ", self.display_address());
+        let error = error.strip_prefix(&prefix).unwrap_or(error);
         format!(
-            "cannot connect to {address}: {error}; set another address with -h and -p, or start a broker with `dunlin`"
+            "{prefix}{error}; set another address with -h and -p, or start a broker with `dunlin`"
         )
     }
 

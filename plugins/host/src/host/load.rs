@@ -201,7 +201,7 @@ fn check_grants(imports: &[String], manifest: &Manifest, grants: &Grants) -> Res
             GrantName::Crypto => (grants.crypto, "true"),
             GrantName::Broker => (grants.broker, "true"),
             GrantName::Http => (!grants.http.is_empty(), "[\"https://auth.example.com\"]"),
-            GrantName::Tcp => (!grants.tcp.is_empty(), "[\"db.example.com:5432\"]"),
+            GrantName::Tcp => (!grants.tcp.is_empty(), "[\"HOST:PORT\"]"),
         };
         if !granted {
             return Err(format!(
