@@ -11,7 +11,7 @@ use dunlin_auth::AccessPolicy;
 use dunlin_bridge::{ConnectorPlugin, Mapper};
 use dunlin_router::{Dispatch, Router};
 
-use crate::config::{Config, ListenerConfig};
+use crate::config::{Config, ListenerConfig, LoadedConfig};
 use crate::remote_systems::ConnectorPlugins;
 pub use stats::PluginStats;
 
@@ -41,7 +41,11 @@ impl ConnectorPlugins for Plugins {
 }
 
 impl Plugins {
-    pub fn start(_: &Config, _: &Arc<Router>, _: &Rc<RefCell<Dispatch>>) -> Result<Self, String> {
+    pub fn start(
+        _: &LoadedConfig,
+        _: &Arc<Router>,
+        _: &Rc<RefCell<Dispatch>>,
+    ) -> Result<Self, String> {
         Ok(Plugins(()))
     }
 

@@ -20,7 +20,7 @@ use super::mapper::PluginMapper;
 use super::requests::{PluginRequests, execute_requests, request_channel};
 use super::settings::{connector_settings, plugin_settings};
 use super::stats::PluginStats;
-use crate::config::{self, Config, ListenerConfig, StoreKind};
+use crate::config::{self, Config, ListenerConfig, LoadedConfig, StoreKind};
 use crate::remote_systems::{ConnectorPlugins, SystemConfig};
 
 /// Loaded plugins, in the order in which they are called.
@@ -55,13 +55,16 @@ impl Plugins {
     /// # Errors
     /// Never fails.
     pub fn start(
-        config: &Config,
+        loaded: &LoadedConfig,
         router: &Arc<Router>,
         dispatch: &Rc<RefCell<Dispatch>>,
     ) -> Result<Self, String> {
         let (requests, receiver) = request_channel();
         spawn_local(execute_requests(receiver, router.clone(), dispatch.clone()));
-        Ok(Self::empty(config, requests))
+        Ok(Self::empty(
+            code_cache(&loaded.config, loaded.is_failover),
+            requests,
+        ))
     }
 
     /// Loads the configured plugins to check them. Their requests to the broker are not executed.
@@ -69,14 +72,14 @@ impl Plugins {
     /// # Errors
     /// A plugin cannot be loaded.
     pub fn check(config: &Config) -> Result<Self, String> {
-        Self::empty(config, request_channel().0).load(config)
+        Self::empty(code_cache(config, false), request_channel().0).load(config)
     }
 
-    fn empty(config: &Config, requests: PluginRequests) -> Self {
+    fn empty(code_cache: Option<PathBuf>, requests: PluginRequests) -> Self {
         Plugins {
             host: OnceCell::new(),
             host_settings: HostSettings {
-                code_cache: code_cache(config),
+                code_cache,
                 broker: Arc::new(requests),
             },
             loaded: Vec::new(),
@@ -322,8 +325,11 @@ fn stats_of(LoadedPlugin { name, plugin, .. }: &LoadedPlugin) -> PluginStats {
 }
 
 /// Returns the directory for compiled plugins, or `None` if the broker stores nothing on disk or the data directory
-/// doesn't exist yet.
-fn code_cache(config: &Config) -> Option<PathBuf> {
+/// doesn't exist yet. A failover instance, whose data directory is two levels below that of its node, uses the node's
+/// cache: compiling a large plugin would delay its clients by seconds.
+fn code_cache(config: &Config, is_failover: bool) -> Option<PathBuf> {
+    let levels_up = if is_failover { 2 } else { 0 };
+    let data_dir = config.data_dir.ancestors().nth(levels_up)?;
     let has_data_dir = config.store == StoreKind::Disk && config.data_dir.is_dir();
-    has_data_dir.then(|| config.data_dir.join("plugins"))
+    has_data_dir.then(|| data_dir.join("plugins"))
 }

@@ -120,7 +120,7 @@ pub async fn start(
         ));
     }
     cluster.evict_moved_sessions(&router, &dispatch);
-    let plugins = Plugins::start(config, &router, &dispatch)?;
+    let plugins = Plugins::start(&loaded, &router, &dispatch)?;
     let connectors = || ConnectorFactory::new(workers.clone(), &admissions);
     let remote_systems = Bridges::new(router.clone(), connectors(), cluster.clone());
     let remote_systems = Rc::new(RefCell::new(remote_systems));

@@ -1,5 +1,6 @@
 //! A connector runs on one node of a cluster, and continues on another one after a failure.
 
+use std::fs;
 use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -45,7 +46,7 @@ fn three_nodes(connector: &str) -> [Daemon; 3] {
 fn a_failover_repeats_at_most_one_batch_and_the_return_none() {
     let database = Database::start();
     // The first node runs the connector, because it starts before the others.
-    let [mut first, second, _third] = three_nodes(&connector(&database));
+    let [mut first, second, third] = three_nodes(&connector(&database));
     publish(&second, 0..100);
     assert_eq!(database.expect_all(100), 0);
     first.expect_metric(
@@ -60,6 +61,13 @@ fn a_failover_repeats_at_most_one_batch_and_the_return_none() {
     publish(&second, 2000..2100);
     let duplicates = database.expect_all(2100);
     assert!(duplicates <= BATCH, "{duplicates}");
+    // The failover instance uses the plugin that its node has compiled, and has no cache of its own.
+    let instances = [&second, &third].map(|node| fs::read_dir(node.file("dunlin-data/stand-ins")));
+    let instances = instances.into_iter().flatten().flatten().flatten();
+    let caches: Vec<_> = instances
+        .map(|it| it.path().join("plugins").exists())
+        .collect();
+    assert_eq!(caches, [false]);
     first.start_again();
     publish(&second, 2100..2200);
     assert_eq!(database.expect_all(2200), duplicates);
