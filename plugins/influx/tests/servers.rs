@@ -1,4 +1,5 @@
 //! Tests with real InfluxDB and VictoriaMetrics servers, which `.ci/setup` installs.
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 use std::{
     fs::{self, File},
