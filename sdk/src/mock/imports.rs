@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use super::{HTTP, Peer, Published, TCP, TOKENS, token, with};
+use super::{
+    peer::Peer,
+    state::{HTTP, Published, TCP, TOKENS, with},
+    token,
+};
 use crate::{
     Qos,
     calls::{Error, Level, Request, Response, TcpError, TokenError},

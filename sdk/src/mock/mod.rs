@@ -16,105 +16,26 @@
 //! ```
 
 use std::{
-    cell::RefCell,
-    collections::BTreeMap,
     hash::{BuildHasher, RandomState},
     time::{Duration, Instant, SystemTime},
 };
 
-use crate::{
-    Qos,
-    calls::{Error, Level, Request, Response, TcpError, TokenError},
-};
+use crate::calls::{Error, Level, Request, Response, TokenError};
+use state::{HTTP, TOKENS, with};
 
 pub(crate) mod imports;
 mod peer;
 mod server;
+mod state;
 mod token;
 
 pub use peer::Peer;
 pub use server::Server;
-
-/// Initial time: 2026-01-01T00:00:00Z.
-const START_TIME: Duration = Duration::from_secs(1_767_225_600);
-
-type Http = Box<dyn FnMut(&Request) -> Result<Response, Error>>;
-type Tcp = Box<dyn FnMut(&str, u16) -> Result<Box<dyn Peer>, TcpError>>;
-type Tokens = Box<dyn FnMut(&str, &str) -> Result<String, TokenError>>;
-
-thread_local! {
-    static BROKER: RefCell<Broker> = RefCell::default();
-    // Separate from `BROKER`, because these functions may access it.
-    static HTTP: RefCell<Option<Http>> = const { RefCell::new(None) };
-    static TCP: RefCell<Option<Tcp>> = const { RefCell::new(None) };
-    static TOKENS: RefCell<Option<Tokens>> = const { RefCell::new(None) };
-}
-
-struct Broker {
-    wall: Duration,
-    monotonic: Duration,
-    /// Time of the call to [`real_clock`]. The clocks add the time since then.
-    running_since: Option<Instant>,
-    random: u64,
-    keys: BTreeMap<String, Vec<u8>>,
-    passwords: BTreeMap<String, Vec<u8>>,
-    lines: Vec<(Level, String)>,
-    counters: BTreeMap<String, u64>,
-    gauges: BTreeMap<String, f64>,
-    published: Vec<Published>,
-    disconnected: Vec<String>,
-    invalidated: u64,
-}
-
-impl Default for Broker {
-    fn default() -> Self {
-        Broker {
-            wall: START_TIME,
-            monotonic: Duration::from_secs(1),
-            running_since: None,
-            random: 0,
-            keys: BTreeMap::new(),
-            passwords: BTreeMap::new(),
-            lines: Vec::new(),
-            counters: BTreeMap::new(),
-            gauges: BTreeMap::new(),
-            published: Vec::new(),
-            disconnected: Vec::new(),
-            invalidated: 0,
-        }
-    }
-}
-
-impl Broker {
-    fn elapsed(&self) -> Duration {
-        self.running_since
-            .map_or(Duration::ZERO, |start| start.elapsed())
-    }
-}
-
-/// Message published by the plugin.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Published {
-    /// Topic name.
-    pub topic: String,
-    /// Application payload.
-    pub payload: Vec<u8>,
-    /// QoS level.
-    pub qos: Qos,
-    /// RETAIN flag.
-    pub retain: bool,
-}
+pub use state::{Published, pass, tcp};
 
 /// Sets the function that answers the plugin's HTTP requests.
 pub fn http(answer: impl FnMut(&Request) -> Result<Response, Error> + 'static) {
     HTTP.set(Some(Box::new(answer)));
-}
-
-/// Sets the function that answers the plugin's attempts to connect to a host and port.
-///
-/// The function can return a [`Server`], a [`std::net::TcpStream`] or another [`Peer`].
-pub fn tcp(connect: impl FnMut(&str, u16) -> Result<Box<dyn Peer>, TcpError> + 'static) {
-    TCP.set(Some(Box::new(connect)));
 }
 
 /// Makes the clocks follow the real time, and the random bytes differ between runs. For tests with
@@ -131,14 +52,6 @@ pub fn real_clock() {
 /// Sets the wall clock to a time since 1970-01-01T00:00:00Z.
 pub fn time(wall: Duration) {
     with(|broker| broker.wall = wall.saturating_sub(broker.elapsed()));
-}
-
-/// Advances the wall clock and the monotonic clock.
-pub fn pass(time: Duration) {
-    with(|broker| {
-        broker.wall += time;
-        broker.monotonic += time;
-    });
 }
 
 /// Adds a key set with a shared secret.
@@ -201,8 +114,4 @@ pub fn disconnected() -> Vec<String> {
 /// Returns how often the plugin has invalidated its cached answers.
 pub fn invalidated() -> u64 {
     with(|broker| broker.invalidated)
-}
-
-fn with<R>(work: impl FnOnce(&mut Broker) -> R) -> R {
-    BROKER.with_borrow_mut(work)
 }

@@ -2,7 +2,7 @@
 
 use std::{cell::RefCell, collections::VecDeque, fmt, rc::Rc, time::Duration};
 
-use super::peer::Peer;
+use super::{peer::Peer, state};
 use crate::calls::TcpError;
 
 /// TCP server that follows a script and records what it receives. Clones share their state.
@@ -81,7 +81,7 @@ impl Server {
     /// [`accept`](Server::accept) in [`mock::tcp`](super::tcp).
     pub fn listen(&self, host: &str, port: u16) {
         let (server, address) = (self.clone(), (host.to_owned(), port));
-        super::tcp(move |host, port| {
+        state::tcp(move |host, port| {
             if (host, port) == (&address.0, address.1) {
                 Ok(server.accept())
             } else {
@@ -197,7 +197,7 @@ impl Peer for Accepted {
         }
         script.advance(&[]);
         if script.output.is_empty() && !script.closed {
-            super::pass(timeout);
+            state::pass(timeout);
             return Err(TcpError::TimedOut);
         }
         let count = max_bytes.min(script.output.len());
