@@ -232,7 +232,7 @@ async fn run_handshakes(
             Err(error) => return Err(HandshakeError::Socket(error)),
         }
         let (encrypted, certificate) = tls.accept(stream).await.map_err(HandshakeError::Tls)?;
-        stream = Stream::Boxed(Box::new(encrypted));
+        stream = Stream::Boxed(encrypted);
         peer.certificate = certificate;
         peer.protocol = Protocol::Tls;
     }

@@ -6,9 +6,9 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, Join, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
-use tokio_rustls::server::TlsStream;
 
 use crate::readiness::ReadinessSource;
+use crate::tls::TlsStream;
 use crate::websocket::WebSocket;
 
 /// A bidirectional byte stream, such as a TLS connection.
@@ -37,7 +37,7 @@ where
 
 impl ByteStream for TlsStream<Stream> {
     fn inner_mut(&mut self) -> Option<&mut Stream> {
-        Some(self.get_mut().0)
+        Some(&mut self.stream)
     }
 }
 
@@ -63,12 +63,20 @@ pub enum Stream {
 impl Stream {
     /// Makes the kernel acknowledge received data immediately (TCP_QUICKACK). Otherwise it may wait up to 40 ms for
     /// data to send with the acknowledgement, which delays clients that use Nagle's algorithm (RFC 896). Only affects
-    /// plain TCP connections.
-    pub fn acknowledge_now(&self) {
-        #[cfg(any(target_os = "linux", target_os = "android"))]
-        if let Self::Tcp(stream, _) = self {
-            // An error is harmless: the kernel then acknowledges the data later.
-            let _ = socket2::SockRef::from(stream).set_tcp_quickack(true);
+    /// TCP connections, including those below TLS and WebSocket.
+    pub fn acknowledge_now(&mut self) {
+        match self {
+            #[cfg(any(target_os = "linux", target_os = "android"))]
+            Self::Tcp(stream, _) => {
+                // An error is harmless: the kernel then acknowledges the data later.
+                let _ = socket2::SockRef::from(&*stream).set_tcp_quickack(true);
+            }
+            Self::Boxed(stream) => {
+                if let Some(below) = stream.inner_mut() {
+                    below.acknowledge_now();
+                }
+            }
+            _ => {}
         }
     }
 

@@ -1,5 +1,9 @@
 //! TLS configuration of a listener. All certificate and key files are loaded, checked and replaced together.
 
+mod ciphers;
+mod records;
+mod stream;
+
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,15 +17,14 @@ use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{CertificateError, InvalidMessage, OtherError, RootCertStore, ServerConfig};
-use tokio_rustls::TlsAcceptor;
-use tokio_rustls::server::TlsStream;
+use tokio::io::{AsyncRead, AsyncWrite};
 use webpki::EndEntityCert;
 
 use crate::certificate::ClientCertificate;
 use crate::ignore_dates::IgnoreDates;
 use crate::pem;
 use crate::settings::{SettingsError, TlsSettings, TlsVersion};
-use crate::stream::Stream;
+pub(crate) use stream::TlsStream;
 
 /// Certificate, key and trusted CAs of a listener. They can be replaced while the listener is running.
 pub struct Tls {
@@ -29,7 +32,10 @@ pub struct Tls {
 }
 
 struct LoadedTls {
+    /// Configuration that selects the fastest cipher on this CPU.
     config: Arc<ServerConfig>,
+    /// Configuration that selects the client's first cipher, for clients on which AES is slow.
+    client_order_config: Arc<ServerConfig>,
     expiry: Option<SystemTime>,
 }
 
@@ -61,16 +67,21 @@ impl Tls {
         self.current.load().expiry
     }
 
-    pub(crate) async fn accept(
+    pub(crate) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
-        stream: Stream,
-    ) -> Result<(TlsStream<Stream>, Option<Box<ClientCertificate>>), TlsError> {
-        let stream = TlsAcceptor::from(self.current.load().config.clone())
-            .accept(stream)
-            .await?;
-        let certificates = stream.get_ref().1.peer_certificates();
-        let certificate = certificates
-            .and_then(|chain| chain.first())
+        stream: S,
+    ) -> Result<(Box<TlsStream<S>>, Option<Box<ClientCertificate>>), TlsError> {
+        let select_config = |hello: &[u8]| {
+            let loaded = self.current.load();
+            if ciphers::prefers_chacha20(hello) {
+                loaded.client_order_config.clone()
+            } else {
+                loaded.config.clone()
+            }
+        };
+        let stream = TlsStream::accept(stream, select_config).await?;
+        let certificate = stream
+            .client_certificate()
             .map(|certificate| {
                 ClientCertificate::from_der(certificate).ok_or(TlsError::InvalidSubject)
             })
@@ -98,7 +109,7 @@ fn load(settings: &TlsSettings) -> Result<LoadedTls, SettingsError> {
     let private = pem::read_private_key(key.path).map_err(|problem| key.error(problem))?;
     let expiry = chain.first().and_then(expiry_of);
 
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(ciphers::provider());
     let versions: &[_] = match settings.minimum_version {
         TlsVersion::Tls12 => &[&rustls::version::TLS13, &rustls::version::TLS12],
         TlsVersion::Tls13 => &[&rustls::version::TLS13],
@@ -136,8 +147,13 @@ fn load(settings: &TlsSettings) -> Result<LoadedTls, SettingsError> {
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
     }
-    let config = Arc::new(config);
-    Ok(LoadedTls { config, expiry })
+    let client_order_config = Arc::new(config.clone());
+    config.ignore_client_order = true;
+    Ok(LoadedTls {
+        config: Arc::new(config),
+        client_order_config,
+        expiry,
+    })
 }
 
 /// Whether clients may resume TLS sessions. rustls doesn't verify the client certificate again when a session is

@@ -192,6 +192,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for WebSocket<S> {
                     .received
                     .split_to(this.received.len().min(buf.remaining()));
                 buf.put_slice(&bytes);
+                if this.received.is_empty() {
+                    // Releases the buffer.
+                    this.received = BytesMut::new();
+                }
             }
             let bytes = &mut buf.filled_mut()[start..];
             if bytes.is_empty() {

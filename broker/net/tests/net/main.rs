@@ -7,4 +7,5 @@ mod plain;
 mod proxy;
 mod server;
 mod tls;
+mod tls_records;
 mod websocket;
