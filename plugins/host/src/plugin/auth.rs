@@ -34,7 +34,8 @@ const OVERRUN_MARGIN: Duration = Duration::from_millis(250);
 
 /// Plugin that authenticates clients (WIT world `auth-plugin`).
 ///
-/// Plugin calls run on blocking threads. At most `limits.instances` run at the same time.
+/// Plugin calls run on blocking threads. At most `limits.instances` run at the same time. A client
+/// waits up to `limits.deadline` for an instance, and its call then has the same time again.
 pub struct AuthPlugin {
     pub(crate) core: Arc<PluginCore<AuthWorld>>,
     /// Limits the number of plugin calls that run at the same time. Each call owns its permit, so
@@ -124,13 +125,16 @@ impl AuthPlugin {
         if self.core.rejects_calls() {
             return Err(PluginError::BreakerOpen);
         }
-        let until = Instant::now() + self.core.limits.deadline;
+        let deadline = self.core.limits.deadline;
         let permit = Arc::clone(&self.permits).acquire_owned();
-        let Ok(Ok(permit)) = time::timeout_at(until.into(), permit).await else {
+        let Ok(Ok(permit)) = time::timeout(deadline, permit).await else {
             return Err(self
                 .core
                 .record_busy("all instances were busy (limits.instances)"));
         };
+        // The time in the queue doesn't count for the call. Otherwise all calls would exceed their
+        // deadline when many clients connect at once, and open the circuit breaker.
+        let until = Instant::now() + deadline;
         let core = Arc::clone(&self.core);
         let call = spawn_blocking(move || {
             let answer = if Instant::now() < until {
