@@ -1,5 +1,6 @@
 //! Client with a session: identity, permissions and protocol state, which all handlers of packets and messages need.
 
+pub(crate) mod filter_changes;
 pub(crate) mod filters;
 pub(crate) mod incidents;
 pub(crate) mod permissions;

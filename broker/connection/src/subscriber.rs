@@ -1,5 +1,6 @@
 //! Delivery of queued messages to the client.
 
+mod filter;
 pub(crate) mod node_refusals;
 pub(crate) mod subscribe;
 
@@ -10,7 +11,7 @@ use std::time::Duration;
 use dunlin_auth::Decision;
 use dunlin_codec::Qos;
 use dunlin_metrics::{Counter, Timing};
-use dunlin_router::{CheckScope, ScanOutcome, report_expired};
+use dunlin_router::{CheckScope, RETAINED_TOPICS_PER_STEP, ScanOutcome, report_expired};
 use dunlin_session::{Delivery, SendOutcome};
 use dunlin_time::Monotonic;
 
@@ -125,7 +126,8 @@ impl Subscriber {
                 let now = whole_seconds(turn.now.monotonic);
                 self.recheck_until.take_if(|until| until.get() < now);
             }
-            if sent > 0 && self.may_have_retained {
+            if sent > 0 && self.may_have_retained && !worker.budget.is_waiting(turn.context.waker())
+            {
                 // After these messages were sent, the queue has space for more retained messages.
                 turn.schedule_next();
             }
@@ -255,25 +257,35 @@ impl Subscriber {
         }
     }
 
-    /// Queues retained messages for new subscriptions until the session's queue is half full.
+    /// Queues retained messages for new subscriptions until the session's queue is a quarter full or the worker's budget
+    /// is spent.
     pub fn queue_retained(
         &mut self,
         client: &Client,
         back_pressure: &mut BackPressure,
         turn: &mut Turn<'_, '_>,
     ) {
-        if !self.may_have_retained {
+        let worker = turn.worker;
+        if !self.may_have_retained || worker.budget.is_waiting(turn.context.waker()) {
             return;
         }
-        let worker = turn.worker;
         let mut dispatch = worker.dispatch.borrow_mut();
-        let outcome = dispatch.queue_retained(&client.session, turn.now.wall);
+        // The first step doesn't wait for the budget, because most subscriptions need no other.
+        let outcome = loop {
+            let outcome = dispatch.queue_retained(&client.session, turn.now.wall);
+            if outcome != ScanOutcome::More || dispatch.should_yield() {
+                break outcome;
+            }
+            turn.spend(RETAINED_TOPICS_PER_STEP);
+            if !turn.may_work(RETAINED_TOPICS_PER_STEP) {
+                return;
+            }
+        };
         drop(dispatch);
         match outcome {
             ScanOutcome::Done => self.may_have_retained = false,
             ScanOutcome::More => turn.schedule_next(),
-            // The queue is half full. The next retained messages are queued after the client has received some
-            // messages.
+            // The next retained messages are queued after the client has received some messages.
             ScanOutcome::NoRoom => {}
             ScanOutcome::StoreBusy if !back_pressure.is_blocked() => {
                 back_pressure.wait_for_store(&worker.counters, None);

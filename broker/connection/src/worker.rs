@@ -1,5 +1,6 @@
 //! Worker thread with its connections.
 
+pub(crate) mod budget;
 pub(crate) mod release_conditions;
 pub(crate) mod samples;
 pub(crate) mod timer;
@@ -21,6 +22,7 @@ use dunlin_time::{Clock, Now};
 
 use crate::session_locator::SessionLocator;
 use crate::spans::SpanBuffer;
+use crate::worker::budget::WorkBudget;
 use crate::worker::samples::{SampleBatch, TopicSamples};
 use crate::worker::timer::Timers;
 use crate::worker::trace::Traces;
@@ -57,6 +59,7 @@ pub struct Worker {
     pub(crate) spans: Option<Arc<SpanBuffer>>,
     pub(crate) dispatch: RefCell<Dispatch>,
     pub(crate) timers: Timers,
+    pub(crate) budget: WorkBudget,
     /// Buffer for reading from sockets.
     pub(crate) input: RefCell<Box<[u8]>>,
     /// Buffer into which packets for a client are encoded, used by one connection at a time.
@@ -93,6 +96,7 @@ impl Worker {
             traces,
             spans,
             timers: Timers::new(clock),
+            budget: WorkBudget::default(),
             input: RefCell::new(vec![0; READ_BUFFER_BYTES].into()),
             output: RefCell::default(),
             batch: RefCell::default(),
@@ -101,10 +105,13 @@ impl Worker {
         })
     }
 
-    /// Delivers messages from other workers to this worker's clients, and runs the timers. Never returns.
+    /// Delivers messages from other workers to this worker's clients, runs the timers and renews the work budget.
+    /// Never returns.
     pub async fn run(self: Rc<Self>) {
         let worker = self.clone();
         tokio::task::spawn_local(async move { worker.timers.run().await });
+        let worker = self.clone();
+        tokio::task::spawn_local(async move { worker.budget.run().await });
         loop {
             poll_fn(|context| self.dispatch.borrow_mut().poll_mailboxes(context)).await;
         }

@@ -64,7 +64,7 @@ pub use publish::routing_plan::{
 pub use queues::dropped::report_expired;
 pub use restore::RestoredSession;
 pub use retained::limits::RetainedLimit;
-pub use retained::scan::ScanOutcome;
+pub use retained::scan::{RETAINED_TOPICS_PER_STEP, ScanOutcome};
 pub use router::Router;
 pub use sessions::access::{CheckScope, SessionAccess};
 pub use sessions::claim::{AttachError, AttachRequest};

@@ -8,6 +8,12 @@ use crate::EncodeError;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PropertiesBuf(Vec<u8>);
 
+impl From<Properties<'_>> for PropertiesBuf {
+    fn from(properties: Properties<'_>) -> Self {
+        Self(properties.0.to_vec())
+    }
+}
+
 impl PropertiesBuf {
     /// Creates an empty list of properties.
     pub const fn new() -> Self {

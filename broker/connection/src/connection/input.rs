@@ -14,7 +14,7 @@ use dunlin_topic::TopicName;
 
 use crate::close_reason::{CloseReason, PACKET_SIZE_SETTINGS, decode_failure};
 use crate::connection::Connection;
-use crate::subscriber::subscribe::unsubscribe;
+use crate::subscriber::subscribe::filter_work;
 use crate::worker::turn::Turn;
 
 /// Maximum number of reads each time a connection is polled. TLS and WebSocket may return data in small portions.
@@ -134,6 +134,11 @@ impl Connection {
     /// Handles the packets delayed by back-pressure if the reason for the delay is gone. Otherwise the connection is
     /// polled again when it is gone.
     pub fn unblock(&mut self, turn: &mut Turn<'_, '_>) -> Result<(), CloseReason> {
+        let back_pressure = &mut self.publisher.back_pressure;
+        if back_pressure.filter_changes().is_some() {
+            self.subscriber
+                .continue_filter_changes(&mut self.client, back_pressure, turn)?;
+        }
         while let Some(packets) = self
             .publisher
             .back_pressure
@@ -283,6 +288,12 @@ impl Connection {
             }
             back_pressure.wait_for_store(&turn.worker.counters, None);
         }
+        if changes_subscriptions
+            && !back_pressure.is_blocked()
+            && !turn.may_work(filter_work(&packet))
+        {
+            back_pressure.wait_for_budget();
+        }
         if back_pressure.delay(&packet, raw) {
             // For Keep Alive, the packet counts when it arrives, although it is handled later [MQTT-3.1.2-22].
             client.mqtt.reset_keep_alive(turn.now);
@@ -297,7 +308,9 @@ impl Connection {
             ClientRequest::Subscribe(subscribe) => {
                 subscriber.subscribe(client, back_pressure, turn, subscribe)?;
             }
-            ClientRequest::Unsubscribe(packet) => unsubscribe(client, turn, packet)?,
+            ClientRequest::Unsubscribe(packet) => {
+                subscriber.unsubscribe(client, back_pressure, turn, packet)?;
+            }
             ClientRequest::Reauthenticate(data) => self.reauthentication.start(client, data),
             ClientRequest::Disconnect(disconnect) => {
                 return Err(CloseReason::Disconnected(disconnect));

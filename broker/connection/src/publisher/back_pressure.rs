@@ -13,6 +13,7 @@ use dunlin_session::{DeferredAck, Message};
 use dunlin_time::Monotonic;
 
 use crate::client::Client;
+use crate::client::filter_changes::FilterChanges;
 use crate::worker::turn::Turn;
 
 /// Maximum time for which a publisher's packets wait for a slow subscriber. Each timeout halves this time for the
@@ -64,6 +65,10 @@ enum WaitReason {
         /// Whether the next poll of this connection is already scheduled.
         requested: bool,
     },
+    /// The next packet needs the worker's [budget](crate::worker::budget) for expensive work.
+    Budget,
+    /// A SUBSCRIBE or UNSUBSCRIBE isn't complete, because the worker's budget is spent.
+    Filters(Box<FilterChanges>),
 }
 
 /// Message to publish when the store is no longer busy.
@@ -92,7 +97,7 @@ impl BackPressure {
     pub fn deadline(&self) -> Option<Monotonic> {
         match self.blocked.as_ref()?.reason {
             WaitReason::SlowConsumer { until, .. } => Some(until),
-            WaitReason::Store { .. } | WaitReason::Yield { .. } => None,
+            _ => None,
         }
     }
 
@@ -144,6 +149,35 @@ impl BackPressure {
         }
     }
 
+    /// Delays the client's next packets until the connection may use the worker's budget for expensive work.
+    pub fn wait_for_budget(&mut self) {
+        self.block(WaitReason::Budget, false);
+    }
+
+    /// Delays the client's next packets until [`BackPressure::complete_filter_changes`] is called.
+    pub fn wait_for_filter_changes(&mut self, changes: FilterChanges) {
+        self.block(WaitReason::Filters(Box::new(changes)), false);
+    }
+
+    /// Returns the SUBSCRIBE or UNSUBSCRIBE that the client's next packets wait for.
+    #[inline]
+    pub fn filter_changes(&mut self) -> Option<&mut FilterChanges> {
+        match &mut self.blocked.as_mut()?.reason {
+            WaitReason::Filters(changes) => Some(changes),
+            _ => None,
+        }
+    }
+
+    /// Ends the wait for a SUBSCRIBE or UNSUBSCRIBE, and returns this packet if there is one.
+    pub fn complete_filter_changes(&mut self) -> Option<FilterChanges> {
+        self.filter_changes()?;
+        let ready = WaitReason::Yield { requested: true };
+        match std::mem::replace(&mut self.blocked.as_mut()?.reason, ready) {
+            WaitReason::Filters(changes) => Some(*changes),
+            _ => None,
+        }
+    }
+
     fn block(&mut self, reason: WaitReason, has_qos_0: bool) {
         debug_assert!(
             self.blocked.is_none(),
@@ -183,6 +217,8 @@ impl BackPressure {
                 }
                 std::mem::replace(requested, true)
             }
+            WaitReason::Budget => turn.worker.budget.admit(turn.context.waker()),
+            WaitReason::Filters(_) => false,
         };
         if !is_ready {
             self.blocked = Some(blocked);
@@ -235,6 +271,9 @@ impl BackPressure {
         let Some(blocked) = &mut self.blocked else {
             return;
         };
+        if matches!(blocked.reason, WaitReason::Budget | WaitReason::Filters(_)) {
+            return;
+        }
         let reason = std::mem::replace(&mut blocked.reason, WaitReason::Yield { requested: false });
         if let WaitReason::Store {
             message: Some(_), ..

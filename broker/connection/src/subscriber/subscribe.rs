@@ -1,25 +1,25 @@
 //! Handling of SUBSCRIBE and UNSUBSCRIBE.
 
-use std::num::NonZeroU32;
-
-use dunlin_auth::{Coverage, Decision, RequestedSubscription};
-use dunlin_codec::{
-    Properties, ReasonCode, ReasonCodesBuf, Subscribe, SubscriptionOptions, Unsubscribe,
-};
-use dunlin_metrics::Counter;
-use dunlin_router::{SubscribeOutcome, SubscribeRequest};
+use dunlin_codec::{Packet, ReasonCode, Subscribe, Unsubscribe};
+use dunlin_router::ports::Barrier;
 use dunlin_session::{Failure, ServerOptions};
 use dunlin_topic::{Subscription, SubscriptionBuf, TopicError};
 
 use crate::client::Client;
-use crate::client::permissions::Permissions;
+use crate::client::filter_changes::{
+    FilterChanges, PendingSubscribe, RemainingFilters, RequestedFilter,
+};
 use crate::close_reason::CloseReason;
 use crate::publisher::back_pressure::BackPressure;
 use crate::subscriber::Subscriber;
+use crate::subscriber::filter::{add_filter, remove_filter};
 use crate::worker::turn::Turn;
 
+/// Units of [work](crate::worker::budget) for adding or removing one subscription.
+const FILTER_WORK: usize = 2;
+
 impl Subscriber {
-    /// Adds the requested subscriptions and sends SUBACK.
+    /// Adds the requested subscriptions and sends SUBACK, in later turns if the worker's budget is spent.
     pub fn subscribe(
         &mut self,
         client: &mut Client,
@@ -27,170 +27,137 @@ impl Subscriber {
         turn: &mut Turn<'_, '_>,
         subscribe: Subscribe<'_>,
     ) -> Result<(), CloseReason> {
-        let worker = turn.worker;
-        let counters = &worker.counters;
-        let identifier = subscribe
-            .properties
-            .subscription_identifier()
-            .and_then(NonZeroU32::new);
+        let limit = turn.worker.router.settings().maximum_subscriptions;
         // All topic filters are parsed before the first subscription is made, so that a packet with a malformed filter
         // has no effect.
-        let mut filters = Vec::new();
+        let (mut filters, mut texts) = (Vec::new(), String::new());
         for (text, options) in subscribe.filters.iter() {
-            filters.push((parse_subscription(client.mqtt.options(), text)?, options));
+            texts.push_str(text);
+            filters.push(RequestedFilter {
+                text: texts.len() - text.len()..texts.len(),
+                subscription: parse_subscription(client.mqtt.options(), text)?,
+                options,
+                is_over_limit: filters.len() >= limit,
+            });
         }
-        let mut reasons = ReasonCodesBuf::new();
-        let mut first_limit = None;
-        let limit = worker.router.settings().maximum_subscriptions;
-        let filters = filters.into_iter().enumerate();
-        for ((text, _), (index, (subscription, options))) in subscribe.filters.iter().zip(filters) {
-            let reason = match subscription {
-                // The packet has more topic filters than a client may have subscriptions, so this one needs no
-                // permission check.
-                Some(_) if index >= limit => {
-                    counters.add(Counter::SubscriptionsOverLimit, 1);
-                    ReasonCode::QuotaExceeded
-                }
-                Some(subscription) => {
-                    let properties = subscribe.properties;
-                    self.subscribe_to(client, turn, subscription, options, identifier, properties)?
-                }
-                None => {
-                    counters.add(Counter::FiltersRefused, 1);
-                    ReasonCode::TopicFilterInvalid
-                }
-            };
-            client.check_plugin_time(turn)?;
-            reasons.push(reason);
-            let cause = match reason {
-                ReasonCode::TopicFilterInvalid => {
-                    "the filter exceeds limits.topic_levels or limits.topic_length"
-                }
-                ReasonCode::QuotaExceeded => {
-                    "limits.subscriptions is reached, or topic filters exceed their share of limits.memory"
-                }
-                _ => continue,
-            };
-            first_limit.get_or_insert(cause);
-            client.report_subscription_refused(turn, text, cause);
-        }
-        self.queue_retained(client, back_pressure, turn);
-        if worker.dispatch.borrow().should_yield() {
-            back_pressure.yield_to_others();
-        }
-        hold_for_stored_subscriptions(client, turn);
-        let (mqtt, packet_id) = (&client.mqtt, subscribe.packet_id);
-        match first_limit {
-            Some(cause) => mqtt.refuse_subscriptions(packet_id, &reasons, cause, turn.out),
-            None => mqtt.send_suback(packet_id, &reasons, turn.out),
+        let remaining = RemainingFilters::Subscribe(PendingSubscribe {
+            filters: filters.into_iter(),
+            texts,
+            properties: subscribe.properties.into(),
+            barrier: Barrier::default(),
+            first_limit: None,
+        });
+        let changes = FilterChanges::new(subscribe.packet_id, remaining);
+        self.start_filter_changes(client, back_pressure, turn, changes)
+    }
+
+    /// Removes the named subscriptions and sends UNSUBACK, in later turns if the worker's budget is spent.
+    pub fn unsubscribe(
+        &mut self,
+        client: &mut Client,
+        back_pressure: &mut BackPressure,
+        turn: &mut Turn<'_, '_>,
+        unsubscribe: Unsubscribe<'_>,
+    ) -> Result<(), CloseReason> {
+        let parse = |text| parse_subscription(client.mqtt.options(), text);
+        let filters = unsubscribe.filters.iter().map(parse);
+        let filters = filters.collect::<Result<Vec<_>, _>>()?;
+        let remaining = RemainingFilters::Unsubscribe(filters.into_iter());
+        let changes = FilterChanges::new(unsubscribe.packet_id, remaining);
+        self.start_filter_changes(client, back_pressure, turn, changes)
+    }
+
+    /// Continues a SUBSCRIBE or UNSUBSCRIBE that an earlier turn hasn't completed.
+    pub fn continue_filter_changes(
+        &mut self,
+        client: &mut Client,
+        back_pressure: &mut BackPressure,
+        turn: &mut Turn<'_, '_>,
+    ) -> Result<(), CloseReason> {
+        if let Some(changes) = back_pressure.filter_changes()
+            && apply(client, turn, changes)?
+            && let Some(changes) = back_pressure.complete_filter_changes()
+        {
+            self.acknowledge(client, back_pressure, turn, &changes);
         }
         Ok(())
     }
 
-    /// Adds a subscription if the access rules permit it. Returns the reason code for SUBACK.
-    fn subscribe_to(
+    fn start_filter_changes(
+        &mut self,
+        client: &mut Client,
+        back_pressure: &mut BackPressure,
+        turn: &mut Turn<'_, '_>,
+        mut changes: FilterChanges,
+    ) -> Result<(), CloseReason> {
+        if apply(client, turn, &mut changes)? {
+            self.acknowledge(client, back_pressure, turn, &changes);
+        } else {
+            back_pressure.wait_for_filter_changes(changes);
+        }
+        Ok(())
+    }
+
+    /// Sends SUBACK or UNSUBACK for a packet whose topic filters are all handled.
+    fn acknowledge(
         &mut self,
         client: &Client,
+        back_pressure: &mut BackPressure,
         turn: &mut Turn<'_, '_>,
-        subscription: SubscriptionBuf,
-        mut options: SubscriptionOptions,
-        identifier: Option<NonZeroU32>,
-        properties: Properties<'_>,
-    ) -> Result<ReasonCode, Failure> {
-        let counters = &turn.worker.counters;
-        let Subscription { share, filter } = subscription.as_subscription();
-        if share.is_some() && options.no_local {
-            return Err(Failure::protocol(
-                "No Local on a shared subscription [MQTT-3.8.3-4]",
-            ));
-        }
-        if share.is_some() && !client.mqtt.options().shared_subscriptions {
-            let cause = "shared subscriptions are disabled";
-            client.report_subscription_refused(turn, subscription.as_str(), cause);
-            return Ok(ReasonCode::SharedSubscriptionsNotSupported);
-        }
-        if client.mqtt.is_bridge() {
-            options.no_local = share.is_none();
-            options.retain_as_published = true;
-        }
-        let subscribing = RequestedSubscription {
-            filter,
-            qos: options.qos,
-            properties,
+        changes: &FilterChanges,
+    ) {
+        let (mqtt, packet_id, reasons) = (&client.mqtt, changes.packet_id, &changes.reasons);
+        let RemainingFilters::Subscribe(subscribe) = &changes.remaining else {
+            hold_for_stored_subscriptions(client, turn);
+            return mqtt.send_unsuback(packet_id, reasons, turn.out);
         };
-        let Permissions {
-            access, principal, ..
-        } = &client.permissions;
-        let (decision, plugin) = access.decide_subscription(principal, &subscribing);
-        let refusal = match decision {
-            Decision::Allow => None,
-            Decision::Unavailable => Some(ReasonCode::ImplementationSpecificError),
-            Decision::Deny | Decision::Next => Some(ReasonCode::NotAuthorized),
-        };
-        if let Some(reason) = refusal {
-            counters.add(Counter::SubscribesDenied, 1);
-            client.report_subscription_denied(turn, filter.as_str(), decision, plugin);
-            return Ok(reason);
+        turn.conditions.hold_for_barrier(subscribe.barrier);
+        self.may_have_retained = true;
+        self.queue_retained(client, back_pressure, turn);
+        if turn.worker.dispatch.borrow().should_yield() {
+            back_pressure.yield_to_others();
         }
-        options.qos = options.qos.min(client.mqtt.options().maximum_qos);
-        let coverage = access.coverage(principal, filter);
-        if coverage == Coverage::None {
-            client.report_unreadable_subscription(turn, filter.as_str());
-            if share.is_some() {
-                // Refused, because the client may not receive any of these messages. As a member of the shared
-                // subscription, it would only cause permission checks and attract messages from other nodes.
-                counters.add(Counter::SubscribesDenied, 1);
-                return Ok(ReasonCode::NotAuthorized);
-            }
+        hold_for_stored_subscriptions(client, turn);
+        match subscribe.first_limit {
+            Some(cause) => mqtt.refuse_subscriptions(packet_id, reasons, cause, turn.out),
+            None => mqtt.send_suback(packet_id, reasons, turn.out),
         }
-        let request = SubscribeRequest {
-            subscription,
-            options,
-            identifier,
-            unchecked: coverage != Coverage::All,
-        };
-        let router = &turn.worker.router;
-        match router.subscribe(&client.session, request, counters) {
-            SubscribeOutcome::LimitReached => {
-                counters.add(Counter::SubscriptionsOverLimit, 1);
-                return Ok(ReasonCode::QuotaExceeded);
-            }
-            SubscribeOutcome::Done(barrier) => {
-                turn.conditions.hold_for_barrier(barrier);
-                self.may_have_retained = true;
-            }
-        }
-        Ok(ReasonCode::granted(options.qos))
     }
 }
 
-/// Removes the named subscriptions and sends UNSUBACK.
-pub(crate) fn unsubscribe(
+/// Handles topic filters as long as the worker's budget permits. Returns whether all of them are handled.
+fn apply(
     client: &mut Client,
     turn: &mut Turn<'_, '_>,
-    unsubscribe: Unsubscribe<'_>,
-) -> Result<(), CloseReason> {
-    let mut filters = Vec::new();
-    for text in unsubscribe.filters.iter() {
-        filters.push(parse_subscription(client.mqtt.options(), text)?);
+    changes: &mut FilterChanges,
+) -> Result<bool, CloseReason> {
+    while !changes.is_complete() && turn.may_work(FILTER_WORK) {
+        turn.spend(FILTER_WORK);
+        let reason = match &mut changes.remaining {
+            RemainingFilters::Subscribe(subscribe) => {
+                let filter = subscribe.filters.next();
+                let reason = filter.map(|filter| add_filter(client, turn, subscribe, filter));
+                reason.transpose()?
+            }
+            RemainingFilters::Unsubscribe(filters) => filters
+                .next()
+                .map(|subscription| remove_filter(client, turn, subscription)),
+        };
+        if let Some(reason) = reason {
+            changes.reasons.push(reason);
+        }
     }
-    let (router, counters) = (&turn.worker.router, &turn.worker.counters);
-    let mut reasons = ReasonCodesBuf::new();
-    for subscription in filters {
-        let existed = subscription.is_some_and(|subscription| {
-            router.unsubscribe(&client.session, &subscription, counters)
-        });
-        reasons.push(if existed {
-            ReasonCode::Success
-        } else {
-            ReasonCode::NoSubscriptionExisted
-        });
-    }
-    hold_for_stored_subscriptions(client, turn);
-    client
-        .mqtt
-        .send_unsuback(unsubscribe.packet_id, &reasons, turn.out);
-    Ok(())
+    Ok(changes.is_complete())
+}
+
+/// Returns the units of work for the topic filters of a packet, without retained messages.
+pub(crate) fn filter_work(packet: &Packet<'_>) -> usize {
+    let filters = match packet {
+        Packet::Subscribe(subscribe) => subscribe.filters.iter().count(),
+        Packet::Unsubscribe(unsubscribe) => unsubscribe.filters.iter().count(),
+        _ => 0,
+    };
+    filters * FILTER_WORK
 }
 
 /// Withholds the turn's output until the client's subscriptions are durable, if its session is stored.

@@ -16,6 +16,9 @@ use crate::worker::trace_notes::TraceNotes;
 
 /// Number of output bytes after which a connection yields to other connections.
 pub(crate) const MAX_TURN_BYTES: usize = 256 * 1024;
+/// Units of work that a turn may do without the worker's [budget](super::budget). They are enough for an ordinary
+/// SUBSCRIBE, which therefore doesn't wait behind clients with thousands of topic filters.
+const FREE_WORK: usize = 48;
 
 /// Context of one poll of a connection, and the output that the poll creates. The output is sent at the end of the
 /// turn, once its conditions are met.
@@ -34,6 +37,8 @@ pub(crate) struct Turn<'t, 'c> {
     pub messages: MessageCounts,
     /// Reasons for refusals in this turn, collected only while the client is traced.
     pub trace_notes: TraceNotes,
+    /// Units of expensive work done in this turn.
+    work: usize,
 }
 
 /// Number of messages received and sent in one poll of a connection, and the bytes of their payloads.
@@ -57,6 +62,7 @@ impl<'t, 'c> Turn<'t, 'c> {
             conditions: ReleaseConditions::default(),
             messages: MessageCounts::default(),
             trace_notes: TraceNotes::default(),
+            work: 0,
         }
     }
 
@@ -66,6 +72,21 @@ impl<'t, 'c> Turn<'t, 'c> {
     pub fn schedule_next(&mut self) {
         // The first poll of `yield_now` passes the waker to the runtime and returns pending.
         let _ = pin!(yield_now()).poll(self.context);
+    }
+
+    /// Returns whether the connection may do `units` of expensive work now. Otherwise it is polled again when it may use
+    /// the worker's [budget](super::budget). Report the work with [`Turn::spend`].
+    pub fn may_work(&self, units: usize) -> bool {
+        let (budget, waker) = (&self.worker.budget, self.context.waker());
+        self.work + units <= FREE_WORK && !budget.is_waiting(waker) || budget.admit(waker)
+    }
+
+    /// Counts expensive work. One unit takes about a microsecond.
+    pub fn spend(&mut self, units: usize) {
+        self.work += units;
+        if self.work > FREE_WORK {
+            self.worker.budget.spend(units);
+        }
     }
 
     /// Records a change in the store. If it is urgent, the output of this turn waits until it is committed.

@@ -131,7 +131,6 @@ impl Broker {
     }
 
     fn new(access: AccessPolicy, clock: Clock) -> Self {
-        let metrics = Arc::new(Registry::default());
         let settings = Settings {
             queue: QueueLimits {
                 messages: 100,
@@ -140,6 +139,11 @@ impl Broker {
             maximum_subscriptions: 3,
             ..Settings::default()
         };
+        Self::with_settings(access, clock, settings)
+    }
+
+    pub fn with_settings(access: AccessPolicy, clock: Clock, settings: Settings) -> Self {
+        let metrics = Arc::new(Registry::default());
         let store = Arc::new(ManualStore::default());
         let router = Router::new(settings, clock, store.clone(), metrics.clone());
         let worker = Worker::new(WorkerSettings {

@@ -288,9 +288,9 @@ async fn retained_messages_for_a_persistent_session_wait_for_a_busy_store() {
         let (subscribe, suback) = ([0x82, 6, 0, 1, 0, 1, b'#', 1], [0x90, 3, 0, 1, 1]);
         assert_answer_after_commit(broker, &mut client, &subscribe, &suback).await;
         broker.store.set_busy(true);
-        // When the store became busy, one retained message was already sent and 50 were queued, half of the queue's
-        // limit.
-        for _ in 0..51 {
+        // When the store became busy, one retained message was already sent and 25 were queued, a quarter of the
+        // queue's limit.
+        for _ in 0..26 {
             let message = read(&mut client, 9).await;
             assert_eq!(message[..5], [0x33, 7, 0, 2, b'r']);
             send(&mut client, &[0x40, 2, message[6], message[7]]).await;

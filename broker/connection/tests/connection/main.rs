@@ -4,6 +4,7 @@
 mod access_unavailable;
 mod bans;
 mod broker;
+mod budget;
 mod durable;
 mod mount_points;
 mod node_refusals;

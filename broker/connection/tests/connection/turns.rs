@@ -184,13 +184,13 @@ async fn no_retained_messages_are_queued_after_unsuback() {
         publisher.write_all(&retained).await.unwrap();
         yield_until(|| broker.router.total_retained().0 == 60).await;
         let mut subscriber = broker.client(&connect(b's')).await;
-        // SUBSCRIBE and UNSUBSCRIBE arrive together. Before the client is unsubscribed, 50 retained messages are
-        // queued, half of the queue's limit.
+        // SUBSCRIBE and UNSUBSCRIBE arrive together. Before the client is unsubscribed, 25 retained messages are
+        // queued, a quarter of the queue's limit.
         let both = [0x82, 6, 0, 1, 0, 1, b'#', 1, 0xa2, 5, 0, 2, 0, 1, b'#'];
         subscriber.write_all(&both).await.unwrap();
         let answers = [&SUBACK[..], &[0xb0, 2, 0, 2]].concat();
         assert_eq!(read(&mut subscriber, 9).await, answers);
-        read(&mut subscriber, 50 * 6).await;
+        read(&mut subscriber, 25 * 6).await;
         assert_nothing_received(&mut subscriber).await;
     };
     LocalSet::new().run_until(run).await;

@@ -1,7 +1,7 @@
 //! Delivery of retained messages for new subscriptions (MQTT 5, section 3.3.1.3), in small steps.
 //!
 //! The first steps run immediately after the subscription, so that retained messages usually precede newly published
-//! ones. If the queue is half full or the scan takes long, its state stays in the session, and the client's next
+//! ones. If the queue is a quarter full or the scan takes long, its state stays in the session, and the client's next
 //! connection can continue it.
 
 use std::borrow::Cow;
@@ -21,13 +21,15 @@ use crate::sessions::session::Session;
 use crate::sessions::subscriptions::RetainedScan;
 use crate::settings::QueueLimits;
 
-/// Maximum number of retained topics that are visited while the lock is held.
-const NAMES_PER_STEP: usize = 64;
-/// Number of retained topics after which a scan yields to other connections.
-const MAX_NAMES_PER_TURN: usize = 1024;
+/// Number of retained topics that one call of [`Dispatch::queue_retained`](crate::Dispatch::queue_retained) visits.
+pub const RETAINED_TOPICS_PER_STEP: usize = 32;
 
-/// Limits for queueing a retained message. Messages of any size are accepted while the queue is less than half full,
-/// because a large one might never find the queue empty.
+/// Retained messages fill a queue to its limits divided by this number. Publishers wait for a queue that is more than
+/// half full, so retained messages must leave room below that mark.
+const QUEUE_DIVISOR: usize = 4;
+
+/// Limits for queueing a retained message. Messages of any size are accepted while the queue is less than a quarter
+/// full, because a large one might never find the queue empty.
 const UNLIMITED: QueueLimits = QueueLimits {
     messages: usize::MAX,
     bytes: usize::MAX,
@@ -39,7 +41,7 @@ const UNLIMITED: QueueLimits = QueueLimits {
 pub enum ScanOutcome {
     /// All retained messages are queued.
     Done,
-    /// More retained messages may follow: continue after other connections had their turn.
+    /// More retained messages may follow: continue with the next step.
     More,
     /// More retained messages may follow: continue when the client has received some of its queued messages.
     NoRoom,
@@ -65,7 +67,7 @@ fn is_own(message: &Message, session: &Session) -> bool {
 }
 
 impl Retained {
-    /// Queues retained messages for a session's new subscriptions while its queue is less than half full. Only the
+    /// Queues retained messages for a session's new subscriptions while its queue is less than a quarter full. Only the
     /// session's own connection may call this.
     pub fn queue_for(
         &self,
@@ -73,7 +75,7 @@ impl Retained {
         limits: &QueueLimits,
         turn: &mut ScanTurn<'_>,
     ) -> ScanOutcome {
-        let until = *turn.scanned + MAX_NAMES_PER_TURN;
+        let until = *turn.scanned + RETAINED_TOPICS_PER_STEP;
         loop {
             let Some(mut scan) = session.subscriptions.lock().next_scan() else {
                 return ScanOutcome::Done;
@@ -85,7 +87,7 @@ impl Retained {
                 0 => Some(ScanOutcome::NoRoom),
                 _ if session.is_stored() && self.store.is_busy() => Some(ScanOutcome::StoreBusy),
                 quota => {
-                    let names = NAMES_PER_STEP.min(quota);
+                    let names = RETAINED_TOPICS_PER_STEP.min(quota);
                     *turn.scanned += self.scan(&mut scan, session, limits, turn, names);
                     None
                 }
@@ -100,7 +102,7 @@ impl Retained {
     }
 
     /// Continues a scan: visits up to `names` more topics and queues matching retained messages until the session's
-    /// queue is half full. Returns an estimate of the visited topics: `names`, or 1 if the scan is finished.
+    /// queue is a quarter full. Returns an estimate of the visited topics, which is at least 1.
     fn scan(
         &self,
         scan: &mut RetainedScan,
@@ -115,6 +117,7 @@ impl Retained {
         let retained = self.lock();
         let step = retained.scan(filter, scan.from.as_ref(), names);
         scan.from = step.next;
+        let matched = step.matches.len();
         for (_, message) in step.matches {
             let is_expired = message.expires().is_some_and(|at| at <= turn.wall);
             let is_own = scan.flags.no_local() && is_own(&message, session);
@@ -151,7 +154,7 @@ impl Retained {
         }
         match scan.from {
             Some(_) => names,
-            None => 1,
+            None => matched.max(1),
         }
     }
 
@@ -168,12 +171,14 @@ impl Retained {
     }
 }
 
-/// Returns how many retained messages may still be queued for a session until its queue is half full.
+/// Returns how many retained messages may still be queued for a session until its queue is a quarter full.
 fn quota(session: &Session, limits: &QueueLimits) -> usize {
     let (queued, bytes) = session.queue_usage();
-    if bytes > limits.bytes / 2 {
+    if bytes > limits.bytes / QUEUE_DIVISOR {
         0
     } else {
-        (limits.messages / 2).max(1).saturating_sub(queued)
+        (limits.messages / QUEUE_DIVISOR)
+            .max(1)
+            .saturating_sub(queued)
     }
 }

@@ -1,0 +1,64 @@
+//! Progress of a SUBSCRIBE or UNSUBSCRIBE. A packet with many topic filters is handled in several turns.
+
+use std::ops::Range;
+use std::vec;
+
+use dunlin_codec::{PacketId, PropertiesBuf, ReasonCodesBuf, SubscriptionOptions};
+use dunlin_router::ports::Barrier;
+use dunlin_topic::SubscriptionBuf;
+
+/// SUBSCRIBE or UNSUBSCRIBE that isn't acknowledged yet. All its topic filters are well-formed.
+pub(crate) struct FilterChanges {
+    pub packet_id: PacketId,
+    /// Reason codes for the topic filters that are already handled.
+    pub reasons: ReasonCodesBuf,
+    pub remaining: RemainingFilters,
+}
+
+/// Topic filters of a packet that aren't handled yet.
+pub(crate) enum RemainingFilters {
+    Subscribe(PendingSubscribe),
+    /// Subscriptions to remove; `None` for a topic filter that is too long or has too many levels.
+    Unsubscribe(vec::IntoIter<Option<SubscriptionBuf>>),
+}
+
+/// State of a SUBSCRIBE.
+pub(crate) struct PendingSubscribe {
+    pub filters: vec::IntoIter<RequestedFilter>,
+    /// Concatenated topic filters as the client sent them, for log messages.
+    pub texts: String,
+    pub properties: PropertiesBuf,
+    /// Barrier after which other nodes know the subscriptions made so far.
+    pub barrier: Barrier,
+    /// Description of the first limit that has refused a topic filter.
+    pub first_limit: Option<&'static str>,
+}
+
+/// Topic filter of a SUBSCRIBE.
+pub(crate) struct RequestedFilter {
+    /// Position in [`PendingSubscribe::texts`].
+    pub text: Range<usize>,
+    /// Subscription with the mount point; `None` if the topic filter is too long or has too many levels.
+    pub subscription: Option<SubscriptionBuf>,
+    pub options: SubscriptionOptions,
+    /// Whether the packet has more topic filters before this one than a client may have subscriptions.
+    pub is_over_limit: bool,
+}
+
+impl FilterChanges {
+    pub fn new(packet_id: PacketId, remaining: RemainingFilters) -> Self {
+        FilterChanges {
+            packet_id,
+            reasons: ReasonCodesBuf::new(),
+            remaining,
+        }
+    }
+
+    /// Returns whether all topic filters are handled.
+    pub fn is_complete(&self) -> bool {
+        match &self.remaining {
+            RemainingFilters::Subscribe(subscribe) => subscribe.filters.len() == 0,
+            RemainingFilters::Unsubscribe(filters) => filters.len() == 0,
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! Handling of one topic filter of a SUBSCRIBE or UNSUBSCRIBE.
+
+use std::num::NonZeroU32;
+
+use dunlin_auth::{Coverage, Decision, RequestedSubscription};
+use dunlin_codec::{ReasonCode, SubscriptionOptions};
+use dunlin_metrics::Counter;
+use dunlin_router::{SubscribeOutcome, SubscribeRequest};
+use dunlin_session::Failure;
+use dunlin_topic::{Subscription, SubscriptionBuf};
+
+use crate::client::Client;
+use crate::client::filter_changes::{PendingSubscribe, RequestedFilter};
+use crate::client::permissions::Permissions;
+use crate::worker::turn::Turn;
+
+/// Handles one topic filter of an UNSUBSCRIBE. Returns the reason code for UNSUBACK.
+pub(super) fn remove_filter(
+    client: &Client,
+    turn: &Turn<'_, '_>,
+    subscription: Option<SubscriptionBuf>,
+) -> ReasonCode {
+    let (router, counters) = (&turn.worker.router, &turn.worker.counters);
+    if subscription.is_some_and(|it| router.unsubscribe(&client.session, &it, counters)) {
+        ReasonCode::Success
+    } else {
+        ReasonCode::NoSubscriptionExisted
+    }
+}
+
+/// Handles one topic filter of a SUBSCRIBE. Returns the reason code for SUBACK.
+pub(super) fn add_filter(
+    client: &mut Client,
+    turn: &mut Turn<'_, '_>,
+    subscribe: &mut PendingSubscribe,
+    filter: RequestedFilter,
+) -> Result<ReasonCode, Failure> {
+    let counters = &turn.worker.counters;
+    let reason = match filter.subscription {
+        // This topic filter is refused anyway, so it needs no permission check.
+        Some(_) if filter.is_over_limit => {
+            counters.add(Counter::SubscriptionsOverLimit, 1);
+            ReasonCode::QuotaExceeded
+        }
+        Some(subscription) => subscribe_to(client, turn, subscribe, subscription, filter.options)?,
+        None => {
+            counters.add(Counter::FiltersRefused, 1);
+            ReasonCode::TopicFilterInvalid
+        }
+    };
+    client.check_plugin_time(turn)?;
+    let cause = match reason {
+        ReasonCode::TopicFilterInvalid => {
+            "the filter exceeds limits.topic_levels or limits.topic_length"
+        }
+        ReasonCode::QuotaExceeded => {
+            "limits.subscriptions is reached, or topic filters exceed their share of limits.memory"
+        }
+        _ => return Ok(reason),
+    };
+    subscribe.first_limit.get_or_insert(cause);
+    client.report_subscription_refused(turn, &subscribe.texts[filter.text], cause);
+    Ok(reason)
+}
+
+/// Adds a subscription if the access rules permit it. Returns the reason code for SUBACK.
+fn subscribe_to(
+    client: &Client,
+    turn: &mut Turn<'_, '_>,
+    subscribe: &mut PendingSubscribe,
+    subscription: SubscriptionBuf,
+    mut options: SubscriptionOptions,
+) -> Result<ReasonCode, Failure> {
+    let properties = subscribe.properties.as_properties();
+    let identifier = properties
+        .subscription_identifier()
+        .and_then(NonZeroU32::new);
+    let counters = &turn.worker.counters;
+    let Subscription { share, filter } = subscription.as_subscription();
+    if share.is_some() && options.no_local {
+        return Err(Failure::protocol(
+            "No Local on a shared subscription [MQTT-3.8.3-4]",
+        ));
+    }
+    if share.is_some() && !client.mqtt.options().shared_subscriptions {
+        let cause = "shared subscriptions are disabled";
+        client.report_subscription_refused(turn, subscription.as_str(), cause);
+        return Ok(ReasonCode::SharedSubscriptionsNotSupported);
+    }
+    if client.mqtt.is_bridge() {
+        options.no_local = share.is_none();
+        options.retain_as_published = true;
+    }
+    let subscribing = RequestedSubscription {
+        filter,
+        qos: options.qos,
+        properties,
+    };
+    let Permissions {
+        access, principal, ..
+    } = &client.permissions;
+    let (decision, plugin) = access.decide_subscription(principal, &subscribing);
+    let refusal = match decision {
+        Decision::Allow => None,
+        Decision::Unavailable => Some(ReasonCode::ImplementationSpecificError),
+        Decision::Deny | Decision::Next => Some(ReasonCode::NotAuthorized),
+    };
+    if let Some(reason) = refusal {
+        counters.add(Counter::SubscribesDenied, 1);
+        client.report_subscription_denied(turn, filter.as_str(), decision, plugin);
+        return Ok(reason);
+    }
+    options.qos = options.qos.min(client.mqtt.options().maximum_qos);
+    let coverage = access.coverage(principal, filter);
+    if coverage == Coverage::None {
+        client.report_unreadable_subscription(turn, filter.as_str());
+        if share.is_some() {
+            // Refused, because the client may not receive any of these messages. As a member of the shared
+            // subscription, it would only cause permission checks and attract messages from other nodes.
+            counters.add(Counter::SubscribesDenied, 1);
+            return Ok(ReasonCode::NotAuthorized);
+        }
+    }
+    let request = SubscribeRequest {
+        subscription,
+        options,
+        identifier,
+        unchecked: coverage != Coverage::All,
+    };
+    let router = &turn.worker.router;
+    match router.subscribe(&client.session, request, counters) {
+        SubscribeOutcome::LimitReached => {
+            counters.add(Counter::SubscriptionsOverLimit, 1);
+            return Ok(ReasonCode::QuotaExceeded);
+        }
+        SubscribeOutcome::Done(barrier) => subscribe.barrier = subscribe.barrier.max(barrier),
+    }
+    Ok(ReasonCode::granted(options.qos))
+}
