@@ -17,6 +17,9 @@ fn main() {
     for users in [1, 10_000] {
         decisions(users);
     }
+    for patterns in [8, 16, 1_000, 100_000] {
+        many_patterns(patterns);
+    }
     credentials();
 }
 
@@ -51,6 +54,24 @@ fn decisions(users: usize) {
     report("memo", || {
         let request = AccessRequest::new(Action::Publish, black_box(topic));
         memo.authorize(&access, black_box(&principal), &request, Monotonic(0))
+    });
+}
+
+fn many_patterns(count: usize) {
+    let text = (0..count).map(|number| format!("pattern site/{number}/dev-%c/#\n"));
+    let text = text.collect::<Vec<_>>().concat();
+    let started = Instant::now();
+    let acl = AclFile::parse(Path::new("acl"), &text).expect("valid rules");
+    println!("{count} patterns, parsed in {:?}", started.elapsed());
+    let principal = Principal::new("7", None);
+    let topic = format!("site/{}/dev-7/temperature", count - 1);
+    let topic = TopicName::new(&topic).expect("a valid name");
+    report("last pattern allows", || {
+        let request = AccessRequest::new(Action::Publish, black_box(topic));
+        acl.authorize(black_box(&principal), &request)
+    });
+    report("coverage of a filter", || {
+        acl.coverage(black_box(&principal), black_box(topic.into()))
     });
 }
 

@@ -2,19 +2,22 @@
 
 mod line;
 mod rule;
+mod table;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use dunlin_topic::TopicFilter;
-use hashbrown::HashMap;
+use sha2::{Digest, Sha256};
 
 use self::line::{Directive, parse_line};
 pub use self::rule::{AclRule, RuleAccess, RuleClients};
+pub(crate) use self::table::{RuleTable, RuleTableBuilder};
 use crate::{
     AccessRequest, AccessResponse, Action, Authorizer, Coverage, Explanation, FileError, Principal,
     client_names::is_level,
     file::{meaningful_lines, read_text},
-    rules::{Rule, RuleSet, coverage, decision},
+    rules::{Rule, RuleKind, RuleSet, coverage, decision, matching_rule},
 };
 
 /// Maximum size of an ACL file.
@@ -44,13 +47,17 @@ const MAX_FILE_BYTES: u64 = 16 << 20;
 /// An allow pattern with a placeholder in its first level never matches topics that start with `$`.
 ///
 /// Every subscription is accepted. `read` rules apply when messages are delivered.
+///
+/// Large sets of rules are indexed, so the cost of a check doesn't depend on their number. Clones share the rules.
 #[derive(Clone, Debug, Default)]
 pub struct AclFile {
     /// Path of the file. `None` if there are only managed rules.
     file: Option<PathBuf>,
-    anonymous: RuleSet,
-    users: HashMap<Box<str>, RuleSet, foldhash::fast::RandomState>,
-    patterns: RuleSet,
+    /// SHA-256 of the file's text.
+    digest: [u8; 32],
+    table: Arc<RuleTable>,
+    /// Managed rules, which are evaluated like rules at the end of the file.
+    managed: Option<Arc<RuleTable>>,
 }
 
 impl AclFile {
@@ -62,15 +69,29 @@ impl AclFile {
         Self::parse(file, &read_text(file, MAX_FILE_BYTES)?)
     }
 
+    /// Reads the file again. Skips parsing if its text is unchanged.
+    ///
+    /// # Errors
+    /// As for [`load`](Self::load).
+    pub fn reload(&self, file: &Path) -> Result<Self, FileError> {
+        let text = read_text(file, MAX_FILE_BYTES)?;
+        if self.path() == Some(file) && Sha256::digest(&text)[..] == self.digest {
+            return Ok(self.clone());
+        }
+        Self::parse(file, &text)
+    }
+
+    /// Returns whether both values were parsed from the same text.
+    pub fn has_same_text(&self, other: &Self) -> bool {
+        self.digest == other.digest
+    }
+
     /// Parses the contents of an ACL file. `file` appears in error messages.
     ///
     /// # Errors
     /// Returns an error for the first invalid line.
     pub fn parse(file: &Path, text: &str) -> Result<Self, FileError> {
-        let mut acl = Self {
-            file: Some(file.to_owned()),
-            ..Self::default()
-        };
+        let mut table = RuleTableBuilder::default();
         let mut user: Option<&str> = None;
         for (number, line) in meaningful_lines(text) {
             let at = |problem| FileError::at_line(file, number, problem);
@@ -78,15 +99,20 @@ impl AclFile {
                 Directive::User(name) => user = Some(name),
                 Directive::Topic(access, topic) => {
                     let rule = Rule::topic(access, topic).map_err(at)?;
-                    acl.rules_to_extend(user).add(rule, number);
+                    table.add_own(user, rule.with_line(number));
                 }
                 Directive::Pattern(access, topic) => {
                     let rule = Rule::pattern(access, topic).map_err(at)?;
-                    acl.patterns.add(rule, number);
+                    table.add_pattern(rule.with_line(number));
                 }
             }
         }
-        Ok(acl)
+        Ok(Self {
+            file: Some(file.to_owned()),
+            digest: Sha256::digest(text).into(),
+            table: Arc::new(table.build()),
+            managed: None,
+        })
     }
 
     /// Returns the path of the file.
@@ -96,26 +122,16 @@ impl AclFile {
 
     /// Returns all rules with their line numbers, in no particular order.
     pub fn rules(&self) -> impl Iterator<Item = (u32, AclRule)> {
-        let users = self.users.iter();
-        let users = users.map(|(name, rules)| (RuleClients::User(name.to_string()), rules));
-        let others = [
-            (RuleClients::Anonymous, &self.anonymous),
-            (RuleClients::All, &self.patterns),
-        ];
-        users.chain(others).flat_map(|(clients, rules)| {
+        self.table.sets().flat_map(|(clients, rules)| {
             let rules = rules.iter();
             rules.map(move |rule| (rule.line(), AclRule::describe(clients.clone(), rule)))
         })
     }
 
-    /// Adds a managed rule, which is evaluated like a rule at the end of the file.
-    pub(crate) fn add_managed(&mut self, id: u32, clients: &RuleClients, rule: Rule) {
-        let rules = match clients {
-            RuleClients::All => &mut self.patterns,
-            RuleClients::Anonymous => &mut self.anonymous,
-            RuleClients::User(name) => self.rules_to_extend(Some(name)),
-        };
-        rules.add(rule.into_managed(), id as usize);
+    /// Returns these rules followed by managed rules.
+    pub(crate) fn with_managed(self, managed: Arc<RuleTable>) -> Self {
+        let managed = Some(managed);
+        Self { managed, ..self }
     }
 
     /// Creates an explanation that refers to a rule, or to the whole file.
@@ -128,26 +144,30 @@ impl AclFile {
         }
     }
 
-    fn rules_to_extend(&mut self, user: Option<&str>) -> &mut RuleSet {
-        match user {
-            None => &mut self.anonymous,
-            Some(name) => self.users.entry(name.into()).or_default(),
-        }
+    /// Returns the rules of a client's user, from the file and from the managed rules.
+    #[inline]
+    fn own_rules(&self, principal: &Principal) -> [Option<&RuleSet>; 2] {
+        let (username, managed) = (principal.username(), self.managed.as_deref());
+        let managed = managed.and_then(|table| table.own_rules(username));
+        [self.table.own_rules(username), managed]
     }
 
-    /// Returns the rules that apply to a client, in the order of evaluation.
-    fn rules_for(&self, principal: &Principal) -> impl Iterator<Item = &RuleSet> {
-        let own = match principal.username() {
-            None => Some(&self.anonymous),
-            Some(name) => self.users.get(name),
-        };
-        own.into_iter().chain([&self.patterns])
+    /// Returns the rules for all clients, from the file and from the managed rules.
+    #[inline]
+    fn patterns(&self) -> [Option<&RuleSet>; 2] {
+        let managed = self.managed.as_deref().map(RuleTable::patterns);
+        [Some(self.table.patterns()), managed]
     }
 
     /// Returns the users to whom allow patterns with `%u` don't apply, because a name with `/`, `+` or `#` can't be a
     /// topic level. Returns no users if the file has no allow pattern with `%u`.
     pub fn users_without_patterns<'u>(&self, users: impl Iterator<Item = &'u str>) -> Vec<&'u str> {
-        if self.patterns.allow().iter().any(Rule::uses_username) {
+        let mut patterns = self
+            .patterns()
+            .into_iter()
+            .flatten()
+            .flat_map(RuleSet::iter);
+        if patterns.any(|rule| !rule.denies() && rule.uses_username()) {
             users.filter(|name| !is_level(name)).collect()
         } else {
             Vec::new()
@@ -166,17 +186,16 @@ impl AclFile {
         {
             return None;
         }
-        let mut patterns = self.patterns.allow().iter();
-        patterns.find(|rule| {
-            rule.grants(request.action)
-                && rule.is_excluded_by_name(principal.names(), request.topic)
-        })
+        let needed = RuleKind::allowing(request.action);
+        let mut patterns = self.patterns().into_iter().flatten();
+        patterns.find_map(|rules| rules.first_excluded(needed, principal.names(), request.topic))
     }
 
     /// Returns the rule that decides the request, or `None` if no rule matches.
     fn matching_rule(&self, principal: &Principal, request: &AccessRequest<'_>) -> Option<&Rule> {
-        self.rules_for(principal)
-            .find_map(|rules| rules.matching_rule(principal.names(), request.action, request.topic))
+        let (client, needed) = (principal.names(), RuleKind::allowing(request.action));
+        matching_rule(&self.own_rules(principal), client, needed, request.topic)
+            .or_else(|| matching_rule(&self.patterns(), client, needed, request.topic))
     }
 }
 
@@ -219,7 +238,11 @@ impl Authorizer for AclFile {
     }
 
     fn coverage(&self, principal: &Principal, filter: TopicFilter<'_>) -> Coverage {
-        coverage(self.rules_for(principal), principal.names(), filter)
+        coverage(
+            &[&self.own_rules(principal), &self.patterns()],
+            principal.names(),
+            filter,
+        )
     }
 
     fn is_name_based(&self) -> bool {

@@ -39,6 +39,7 @@ mod access;
 mod acl;
 mod authenticate;
 mod authorize;
+mod background_drop;
 mod client_names;
 mod connect;
 mod decision;

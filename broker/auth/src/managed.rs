@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::rules::Rule;
+use crate::acl::{RuleTable, RuleTableBuilder};
 use crate::{
     AclFile, AclRule, HashingPool, PasswordAuthenticator, PasswordFile, PasswordHash, RuleClients,
 };
@@ -13,7 +13,7 @@ use crate::{
 pub struct ManagedAccess {
     pub(crate) revision: u64,
     pub(crate) users: Option<Arc<PasswordAuthenticator>>,
-    rules: Arc<[(u32, RuleClients, Rule)]>,
+    rules: Arc<RuleTable>,
 }
 
 impl ManagedAccess {
@@ -55,12 +55,19 @@ impl ManagedAccess {
         self,
         rules: impl Iterator<Item = (u32, &'a AclRule)>,
     ) -> Result<Self, String> {
-        let compile = |(id, rule): (u32, &AclRule)| match rule.compile() {
-            Ok(compiled) => Ok((id, rule.clients.clone(), compiled)),
-            Err(problem) => Err(format!("rule {id}: {problem}")),
-        };
+        let mut table = RuleTableBuilder::default();
+        for (id, rule) in rules {
+            let compiled = rule.compile();
+            let compiled = compiled.map_err(|problem| format!("rule {id}: {problem}"))?;
+            let compiled = compiled.into_managed().with_line(id as usize);
+            match &rule.clients {
+                RuleClients::All => table.add_pattern(compiled),
+                RuleClients::Anonymous => table.add_own(None, compiled),
+                RuleClients::User(name) => table.add_own(Some(name), compiled),
+            }
+        }
         Ok(Self {
-            rules: rules.map(compile).collect::<Result<_, _>>()?,
+            rules: Arc::new(table.build()),
             ..self
         })
     }
@@ -82,10 +89,7 @@ impl ManagedAccess {
         if self.rules.is_empty() {
             return None;
         }
-        let mut all = file.cloned().unwrap_or_default();
-        for (id, clients, rule) in self.rules.iter() {
-            all.add_managed(*id, clients, rule.clone());
-        }
-        Some(all)
+        let file = file.cloned().unwrap_or_default();
+        Some(file.with_managed(self.rules.clone()))
     }
 }

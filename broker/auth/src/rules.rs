@@ -1,9 +1,14 @@
 //! Access rules with topic filters, from an ACL file or from a client's authentication.
 
 mod granted;
+mod index;
+mod key;
+mod kind;
 mod rule;
 mod rule_set;
+mod trie;
 
 pub use granted::{GrantedRules, Permission};
+pub(crate) use kind::RuleKind;
 pub(crate) use rule::{AccessMode, Rule};
-pub(crate) use rule_set::{RuleSet, coverage, decision};
+pub(crate) use rule_set::{RuleSet, coverage, decision, matching_rule};

@@ -1,7 +1,6 @@
 //! ACL rules as operators write and read them.
 
-use crate::Action;
-use crate::rules::{AccessMode, Rule};
+use crate::rules::{AccessMode, Rule, RuleKind};
 
 /// Rule of an ACL file, or a managed rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,7 +78,7 @@ impl AclRule {
     }
 
     pub(crate) fn describe(clients: RuleClients, rule: &Rule) -> Self {
-        let access = match (rule.grants(Action::Receive), rule.grants(Action::Publish)) {
+        let access = match (rule.is(RuleKind::Read), rule.is(RuleKind::Write)) {
             (true, true) => RuleAccess::ReadWrite,
             (true, false) => RuleAccess::Read,
             (false, true) => RuleAccess::Write,

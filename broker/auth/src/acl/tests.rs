@@ -519,7 +519,30 @@ fn naive_match(
         .is_ok_and(|filter| filter.matches(TopicName::new(name).expect("a name")))
 }
 
+/// Returns rules that match none of the topics of the property tests, but make every rule set use an index.
+fn padding() -> String {
+    let rules = |keyword| (0..16).map(move |number| format!("{keyword} other/{number}\n"));
+    let topics: String = rules("topic").collect();
+    let users = ["a", "b", "a/b", "#"].map(|user| format!("user {user}\n{topics}"));
+    users.into_iter().chain(rules("pattern")).collect()
+}
+
 proptest! {
+    #[test]
+    fn large_files_explain_decisions_like_small_ones(
+        lines in proptest::collection::vec(any_line(), 0..8),
+        principal in any_client(),
+    ) {
+        let text = lines.join("\n");
+        let (small, large) = (acl(&text), acl(&format!("{text}\n{}", padding())));
+        for name in all_names() {
+            for action in [Action::Publish, Action::Receive] {
+                let request = AccessRequest::new(action, TopicName::new(&name).expect("a name"));
+                prop_assert_eq!(large.explain(&principal, &request), small.explain(&principal, &request));
+            }
+        }
+    }
+
     #[test]
     fn decisions_match_the_reference_model(
         lines in proptest::collection::vec(any_line(), 0..8),

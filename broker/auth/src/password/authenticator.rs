@@ -40,9 +40,12 @@ impl PasswordAuthenticator {
     ///
     /// # Errors
     /// If the operating system provides no random bytes for the key of the credential cache.
-    pub fn new(file: PasswordFile, pool: Arc<HashingPool>) -> Result<Self, HashError> {
+    pub fn new(
+        file: impl Into<Arc<PasswordFile>>,
+        pool: Arc<HashingPool>,
+    ) -> Result<Self, HashError> {
         Ok(Self {
-            file: Arc::new(file),
+            file: file.into(),
             pool,
             verified: VerifiedCache::new(MAX_VERIFIED, VERIFIED_LIFETIME)?,
             had_users: false,

@@ -1,12 +1,13 @@
 //! Password files: users and their password hashes.
 
-use std::{hash::BuildHasher, path::Path};
+use std::{hash::BuildHasher, mem::take, path::Path};
 
 use hashbrown::HashMap;
 
 use super::hash::{HashError, PasswordHash};
 use crate::{
     FileError,
+    background_drop::drop_in_background,
     file::{meaningful_lines, quote, read_text},
 };
 
@@ -35,6 +36,14 @@ pub(super) struct Candidate<'a> {
     /// Whether the user exists. If not, `hash` is that of another user or a dummy, and is computed so that the response
     /// time doesn't reveal which users exist.
     exists: bool,
+}
+
+impl Drop for PasswordFile {
+    fn drop(&mut self) {
+        let (users, hashes) = (take(&mut self.users), take(&mut self.hashes));
+        let entries = hashes.len();
+        drop_in_background((users, hashes), entries);
+    }
 }
 
 impl PasswordFile {

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use dunlin_topic::TopicFilter;
 
+use super::kind::RuleKind;
 use super::rule::{AccessMode, Rule};
-use super::rule_set::{RuleSet, coverage, decision};
+use super::rule_set::{RuleSet, coverage, decision, matching_rule};
 use crate::client_names::ClientNames;
 use crate::{AccessRequest, Coverage, Decision};
 
@@ -41,7 +42,7 @@ impl GrantedRules {
     /// # Errors
     /// Returns an error for the first invalid topic filter.
     pub fn new<'f>(rules: impl IntoIterator<Item = (Permission, &'f str)>) -> Result<Self, String> {
-        let (mut granted, mut originals) = (RuleSet::default(), Vec::new());
+        let (mut granted, mut originals) = (Vec::new(), Vec::new());
         for (number, (permission, filter)) in (1..).zip(rules) {
             let access = match permission {
                 Permission::Deny => AccessMode::DENY,
@@ -49,10 +50,10 @@ impl GrantedRules {
                 Permission::Write => AccessMode::WRITE,
                 Permission::ReadWrite => AccessMode::READ_WRITE,
             };
-            granted.add(Rule::pattern(access, filter)?, number);
+            granted.push(Rule::pattern(access, filter)?.with_line(number));
             originals.push((permission, filter.into()));
         }
-        let rules = granted;
+        let rules = RuleSet::new(granted);
         Ok(GrantedRules(Arc::new(Granted { rules, originals })))
     }
 
@@ -64,16 +65,13 @@ impl GrantedRules {
 
     /// Decides whether `client` may publish to a topic or receive from it.
     pub(crate) fn authorize(&self, client: &ClientNames, request: &AccessRequest<'_>) -> Decision {
-        decision(
-            self.0
-                .rules
-                .matching_rule(client, request.action, request.topic),
-        )
+        let (group, needed) = ([Some(&self.0.rules)], RuleKind::allowing(request.action));
+        decision(matching_rule(&group, client, needed, request.topic))
     }
 
     /// Returns whether `client` may receive all, some or none of the topics that match `filter`.
     pub(crate) fn coverage(&self, client: &ClientNames, filter: TopicFilter<'_>) -> Coverage {
-        coverage([&self.0.rules].into_iter(), client, filter)
+        coverage(&[&[Some(&self.0.rules)]], client, filter)
     }
 }
 

@@ -5,8 +5,9 @@ use std::borrow::Cow;
 use dunlin_topic::{TopicFilter, TopicName};
 use tracing::debug;
 
+use super::kind::RuleKind;
 use crate::client_names::ClientNames;
-use crate::{Action, Coverage, file::quote};
+use crate::{Coverage, file::quote};
 
 /// Access that a rule gives to matching topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +49,7 @@ pub(crate) struct Rule {
 
 /// One level of a topic filter, or several consecutive literal levels.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Part {
+pub(super) enum Part {
     Text(Box<str>),
     /// Placeholder `%c`, which stands for the client ID.
     ClientId,
@@ -148,11 +149,17 @@ impl Rule {
         self.access == AccessMode::DENY
     }
 
-    pub(crate) fn grants(&self, action: Action) -> bool {
-        match action {
-            Action::Publish => self.access.write,
-            Action::Receive => self.access.read,
+    #[inline]
+    pub(crate) fn is(&self, kind: RuleKind) -> bool {
+        match kind {
+            RuleKind::Deny => self.denies(),
+            RuleKind::Read => self.access.read,
+            RuleKind::Write => self.access.write,
         }
+    }
+
+    pub(super) fn parts(&self) -> &[Part] {
+        &self.parts
     }
 
     /// Returns whether the rule applies to `topic` for `client`.

@@ -2,80 +2,106 @@
 
 use dunlin_topic::{TopicFilter, TopicName};
 
+use super::index::RuleIndex;
+use super::kind::RuleKind;
 use super::rule::Rule;
 use crate::client_names::ClientNames;
-use crate::{Action, Coverage, Decision};
+use crate::{Coverage, Decision};
+
+/// Minimum number of rules for which an index is faster than trying each rule.
+const MIN_INDEXED_RULES: usize = 16;
 
 /// Deny and allow rules for the same clients, for example for one user.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub(crate) struct RuleSet {
-    deny: Vec<Rule>,
-    allow: Vec<Rule>,
+    /// Deny rules, followed by allow rules.
+    rules: Box<[Rule]>,
+    deny_count: usize,
+    index: Option<Box<RuleIndex>>,
 }
 
 impl RuleSet {
-    pub(crate) fn add(&mut self, rule: Rule, line: usize) {
-        let rule = rule.with_line(line);
-        if rule.denies() {
-            self.deny.push(rule);
-        } else {
-            self.allow.push(rule);
+    /// Creates a set from rules in the order in which they were written.
+    pub(crate) fn new(mut rules: Vec<Rule>) -> Self {
+        rules.sort_by_key(|rule| !rule.denies());
+        RuleSet {
+            deny_count: rules.partition_point(Rule::denies),
+            index: (rules.len() >= MIN_INDEXED_RULES).then(|| Box::new(RuleIndex::new(&rules))),
+            rules: rules.into(),
         }
     }
 
     /// Returns all rules, in the order of evaluation.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Rule> {
-        self.deny.iter().chain(&self.allow)
+        self.rules.iter()
     }
 
-    /// Returns the rules that allow an action, in the order of evaluation.
-    pub(crate) fn allow(&self) -> &[Rule] {
-        &self.allow
-    }
-
-    /// Returns the rule that decides whether the client may perform `action` on `topic`, or `None` if no rule matches.
+    /// Returns the first rule of this kind that matches `topic`.
     #[inline]
-    pub(crate) fn matching_rule(
+    pub(crate) fn first_match(
         &self,
+        kind: RuleKind,
         client: &ClientNames,
-        action: Action,
         topic: TopicName<'_>,
     ) -> Option<&Rule> {
-        let denies = |rule: &&Rule| rule.matches(client, topic);
-        let allows = |rule: &&Rule| rule.grants(action) && rule.matches(client, topic);
-        let denying = self.deny.iter().find(denies);
-        denying.or_else(|| self.allow.iter().find(allows))
+        let section = self.section(kind);
+        match &self.index {
+            Some(index) if !section.is_empty() => {
+                index.first_match(&self.rules, kind, client, topic)
+            }
+            _ => section
+                .iter()
+                .find(|rule| rule.is(kind) && rule.matches(client, topic)),
+        }
     }
 
-    fn deny_coverage(&self, client: &ClientNames, filter: TopicFilter<'_>) -> Coverage {
-        total_coverage(self.deny.iter(), client, filter)
+    /// Returns the first rule of this kind for which [`Rule::is_excluded_by_name`] holds.
+    pub(crate) fn first_excluded(
+        &self,
+        kind: RuleKind,
+        client: &ClientNames,
+        topic: TopicName<'_>,
+    ) -> Option<&Rule> {
+        match &self.index {
+            Some(index) => index.first_excluded(&self.rules, kind, client, topic),
+            None => self
+                .iter()
+                .find(|rule| rule.is(kind) && rule.is_excluded_by_name(client, topic)),
+        }
     }
 
-    fn read_coverage(&self, client: &ClientNames, filter: TopicFilter<'_>) -> Coverage {
-        let read = self
-            .allow
-            .iter()
-            .filter(|rule| rule.grants(Action::Receive));
-        total_coverage(read, client, filter)
+    fn coverage(&self, kind: RuleKind, client: &ClientNames, filter: TopicFilter<'_>) -> Coverage {
+        match &self.index {
+            Some(index) => index.coverage(&self.rules, kind, client, filter),
+            None => {
+                let rules = self.section(kind).iter().filter(|rule| rule.is(kind));
+                greatest(rules.map(|rule| rule.coverage(client, filter)))
+            }
+        }
+    }
+
+    /// Returns either the deny rules or the allow rules.
+    #[inline]
+    fn section(&self, kind: RuleKind) -> &[Rule] {
+        let (deny, allow) = self.rules.split_at(self.deny_count);
+        if kind == RuleKind::Deny { deny } else { allow }
     }
 }
 
-/// Returns whether the rules match all, some or none of the topics that match `filter`. If only several rules together
-/// match all of them, the result is `Mixed`.
-fn total_coverage<'r>(
-    rules: impl Iterator<Item = &'r Rule>,
+/// Returns the rule that decides a request, or `None` if no rule matches. The sets of `group` are evaluated as if they
+/// were one set. `needed` is the kind of rule that allows the request.
+#[inline]
+pub(crate) fn matching_rule<'r>(
+    group: &[Option<&'r RuleSet>],
     client: &ClientNames,
-    filter: TopicFilter<'_>,
-) -> Coverage {
-    let mut total = Coverage::None;
-    for rule in rules {
-        match rule.coverage(client, filter) {
-            Coverage::All => return Coverage::All,
-            Coverage::Mixed => total = Coverage::Mixed,
-            Coverage::None => {}
-        }
-    }
-    total
+    needed: RuleKind,
+    topic: TopicName<'_>,
+) -> Option<&'r Rule> {
+    let first = |kind| {
+        let mut sets = group.iter().flatten();
+        sets.find_map(|rules| rules.first_match(kind, client, topic))
+    };
+    first(RuleKind::Deny).or_else(|| first(needed))
 }
 
 /// Returns the decision of a matching rule. Topics without a matching rule are denied.
@@ -89,20 +115,24 @@ pub(crate) fn decision(matching_rule: Option<&Rule>) -> Decision {
 
 /// Returns whether the rules let `client` receive all, some or none of the topics that match `filter`. For each
 /// topic, the first group with a matching rule decides.
-pub(crate) fn coverage<'r>(
-    groups: impl Iterator<Item = &'r RuleSet>,
+pub(crate) fn coverage(
+    groups: &[&[Option<&RuleSet>]],
     client: &ClientNames,
     filter: TopicFilter<'_>,
 ) -> Coverage {
     let (mut some_denied, mut some_allowed) = (false, false);
-    for rules in groups {
-        match rules.deny_coverage(client, filter) {
+    for group in groups {
+        let coverage_by = |kind| {
+            let sets = group.iter().flatten();
+            greatest(sets.map(|rules| rules.coverage(kind, client, filter)))
+        };
+        match coverage_by(RuleKind::Deny) {
             Coverage::All if some_allowed => return Coverage::Mixed,
             Coverage::All => return Coverage::None,
             Coverage::Mixed => some_denied = true,
             Coverage::None => {}
         }
-        match rules.read_coverage(client, filter) {
+        match coverage_by(RuleKind::Read) {
             Coverage::All if some_denied => return Coverage::Mixed,
             Coverage::All => return Coverage::All,
             Coverage::Mixed => some_allowed = true,
@@ -114,4 +144,17 @@ pub(crate) fn coverage<'r>(
     } else {
         Coverage::None
     }
+}
+
+/// Returns the greatest of the coverages. If only several rules together match all topics, the result is `Mixed`.
+fn greatest(coverages: impl Iterator<Item = Coverage>) -> Coverage {
+    let mut total = Coverage::None;
+    for coverage in coverages {
+        match coverage {
+            Coverage::All => return Coverage::All,
+            Coverage::Mixed => total = Coverage::Mixed,
+            Coverage::None => {}
+        }
+    }
+    total
 }

@@ -1,0 +1,172 @@
+//! Index of a large rule set.
+//!
+//! The index only selects candidates. [`Rule`] still decides whether a candidate applies, so the index can't change the
+//! meaning of a rule.
+
+use dunlin_topic::{MAX_LEVELS, MAX_TOPIC_BYTES, TopicFilter, TopicName};
+
+use super::key::{key, widened};
+use super::kind::{InvalidNames, RuleKind};
+use super::rule::Rule;
+use super::trie::{CLIENT_ID, Candidates, Query, Trie, USERNAME};
+use crate::Coverage;
+use crate::client_names::ClientNames;
+
+/// Finds the rules of a set that apply to a topic or topic filter, without visiting the others.
+#[derive(Debug)]
+pub(super) struct RuleIndex {
+    /// Rules of each [`RuleKind`], as they apply to names that are valid levels.
+    kinds: [Trie; 3],
+    /// Deny rules in which a placeholder acts as `+`, for each value of [`InvalidNames`].
+    widened: [Trie; 4],
+    /// Maximum size of the rules, before names are inserted.
+    largest: RuleSize,
+}
+
+#[derive(Debug, Default)]
+struct RuleSize {
+    bytes: usize,
+    levels: usize,
+    placeholders: usize,
+}
+
+impl RuleIndex {
+    /// Builds the index. All other methods must get the same `rules`.
+    pub fn new(rules: &[Rule]) -> Self {
+        let keys: Vec<_> = rules.iter().map(key).collect();
+        let kinds = RuleKind::ALL.map(|kind| {
+            let keys = keys.iter().map(Vec::as_slice).zip(0..);
+            Trie::new(
+                keys.filter(|(_, at)| rules[*at as usize].is(kind))
+                    .collect(),
+            )
+        });
+        let widened = InvalidNames::ALL.map(|names| {
+            let keys = keys.iter().zip(0..);
+            let keys = keys.filter(|(_, at)| rules[*at as usize].denies());
+            let keys = keys.filter_map(|(key, at)| Some((widened(key, names)?, at)));
+            let keys: Vec<_> = keys.collect();
+            Trie::new(keys.iter().map(|(key, at)| (&key[..], *at)).collect())
+        });
+        let mut largest = RuleSize::default();
+        for key in &keys {
+            let count = |bytes: &[u8]| key.iter().filter(|byte| bytes.contains(byte)).count();
+            largest.bytes = largest.bytes.max(key.len());
+            largest.levels = largest.levels.max(count(b"/") + 1);
+            largest.placeholders = largest.placeholders.max(count(&[CLIENT_ID, USERNAME]));
+        }
+        RuleIndex {
+            kinds,
+            widened,
+            largest,
+        }
+    }
+
+    /// Returns the first rule of this kind that matches `topic`.
+    pub fn first_match<'r>(
+        &self,
+        rules: &'r [Rule],
+        kind: RuleKind,
+        client: &ClientNames,
+        topic: TopicName<'_>,
+    ) -> Option<&'r Rule> {
+        let candidates = self.search(kind, client, topic.as_str(), false).flatten();
+        first(rules, candidates, |rule| rule.matches(client, topic))
+    }
+
+    /// Returns the greatest coverage of `filter` by a single rule of this kind.
+    pub fn coverage(
+        &self,
+        rules: &[Rule],
+        kind: RuleKind,
+        client: &ClientNames,
+        filter: TopicFilter<'_>,
+    ) -> Coverage {
+        let coverages = |expands_wildcards| {
+            let candidates = self.search(kind, client, filter.as_str(), expands_wildcards);
+            candidates
+                .flatten()
+                .map(|at| rules[at].coverage(client, filter))
+        };
+        if coverages(false).any(|coverage| coverage == Coverage::All) {
+            Coverage::All
+        } else if coverages(true).any(|coverage| coverage != Coverage::None) {
+            Coverage::Mixed
+        } else {
+            Coverage::None
+        }
+    }
+
+    /// Returns the first rule of this kind for which [`Rule::is_excluded_by_name`] holds.
+    pub fn first_excluded<'r>(
+        &self,
+        rules: &'r [Rule],
+        kind: RuleKind,
+        client: &ClientNames,
+        topic: TopicName<'_>,
+    ) -> Option<&'r Rule> {
+        let is_excluded = |rule: &Rule| rule.is_excluded_by_name(client, topic);
+        let query = Query {
+            text: topic.as_str(),
+            client_id: Some(client.client_id()),
+            username: client.username().map(|name| &**name),
+            expands_wildcards: false,
+            skips_system_names: false,
+        };
+        let mut names = query.client_id.into_iter().chain(query.username);
+        if names.all(|name| self.keeps_filters_valid(name)) {
+            let candidates = self.kinds[kind as usize].candidates(query);
+            return first(rules, candidates, is_excluded);
+        }
+        // An invalid filter counts as matching every topic, so this search usually ends at the first placeholder.
+        rules.iter().find(|rule| rule.is(kind) && is_excluded(rule))
+    }
+
+    /// Returns whether inserting `name` leaves each rule a valid filter without further wildcards.
+    fn keeps_filters_valid(&self, name: &str) -> bool {
+        let largest = &self.largest;
+        !name.contains(['+', '#', '\0'])
+            && largest.bytes + largest.placeholders * name.len() <= MAX_TOPIC_BYTES
+            && largest.levels + largest.placeholders * name.matches('/').count() <= MAX_LEVELS
+    }
+
+    /// Starts a search in each tree that contains rules of this kind for the client.
+    fn search<'a>(
+        &'a self,
+        kind: RuleKind,
+        client: &'a ClientNames,
+        text: &'a str,
+        expands_wildcards: bool,
+    ) -> impl Iterator<Item = Candidates<'a>> {
+        let username = client.username().filter(|_| client.username_is_level());
+        let query = Query {
+            text,
+            client_id: client.client_id_is_level().then(|| &**client.client_id()),
+            username: username.map(|name| &**name),
+            expands_wildcards,
+            skips_system_names: kind != RuleKind::Deny,
+        };
+        let invalid = InvalidNames::of(client).filter(|_| kind == RuleKind::Deny);
+        let widened = invalid.map(|names| &self.widened[names as usize]);
+        let tries = [&self.kinds[kind as usize]].into_iter().chain(widened);
+        tries.map(move |trie| trie.candidates(query))
+    }
+}
+
+/// Returns the earliest of the candidates that applies.
+fn first(
+    rules: &[Rule],
+    candidates: impl Iterator<Item = usize>,
+    applies: impl Fn(&Rule) -> bool,
+) -> Option<&Rule> {
+    let mut earliest = usize::MAX;
+    for at in candidates {
+        if at < earliest && applies(&rules[at]) {
+            earliest = at;
+        }
+    }
+    rules.get(earliest)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,64 @@
+//! Categories by which rules are looked up.
+
+use crate::Action;
+use crate::client_names::ClientNames;
+
+/// Effect of a rule. A `readwrite` rule has two kinds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RuleKind {
+    Deny,
+    Read,
+    Write,
+}
+
+impl RuleKind {
+    pub(super) const ALL: [Self; 3] = [Self::Deny, Self::Read, Self::Write];
+
+    /// Returns the kind of the rules that allow an action.
+    #[inline]
+    pub(crate) fn allowing(action: Action) -> Self {
+        match action {
+            Action::Publish => Self::Write,
+            Action::Receive => Self::Read,
+        }
+    }
+}
+
+/// Names of a client that aren't valid topic levels. In a deny rule, a level with such a name acts as `+`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum InvalidNames {
+    /// The client ID, and the client has no user name.
+    AnonymousClientId,
+    ClientId,
+    Username,
+    Both,
+}
+
+impl InvalidNames {
+    pub(super) const ALL: [Self; 4] = [
+        Self::AnonymousClientId,
+        Self::ClientId,
+        Self::Username,
+        Self::Both,
+    ];
+
+    /// Returns `None` if all names of the client are valid levels.
+    pub(super) fn of(client: &ClientNames) -> Option<Self> {
+        let username = client.username().map(|_| client.username_is_level());
+        match (client.client_id_is_level(), username) {
+            (true, None | Some(true)) => None,
+            (true, Some(false)) => Some(Self::Username),
+            (false, None) => Some(Self::AnonymousClientId),
+            (false, Some(true)) => Some(Self::ClientId),
+            (false, Some(false)) => Some(Self::Both),
+        }
+    }
+
+    pub(super) fn has_client_id(self) -> bool {
+        self != Self::Username
+    }
+
+    pub(super) fn has_username(self) -> bool {
+        matches!(self, Self::Username | Self::Both)
+    }
+}
