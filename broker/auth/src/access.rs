@@ -366,6 +366,17 @@ impl AccessPolicy {
         authorizers.all(|rules| rules.authorize(principal, &request).decision != Decision::Deny)
     }
 
+    /// Returns a policy with only the rules that [`permits_retain_source`](Self::permits_retain_source) asks. Holding it
+    /// keeps neither passwords nor plugins in memory.
+    #[must_use]
+    pub fn retain_source_rules(&self) -> Self {
+        let rules = self.authorizers.iter().filter(|it| it.is_name_based());
+        AccessPolicy {
+            authorizers: rules.cloned().collect(),
+            ..AccessPolicy::new(AllowAnonymous::No)
+        }
+    }
+
     /// Returns whether a decision may need a plugin, which can be slow or unavailable.
     pub fn has_plugins(&self) -> bool {
         !self.authorizers.iter().all(|rules| rules.is_name_based())

@@ -82,7 +82,7 @@ impl AclFile {
     }
 
     /// Returns whether both values were parsed from the same text.
-    pub fn has_same_text(&self, other: &Self) -> bool {
+    pub(crate) fn has_same_text(&self, other: &Self) -> bool {
         self.digest == other.digest
     }
 

@@ -84,6 +84,11 @@ impl ManagedAccess {
         users.is_some_and(|users| users.file().contains_user(name))
     }
 
+    /// Returns the names of the managed users, in no particular order.
+    pub fn user_names(&self) -> impl Iterator<Item = &str> {
+        self.users.iter().flat_map(|users| users.file().users())
+    }
+
     /// Returns the rules of `file` followed by the managed rules, or `None` if there are no managed rules.
     pub(crate) fn extend(&self, file: Option<&AclFile>) -> Option<AclFile> {
         if self.rules.is_empty() {

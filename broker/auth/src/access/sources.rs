@@ -85,6 +85,41 @@ impl AccessPolicy {
         self.sources.acl_file.as_deref()
     }
 
+    /// Returns whether this policy certainly admits the same clients as `earlier`, and gives them the same rights. Policies
+    /// with plugins never count as equivalent.
+    pub fn is_equivalent(&self, earlier: &AccessPolicy) -> bool {
+        let settings = |policy: &AccessPolicy| {
+            let sources = &policy.sources;
+            let managed = (
+                sources.uses_managed_users,
+                sources.uses_managed_rules,
+                sources.revision,
+            );
+            let files = (sources.password_file.is_some(), sources.acl_file.is_some());
+            (
+                policy.anonymous,
+                policy.certificate_username,
+                managed,
+                files,
+            )
+        };
+        let passwords = self.password_file().zip(earlier.password_file());
+        let rules = self.acl_file().zip(earlier.acl_file());
+        self.uses_only_sources()
+            && earlier.uses_only_sources()
+            && settings(self) == settings(earlier)
+            && passwords.is_none_or(|(new, old)| new.1.file().has_same_text(old.1.file()))
+            && rules.is_none_or(|(new, old)| new.has_same_text(old))
+    }
+
+    /// Returns whether all decisions come from the files and from managed users and rules.
+    fn uses_only_sources(&self) -> bool {
+        let configured = self.sources.configured.as_deref().unwrap_or(self);
+        configured.authenticators.len() == usize::from(self.sources.password_file.is_some())
+            && configured.authorizers.len() == usize::from(self.sources.acl_file.is_some())
+            && !self.wants_details
+    }
+
     /// Returns whether managed users can log in with this policy.
     pub fn uses_managed_users(&self) -> bool {
         self.sources.uses_managed_users && self.certificate_username.is_none()
@@ -188,6 +223,33 @@ mod tests {
         let text = "no managed rule allows this user to write it";
         assert_eq!(publish(&policy, "b"), (Decision::Deny, text.into()));
         assert!(policy.with_managed(&managed(2, &[])).allows_every_topic());
+    }
+
+    #[test]
+    fn a_policy_is_equivalent_until_its_users_or_rules_change() {
+        let rules = |text| AclFile::parse(Path::new("acl"), text).unwrap();
+        let policy = |users: &str, acl| {
+            let users = crate::PasswordFile::parse(Path::new("users"), users);
+            let users = PasswordAuthenticator::new(users, Arc::default()).unwrap();
+            let policy = AccessPolicy::allow_all().with_password_file("users".into(), users);
+            policy.with_acl_file(rules(acl)).accepting_managed_rules()
+        };
+        let earlier = policy("", "topic a");
+        assert!(
+            policy("", "topic a")
+                .with_generation(2)
+                .is_equivalent(&earlier)
+        );
+        for changed in [
+            policy("", "topic b"),
+            policy("ada:x", "topic a"),
+            policy("", "topic a").with_anonymous(AllowAnonymous::No),
+            policy("", "topic a").with_authorizer(Arc::new(rules("topic b"))),
+            policy("", "topic a").with_managed(&managed(1, &[])),
+            AccessPolicy::allow_all().accepting_managed_rules(),
+        ] {
+            assert!(!changed.is_equivalent(&earlier) && !earlier.is_equivalent(&changed));
+        }
     }
 
     #[test]

@@ -1,8 +1,9 @@
 //! Password files: users and their password hashes.
 
-use std::{hash::BuildHasher, mem::take, path::Path};
+use std::{hash::BuildHasher, mem::take, path::Path, sync::Arc};
 
 use hashbrown::HashMap;
+use sha2::{Digest, Sha256};
 
 use super::hash::{HashError, PasswordHash};
 use crate::{
@@ -28,6 +29,8 @@ pub struct PasswordFile {
     /// Password hashes. Contains a dummy hash if the file has no users, so it is never empty.
     hashes: Vec<PasswordHash>,
     problems: Vec<FileError>,
+    /// SHA-256 of the file's text. `None` for managed users.
+    digest: Option<[u8; 32]>,
 }
 
 /// Hash to verify a password against.
@@ -53,7 +56,28 @@ impl PasswordFile {
     /// If the file cannot be read or is larger than 64 MiB. Also if it has lines but none is valid, since it is then
     /// probably not a password file.
     pub fn load(file: &Path) -> Result<Self, FileError> {
-        let mut found = Self::parse(file, &read_text(file, MAX_FILE_BYTES)?);
+        Self::parse_usable(file, &read_text(file, MAX_FILE_BYTES)?)
+    }
+
+    /// Reads the file again. Returns this value if the text is unchanged.
+    ///
+    /// # Errors
+    /// As for [`load`](Self::load).
+    pub fn reload(self: &Arc<Self>, file: &Path) -> Result<Arc<Self>, FileError> {
+        let text = read_text(file, MAX_FILE_BYTES)?;
+        if self.digest == Some(Sha256::digest(&text).into()) {
+            return Ok(self.clone());
+        }
+        Self::parse_usable(file, &text).map(Arc::new)
+    }
+
+    /// Returns whether both values were parsed from the same text.
+    pub(crate) fn has_same_text(&self, other: &Self) -> bool {
+        self.digest.is_some() && self.digest == other.digest
+    }
+
+    fn parse_usable(file: &Path, text: &str) -> Result<Self, FileError> {
+        let mut found = Self::parse(file, text);
         if found.users.is_empty() && !found.problems.is_empty() {
             Err(found.problems.swap_remove(0))
         } else {
@@ -101,6 +125,7 @@ impl PasswordFile {
             users,
             hashes,
             problems,
+            digest: Some(Sha256::digest(text).into()),
         }
     }
 
@@ -114,6 +139,7 @@ impl PasswordFile {
             users: names.into_iter().map(Box::from).zip(0..).collect(),
             hashes,
             problems: Vec::new(),
+            digest: None,
         }
     }
 
