@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_codec::{PropertiesBuf, Property, Version};
-use dunlin_net::client::{self, ReadWrite, TlsFailure, TlsSettings};
+use dunlin_net::client::{
+    self, DEFAULT_QUIC_PORT, QuicConfig, QuicFailure, ReadWrite, TlsFailure, TlsSettings,
+};
 use dunlin_session::client::{Options, Will};
 use rustls::ClientConfig;
 use tokio::net::UnixStream;
@@ -13,6 +15,9 @@ use tokio::net::UnixStream;
 use crate::Failure;
 use crate::options::ConnectOptions;
 use crate::url::Url;
+
+/// Maximum time for the QUIC handshake. Shorter than for TCP, because firewalls often drop UDP without a response.
+const QUIC_CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Remote broker with the settings for connecting to it.
 pub(crate) struct Broker {
@@ -37,6 +42,12 @@ enum Transport {
         tls: Option<Arc<ClientConfig>>,
         /// Path of the WebSocket endpoint.
         websocket: Option<String>,
+    },
+    Quic {
+        host: String,
+        port: u16,
+        from: Option<std::net::IpAddr>,
+        config: QuicConfig,
     },
 }
 
@@ -93,12 +104,14 @@ impl Broker {
     pub fn display_address(&self) -> String {
         match &self.transport {
             Transport::Unix(path) => path.display().to_string(),
-            Transport::Tcp { host, port, .. } => authority(host, *port),
+            Transport::Tcp { host, port, .. } | Transport::Quic { host, port, .. } => {
+                authority(host, *port)
+            }
         }
     }
 
-    /// Connects to the broker, including the TLS and WebSocket handshakes. The IP addresses of the broker share
-    /// `time_limit`.
+    /// Connects to the broker, including the TLS, WebSocket and QUIC handshakes. The IP addresses of the broker
+    /// share `time_limit`.
     ///
     /// # Errors
     /// Returns a message for the user.
@@ -108,6 +121,20 @@ impl Broker {
                 let stream = UnixStream::connect(path).await;
                 let stream = stream.map_err(|error| self.unreachable(&error.to_string()))?;
                 return Ok(Box::new(stream));
+            }
+            Transport::Quic {
+                host,
+                port,
+                from,
+                config,
+            } => {
+                let time_limit = time_limit.min(QUIC_CONNECT_TIMEOUT);
+                let stream = client::connect_quic(host, *port, host, *from, config, time_limit);
+                return stream.await.map_err(|failure| match failure {
+                    QuicFailure::Unreachable(error) => self.unreachable(&error),
+                    QuicFailure::Tls(failure) => self.tls_error(&failure),
+                    QuicFailure::Other(error) => format!("{}: {error}", self.display_address()),
+                });
             }
             Transport::Tcp {
                 host,
@@ -139,9 +166,13 @@ impl Broker {
     fn unreachable(&self, error: &str) -> String {
         let prefix = format!("cannot connect to {}: ", self.display_address());
         let error = error.strip_prefix(&prefix).unwrap_or(error);
-        format!(
-            "{prefix}{error}; set another address with -h and -p, or start a broker with `dunlin`"
-        )
+        let advice = match self.transport {
+            Transport::Quic { .. } => {
+                "check that the broker has a QUIC listener and that no firewall blocks UDP"
+            }
+            _ => "start a broker with `dunlin`",
+        };
+        format!("{prefix}{error}; set another address with -h and -p, or {advice}")
     }
 
     /// Describes a TLS error and its solution.
@@ -189,7 +220,12 @@ fn transport(args: &ConnectOptions, url: Option<Url>) -> Result<Transport, Strin
     if let Some(path) = &args.unix {
         return Ok(Transport::Unix(path.clone()));
     }
-    let requests_tls = args.cafile.is_some()
+    let is_quic = url.as_ref().map_or(args.quic, |url| url.quic);
+    if args.quic && !is_quic {
+        return Err("--quic conflicts with the scheme of the URL; use a quic:// URL".into());
+    }
+    let requests_tls = is_quic
+        || args.cafile.is_some()
         || args.capath.is_some()
         || args.cert.is_some()
         || args.tls_use_os_certs
@@ -224,8 +260,18 @@ fn transport(args: &ConnectOptions, url: Option<Url>) -> Result<Transport, Strin
         Some(url) => (Some(url.host), url.port),
         None => (args.host.clone(), args.port),
     };
+    let host = host.unwrap_or_else(|| "localhost".into());
+    if is_quic {
+        let keep_alive = Duration::from_secs(args.keep_alive.into());
+        return Ok(Transport::Quic {
+            host,
+            port: port.unwrap_or(DEFAULT_QUIC_PORT),
+            from: args.bind,
+            config: QuicConfig::new(&*client::tls_config(&settings)?, keep_alive)?,
+        });
+    }
     Ok(Transport::Tcp {
-        host: host.unwrap_or_else(|| "localhost".into()),
+        host,
         port: port.unwrap_or(default_port),
         from: args.bind,
         tls: has_tls.then(|| client::tls_config(&settings)).transpose()?,

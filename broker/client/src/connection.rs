@@ -1,5 +1,6 @@
 //! Connection to a broker after its CONNACK.
 
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use bytes::Buf;
@@ -182,10 +183,19 @@ impl Connection {
     }
 
     /// Sends all remaining output and a DISCONNECT, and closes the connection.
-    pub async fn disconnect(mut self) {
+    ///
+    /// # Errors
+    /// If the broker accepts no data for `stall_timeout`.
+    pub async fn disconnect(mut self, stall_timeout: Duration) -> Result<(), Failure> {
         self.client
             .disconnect(ReasonCode::Success, None, &mut self.wire.output);
-        self.wire.close().await;
+        match self.wire.finish(stall_timeout).await {
+            Err(error) if error.kind() == ErrorKind::TimedOut => Err(Failure::new(
+                "the broker stopped responding, and may not have received the last messages",
+            )),
+            // Other errors are normal, because the broker may close the connection as soon as it reads the DISCONNECT.
+            _ => Ok(()),
+        }
     }
 }
 

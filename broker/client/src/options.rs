@@ -17,15 +17,19 @@ pub struct ConnectOptions {
     /// Host name or IP address [default: localhost]
     #[arg(short = 'h', long, value_name = "HOST", help_heading = "Broker")]
     pub(crate) host: Option<String>,
-    /// Port [default: 1883, with TLS 8883]
+    /// Port [default: 1883, with TLS 8883, with QUIC 14567]
     #[arg(short, long, value_name = "PORT", help_heading = "Broker")]
     pub(crate) port: Option<u16>,
-    /// Address and credentials as a URL: mqtt(s)://[USER[:PASSWORD]@]HOST[:PORT][/TOPIC] or ws(s)://HOST[:PORT][/PATH]
+    /// Address and credentials as a URL: mqtt(s):// or quic://[USER[:PASSWORD]@]HOST[:PORT][/TOPIC], or
+    /// ws(s)://HOST[:PORT][/PATH]
     #[arg(short = 'L', long, value_name = "URL", conflicts_with_all = ["host", "port", "unix"], help_heading = "Broker")]
     pub(crate) url: Option<String>,
     /// Connect to a Unix socket
     #[arg(long, value_name = "FILE", conflicts_with_all = ["host", "port"], help_heading = "Broker")]
     pub(crate) unix: Option<PathBuf>,
+    /// Connect over QUIC instead of TCP. QUIC always uses TLS 1.3
+    #[arg(long, conflicts_with = "unix", help_heading = "Broker")]
+    pub(crate) quic: bool,
     /// Local IP address to connect from
     #[arg(
         short = 'A',

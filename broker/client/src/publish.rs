@@ -23,6 +23,8 @@ const MAX_CONSECUTIVE_LOSSES: u32 = 3;
 /// Default maximum number of unacknowledged QoS 1 and 2 messages if the connection may use MQTT 3.x, in which the
 /// broker can't announce its limit. Mosquitto closes connections that exceed 20.
 const MAX_INFLIGHT_V3: u16 = 20;
+/// Time without progress after which `dunlin pub` stops sending its last packets.
+const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Options of `dunlin pub`.
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
@@ -211,7 +213,11 @@ async fn publish(
             }
         }
     }
-    connection.disconnect().await;
+    let disconnected = connection.disconnect(DISCONNECT_TIMEOUT).await;
+    // The broker has already acknowledged messages with a higher QoS.
+    if template.qos == Qos::AtMostOnce {
+        disconnected?;
+    }
     refused.map_or(Ok(()), Err)
 }
 

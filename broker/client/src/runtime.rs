@@ -8,5 +8,8 @@ pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Res
         .enable_all()
         .build()
         .map_err(|error| Failure::new(format!("cannot start: {error}")))?;
-    runtime.block_on(work)
+    let result = runtime.block_on(work);
+    // Lets the task of a dropped QUIC connection notify the broker, as the kernel does for TCP.
+    runtime.block_on(tokio::task::yield_now());
+    result
 }

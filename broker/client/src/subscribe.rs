@@ -21,6 +21,9 @@ use crate::format::{Format, ReceivedMessage};
 use crate::options::{ConnectOptions, QosArgument, qos, seconds};
 use crate::runtime::block_on;
 
+/// Time without progress after which `dunlin sub` stops sending its last packets. Short, because it delays Ctrl+C.
+const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// Options of `dunlin sub`.
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct Subscribe {
@@ -218,7 +221,8 @@ async fn subscribe(
             }
         }
     };
-    connection.disconnect().await;
+    // All messages were printed, so a broker that no longer responds is not an error.
+    let _ = connection.disconnect(DISCONNECT_TIMEOUT).await;
     printer.refused.map_or_else(|| exit_reason.result(), Err)
 }
 

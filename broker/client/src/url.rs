@@ -9,6 +9,7 @@ pub(crate) struct Url {
     pub port: Option<u16>,
     pub tls: bool,
     pub websocket: bool,
+    pub quic: bool,
     /// Path including its leading slash, or an empty string. Contains the topic, or the endpoint for WebSocket URLs.
     pub path: String,
 }
@@ -16,17 +17,17 @@ pub(crate) struct Url {
 impl Url {
     pub fn parse(text: &str) -> Result<Url, String> {
         let error = |why: &str| format!("the URL {text:?} {why}");
-        let (scheme, rest) = text
-            .split_once("://")
-            .ok_or_else(|| error("has no scheme; use mqtt://, mqtts://, ws:// or wss://"))?;
+        let (scheme, rest) = text.split_once("://").ok_or_else(|| {
+            error("has no scheme; use mqtt://, mqtts://, quic://, ws:// or wss://")
+        })?;
         let (tls, websocket) = match scheme {
             "mqtt" | "tcp" => (false, false),
-            "mqtts" | "ssl" | "tls" => (true, false),
+            "mqtts" | "ssl" | "tls" | "quic" => (true, false),
             "ws" => (false, true),
             "wss" => (true, true),
             _ => {
                 return Err(error(
-                    "has an unknown scheme; use mqtt://, mqtts://, ws:// or wss://",
+                    "has an unknown scheme; use mqtt://, mqtts://, quic://, ws:// or wss://",
                 ));
             }
         };
@@ -59,6 +60,7 @@ impl Url {
             port,
             tls,
             websocket,
+            quic: scheme == "quic",
             path: path.into(),
         })
     }
@@ -98,6 +100,7 @@ mod tests {
             port: Some(8884),
             tls: true,
             websocket: false,
+            quic: false,
             path: "/a/b".into(),
         };
         assert_eq!(url, expected);
@@ -106,6 +109,8 @@ mod tests {
         assert!(url.websocket && !url.tls && url.username.is_none());
         let url = Url::parse("mqtt://[::1]").expect("a URL");
         assert_eq!((url.host.as_str(), url.port), ("::1", None));
+        let url = Url::parse("quic://far/a").expect("a URL");
+        assert!(url.quic && url.tls && !url.websocket);
     }
 
     #[test]

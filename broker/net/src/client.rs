@@ -1,10 +1,12 @@
 //! Outgoing connections to servers.
 //!
 //! Call [`connect_tcp`], then [`connect_tls`] and [`connect_websocket`] if needed, each with the stream that the
-//! previous function returned. [`BufferedStream`] adds buffers for a task that both reads and writes.
+//! previous function returned. [`connect_quic`] replaces all three. [`BufferedStream`] adds buffers for a task that both
+//! reads and writes.
 
 mod buffered_stream;
 mod failure;
+mod quic;
 mod read_write;
 mod settings;
 mod trust;
@@ -20,6 +22,7 @@ use tokio_rustls::TlsConnector;
 
 pub use buffered_stream::BufferedStream;
 pub use failure::TlsFailure;
+pub use quic::{DEFAULT_QUIC_PORT, QuicConfig, QuicFailure};
 pub use read_write::ReadWrite;
 pub use rustls::ClientConfig;
 pub use settings::TlsSettings;
@@ -39,12 +42,41 @@ pub async fn connect_tcp(
     local_address: Option<IpAddr>,
     time_limit: Duration,
 ) -> Result<TcpStream, String> {
+    let connect = |address| connect_tcp_to(address, local_address);
+    connect_to_host(host, port, time_limit, connect).await
+}
+
+/// Connects over QUIC to the first address of `host` that responds, and opens a stream. The server's certificate must
+/// be valid for `server_name`. `local_address` and `time_limit` work as in [`connect_tcp`].
+///
+/// Tasks of the current runtime send the data. Shut the stream down before dropping it, or its last data may be lost.
+///
+/// # Errors
+/// No address responded, or the handshake failed.
+pub async fn connect_quic(
+    host: &str,
+    port: u16,
+    server_name: &str,
+    local_address: Option<IpAddr>,
+    config: &QuicConfig,
+    time_limit: Duration,
+) -> Result<Box<dyn ReadWrite>, QuicFailure> {
+    let connect = |address| config.connect(address, server_name, local_address);
+    let response = connect_to_host(host, port, time_limit, connect).await;
+    response.map_err(QuicFailure::Unreachable)?
+}
+
+async fn connect_to_host<T, F: Future<Output = std::io::Result<T>>>(
+    host: &str,
+    port: u16,
+    time_limit: Duration,
+    connect: impl Fn(SocketAddr) -> F,
+) -> Result<T, String> {
     let start = Instant::now();
     let found = lookup_host((host, port)).await;
     let found = found.map_err(|error| format!("cannot resolve {host}: {error}"))?;
     let addresses: Vec<_> = found.collect();
     let remaining = time_limit.saturating_sub(start.elapsed());
-    let connect = |address| connect_tcp_to(address, local_address);
     connect_to_first(host, &addresses, remaining, connect).await
 }
 

@@ -113,14 +113,37 @@ impl BufferedStream {
         let closing = async {
             poll_fn(|context| self.poll_write(context)).await?;
             self.stream.shutdown().await?;
-            loop {
-                self.input.clear();
-                if self.stream.read_buf(&mut self.input).await? == 0 {
-                    return io::Result::Ok(());
-                }
-            }
+            self.discard_input().await
         };
         // Errors and a timeout are ignored, because the peer may be gone or may never close the connection.
         let _ = timeout(CLOSE_TIMEOUT, closing).await;
+    }
+
+    /// Closes the connection like [`BufferedStream::close`], but keeps sending for as long as the peer accepts data.
+    ///
+    /// # Errors
+    /// The connection has failed, or the peer has accepted no data for `stall_timeout` (`ErrorKind::TimedOut`).
+    pub async fn finish(mut self, stall_timeout: Duration) -> io::Result<()> {
+        while self.written < self.output.len() {
+            let write = self.stream.write(&self.output[self.written..]);
+            match timeout(stall_timeout, write).await?? {
+                0 => return Err(ErrorKind::WriteZero.into()),
+                count => self.written += count,
+            }
+        }
+        timeout(stall_timeout, self.stream.shutdown()).await??;
+        // Errors and a timeout are ignored, because all data was sent.
+        let _ = timeout(CLOSE_TIMEOUT, self.discard_input()).await;
+        Ok(())
+    }
+
+    /// Reads until the peer closes the connection.
+    async fn discard_input(&mut self) -> io::Result<()> {
+        loop {
+            self.input.clear();
+            if self.stream.read_buf(&mut self.input).await? == 0 {
+                return Ok(());
+            }
+        }
     }
 }

@@ -35,11 +35,7 @@ impl TlsFailure {
             Error::InvalidCertificate(CertificateError::NotValidForNameContext {
                 presented,
                 ..
-            }) => {
-                // rustls formats a name as `DnsName("localhost")`. Only the part in quotes is shown.
-                let name = |text: &String| text.split('"').nth(1).unwrap_or(text).to_owned();
-                Self::NameMismatch(presented.iter().map(name).collect::<Vec<_>>().join(", "))
-            }
+            }) => Self::name_mismatch(presented.iter().map(String::as_str)),
             Error::InvalidCertificate(CertificateError::Other(OtherError(other)))
                 if matches!(other.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity)) =>
             {
@@ -59,6 +55,13 @@ impl TlsFailure {
             ) => Self::CertificateRefused(format!("{alert:?}")),
             other => Self::Other(other.to_string()),
         })
+    }
+
+    /// Creates the failure for a certificate with these names. rustls formats a name as `DnsName("localhost")`. Only
+    /// the part in quotes is shown.
+    pub(super) fn name_mismatch<'a>(names: impl Iterator<Item = &'a str>) -> Self {
+        let names = names.map(|text| text.split('"').nth(1).unwrap_or(text));
+        Self::NameMismatch(names.collect::<Vec<_>>().join(", "))
     }
 
     pub(super) fn from_handshake_error(error: &io::Error) -> Self {
