@@ -124,7 +124,7 @@ fn measures_idle_connections() -> Result<(), Error> {
 
 #[test]
 fn measures_short_connections() -> Result<(), Error> {
-    let report = beside_a_router(|target| visits::run(target, Process::current(), 120))?;
+    let report = beside_a_router(|target| visits::run(target, Process::current(), 120, 50))?;
     assert_eq!(report.clients, 120);
     assert!(report.clients_per_second > 0.0);
     Ok(())

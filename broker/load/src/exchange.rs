@@ -2,12 +2,13 @@
 //! deliveries.
 
 use crate::error::Error;
-use crate::fleet::{Fleet, PacketHandler, RESPONSE_TIMEOUT};
+use crate::fleet::{Fleet, PacketHandler};
 use crate::histogram::Histogram;
 use crate::ledger::Ledger;
 use crate::outbox::{Outbox, unexpected_packet};
 use crate::plan::{Pace, Plan};
 use crate::stamp::Stamp;
+use crate::transport::RESPONSE_TIMEOUT;
 use dunlin_codec::{Ack, AckKind, Packet, Publish, PublishParts, Qos};
 use std::time::{Duration, Instant};
 

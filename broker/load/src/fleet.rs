@@ -4,33 +4,29 @@
 //! from its [`Outbox`] with a single write per connection. Clients send no PINGREQ, since the keep-alive interval is 0.
 
 use crate::error::Error;
+use crate::histogram::Histogram;
 use crate::outbox::{Outbox, unexpected_packet};
-use crate::poller::Poller;
+use crate::sockets::{Socket, Sockets};
 use crate::stream::{READ_BUFFER_BYTES, Stream};
+use crate::transport::{RESPONSE_TIMEOUT, Transport};
 use dunlin_codec::{
     Connect, Decoded, Packet, PacketId, PropertiesBuf, Property, Qos, Version, decode,
 };
-use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
 use std::{
     io,
-    net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4, TcpStream},
+    net::SocketAddr,
     time::{Duration, Instant},
 };
-
-/// Maximum time to wait for a packet from the broker, after which the benchmark fails.
-pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum number of CONNECT or SUBSCRIBE packets without a response.
 const MAX_PENDING_REQUESTS: usize = 32;
 
-/// Maximum number of connections from one source address. Linux has 28,232 ephemeral ports per address.
-const MAX_CONNECTIONS_PER_ADDRESS: usize = 5_000;
-
-/// Address, protocol version and credentials for the broker.
+/// Address, transport, protocol version and credentials for the broker.
 #[derive(Debug, Clone)]
 pub struct Target {
     address: SocketAddr,
     version: Version,
+    pub(crate) transport: Transport,
     /// User name and password for all clients.
     pub(crate) credentials: Option<(String, String)>,
 }
@@ -43,6 +39,7 @@ impl Target {
             Ok(Target {
                 address,
                 version,
+                transport: Transport::PLAIN,
                 credentials: None,
             })
         } else {
@@ -59,6 +56,12 @@ impl Target {
             credentials,
             ..self
         }
+    }
+
+    /// Sets the transport for all clients.
+    #[must_use]
+    pub fn with_transport(self, transport: Transport) -> Target {
+        Target { transport, ..self }
     }
 
     /// Returns the address of the broker.
@@ -84,10 +87,13 @@ pub enum SessionKind {
 /// All client connections of a benchmark run.
 pub struct Fleet {
     target: Target,
-    poller: Poller,
     scratch: Vec<u8>,
-    clients: Vec<Stream>,
+    clients: Vec<Stream<Socket>>,
+    /// Dropped after `clients`, so that the broker is notified of closed QUIC connections.
+    sockets: Sockets,
     unflushed: Vec<usize>,
+    /// Times from the start of each connection to its CONNACK.
+    pub(crate) connacks: Histogram,
 }
 
 /// Handler for packets that clients receive from the broker.
@@ -106,8 +112,10 @@ impl Fleet {
     /// Creates a fleet that has no connections yet.
     pub fn new(target: Target) -> Result<Fleet, Error> {
         Ok(Fleet {
+            sockets: Sockets::new(&target.transport)
+                .map_err(Error::system("create an epoll instance"))?,
             target,
-            poller: Poller::new().map_err(Error::system("create an epoll instance"))?,
+            connacks: Histogram::default(),
             scratch: vec![0; READ_BUFFER_BYTES],
             clients: Vec::new(),
             unflushed: Vec::new(),
@@ -116,30 +124,30 @@ impl Fleet {
 
     /// Sets the address for new connections, for example to another node of the cluster.
     pub fn set_address(&mut self, address: SocketAddr) -> Result<(), Error> {
-        let Target {
-            version,
-            credentials,
-            ..
-        } = self.target.clone();
-        self.target = Target::new(address, version)?.with_credentials(credentials);
+        self.target.address = Target::new(address, self.target.version)?.address;
         Ok(())
     }
 
     /// Connects `count` clients and waits for their CONNACKs. Returns the smallest Receive Maximum in the CONNACKs.
     pub fn connect(&mut self, count: usize, session: SessionKind) -> Result<u16, Error> {
         let mut connacks = Connacks {
+            first_client: self.clients.len(),
+            started: Vec::with_capacity(count),
+            latencies: std::mem::take(&mut self.connacks),
             accepted: 0,
             receive_maximum: u16::MAX,
         };
         let mut requested = 0;
         while connacks.accepted < count {
             while requested < count && requested - connacks.accepted < MAX_PENDING_REQUESTS {
+                connacks.started.push(Instant::now());
                 self.open(session)
                     .map_err(Error::system("connect to the broker"))?;
                 requested += 1;
             }
             self.await_packets(&mut connacks)?;
         }
+        self.connacks = connacks.latencies;
         Ok(connacks.receive_maximum)
     }
 
@@ -174,10 +182,10 @@ impl Fleet {
         handler: &mut impl PacketHandler,
     ) -> Result<usize, Error> {
         self.flush()?;
-        let waited = self.poller.wait(Some(timeout));
+        let waited = self.sockets.wait(timeout);
         let mut packets = 0;
         for index in 0..waited.map_err(Error::system("wait for sockets"))? {
-            let ready = self.poller.ready(index);
+            let ready = self.sockets.ready(index);
             if ready.readable {
                 packets += self.read(ready.token, handler)?;
             }
@@ -202,6 +210,11 @@ impl Fleet {
         Ok(())
     }
 
+    /// Waits for `duration` without handling packets.
+    pub fn sleep(&self, duration: Duration) {
+        self.sockets.sleep(duration);
+    }
+
     /// Returns an outbox for packets that are not responses to received packets.
     pub fn outbox(&mut self) -> Outbox<'_> {
         Outbox {
@@ -213,12 +226,8 @@ impl Fleet {
 
     fn open(&mut self, session: SessionKind) -> io::Result<()> {
         let client = self.clients.len();
-        let source = client / MAX_CONNECTIONS_PER_ADDRESS;
-        let socket = connect_from(source as u8, self.target.address)?;
-        // Closing with a reset avoids ports in state TIME_WAIT after a run.
-        net::sockopt::set_socket_linger(&socket, Some(Duration::ZERO))?;
-        self.poller.add(&socket, client)?;
-        self.clients.push(Stream::new(socket)?);
+        self.clients
+            .push(self.sockets.connect(client, self.target.address)?);
         let version = self.target.version;
         let mut properties = PropertiesBuf::new();
         if session == SessionKind::Persistent && version == Version::Mqtt5 {
@@ -242,8 +251,7 @@ impl Fleet {
     }
 
     fn read(&mut self, client: usize, handler: &mut impl PacketHandler) -> Result<usize, Error> {
-        let closed =
-            |e: io::Error| Error::Broker(format!("closed the connection of client {client}: {e}"));
+        let closed = |e| socket_error(e, "closed the connection of", client);
         let version = self.target.version;
         let mut bytes = self.clients[client]
             .receive(&mut self.scratch)
@@ -272,32 +280,25 @@ impl Fleet {
 
     fn flush(&mut self) -> Result<(), Error> {
         for client in self.unflushed.drain(..) {
-            self.clients[client]
-                .flush(&self.poller, client)
-                .map_err(|e| Error::Broker(format!("stopped reading from client {client}: {e}")))?;
+            self.sockets
+                .flush(client, &mut self.clients[client])
+                .map_err(|e| socket_error(e, "stopped reading from", client))?;
         }
         Ok(())
     }
 }
 
-/// Connects to `target` from 127.0.0.1, or from 127.0.0.(`source` + 1). IPv6 has only one loopback address.
-fn connect_from(source: u8, target: SocketAddr) -> io::Result<TcpStream> {
-    let family = match target.ip() {
-        IpAddr::V4(_) => AddressFamily::INET,
-        IpAddr::V6(_) => AddressFamily::INET6,
-    };
-    let socket = net::socket_with(family, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
-    if target.is_ipv4() && source > 0 {
-        net::bind(
-            &socket,
-            &SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, source + 1), 0),
-        )?;
-    }
-    net::connect(&socket, &target)?;
-    Ok(TcpStream::from(socket))
+/// Describes a failed read or write as an `action` of the broker, unless the cause is a failed handshake.
+fn socket_error(error: io::Error, action: &str, client: usize) -> Error {
+    let handshake_error = error.downcast();
+    handshake_error.unwrap_or_else(|e| Error::Broker(format!("{action} client {client}: {e}")))
 }
 
 struct Connacks {
+    first_client: usize,
+    /// Start of each connection, beginning with that of `first_client`.
+    started: Vec<Instant>,
+    latencies: Histogram,
     accepted: usize,
     receive_maximum: u16,
 }
@@ -307,10 +308,12 @@ impl PacketHandler for Connacks {
         &mut self,
         client: usize,
         packet: Packet<'_>,
-        _: Instant,
+        now: Instant,
         _: &mut Outbox<'_>,
     ) -> Result<(), Error> {
-        let Packet::Connack(connack) = packet else {
+        let (Packet::Connack(connack), Some(index)) =
+            (&packet, client.checked_sub(self.first_client))
+        else {
             return Err(unexpected_packet(&packet));
         };
         if connack.reason.is_error() {
@@ -320,6 +323,8 @@ impl PacketHandler for Connacks {
         if let Some(maximum) = connack.properties.receive_maximum() {
             self.receive_maximum = self.receive_maximum.min(maximum.get());
         }
+        self.latencies
+            .record((now - self.started[index]).as_nanos() as u64);
         self.accepted += 1;
         Ok(())
     }

@@ -2,13 +2,10 @@
 
 use crate::error::Error;
 use crate::fleet::{Fleet, SessionKind, Target};
-use crate::process::{Process, allow_open_files};
-use crate::report::IdleReport;
+use crate::process::{Process, SPARE_FILES, allow_open_files};
+use crate::report::{IdleReport, Latency};
 use dunlin_codec::Qos;
-use std::{
-    thread::sleep,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 /// Time for the broker to finish background work after the last SUBACK.
 const SETTLE_TIME: Duration = Duration::from_millis(500);
@@ -16,7 +13,7 @@ const SETTLE_TIME: Duration = Duration::from_millis(500);
 /// Opens the given number of `connections` with one subscription each. Measures the CPU time of the broker's `process`
 /// until CONNACK and until SUBACK, and its memory.
 pub fn run(target: Target, process: Process, connections: usize) -> Result<IdleReport, Error> {
-    allow_open_files(connections as u64 + 32)?;
+    allow_open_files(connections as u64 + SPARE_FILES)?;
     let memory_before = process.resident_bytes()?;
     let cpu_before = process.cpu_time()?;
     let started = Instant::now();
@@ -29,7 +26,7 @@ pub fn run(target: Target, process: Process, connections: usize) -> Result<IdleR
     let filters = (0..connections).map(|client| (client, format!("load/idle/{client}")));
     fleet.subscribe(filters, Qos::AtLeastOnce)?;
     let cpu_subscribed = process.cpu_time()?;
-    sleep(SETTLE_TIME);
+    fleet.sleep(SETTLE_TIME);
     let memory = process.resident_bytes()?.saturating_sub(memory_before);
 
     let each = |cpu: Duration| cpu.as_secs_f64() * 1e6 / connections as f64;
@@ -39,5 +36,6 @@ pub fn run(target: Target, process: Process, connections: usize) -> Result<IdleR
         connect_cpu_us: each(cpu_connected - cpu_before),
         subscribe_cpu_us: each(cpu_subscribed - cpu_connected),
         connection_bytes: memory as f64 / connections as f64,
+        connack: Latency::from_histogram(&fleet.connacks),
     })
 }

@@ -1,6 +1,7 @@
 //! Output queue for packets to the broker.
 
 use crate::error::Error;
+use crate::sockets::Socket;
 use crate::stream::Stream;
 use dunlin_codec::{
     AckKind, Packet, PacketId, PublishParts, Qos, ReasonCode, Subscribe, SubscribeFiltersBuf,
@@ -12,7 +13,7 @@ use std::fmt::Display;
 #[derive(Debug)]
 pub struct Outbox<'a> {
     pub(crate) version: Version,
-    pub(crate) clients: &'a mut [Stream],
+    pub(crate) clients: &'a mut [Stream<Socket>],
     pub(crate) unflushed: &'a mut Vec<usize>,
 }
 

@@ -52,10 +52,7 @@ impl Poller {
     /// Waits until a socket is ready or `timeout` expires (`None`: no limit), and returns the number of ready sockets.
     /// A signal ends the wait early.
     pub fn wait(&mut self, timeout: Option<Duration>) -> io::Result<usize> {
-        let timeout = timeout.map(|timeout| Timespec {
-            tv_sec: timeout.as_secs() as i64,
-            tv_nsec: timeout.subsec_nanos().into(),
-        });
+        let timeout = timeout.map(timespec);
         self.ready.clear();
         let buffer = spare_capacity(&mut self.ready);
         match epoll::wait(&self.epoll, buffer, timeout.as_ref()) {
@@ -73,5 +70,13 @@ impl Poller {
             readable: flags.intersects(EventFlags::IN | broken),
             writable: flags.intersects(EventFlags::OUT | broken),
         }
+    }
+}
+
+/// Converts a duration for system calls.
+pub(crate) fn timespec(duration: Duration) -> Timespec {
+    Timespec {
+        tv_sec: duration.as_secs() as i64,
+        tv_nsec: duration.subsec_nanos().into(),
     }
 }

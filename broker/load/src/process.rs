@@ -4,6 +4,15 @@ use crate::error::Error;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::{fs, io, time::Duration};
 
+/// Number of files that the load generator needs in addition to one socket per client. Includes a second socket for
+/// each QUIC handshake in progress.
+pub(crate) const SPARE_FILES: u64 = 64;
+
+/// State of a listening socket in `/proc/net/tcp`.
+const LISTENING: &str = "0A";
+/// State of an unconnected socket in `/proc/net/udp`.
+const UNCONNECTED: &str = "07";
+
 /// Process whose resource usage is measured, identified by its process ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Process(pub u32);
@@ -16,13 +25,22 @@ impl Process {
 
     /// Returns the process that listens on this TCP port, if its files in `/proc` are accessible.
     pub fn listening_on(port: u16) -> Option<Process> {
-        let sockets: Vec<String> = ["/proc/net/tcp", "/proc/net/tcp6"]
+        Process::with_socket(["/proc/net/tcp", "/proc/net/tcp6"], LISTENING, port)
+    }
+
+    /// Returns the process that listens on this UDP port, if its files in `/proc` are accessible.
+    pub fn listening_on_udp(port: u16) -> Option<Process> {
+        Process::with_socket(["/proc/net/udp", "/proc/net/udp6"], UNCONNECTED, port)
+    }
+
+    fn with_socket(tables: [&str; 2], state: &str, port: u16) -> Option<Process> {
+        let sockets: Vec<String> = tables
             .iter()
             .filter_map(|path| fs::read_to_string(path).ok())
             .flat_map(|table| {
                 table
                     .lines()
-                    .filter_map(|line| socket(line, port))
+                    .filter_map(|line| socket(line, state, port))
                     .collect::<Vec<_>>()
             })
             .collect();
@@ -87,11 +105,11 @@ fn find<T>(path: &str, found: Option<T>) -> Result<T, Error> {
     })
 }
 
-/// Parses a line of proc_net_tcp(5). If it is a listener on `port`, returns the name of the socket in `/proc/PID/fd`.
-fn socket(line: &str, port: u16) -> Option<String> {
+/// Parses a line of proc_net_tcp(5). If the socket has this `state` and `port`, returns its name in `/proc/PID/fd`.
+fn socket(line: &str, state: &str, port: u16) -> Option<String> {
     let fields: Vec<&str> = line.split_ascii_whitespace().collect();
     let (_, own_port) = fields.get(1)?.rsplit_once(':')?;
-    let listens = *fields.get(3)? == "0A" && u16::from_str_radix(own_port, 16) == Ok(port);
+    let listens = *fields.get(3)? == state && u16::from_str_radix(own_port, 16) == Ok(port);
     listens.then(|| format!("socket:[{}]", fields.get(9).unwrap_or(&"")))
 }
 
@@ -153,6 +171,9 @@ mod tests {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         let port = listener.local_addr().expect("bound").port();
         assert_eq!(Process::listening_on(port), Some(Process::current()));
+        let socket = std::net::UdpSocket::bind("127.0.0.1:0").expect("a port");
+        let port = socket.local_addr().expect("bound").port();
+        assert_eq!(Process::listening_on_udp(port), Some(Process::current()));
     }
 
     #[test]

@@ -64,6 +64,8 @@ pub struct IdleReport {
     pub subscribe_cpu_us: f64,
     /// Resident memory of the broker per connection in bytes.
     pub connection_bytes: f64,
+    /// Time from the start of a connection to its CONNACK, including all handshakes.
+    pub connack: Option<Latency>,
 }
 
 /// Result of measuring short connections.
@@ -75,6 +77,8 @@ pub struct VisitReport {
     pub clients_per_second: f64,
     /// CPU time of the broker per client in microseconds.
     pub broker_cpu_us: f64,
+    /// Time from the start of a connection to its CONNACK, including all handshakes.
+    pub connack: Option<Latency>,
 }
 
 /// Result of measuring SUBSCRIBE requests.
@@ -166,23 +170,27 @@ impl Report for TrafficReport {
 
 impl Report for IdleReport {
     fn columns(&self) -> Columns {
-        vec![
+        let mut columns = vec![
             ("connections", self.connections.to_string()),
             ("connects/s", format!("{:.0}", self.connects_per_second)),
             ("connect us", format!("{:.1}", self.connect_cpu_us)),
             ("subscribe us", format!("{:.1}", self.subscribe_cpu_us)),
             ("bytes", format!("{:.0}", self.connection_bytes)),
-        ]
+        ];
+        columns.extend(self.connack.iter().flat_map(Latency::connack_columns));
+        columns
     }
 }
 
 impl Report for VisitReport {
     fn columns(&self) -> Columns {
-        vec![
+        let mut columns = vec![
             ("clients", self.clients.to_string()),
             ("clients/s", format!("{:.0}", self.clients_per_second)),
             ("broker us", format!("{:.1}", self.broker_cpu_us)),
-        ]
+        ];
+        columns.extend(self.connack.iter().flat_map(Latency::connack_columns));
+        columns
     }
 }
 
@@ -205,6 +213,13 @@ impl Latency {
             ("p99 us", format!("{:.0}", self.p99_us)),
             ("p99.9 us", format!("{:.0}", self.p999_us)),
             ("max us", format!("{:.0}", self.max_us)),
+        ]
+    }
+
+    fn connack_columns(&self) -> Columns {
+        vec![
+            ("CONNACK p50 us", format!("{:.0}", self.p50_us)),
+            ("CONNACK p99 us", format!("{:.0}", self.p99_us)),
         ]
     }
 }

@@ -1,16 +1,15 @@
 //! Measurements and options of `dunlin bench`.
 
+use crate::broker_options::BrokerOptions;
 use crate::error::Error;
-use crate::fleet::Target;
 use crate::plan::{Pace, Plan};
-use crate::process::Process;
 use crate::report::{Report, table};
 use crate::stamp::Stamp;
 use crate::stream::READ_BUFFER_BYTES;
 use crate::topology::{Pattern, Topology};
 use crate::{idle, subscribe, traffic, visits};
-use clap::{Args, Subcommand, ValueEnum};
-use dunlin_codec::{Qos, Version};
+use clap::{Args, Subcommand};
+use dunlin_codec::Qos;
 use std::{net::SocketAddr, time::Duration};
 
 /// Measurement to run.
@@ -27,31 +26,9 @@ pub enum Scenario {
 }
 
 #[derive(Clone, Debug, PartialEq, Args)]
-pub struct Broker {
-    /// Broker address. Must be a loopback address.
-    #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:1883")]
-    broker: SocketAddr,
-    /// MQTT version.
-    #[arg(long, default_value = "3.1.1")]
-    mqtt: Mqtt,
-    /// User name for all clients.
-    #[arg(long, requires = "password")]
-    username: Option<String>,
-    /// Password for all clients.
-    #[arg(long, requires = "username")]
-    password: Option<String>,
-    /// Process ID of the broker, for measuring its resource usage [default: process that listens on the port].
-    #[arg(long)]
-    broker_pid: Option<u32>,
-    /// Print the result as a line of JSON.
-    #[arg(long)]
-    json: bool,
-}
-
-#[derive(Clone, Debug, PartialEq, Args)]
 pub struct Traffic {
     #[command(flatten)]
-    broker: Broker,
+    broker: BrokerOptions,
     /// Address for subscribers, if they connect to another node of the cluster.
     #[arg(long, value_name = "ADDRESS:PORT")]
     subscribe_at: Option<SocketAddr>,
@@ -97,7 +74,7 @@ pub struct Traffic {
 #[derive(Clone, Debug, PartialEq, Args)]
 pub struct Idle {
     #[command(flatten)]
-    broker: Broker,
+    broker: BrokerOptions,
     /// Number of connections.
     #[arg(long, default_value_t = 15_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     connections: u32,
@@ -106,7 +83,7 @@ pub struct Idle {
 #[derive(Clone, Debug, PartialEq, Args)]
 pub struct Subscribe {
     #[command(flatten)]
-    broker: Broker,
+    broker: BrokerOptions,
     /// Number of subscriptions.
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..))]
     count: u32,
@@ -115,20 +92,13 @@ pub struct Subscribe {
 #[derive(Clone, Debug, PartialEq, Args)]
 pub struct Visits {
     #[command(flatten)]
-    broker: Broker,
-    /// Number of clients, of which up to 50 connect at the same time.
+    broker: BrokerOptions,
+    /// Number of clients.
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..))]
     count: u32,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Mqtt {
-    #[value(name = "3.1")]
-    Mqtt31,
-    #[value(name = "3.1.1")]
-    Mqtt311,
-    #[value(name = "5")]
-    Mqtt5,
+    /// Number of clients that connect at the same time. With 1, the time to CONNACK includes no wait for other clients.
+    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..=5_000))]
+    concurrent: u16,
 }
 
 impl Scenario {
@@ -154,7 +124,8 @@ impl Scenario {
             }
             Scenario::Visits(options) => {
                 let (broker, count) = (options.broker, options.count as usize);
-                let report = visits::run(broker.target()?, broker.required_process()?, count)?;
+                let (target, process) = (broker.target()?, broker.required_process()?);
+                let report = visits::run(target, process, count, options.concurrent.into())?;
                 print(broker.json, &report)
             }
         }
@@ -169,30 +140,6 @@ fn print(json: bool, report: &impl Report) -> Result<bool, Error> {
         println!("{}", table(&report.columns()));
     }
     Ok(report.is_complete())
-}
-
-impl Broker {
-    fn target(&self) -> Result<Target, Error> {
-        let version = match self.mqtt {
-            Mqtt::Mqtt31 => Version::Mqtt31,
-            Mqtt::Mqtt311 => Version::Mqtt311,
-            Mqtt::Mqtt5 => Version::Mqtt5,
-        };
-        let credentials = self.username.clone().zip(self.password.clone());
-        Ok(Target::new(self.broker, version)?.with_credentials(credentials))
-    }
-
-    fn process(&self) -> Option<Process> {
-        let selected = self.broker_pid.map(Process);
-        selected.or_else(|| Process::listening_on(self.broker.port()))
-    }
-
-    fn required_process(&self) -> Result<Process, Error> {
-        self.process().ok_or_else(|| {
-            let message = "the process of the broker was not found; set its ID with --broker-pid";
-            Error::Refused(message.into())
-        })
-    }
 }
 
 impl Traffic {

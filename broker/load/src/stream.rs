@@ -1,4 +1,4 @@
-//! Non-blocking TCP stream. Sends all queued output with a single write, and buffers incomplete packets.
+//! Non-blocking stream. Sends all queued output with a single write, and buffers incomplete packets.
 
 use crate::poller::Poller;
 use rustix::fd::{AsFd, BorrowedFd};
@@ -13,10 +13,10 @@ pub const READ_BUFFER_BYTES: usize = 256 * 1024;
 /// Maximum number of unsent bytes before the connection fails.
 const MAX_UNSENT_BYTES: usize = 256 * 1024 * 1024;
 
-/// Non-blocking TCP connection. Its buffers are allocated when they are first used.
+/// Non-blocking connection. Its buffers are allocated when they are first used.
 #[derive(Debug)]
-pub struct Stream {
-    socket: TcpStream,
+pub struct Stream<S = TcpStream> {
+    socket: S,
     /// Incomplete packet from the previous read.
     unparsed: Vec<u8>,
     outgoing: Vec<u8>,
@@ -32,14 +32,29 @@ impl Stream {
     pub fn new(socket: TcpStream) -> io::Result<Stream> {
         socket.set_nonblocking(true)?;
         socket.set_nodelay(true)?;
-        Ok(Stream {
+        Ok(Stream::with_socket(socket))
+    }
+
+    /// Sends the output buffer. If the socket can't accept all data, `poller` later reports `token` as writable. Call
+    /// `flush` again then.
+    ///
+    /// Returns an error if the connection is broken or the peer reads too slowly.
+    pub fn flush(&mut self, poller: &Poller, token: usize) -> io::Result<()> {
+        self.flush_with(|socket, is_blocked| poller.watch_writes(socket, token, is_blocked))
+    }
+}
+
+impl<S: Read + Write> Stream<S> {
+    /// Creates a stream from a non-blocking socket.
+    pub(crate) fn with_socket(socket: S) -> Stream<S> {
+        Stream {
             socket,
             unparsed: Vec::new(),
             outgoing: Vec::new(),
             written: 0,
             queued_to_flush: false,
             is_blocked: false,
-        })
+        }
     }
 
     /// Reads once and returns the unparsed input, including the incomplete packet from the previous read. Pass the
@@ -83,15 +98,16 @@ impl Stream {
         !self.is_blocked && !std::mem::replace(&mut self.queued_to_flush, true)
     }
 
-    /// Sends the output buffer. If the socket can't accept all data, `poller` later reports `token` as writable. Call
-    /// `flush` again then.
-    ///
-    /// Returns an error if the connection is broken or the peer reads too slowly.
-    pub fn flush(&mut self, poller: &Poller, token: usize) -> io::Result<()> {
+    /// Sends the output buffer. Calls `watch_writes` with `true` when the socket stops accepting data, and with `false`
+    /// when it has accepted the rest.
+    pub(crate) fn flush_with(
+        &mut self,
+        watch_writes: impl FnOnce(&S, bool) -> io::Result<()>,
+    ) -> io::Result<()> {
         self.queued_to_flush = false;
         let is_blocked = !self.write()?;
         if is_blocked != self.is_blocked {
-            poller.watch_writes(&self.socket, token, is_blocked)?;
+            watch_writes(&self.socket, is_blocked)?;
             self.is_blocked = is_blocked;
         }
         Ok(())
@@ -108,7 +124,11 @@ impl Stream {
         }
         self.outgoing.clear();
         self.written = 0;
-        Ok(true)
+        // TLS and WebSocket buffer the data that the kernel has not accepted.
+        match self.socket.flush() {
+            Err(e) if is_retryable(&e) => Ok(false),
+            flushed => flushed.map(|()| true),
+        }
     }
 
     fn check_backlog(&mut self) -> io::Result<bool> {

@@ -5,7 +5,7 @@ use crate::exchange::Exchange;
 use crate::fleet::{Fleet, SessionKind};
 use crate::ledger::Ledger;
 use crate::plan::Plan;
-use crate::process::{Process, allow_open_files};
+use crate::process::{Process, SPARE_FILES, allow_open_files};
 use crate::report::{Latency, TrafficReport};
 use dunlin_codec::Qos;
 use std::time::{Duration, Instant};
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 /// Runs the measurement. The report also contains message counts of the whole run, including the warm-up.
 pub fn run(plan: &Plan) -> Result<TrafficReport, Error> {
     let clients = plan.topology.clients();
-    allow_open_files(clients as u64 + 32)?;
+    allow_open_files(clients as u64 + SPARE_FILES)?;
     let mut fleet = Fleet::new(plan.target.clone())?;
     let publishers = plan.topology.publishers() as usize;
     let receive_maximum = fleet.connect(publishers, SessionKind::NonPersistent)?;
