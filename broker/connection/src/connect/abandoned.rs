@@ -1,6 +1,7 @@
-//! Detection of clients that give up while their CONNECT waits for other nodes.
+//! Detection of clients that give up while their CONNECT waits for authentication or for other nodes.
 //!
-//! Such a client may already be connected to another node, so its earlier CONNECT must not take the session over.
+//! Such a client may already be connected again, so its earlier CONNECT must not take the session over, and should not
+//! use the time of password hashes and plugins.
 
 use std::future::pending;
 use std::time::Duration;
@@ -29,6 +30,30 @@ impl ConnectingClient {
             biased;
             refusal = self.wait_until_closed(connect_at) => Err(refusal),
             done = work => Ok(done),
+        }
+    }
+
+    /// Runs `authentication`, unless it takes long and the client has closed its connection. A client that has sent
+    /// further packets is authenticated in any case, so that its messages aren't lost. Quick authentications cost no
+    /// read from the socket.
+    pub async fn unless_abandoned_in_queue<T>(
+        &mut self,
+        connect_at: Instant,
+        authentication: impl Future<Output = T>,
+    ) -> Result<T, Refusal> {
+        let abandoned = async {
+            sleep_until(connect_at + PIPELINING_TIMEOUT).await;
+            let refusal = self.wait_until_closed(connect_at).await;
+            if self.input.is_empty() {
+                refusal
+            } else {
+                pending().await
+            }
+        };
+        tokio::select! {
+            biased;
+            done = authentication => Ok(done),
+            refusal = abandoned => Err(refusal),
         }
     }
 

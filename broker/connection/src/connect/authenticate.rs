@@ -101,8 +101,10 @@ impl ConnectingClient {
         let mut verdict = match self.pre_authenticated.take() {
             Some(pre_authenticated) => AuthOutcome::Granted(pre_authenticated.grant),
             None => {
-                let response = access.authenticate(&request);
-                self.worker.measure(Timing::Authentication, response).await
+                let worker = self.worker.clone();
+                let response =
+                    worker.measure(Timing::Authentication, access.authenticate(&request));
+                self.unless_abandoned_in_queue(connect_at, response).await?
             }
         };
         loop {

@@ -1,6 +1,7 @@
 //! Tests of client connections over real sockets. Packets are encoded as MQTT 3.1.1, unless stated otherwise.
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
+mod abandoned;
 mod access_unavailable;
 mod bans;
 mod broker;
