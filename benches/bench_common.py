@@ -1,4 +1,4 @@
-"""Parts that benches/speed and benches/scale share: a TLS certificate, and the file of results."""
+"""Parts that benches/speed and benches/scale share: the set-up of TLS, and the file of results."""
 
 import datetime
 import json
@@ -8,6 +8,10 @@ import platform
 import subprocess
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
+
+# Runs a program with the defaults of OpenSSL. The system's configuration may prefer a slower key exchange than X25519,
+# which would only affect Mosquitto.
+WITH_OPENSSL_DEFAULTS = ["env", "OPENSSL_CONF=/dev/null"]
 
 
 def create_certificate(directory: pathlib.Path) -> None:
