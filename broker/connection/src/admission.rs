@@ -201,8 +201,9 @@ impl ListenerAdmissions {
         })
     }
 
-    /// Admits a connection only to tell the client why it is refused. It doesn't count towards the limits. Returns
-    /// `None` if there are already [`MAX_WAITING`] other connections without a slot.
+    /// Admits a connection that doesn't count towards the limits, because its address isn't validated yet, or only to
+    /// tell the client why it is refused. Returns `None` if there are already [`MAX_WAITING`] other connections without
+    /// a slot.
     pub fn admit_without_slot(self: &Arc<Self>, address: Option<IpAddr>) -> Option<Admission> {
         self.all.waiting.take().then(|| Admission {
             listener: self.clone(),
@@ -284,6 +285,29 @@ impl Admission {
             self.listener.add();
             self.set_slot(None);
         }
+    }
+
+    /// Makes a connection without a slot count towards the limits, if they permit it.
+    pub(crate) fn try_take_slot(&mut self) {
+        if !self.has_slot
+            && let Ok(address) = self.listener.take_slot(self.address)
+        {
+            self.set_slot(address);
+        }
+    }
+
+    /// Counts a connection that has a slot for its client's new address instead of the previous one.
+    ///
+    /// # Errors
+    /// The new address has reached its limit. The connection still counts for the previous address.
+    pub(crate) fn move_to(&mut self, address: IpAddr) -> Result<(), AdmissionError> {
+        debug_assert!(self.has_slot, "clients get their slot before CONNACK");
+        let all = &self.listener.all;
+        if let Some(previous) = std::mem::replace(&mut self.address, all.add(Some(address))?) {
+            all.remove(previous);
+            all.slot_freed.notify_waiters();
+        }
+        Ok(())
     }
 
     fn set_slot(&mut self, address: Option<IpAddr>) {
@@ -395,6 +419,23 @@ mod tests {
         admitted.clear();
         drop((waiting, successor));
         assert_eq!((admissions.connections(), listener.connections()), (0, 0));
+        assert!(admissions.addresses.lock().is_empty());
+    }
+
+    #[test]
+    fn a_connection_counts_only_for_its_validated_and_current_address() {
+        let admissions = three_connections();
+        let listener = admissions.for_listener(None);
+        let mut unvalidated = listener.admit_without_slot(address(1)).unwrap();
+        let mut moving = listener.admit(address(1)).unwrap();
+        unvalidated.try_take_slot();
+        assert!(moving.has_slot() && !unvalidated.has_slot());
+        assert_eq!(moving.move_to(address(2).unwrap()), Ok(()));
+        unvalidated.try_take_slot();
+        assert!(unvalidated.has_slot());
+        let refused = moving.move_to(address(1).unwrap());
+        assert_eq!(refused, Err(AdmissionError::Address));
+        drop((unvalidated, moving));
         assert!(admissions.addresses.lock().is_empty());
     }
 

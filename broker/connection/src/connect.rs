@@ -20,6 +20,7 @@ use crate::Admission;
 use crate::close_reason::CloseReason;
 use crate::connection::Connection;
 use crate::connection::finish::finish;
+use crate::connection::migration::follow_address;
 use crate::listener::ListenerContext;
 use crate::session_locator::PreAuthenticated;
 use crate::worker::Worker;
@@ -57,7 +58,7 @@ impl Future for Stage {
         loop {
             let next = match &mut *self {
                 Stage::Establishing(future) => match ready!(future.as_mut().poll(context)) {
-                    Some(connection) => Stage::start(connection),
+                    Some(connection) => Stage::start(connection, context),
                     None => return Poll::Ready(()),
                 },
                 Stage::Running(running) => {
@@ -79,8 +80,9 @@ impl Future for Stage {
 
 impl Stage {
     /// Starts a connection that has a session.
-    fn start(mut connection: Box<Connection>) -> Self {
-        match connection.handle_early_packets() {
+    fn start(mut connection: Box<Connection>, context: &mut Context<'_>) -> Self {
+        let followed = follow_address(&mut connection, context).map_err(CloseReason::from);
+        match followed.and_then(|()| connection.handle_early_packets()) {
             Ok(()) => Stage::Running(Some(connection)),
             Err(reason) => Stage::finish(connection, reason),
         }
@@ -107,7 +109,7 @@ async fn establish(worker: Rc<Worker>, connection: NewConnection) -> Option<Box<
     let NewConnection {
         listener,
         accepted,
-        admission,
+        mut admission,
         pre_authenticated,
     } = connection;
     worker.counters.add(Counter::SocketsAccepted, 1);
@@ -120,6 +122,7 @@ async fn establish(worker: Rc<Worker>, connection: NewConnection) -> Option<Box<
         None => &listener.transport,
     };
     let address = accepted.address().map(|address| address.ip());
+    let was_unvalidated = accepted.has_unvalidated_address();
     let handshaken = tokio::select! {
         biased;
         handshaken = handshake(accepted, transport) => handshaken,
@@ -146,6 +149,9 @@ async fn establish(worker: Rc<Worker>, connection: NewConnection) -> Option<Box<
             return None;
         }
     };
+    if was_unvalidated {
+        admission.try_take_slot();
+    }
     if let Some(pre_authenticated) = &pre_authenticated {
         (peer.address, peer.is_loopback) = pre_authenticated.origin();
         // The client has connected to the listener with the same key on the relaying node.

@@ -9,6 +9,7 @@
 pub(crate) mod draining;
 pub(crate) mod finish;
 mod input;
+pub(crate) mod migration;
 mod turn;
 
 use std::rc::Rc;

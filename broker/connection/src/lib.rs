@@ -22,6 +22,7 @@
 //!  reauthentication             expiry and renewal of a client's authentication
 //!  client · output              identity, permissions, protocol state · bytes that wait for the store or the socket
 //!  read_access                  read permissions of a session, which the router checks before it queues a message
+//!  address_change               limits, bans and the loopback rule for a client whose QUIC connection moves
 //!  session_locator · worker     what all connections of a thread share, and the context of a turn
 //!  rate · listener · admission  rate limits · settings of a listener · connection limits and bans
 //!  close_reason · spans         reasons for the end of a connection · spans for OpenTelemetry
@@ -30,6 +31,7 @@
 //! Start reading at `connection/turn.rs`.
 #![forbid(unsafe_code)]
 
+mod address_change;
 mod admission;
 mod client;
 mod close_reason;

@@ -11,6 +11,7 @@ use tokio::net::{TcpStream, UnixStream};
 use crate::certificate::ClientCertificate;
 use crate::listener::{AcceptedConnection, AcceptedSocket};
 use crate::proxy::{self, ClientSource, Error as ProxyError};
+use crate::quic::{QuicError, QuicIncoming, QuicTransport};
 use crate::readiness::ReadinessSource;
 use crate::settings::{ListenerSettings, ProxyTls, SettingsError, WebSocketSettings};
 use crate::stream::Stream;
@@ -27,6 +28,7 @@ pub struct Transport {
     /// expect PROXY headers.
     proxy: Option<ProxyTls>,
     tls: Option<Tls>,
+    quic: Option<QuicTransport>,
     websocket: Option<WebSocketSettings>,
     /// Limits the warning about an unreadable `X-Forwarded-For` to one, because each request would repeat it.
     forwarded_warning: Once,
@@ -40,9 +42,14 @@ impl Transport {
     /// The first invalid setting or file.
     pub fn load(settings: &ListenerSettings) -> Result<Self, SettingsError> {
         settings.validate()?;
+        let tls = match &settings.tls {
+            Some(tls) if settings.is_quic() => Some(Tls::load(&QuicTransport::tls_settings(tls))?),
+            tls => tls.as_ref().map(Tls::load).transpose()?,
+        };
         Ok(Self {
             proxy: settings.proxy_protocol.then_some(settings.proxy_tls),
-            tls: settings.tls.as_ref().map(Tls::load).transpose()?,
+            tls,
+            quic: settings.is_quic().then(|| QuicTransport::new(settings)),
             websocket: settings.websocket.clone(),
             forwarded_warning: Once::new(),
             handshake_timeout: settings.handshake_timeout,
@@ -54,6 +61,7 @@ impl Transport {
         Self {
             proxy: None,
             tls: None,
+            quic: None,
             websocket: None,
             forwarded_warning: Once::new(),
             handshake_timeout: Duration::MAX,
@@ -68,6 +76,7 @@ impl Transport {
     /// Returns the protocol of this listener's clients. `is_unix` says whether they use a unix socket.
     pub fn protocol(&self, is_unix: bool) -> Protocol {
         match (self.tls.is_some(), self.websocket.is_some()) {
+            _ if self.quic.is_some() => Protocol::Quic,
             (true, true) => Protocol::Wss,
             (true, false) => Protocol::Tls,
             (false, true) => Protocol::Ws,
@@ -115,18 +124,21 @@ pub enum Protocol {
     Ws,
     /// WebSocket over TLS.
     Wss,
+    /// QUIC.
+    Quic,
     /// Plain unix socket, or a stream that is not a socket of this process.
     Unix,
 }
 
 impl Protocol {
-    /// Returns the metric label: `tcp`, `tls`, `ws`, `wss` or `unix`.
+    /// Returns the metric label: `tcp`, `tls`, `ws`, `wss`, `quic` or `unix`.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Tcp => "tcp",
             Self::Tls => "tls",
             Self::Ws => "ws",
             Self::Wss => "wss",
+            Self::Quic => "quic",
             Self::Unix => "unix",
         }
     }
@@ -139,7 +151,8 @@ impl fmt::Display for Protocol {
 }
 
 /// Registers the socket with the current tokio runtime, then reads the PROXY header and performs the TLS handshake and
-/// WebSocket upgrade if the listener requires them. `handshake_timeout` limits their total duration.
+/// WebSocket upgrade if the listener requires them. `handshake_timeout` limits their total duration. For QUIC, performs
+/// the handshake and waits for the client's stream.
 ///
 /// # Errors
 /// The handshake failed. The socket is closed then.
@@ -147,6 +160,9 @@ pub async fn handshake(
     accepted: AcceptedConnection,
     transport: &Transport,
 ) -> Result<(Stream, Peer), HandshakeError> {
+    if let AcceptedSocket::Quic(attempt) = accepted.socket {
+        return Box::pin(accept_quic(attempt, transport)).await;
+    }
     let (stream, peer) = into_stream(accepted).map_err(HandshakeError::Socket)?;
     if !transport.has_layers() {
         return Ok((stream, peer));
@@ -157,6 +173,32 @@ pub async fn handshake(
     tokio::time::timeout(limit, layers)
         .await
         .map_err(|_| HandshakeError::Timeout(limit))?
+}
+
+async fn accept_quic(
+    attempt: Box<QuicIncoming>,
+    transport: &Transport,
+) -> Result<(Stream, Peer), HandshakeError> {
+    let (Some(quic), Some(tls)) = (&transport.quic, &transport.tls) else {
+        return Err(HandshakeError::WrongProtocol(
+            "the client uses QUIC, but this listener does not",
+        ));
+    };
+    let (address, limit) = (attempt.address(), transport.handshake_timeout);
+    let (stream, certificate) =
+        tokio::time::timeout(limit, quic.accept(attempt, tls.quic_config()))
+            .await
+            .map_err(|_| HandshakeError::Timeout(limit))?
+            .map_err(HandshakeError::Quic)?;
+    let peer = Peer {
+        address: Some(address),
+        is_loopback: address.ip().is_loopback(),
+        is_forwarded: false,
+        is_cross_origin: false,
+        certificate,
+        protocol: Protocol::Quic,
+    };
+    Ok((Stream::Boxed(Box::new(stream)), peer))
 }
 
 fn into_stream(accepted: AcceptedConnection) -> io::Result<(Stream, Peer)> {
@@ -171,6 +213,11 @@ fn into_stream(accepted: AcceptedConnection) -> io::Result<(Stream, Peer)> {
             is_loopback = true;
             let stream = Stream::Unix(UnixStream::from_std(socket)?, ReadinessSource::Runtime);
             (stream, None, Protocol::Unix)
+        }
+        AcceptedSocket::Quic(_) => {
+            return Err(io::Error::other(
+                "a QUIC connection has no socket of its own",
+            ));
         }
         // A stream that is not a socket has no client address, and its client doesn't count as local.
         AcceptedSocket::Stream(stream) => (Stream::Boxed(stream), None, Protocol::Unix),
@@ -290,6 +337,8 @@ pub enum HandshakeError {
     Proxy(ProxyError),
     /// The TLS handshake failed.
     Tls(TlsError),
+    /// The QUIC handshake failed, or the connection ended before the client opened its stream.
+    Quic(QuicError),
     /// The WebSocket upgrade failed.
     WebSocket(UpgradeError),
     /// The handshake exceeded `handshake_timeout`.
@@ -306,6 +355,7 @@ impl fmt::Display for HandshakeError {
             Self::Socket(error) => write!(f, "socket: {error}"),
             Self::Proxy(error) => error.fmt(f),
             Self::Tls(error) => error.fmt(f),
+            Self::Quic(error) => error.fmt(f),
             Self::WebSocket(error) => error.fmt(f),
             Self::Timeout(limit) => write!(f, "the handshake was not finished within {limit:?}"),
         }

@@ -6,7 +6,7 @@
 //!                                \                        v  sent to a worker
 //!                                 +---- handshake(AcceptedConnection, &Transport)
 //!                                                         |
-//!                       PROXY header, TLS, WebSocket upgrade
+//!                       PROXY header, TLS, WebSocket upgrade; or QUIC
 //!                                                         v
 //!                                                  (Stream, Peer)
 //! ```
@@ -31,6 +31,7 @@ mod ignore_dates;
 mod listener;
 pub mod pem;
 mod proxy;
+mod quic;
 mod readiness;
 mod settings;
 mod stream;
@@ -45,6 +46,7 @@ pub use forwarded::{AddressRange, is_forwarding_header};
 pub use handshake::{HandshakeError, Peer, Protocol, Transport, handshake};
 pub use listener::{AcceptedConnection, BindError, Listener};
 pub use proxy::Error as ProxyError;
+pub use quic::{QuicError, QuicPort};
 pub use readiness::ReadinessSource;
 pub use settings::{
     ListenAddress, ListenerSettings, ProxyTls, SettingsError, TlsSettings, TlsVersion,

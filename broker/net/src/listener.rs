@@ -13,6 +13,7 @@ use socket2::{Domain, SockAddr, Socket, TcpKeepalive, Type};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
+use crate::quic::{QuicIncoming, QuicListener, QuicPort};
 use crate::settings::{ListenAddress, ListenerSettings};
 use crate::stream::ByteStream;
 use crate::unix_file::UnixFile;
@@ -26,12 +27,18 @@ const RETRY_PAUSE: std::ops::RangeInclusive<Duration> =
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A listening socket. Dropping it closes the socket, and removes the file of a unix socket that [`Listener::bind`] has
-/// created.
+/// created. The UDP socket of a QUIC listener stays open until its connections have ended.
 pub struct Listener {
-    socket: AsyncFd<OwnedFd>,
+    socket: ListeningSocket,
     address: ListenAddress,
     last_failure_log: Option<Instant>,
     _unix_file: Option<UnixFile>,
+}
+
+enum ListeningSocket {
+    /// A TCP or unix socket.
+    Stream(AsyncFd<OwnedFd>),
+    Quic(QuicListener),
 }
 
 /// An accepted connection that is not registered with a tokio runtime yet.
@@ -46,6 +53,7 @@ pub(crate) enum AcceptedSocket {
     /// A connection that was already upgraded to WebSocket. The buffer contains data received after the upgrade
     /// request.
     WebSocket(TcpStream, SocketAddr, BytesMut),
+    Quic(Box<QuicIncoming>),
 }
 
 impl AcceptedConnection {
@@ -72,7 +80,22 @@ impl AcceptedConnection {
             AcceptedSocket::Tcp(_, address) | AcceptedSocket::WebSocket(_, address, ..) => {
                 Some(address)
             }
+            AcceptedSocket::Quic(ref attempt) => Some(attempt.address()),
             AcceptedSocket::Unix(_) | AcceptedSocket::Stream(_) => None,
+        }
+    }
+
+    /// Returns whether the [address](Self::address) may be forged, like the source of the first packet of a QUIC
+    /// connection. A successful handshake validates the address.
+    pub fn has_unvalidated_address(&self) -> bool {
+        matches!(&self.socket, AcceptedSocket::Quic(attempt) if !attempt.is_address_validated())
+    }
+
+    /// Asks a client with an [unvalidated address](Self::has_unvalidated_address) to prove its address and to connect
+    /// again, which QUIC clients do automatically. Closes any other connection.
+    pub fn request_address_validation(self) {
+        if let AcceptedSocket::Quic(attempt) = self.socket {
+            attempt.retry();
         }
     }
 }
@@ -102,6 +125,7 @@ impl Listener {
         let address = &settings.address;
         let listener = match address {
             ListenAddress::Tcp(address) => bind_tcp(*address, settings).and_then(Self::tcp),
+            ListenAddress::Udp(address) => QuicListener::bind(*address, settings).map(Self::quic),
             ListenAddress::Name { host, port } => {
                 bind_name(host, *port, settings).and_then(Self::tcp)
             }
@@ -122,6 +146,9 @@ impl Listener {
         settings: &ListenerSettings,
     ) -> Result<Self, BindError> {
         let prepared = || {
+            if let ListenAddress::Udp(address) = address {
+                return QuicListener::from_socket(address, socket, settings).map(Self::quic);
+            }
             let socket = Socket::from(socket.try_clone()?);
             if let ListenAddress::Tcp(_) = address {
                 set_connection_options(&socket, settings)?;
@@ -138,13 +165,22 @@ impl Listener {
         Self::new(socket.into(), address, None)
     }
 
+    fn quic(listener: QuicListener) -> Self {
+        Self {
+            address: ListenAddress::Udp(listener.address()),
+            socket: ListeningSocket::Quic(listener),
+            last_failure_log: None,
+            _unix_file: None,
+        }
+    }
+
     #[expect(
         deprecated,
         reason = "only unsound for types whose descriptor may change"
     )]
     fn new(socket: OwnedFd, address: ListenAddress, file: Option<UnixFile>) -> io::Result<Self> {
         Ok(Self {
-            socket: AsyncFd::with_interest(socket, Interest::READABLE)?,
+            socket: ListeningSocket::Stream(AsyncFd::with_interest(socket, Interest::READABLE)?),
             address,
             last_failure_log: None,
             _unix_file: file,
@@ -156,6 +192,14 @@ impl Listener {
         &self.address
     }
 
+    /// Returns a handle to the UDP socket of a QUIC listener, or `None` for other listeners.
+    pub fn quic_port(&self) -> Option<QuicPort> {
+        match &self.socket {
+            ListeningSocket::Stream(_) => None,
+            ListeningSocket::Quic(listener) => Some(listener.port()),
+        }
+    }
+
     /// Accepts the next connection. If the system is out of file descriptors or memory, waits and tries again, with at
     /// most one log message per second. Skips connections that fail while they are accepted. Cancel safe.
     ///
@@ -164,7 +208,14 @@ impl Listener {
     pub async fn accept(&mut self) -> io::Result<AcceptedConnection> {
         let mut pause = *RETRY_PAUSE.start();
         loop {
-            let error = match self.try_accept().await {
+            let accepted = match &self.socket {
+                ListeningSocket::Stream(socket) => Self::try_accept(socket).await,
+                ListeningSocket::Quic(listener) => {
+                    let socket = AcceptedSocket::Quic(Box::new(listener.accept().await?));
+                    return Ok(AcceptedConnection { socket });
+                }
+            };
+            let error = match accepted {
                 Ok(socket) => return Ok(AcceptedConnection { socket }),
                 Err(error) => error,
             };
@@ -184,10 +235,10 @@ impl Listener {
 
     /// Accepts a connection without registering its socket with the current tokio runtime, because a worker thread will
     /// serve the connection in its own runtime.
-    async fn try_accept(&self) -> io::Result<AcceptedSocket> {
+    async fn try_accept(socket: &AsyncFd<OwnedFd>) -> io::Result<AcceptedSocket> {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let accept = |listener: &OwnedFd| Ok(acceptfrom_with(listener, flags)?);
-        let (socket, address) = self.socket.async_io(Interest::READABLE, accept).await?;
+        let (socket, address) = socket.async_io(Interest::READABLE, accept).await?;
         Ok(match address.map(SocketAddr::try_from) {
             Some(Ok(address)) => {
                 let address = SocketAddr::new(address.ip().to_canonical(), address.port());

@@ -11,6 +11,10 @@ use crate::forwarded::AddressRange;
 /// disabled the MQTT keep alive.
 const TCP_KEEPALIVE: Duration = Duration::from_secs(120);
 
+/// Default of [`ListenerSettings::quic_ping_interval`]. Many QUIC clients and NAT routers forget a connection after 30
+/// seconds without packets.
+const QUIC_PING_INTERVAL: Duration = Duration::from_secs(10);
+
 /// Address and protocol layers of a listener.
 ///
 /// [`Transport::load`](crate::Transport::load) validates the settings.
@@ -25,8 +29,10 @@ pub struct ListenerSettings {
     /// IPv4.
     pub ipv6_only: bool,
     /// Idle time after which the kernel sends TCP keepalive probes. If the client doesn't respond within the same time,
-    /// the connection is closed. `None` disables probes.
+    /// the connection is closed. `None` disables probes. QUIC connections are closed after the same total time.
     pub tcp_keepalive: Option<Duration>,
+    /// Idle time after which a QUIC listener sends a PING frame to a client.
+    pub quic_ping_interval: Duration,
     /// Expect a PROXY protocol header (version 1 or 2) on every connection, and trust it. Only use this for listeners
     /// that only a load balancer can reach.
     pub proxy_protocol: bool,
@@ -48,6 +54,7 @@ impl ListenerSettings {
             backlog: 1024,
             ipv6_only: false,
             tcp_keepalive: Some(TCP_KEEPALIVE),
+            quic_ping_interval: QUIC_PING_INTERVAL,
             proxy_protocol: false,
             proxy_tls: ProxyTls::Any,
             tls: None,
@@ -76,7 +83,30 @@ impl ListenerSettings {
         if let Some(websocket) = &self.websocket {
             websocket.validate()?;
         }
+        if self.is_quic() {
+            self.validate_quic()?;
+        }
         Ok(())
+    }
+
+    /// Returns whether clients use QUIC.
+    pub fn is_quic(&self) -> bool {
+        matches!(self.address, ListenAddress::Udp(_))
+    }
+
+    fn validate_quic(&self) -> Result<(), SettingsError> {
+        let (key, problem) = if self.tls.is_none() {
+            ("tls", "is required for QUIC")
+        } else if self.proxy_protocol {
+            ("proxy_protocol", "does not work with QUIC")
+        } else if self.websocket.is_some() {
+            ("websocket", "does not work with QUIC")
+        } else if self.quic_ping_interval.is_zero() {
+            ("quic.ping_interval", "must be longer than 0")
+        } else {
+            return Ok(());
+        };
+        Err(SettingsError::new(key, problem))
     }
 }
 
@@ -98,6 +128,8 @@ pub enum ListenAddress {
     /// IP address and port. Unless `ipv6_only` is set, the IPv6 wildcard address also accepts IPv4 connections, and is
     /// replaced by the IPv4 wildcard address on systems without IPv6.
     Tcp(SocketAddr),
+    /// IP address and UDP port of a QUIC listener. The IPv6 wildcard address works as for TCP.
+    Udp(SocketAddr),
     /// Host name, resolved when the listener is bound. Uses the first address that can be bound.
     Name {
         /// Host name.
@@ -124,7 +156,7 @@ impl ListenAddress {
 impl fmt::Display for ListenAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Tcp(address) => address.fmt(f),
+            Self::Tcp(address) | Self::Udp(address) => address.fmt(f),
             Self::Name { host, port } => write!(f, "{host}:{port}"),
             Self::Unix { path, .. } => write!(f, "unix:{}", path.display()),
         }

@@ -1,6 +1,7 @@
-//! A single type for the byte streams of all connections: plain sockets, TLS and WebSocket.
+//! A single type for the byte streams of all connections: plain sockets, TLS, QUIC and WebSocket.
 
 use std::io::{self, IoSlice};
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -18,6 +19,11 @@ pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {
     fn inner_mut(&mut self) -> Option<&mut Stream> {
         None
     }
+
+    /// See [`Stream::poll_address_change`].
+    fn poll_address_change(&mut self, _context: &mut Context<'_>) -> Poll<SocketAddr> {
+        Poll::Pending
+    }
 }
 
 impl ByteStream for DuplexStream {}
@@ -25,6 +31,10 @@ impl ByteStream for DuplexStream {}
 impl ByteStream for Box<dyn ByteStream> {
     fn inner_mut(&mut self) -> Option<&mut Stream> {
         (**self).inner_mut()
+    }
+
+    fn poll_address_change(&mut self, context: &mut Context<'_>) -> Poll<SocketAddr> {
+        (**self).poll_address_change(context)
     }
 }
 
@@ -56,7 +66,7 @@ pub enum Stream {
     Tcp(TcpStream, ReadinessSource),
     /// Plain unix socket connection.
     Unix(UnixStream, ReadinessSource),
-    /// TLS or WebSocket connection, or a stream that is not a socket.
+    /// TLS, QUIC or WebSocket connection, or a stream that is not a socket.
     Boxed(Box<dyn ByteStream>),
 }
 
@@ -77,6 +87,15 @@ impl Stream {
                 }
             }
             _ => {}
+        }
+    }
+
+    /// Returns the client's address if it has changed since the handshake or the last result. Only QUIC connections
+    /// can move. In either case, the task is woken at the next change.
+    pub fn poll_address_change(&mut self, context: &mut Context<'_>) -> Poll<SocketAddr> {
+        match self {
+            Self::Boxed(stream) => stream.poll_address_change(context),
+            _ => Poll::Pending,
         }
     }
 

@@ -67,6 +67,12 @@ impl Tls {
         self.current.load().expiry
     }
 
+    /// Returns the configuration for a new QUIC connection. It selects the client's first cipher, because quinn
+    /// needs the configuration before the ClientHello is readable.
+    pub(crate) fn quic_config(&self) -> Arc<ServerConfig> {
+        self.current.load().client_order_config.clone()
+    }
+
     pub(crate) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         stream: S,

@@ -22,7 +22,7 @@ use arc_swap::ArcSwap;
 use dunlin_auth::{AccessPolicy, HashingPool, ManagedAccess, Principal};
 use dunlin_codec::ReasonCode;
 use dunlin_connection::{ListenerContext, PreAuthenticated, apply_read_permissions};
-use dunlin_net::{AcceptedConnection, ListenerSettings};
+use dunlin_net::{AcceptedConnection, ListenAddress, ListenerSettings, QuicPort};
 use dunlin_topic::TopicName;
 use tokio::task::JoinHandle;
 
@@ -197,8 +197,7 @@ impl Listeners {
             if let Some(index) = *kept {
                 return Ok(StagedListener::Keep(index, listener.clone(), socket_plans));
             }
-            let port = listener.address.port().unwrap_or(0);
-            let is_taken = |index: &usize| port != 0 && self.running[*index].has_port(port);
+            let is_taken = |index: &usize| self.running[*index].has_port_of(listener);
             if ending.iter().any(is_taken) {
                 return Ok(StagedListener::Deferred(listener.clone(), socket_plans));
             }
@@ -223,7 +222,7 @@ impl Listeners {
         let close: Vec<_> = (0..self.running.len()).filter(must_close).collect();
         let close = close.into_iter();
         close
-            .flat_map(|index| self.running[index].close())
+            .flat_map(|index| self.running[index].release_port())
             .collect()
     }
 
@@ -240,8 +239,8 @@ impl Listeners {
         self.plugins = plugins;
         self.withhold_unauthorized();
         opened.iter().for_each(OpenListener::log);
-        let open = self.open_listeners();
-        let is_used = |address: &str| open.iter().any(|listener| listener.address == address);
+        let is_used =
+            |address: &ListenAddress| self.running.iter().any(|it| it.has_address(address));
         self.shared.inherited.warn_unused(is_used);
         Ok(())
     }
@@ -336,6 +335,12 @@ impl Listeners {
         for running in &mut self.running {
             running.close();
         }
+    }
+
+    /// Returns the UDP sockets of all QUIC listeners, including closed ones that may still have connections.
+    pub fn quic_ports(&self) -> Vec<QuicPort> {
+        let listeners = self.running.iter().chain(&self.closed);
+        listeners.flat_map(RunningListener::quic_ports).collect()
     }
 
     /// Replaces the running listeners by those of a new configuration, and returns the listeners that were opened.

@@ -4,6 +4,8 @@
 //!  client ◀── TLS, WebSocket ──▶ this node: authenticates ◀── MQTT bytes ──▶ other node: has the session
 //! ```
 
+mod migration;
+
 use std::future::pending;
 use std::io;
 use std::time::Duration;
@@ -11,7 +13,7 @@ use std::time::Duration;
 use dunlin_auth::Grant;
 use dunlin_codec::ReasonCode;
 use dunlin_metrics::Counter;
-use dunlin_net::ByteStream;
+use dunlin_net::{ByteStream, Protocol};
 use dunlin_session::{Failure, Negotiated};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, split};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -19,11 +21,15 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use crate::connect::connecting::{ConnectingClient, Refusal};
 use crate::output::socket::close;
 use crate::session_locator::{PreAuthenticated, SessionLocation, SessionLocator, SessionRequest};
+use crate::worker::Worker;
+use migration::{CheckedStream, RelayedClient};
 
 /// Stream to the node that has the client's session, and the first bytes of that node's response.
 pub struct Relay {
     remote: Box<dyn ByteStream>,
     response: Vec<u8>,
+    /// Set if the client can move to another address.
+    movable: Option<RelayedClient>,
 }
 
 /// Result of the search for a client's session.
@@ -79,7 +85,14 @@ impl ConnectingClient {
         let reached = timeout_at(deadline - margin, reach(&*sessions, request, to_relay));
         let reached = self.unless_abandoned(connect_at, reached).await?;
         let too_late = "the client's session was not available within limits.connect_timeout";
-        let reached = reached.unwrap_or_else(|_| Err(too_late.into()));
+        let mut reached = reached.unwrap_or_else(|_| Err(too_late.into()));
+        if let Ok(ReachedSession::Remote(relay)) = &mut reached {
+            relay.movable = (self.peer.protocol == Protocol::Quic).then(|| RelayedClient {
+                client_id: negotiated.client_id.to_string(),
+                user: grant.username.clone(),
+                version: negotiated.version,
+            });
+        }
         reached.map_err(|message| {
             let failure = Failure::new(ReasonCode::ServerUnavailable, message);
             Refusal::new(negotiated, failure)
@@ -87,25 +100,45 @@ impl ConnectingClient {
     }
 
     /// Relays bytes in both directions until the other node closes the connection, a connection fails, the client
-    /// doesn't read for too long or this broker shuts down.
-    pub async fn relay(
-        mut self,
-        Relay {
-            mut remote,
-            response,
-        }: Relay,
-    ) {
+    /// doesn't read for too long or moves to an address that it may not use, or this broker shuts down.
+    pub async fn relay(mut self, mut relay: Relay) {
         let worker = self.worker.clone();
         worker.counters.add(Counter::RelaysOpened, 1);
         // Twice the usual timeout, so that the node that has the session closes a slow client first, with a reason
         // code.
         let read_timeout = 2 * self.listener.limits.load().slow_consumer_timeout;
+        let input = std::mem::take(&mut self.input);
+        let last_bytes = if let Some(client) = relay.movable.take() {
+            let mut stream = CheckedStream::new(&mut self, client);
+            relay.run(&mut stream, input, read_timeout, &worker).await;
+            stream.finish()
+        } else {
+            let stream = &mut self.stream;
+            relay.run(stream, input, read_timeout, &worker).await;
+            Vec::new()
+        };
+        // `close` has a timeout, so a vanished client doesn't count towards the connection limits any longer. TCP would
+        // need up to 15 minutes to notice.
+        close(self.stream, &last_bytes).await;
+        worker.counters.add(Counter::RelaysClosed, 1);
+    }
+}
+
+impl Relay {
+    /// Passes on the first response and the client's `input` behind CONNECT, then relays bytes until the relay ends.
+    async fn run(
+        self,
+        mut client: impl AsyncRead + AsyncWrite + Unpin,
+        input: Vec<u8>,
+        read_timeout: Duration,
+        worker: &Worker,
+    ) {
+        let (mut remote, response) = (self.remote, self.response);
         let relaying = async {
-            self.stream.write_all(&response).await?;
-            remote.write_all(&self.input).await?;
-            self.input = Vec::new();
-            drop(response);
-            relay_bytes(&mut self.stream, remote, read_timeout).await
+            client.write_all(&response).await?;
+            remote.write_all(&input).await?;
+            drop((response, input));
+            relay_bytes(client, remote, read_timeout).await
         };
         tokio::select! {
             biased;
@@ -113,10 +146,6 @@ impl ConnectingClient {
             _ = relaying => {}
             () = worker.router.wait_for_shutdown() => {}
         }
-        // `close` has a timeout, so a vanished client doesn't count towards the connection limits any longer. TCP would
-        // need up to 15 minutes to notice.
-        close(self.stream, &[]).await;
-        worker.counters.add(Counter::RelaysClosed, 1);
     }
 }
 
@@ -142,7 +171,13 @@ async fn reach(
             remote.read_buf(&mut response).await
         };
         match timeout(CONNECT_TIMEOUT, exchange).await {
-            Ok(Ok(1..)) => return Ok(ReachedSession::Remote(Relay { remote, response })),
+            Ok(Ok(1..)) => {
+                return Ok(ReachedSession::Remote(Relay {
+                    remote,
+                    response,
+                    movable: None,
+                }));
+            }
             // A node that is stopping closes the stream before other nodes know that it is down.
             Ok(_) => drop(remote),
             Err(_) => return Err("the node with the client's session does not respond".into()),

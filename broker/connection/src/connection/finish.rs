@@ -7,7 +7,7 @@ use std::task::Poll;
 
 use dunlin_codec::ReasonCode;
 use dunlin_metrics::Counter;
-use dunlin_net::Stream;
+use dunlin_net::{Protocol, Stream};
 use dunlin_router::{DetachRequest, DisconnectRecord, Session};
 
 use crate::close_reason::{CloseReason, limit_counter};
@@ -65,6 +65,11 @@ pub(crate) async fn finish(mut connection: Box<Connection>, reason: CloseReason)
         worker.router.wait_until_moved().await;
     }
     match (reason, &socket.stream) {
+        // The client may still read after it has finished its stream, and dropping a QUIC connection discards the
+        // output that is on its way.
+        (CloseReason::Closed, _) if client.protocol == Protocol::Quic => {
+            close(socket.stream, output.unsent()).await;
+        }
         (CloseReason::Closed | CloseReason::Io(_), _) => {}
         // The client has sent DISCONNECT and all output was sent, so the socket can be dropped.
         (CloseReason::Disconnected(_), Stream::Tcp(..) | Stream::Unix(..))

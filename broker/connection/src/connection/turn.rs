@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use dunlin_codec::ReasonCode;
 use dunlin_metrics::Counter;
+use dunlin_net::Protocol;
 use dunlin_router::{ANY_CONNECTION, ConnectionDetails, Control, NODE_ISOLATED, ServiceState};
 use dunlin_session::Failure;
 use dunlin_time::Monotonic;
@@ -13,6 +14,7 @@ use dunlin_time::Monotonic;
 use crate::client::Client;
 use crate::close_reason::CloseReason;
 use crate::connection::Connection;
+use crate::connection::migration::follow_address;
 use crate::subscriber::DeliverOutcome;
 use crate::worker::turn::Turn;
 
@@ -22,6 +24,9 @@ const MAX_ACK_BYTES: usize = 16;
 
 /// Interval at which a connection checks whether its node is still [paused](ServiceState::Paused).
 const PAUSE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Delay of a timer from which the process is assumed to have been paused.
+const MAX_TIMER_DELAY: Duration = Duration::from_secs(1);
 
 impl Connection {
     /// Handles everything that has happened since the connection was last polled, then writes once. Returns the reason
@@ -68,6 +73,7 @@ impl Connection {
     /// Reads and handles packets, then sends queued messages. Returns the number of bytes read from the client.
     fn run_steps(&mut self, turn: &mut Turn<'_, '_>) -> Result<usize, CloseReason> {
         self.client.refresh(turn.now.monotonic);
+        follow_address(self, turn.context)?;
         self.check_deadlines(turn)?;
         self.unblock(turn)?;
         let read = self.read(turn)?;
@@ -118,7 +124,11 @@ impl Connection {
         if self.client.mqtt.check_keep_alive(turn.now).is_ok() {
             return Ok(());
         }
-        if self.is_reading_paused(turn) {
+        // Another thread receives the packets of QUIC clients, and may not have caught up after such a pause.
+        let is_late = |at: Monotonic| at + MAX_TIMER_DELAY < turn.now.monotonic;
+        let may_have_input = self.client.protocol == Protocol::Quic
+            && self.client.mqtt.deadline().is_some_and(is_late);
+        if may_have_input || self.is_reading_paused(turn) {
             self.client.mqtt.reset_keep_alive(turn.now);
             return Ok(());
         }
@@ -236,6 +246,7 @@ impl Connection {
     /// Handles some of the packets that the client sent before the connection ended, then yields to other connections.
     fn drain(&mut self, turn: &mut Turn<'_, '_>) -> Result<usize, CloseReason> {
         self.client.refresh(turn.now.monotonic);
+        follow_address(self, turn.context)?;
         self.unblock(turn)?;
         if self.publisher.back_pressure.is_blocked() || self.read_more(turn)? {
             turn.schedule_next();

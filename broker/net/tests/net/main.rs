@@ -5,6 +5,7 @@
 mod authority;
 mod plain;
 mod proxy;
+mod quic;
 mod server;
 mod tls;
 mod tls_records;

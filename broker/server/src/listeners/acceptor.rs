@@ -94,6 +94,13 @@ impl Acceptor {
                 continue;
             }
             if self.context.load().transport.tls().is_some() {
+                // Packets with forged addresses must not make real clients wait.
+                if accepted.has_unvalidated_address()
+                    && self.shared.handshake_limiter.is_exhausted(Instant::now())
+                {
+                    accepted.request_address_validation();
+                    continue;
+                }
                 self.shared.limit_handshakes().await;
             }
             if let Some(connection) = self.admit(accepted) {
@@ -107,6 +114,13 @@ impl Acceptor {
         let listener = self.context.load_full();
         let admission = if self.shared.is_banned(address) {
             None
+        } else if accepted.has_unvalidated_address() {
+            // The address may be forged, so the connection counts towards the limits only after its handshake.
+            let Some(admission) = self.connections.admit_without_slot(address) else {
+                accepted.request_address_validation();
+                return None;
+            };
+            Some(admission)
         } else {
             self.shared.admit(&self.connections, address)
         };
@@ -218,6 +232,13 @@ impl HandshakeLimiter {
         self.state.lock().per_second = per_second;
     }
 
+    /// Returns whether the next handshake would have to wait.
+    fn is_exhausted(&self, now: Instant) -> bool {
+        let state = self.state.lock();
+        let rate = state.per_second.zip(state.last_slot);
+        rate.is_some_and(|(per_second, last_slot)| last_slot + BURST / per_second.max(1) > now)
+    }
+
     /// Assigns the next time slot to an accepted socket. Returns how long to wait before its TLS handshake may start.
     fn delay(&self, now: Instant) -> Duration {
         let mut state = self.state.lock();
@@ -241,8 +262,8 @@ mod tests {
     #[test]
     fn a_burst_of_one_second_is_allowed() {
         let (pace, now) = (HandshakeLimiter::new(Some(10)), Instant::now());
-        let burst = (0..10).all(|_| pace.delay(now).is_zero());
-        assert!(burst);
+        let burst = (0..10).all(|_| !pace.is_exhausted(now) && pace.delay(now).is_zero());
+        assert!(burst && pace.is_exhausted(now));
         assert_eq!(pace.delay(now), Duration::from_millis(100));
         assert_eq!(pace.delay(now), Duration::from_millis(200));
         let later = now + Duration::from_secs(5);

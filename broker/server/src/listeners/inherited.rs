@@ -23,6 +23,9 @@ impl InheritedSockets {
             if let Ok(Some(socket)) = handed.take_tcp_listener(index) {
                 return Ok((ListenAddress::Tcp(socket.local_addr()?), socket.into()));
             }
+            if let Ok(Some(socket)) = handed.take_udp_socket(index) {
+                return Ok((ListenAddress::Udp(socket.local_addr()?), socket.into()));
+            }
             let socket = handed.take_unix_listener(index)?;
             let socket = socket.ok_or(io::ErrorKind::InvalidInput)?;
             let address = socket.local_addr()?;
@@ -32,7 +35,7 @@ impl InheritedSockets {
         };
         let sockets = (0..count).filter_map(|index| {
             let warn = |error: &io::Error| {
-                tracing::warn!(%error, "ignoring a file descriptor of LISTEN_FDS that is not a listening TCP socket or a unix socket with a path");
+                tracing::warn!(%error, "ignoring a file descriptor of LISTEN_FDS that is not a listening TCP socket, a UDP socket or a unix socket with a path");
             };
             take(index).inspect_err(warn).ok()
         });
@@ -52,9 +55,7 @@ impl InheritedSockets {
         }
         Socket::bind(settings).map_err(|error| {
             let mut addresses = self.0.iter().map(|(address, _)| address);
-            match addresses
-                .find(|address| port(address).is_some() && port(address) == port(&settings.address))
-            {
+            match addresses.find(|address| has_same_port(address, &settings.address)) {
                 Some(has) => format!(
                     "{error}; systemd's .socket unit uses this port at {has}: configure that \
                  address here, or change the unit"
@@ -65,11 +66,10 @@ impl InheritedSockets {
     }
 
     /// Warns about inherited sockets that no listener uses.
-    pub fn warn_unused(&self, is_used: impl Fn(&str) -> bool) {
-        let addresses = self.0.iter().map(|(address, _)| address.to_string());
-        for address in addresses.filter(|address| !is_used(address)) {
+    pub fn warn_unused(&self, is_used: impl Fn(&ListenAddress) -> bool) {
+        for (address, _) in self.0.iter().filter(|(address, _)| !is_used(address)) {
             tracing::warn!(
-                address,
+                address = address.to_string(),
                 "no listener uses this socket of systemd's .socket unit, clients that connect to it hang; \
                  change the unit or add a listener"
             );
@@ -77,16 +77,18 @@ impl InheritedSockets {
     }
 }
 
-fn port(address: &ListenAddress) -> Option<u16> {
-    match address {
-        ListenAddress::Tcp(address) => Some(address.port()),
-        _ => None,
+fn has_same_port(one: &ListenAddress, other: &ListenAddress) -> bool {
+    match (one, other) {
+        (ListenAddress::Tcp(one), ListenAddress::Tcp(other))
+        | (ListenAddress::Udp(one), ListenAddress::Udp(other)) => one.port() == other.port(),
+        _ => false,
     }
 }
 
 fn is_same(handed: &ListenAddress, wanted: &ListenAddress) -> bool {
     match (handed, wanted) {
-        (ListenAddress::Tcp(handed), ListenAddress::Tcp(wanted)) => {
+        (ListenAddress::Tcp(handed), ListenAddress::Tcp(wanted))
+        | (ListenAddress::Udp(handed), ListenAddress::Udp(wanted)) => {
             // On systems without IPv6, the wildcard address `[::]` falls back to `0.0.0.0`.
             let falls_back = wanted.ip() == Ipv6Addr::UNSPECIFIED && handed.ip().is_unspecified();
             handed.port() == wanted.port() && (handed.ip() == wanted.ip() || falls_back)

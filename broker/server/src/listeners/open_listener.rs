@@ -7,7 +7,7 @@ pub struct OpenListener {
     pub name: String,
     /// Address with the actual port, also if port 0 was configured.
     pub address: String,
-    /// Protocol of the listener: `mqtt` or `websockets`.
+    /// Protocol of the listener: `mqtt`, `websockets` or `quic`.
     pub protocol: &'static str,
     /// Whether connections use TLS.
     pub tls: bool,

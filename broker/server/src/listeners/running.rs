@@ -2,20 +2,26 @@
 
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use arc_swap::ArcSwap;
 use dunlin_auth::AccessPolicy;
 use dunlin_connection::{
     ConnectionLimits, ListenerAdmissions, ListenerContext, NewConnection, PreAuthenticated,
 };
-use dunlin_net::{AcceptedConnection, ListenAddress, Listener as Socket, ListenerSettings};
+use dunlin_net::{
+    AcceptedConnection, ListenAddress, Listener as Socket, ListenerSettings, QuicPort,
+};
 use tokio::task::JoinHandle;
+use tokio::time::timeout;
 
 use super::acceptor::{Acceptor, AcceptorState};
 use super::inherited::InheritedSockets;
 use super::open_listener::OpenListener;
 use crate::config::{ListenerConfig, Protocol};
+
+/// Maximum time that a reload waits for the connections of a QUIC listener to release its port.
+const QUIC_RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A configured listener, with one socket for each address that could be bound. A host name may resolve to several
 /// addresses.
@@ -39,6 +45,8 @@ struct OpenSocket {
     earlier: Vec<Weak<ListenerContext>>,
     /// Task that accepts connections. `None` while the socket is closed.
     task: Option<JoinHandle<()>>,
+    /// UDP socket of a QUIC listener, which stays open as long as it has connections.
+    quic_port: Option<QuicPort>,
 }
 
 /// A configured listener whose sockets are bound but don't accept connections yet. Dropping this value closes the
@@ -95,12 +103,14 @@ impl RunningListener {
         };
         for (socket, context, settings) in sockets {
             let context = Arc::new(ArcSwap::new(context));
+            let quic_port = socket.quic_port();
             let task = running.accept(socket, context.clone(), shared);
             running.sockets.push(OpenSocket {
                 settings,
                 context,
                 earlier: Vec::new(),
                 task: Some(task),
+                quic_port,
             });
         }
         running
@@ -135,14 +145,45 @@ impl RunningListener {
         Some(socket.context.load().access.load_full())
     }
 
-    /// Whether one of the listener's sockets has this port.
-    pub fn has_port(&self, port: u16) -> bool {
+    /// Whether one of the listener's sockets has the TCP or UDP port that `other` needs.
+    pub fn has_port_of(&self, other: &ListenerConfig) -> bool {
+        let Some(port) = other.address.port() else {
+            return false;
+        };
         let is_its = |socket: &OpenSocket| match &socket.settings.address {
-            ListenAddress::Tcp(address) => address.port() == port,
+            ListenAddress::Tcp(address) | ListenAddress::Udp(address) => address.port() == port,
             ListenAddress::Name { port: its, .. } => *its == port,
             ListenAddress::Unix { .. } => false,
         };
-        self.sockets.iter().any(is_its)
+        self.listener.is_quic() == other.is_quic() && self.sockets.iter().any(is_its)
+    }
+
+    /// Whether one of the listener's sockets has this address.
+    pub fn has_address(&self, address: &ListenAddress) -> bool {
+        let is_udp = matches!(address, ListenAddress::Udp(_));
+        // The text omits the permissions of a unix socket, which are unknown for an inherited one.
+        let is_its =
+            |socket: &OpenSocket| socket.settings.address.to_string() == address.to_string();
+        self.listener.is_quic() == is_udp && self.sockets.iter().any(is_its)
+    }
+
+    /// Returns the UDP sockets of a QUIC listener.
+    pub fn quic_ports(&self) -> impl Iterator<Item = QuicPort> {
+        self.sockets.iter().filter_map(|it| it.quic_port.clone())
+    }
+
+    /// Closes the listening sockets, so that another listener can bind their port when the returned tasks have ended.
+    /// QUIC connections use the socket of their listener, so they are closed too.
+    pub fn release_port(&mut self) -> Vec<JoinHandle<()>> {
+        let mut tasks = self.close();
+        for port in self.quic_ports() {
+            let closed = port.close("the address of the listener has changed");
+            tasks.push(tokio::spawn(async {
+                // After a timeout, binding the port fails and reports the problem.
+                let _ = timeout(QUIC_RELEASE_TIMEOUT, closed).await;
+            }));
+        }
+        tasks
     }
 
     /// Closes the listening sockets, but keeps the open connections. The sockets are closed when the returned tasks
@@ -155,7 +196,7 @@ impl RunningListener {
         tasks.inspect(JoinHandle::abort).collect()
     }
 
-    /// Reopens the sockets that [`close`](RunningListener::close) has closed.
+    /// Reopens the sockets that [`release_port`](RunningListener::release_port) has closed.
     ///
     /// # Errors
     /// A socket cannot be opened.
@@ -163,7 +204,9 @@ impl RunningListener {
         for index in 0..self.sockets.len() {
             let closed = &self.sockets[index];
             let socket = shared.inherited.listen(&closed.settings)?;
+            let quic_port = socket.quic_port();
             let task = self.accept(socket, closed.context.clone(), shared);
+            self.sockets[index].quic_port = quic_port;
             self.sockets[index].task = Some(task);
         }
         Ok(())

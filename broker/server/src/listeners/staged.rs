@@ -45,10 +45,7 @@ impl StagedListeners {
         let stays =
             |next: &StagedListener| matches!(next, StagedListener::Keep(its, ..) if *its == index);
         let waits = |next: &StagedListener| match next {
-            StagedListener::Deferred(listener, _) => listener
-                .address
-                .port()
-                .is_some_and(|port| running.has_port(port)),
+            StagedListener::Deferred(listener, _) => running.has_port_of(listener),
             _ => false,
         };
         !self.next.iter().any(stays) && self.next.iter().any(waits)
@@ -83,13 +80,14 @@ impl StagedListeners {
 }
 
 /// Returns for each new listener the index of the running listener whose sockets it keeps: the one with the same
-/// address. If several have the same address with port 0, the name decides, then the order.
+/// TCP or UDP address. If several have the same address with port 0, the name decides, then the order.
 pub fn match_listeners(before: &[&ListenerConfig], next: &[ListenerConfig]) -> Vec<Option<usize>> {
     let mut free: Vec<_> = (0..before.len()).collect();
     let mut kept = |listener: &ListenerConfig| {
         let same = |index: &usize| {
             let other = before[*index];
             (&other.address, other.ipv6_only) == (&listener.address, listener.ipv6_only)
+                && other.is_quic() == listener.is_quic()
         };
         let has_other_name = |index: &usize| before[*index].name != listener.name;
         let candidates = free.iter().copied().filter(same);

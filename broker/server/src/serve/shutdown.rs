@@ -21,6 +21,8 @@ const FINAL_COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
 const DETACH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Minimum time that clients get to close their connections after their sessions have moved.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum time for the workers to send the packets that close the remaining QUIC connections.
+const QUIC_CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Stops the broker: disconnects all clients within `drain_timeout` and writes pending changes. A node of a cluster
 /// moves its persistent sessions to another process first, if it can. A second signal ends the process without waiting
@@ -83,6 +85,7 @@ pub async fn shut_down(mut broker: Broker, signals: &mut Signals) {
         open_connections = remaining,
         "stopped"
     );
+    close_quic_connections(&admin).await;
     admin.storage.save_clock(broker.clock.read());
     broker.store_threads.close();
     let deadline = deadline.max(Instant::now() + FINAL_COMMIT_TIMEOUT);
@@ -108,6 +111,16 @@ async fn drain_clean_sessions(admin: &Admin, drain_timeout: Duration) {
         drain::disconnect_gradually(&sessions, SHUTDOWN_REASON, drain_timeout / 2, || true).await;
         // Their wills must be finished before the queues for other nodes close and this node is marked as down.
         admin.cluster.finish_wills().await;
+    }
+}
+
+/// Closes the remaining QUIC connections. The kernel only does that for TCP connections when the process ends.
+async fn close_quic_connections(admin: &Admin) {
+    let ports = admin.listeners.borrow().quic_ports().into_iter();
+    let closing: Vec<_> = ports.map(|port| port.close(SHUTDOWN_REASON)).collect();
+    let deadline = Instant::now() + QUIC_CLOSE_TIMEOUT;
+    for closed in closing {
+        let _ = timeout_at(deadline, closed).await;
     }
 }
 

@@ -23,12 +23,18 @@ pub fn socket_settings(
         address => {
             let found = address.resolve();
             let found = found.map_err(|error| format!("listener {address}: {error}"))?;
-            found.into_iter().map(ListenAddress::Tcp).collect()
+            let kind = if listener.is_quic() {
+                ListenAddress::Udp
+            } else {
+                ListenAddress::Tcp
+            };
+            found.into_iter().map(kind).collect()
         }
     };
     let settings = |address| ListenerSettings {
         ipv6_only: listener.ipv6_only,
         tcp_keepalive: config.limits.tcp_keepalive,
+        quic_ping_interval: listener.quic.ping_interval,
         proxy_protocol: listener.proxy_protocol,
         proxy_tls: match listener.proxy_tls {
             config::ProxyTls::Any => ProxyTls::Any,

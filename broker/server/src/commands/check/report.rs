@@ -102,6 +102,7 @@ fn describe(
         (Protocol::Mqtt, true) => "MQTT over TLS",
         (Protocol::WebSockets, false) => "MQTT over WebSocket",
         (Protocol::WebSockets, true) => "MQTT over secure WebSocket",
+        (Protocol::Quic, _) => "MQTT over QUIC",
     };
     let access = config.access.for_listener(&listener.access);
     let anonymous = match anonymous {

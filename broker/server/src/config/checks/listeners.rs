@@ -1,8 +1,12 @@
 //! Checks of listeners.
 
+use std::net::SocketAddr;
+
 use crate::config::broker::Config;
 use crate::config::sections::access::AnonymousAccess;
-use crate::config::sections::listener::{ListenerConfig, Protocol, ProxyTls, TlsConfig};
+use crate::config::sections::listener::{
+    ListenerConfig, Protocol, ProxyTls, QuicConfig, TlsConfig, WebSocketConfig,
+};
 use crate::config::sections::storage::Durability;
 use crate::schema::address::ListenAddress;
 use crate::schema::checker::Checker;
@@ -13,6 +17,7 @@ pub fn check(config: &Config, checker: &mut Checker<'_>) {
         check_address(config, index, &path, checker);
         check_mount_point_and_keepalive(config, listener, &path, checker);
         check_websocket(listener, &path, checker);
+        check_quic(config, listener, &path, checker);
         if let Some(tls) = &listener.tls {
             check_tls(tls, &format!("{path}.tls"), checker);
         }
@@ -29,7 +34,7 @@ fn check_address(config: &Config, index: usize, path: &str, checker: &mut Checke
     if unique
         && earlier
             .iter()
-            .any(|other| other.address == listener.address)
+            .any(|other| other.address == listener.address && other.is_quic() == listener.is_quic())
     {
         let text = format!(
             "another listener already uses {}; choose another port",
@@ -48,6 +53,7 @@ fn check_address(config: &Config, index: usize, path: &str, checker: &mut Checke
         let is_unspecified = own.ip().is_unspecified();
         if own.port() == admin.port()
             && own.port() != 0
+            && !listener.is_quic()
             && (is_unspecified || own.ip() == admin.ip())
         {
             let text = format!("{own} is already used by admin.address; change one of the ports");
@@ -68,6 +74,52 @@ fn check_address(config: &Config, index: usize, path: &str, checker: &mut Checke
                     address";
         checker.report_error(&format!("{path}.ipv6_only"), text);
     }
+}
+
+fn check_quic(config: &Config, listener: &ListenerConfig, path: &str, checker: &mut Checker<'_>) {
+    let mut report = |key: &str, text: &str| checker.report_error(&format!("{path}.{key}"), text);
+    if !listener.is_quic() {
+        if listener.quic != QuicConfig::default() {
+            report("quic", "applies only to protocol = \"quic\"; remove it");
+        }
+        return;
+    }
+    if listener.tls.is_none() {
+        report(
+            "protocol",
+            "QUIC always uses TLS; set tls.certificate and tls.key",
+        );
+    }
+    if listener.proxy_protocol {
+        report("proxy_protocol", "does not work with QUIC; remove it");
+    }
+    if listener.websocket != WebSocketConfig::default() {
+        report("websocket", "does not work with QUIC; remove it");
+    }
+    let cluster = config.cluster.address;
+    if listener.address.port().is_none() {
+        report(
+            "address",
+            "QUIC needs a UDP port; use an address such as \"[::]:14567\"",
+        );
+    } else if may_overlap(&listener.address, cluster) {
+        let text = format!(
+            "UDP port {} is already used by cluster.address; change one of the ports",
+            cluster.port()
+        );
+        report("address", &text);
+    }
+}
+
+/// Returns whether a listener may need the port of the socket `other`, without resolving host names.
+fn may_overlap(address: &ListenAddress, other: SocketAddr) -> bool {
+    let is_same_host = match address {
+        ListenAddress::Socket(own) => own.ip().is_unspecified() || own.ip() == other.ip(),
+        ListenAddress::Name { .. } | ListenAddress::Unix(_) => false,
+    };
+    other.port() != 0
+        && address.port() == Some(other.port())
+        && (is_same_host || other.ip().is_unspecified())
 }
 
 fn check_proxy(listener: &ListenerConfig, path: &str, checker: &mut Checker<'_>) {

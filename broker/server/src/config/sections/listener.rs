@@ -17,8 +17,8 @@ section! {
     /// A listener: its address, protocol and restrictions for its clients. Keys set to `"inherit"`
     /// use the value from `[limits]` or `[access]`.
     pub struct ListenerConfig {
-        /// Name of the listener in logs and metrics. Defaults to the address. Also identifies the
-        /// listener on reload.
+        /// Name of the listener in logs and metrics. Defaults to the address, for QUIC with the
+        /// prefix `quic:`. Also identifies the listener on reload.
         pub name: String = String::new(),
         /// Address to listen on: an IP address or host name with a port, or `unix:` and a path.
         /// `[::]` accepts IPv6 and IPv4 connections. Use the address of one interface to accept
@@ -28,7 +28,9 @@ section! {
         /// Whether an IPv6 address accepts IPv6 connections only. Set it if IPv4 has a separate
         /// listener on the same port.
         pub ipv6_only: bool = false,
-        /// Protocol: MQTT over TCP or, for browsers, MQTT over WebSocket.
+        /// Protocol: MQTT over TCP, over WebSocket for browsers, or over QUIC for clients whose
+        /// address changes. QUIC requires `tls` and uses UDP, so a TCP listener can have the same
+        /// port.
         pub protocol: Protocol = Protocol::Mqtt,
         /// Accepted MQTT versions. Remove versions to refuse old or faulty clients.
         pub mqtt_versions: Vec<MqttVersion> =
@@ -68,6 +70,8 @@ section! {
         pub tls: Option<TlsConfig> = None,
         /// WebSocket settings, used if `protocol` is `websockets`.
         pub websocket: WebSocketConfig = WebSocketConfig::default(),
+        /// QUIC settings, used if `protocol` is `quic`.
+        pub quic: QuicConfig = QuicConfig::default(),
         /// Access settings that override `[access]` for this listener.
         pub access: AccessOverrides = AccessOverrides::default(),
     }
@@ -77,9 +81,15 @@ impl ListenerConfig {
     /// Returns the name of the listener, or its address if it has no name.
     pub fn label(&self) -> String {
         match self.name.as_str() {
+            "" if self.is_quic() => format!("quic:{}", self.address),
             "" => self.address.to_string(),
             name => name.to_owned(),
         }
+    }
+
+    /// Returns whether the listener uses QUIC, and therefore a UDP port.
+    pub fn is_quic(&self) -> bool {
+        self.protocol == Protocol::Quic
     }
 }
 
@@ -90,6 +100,8 @@ choices! {
         Mqtt = "mqtt",
         /// MQTT in binary WebSocket frames.
         WebSockets = "websockets",
+        /// MQTT in one bidirectional QUIC stream, with the application protocol (ALPN) `mqtt`.
+        Quic = "quic",
     }
 }
 
@@ -130,6 +142,16 @@ section! {
         pub crl: Option<PathBuf> = None,
         /// Minimum TLS version. Use 1.3 if all clients support it.
         pub min_version: TlsVersion = TlsVersion::Tls12,
+    }
+}
+
+section! {
+    /// QUIC settings of a listener.
+    pub struct QuicConfig {
+        /// Idle time after which the broker sends a QUIC PING to a client. It must be shorter than
+        /// the idle timeouts of the clients and of NAT routers, unless the clients send packets
+        /// often enough themselves. Raise it for devices that run on batteries.
+        pub ping_interval: Duration = Duration::from_secs(10); 100..=86_400_000,
     }
 }
 

@@ -1,0 +1,106 @@
+//! Rules for a client whose QUIC connection moves to another address.
+
+use std::net::{IpAddr, SocketAddr};
+
+use dunlin_auth::{AllowAnonymous, network_of};
+use dunlin_codec::ReasonCode;
+use dunlin_session::Failure;
+
+use crate::admission::Admission;
+use crate::admission::bans::BanTarget;
+use crate::listener::ListenerContext;
+use crate::worker::Worker;
+
+/// Move of a connected client to another address.
+pub(crate) struct AddressChange<'a> {
+    pub client_id: &'a str,
+    pub user: Option<&'a str>,
+    pub from: Option<SocketAddr>,
+    pub to: SocketAddr,
+    pub was_local: bool,
+}
+
+impl AddressChange<'_> {
+    /// Returns whether the client counts as local after the move. A move never makes a client local, because it takes
+    /// effect before the client has proved that it receives packets at the new address.
+    pub fn is_local(&self) -> bool {
+        self.was_local && self.to.ip().is_loopback()
+    }
+
+    /// Returns whether only the port has changed, as after a NAT has renewed its binding.
+    pub fn is_same_host(&self) -> bool {
+        self.from.is_some_and(|from| from.ip() == self.to.ip())
+    }
+
+    /// Logs the move, and counts the connection for its new address.
+    ///
+    /// # Errors
+    /// The client may not use the new address, and must be disconnected.
+    pub fn apply(
+        &self,
+        admission: &mut Admission,
+        listener: &ListenerContext,
+        worker: &Worker,
+    ) -> Result<(), Failure> {
+        if self.is_same_host() {
+            return Ok(());
+        }
+        self.log(listener);
+        let to = self.to.ip();
+        check_bans(self.client_id, to, admission, worker)?;
+        if self.has_lost_local_access(listener) {
+            return Err(Failure::new(
+                ReasonCode::NotAuthorized,
+                "the client has moved to a remote address, and anonymous clients are accepted from this machine only",
+            ));
+        }
+        if self.from.map(|from| network_of(from.ip())) == Some(network_of(to)) {
+            return Ok(());
+        }
+        admission.move_to(to).map_err(|refused| {
+            worker.counters.add(refused.counter(), 1);
+            let message = format!("the client has moved to an address for which {refused}");
+            Failure::new(ReasonCode::QuotaExceeded, message)
+        })
+    }
+
+    fn has_lost_local_access(&self, listener: &ListenerContext) -> bool {
+        if self.is_local() || !self.was_local {
+            return false;
+        }
+        let access = listener.access.load();
+        // `still_admits` assumes that an authentication plugin knows every client, even one that it has passed on.
+        let is_anonymous =
+            self.user.is_none() && access.anonymous() == AllowAnonymous::LoopbackOnly;
+        is_anonymous || !access.still_admits(self.user, false)
+    }
+
+    fn log(&self, listener: &ListenerContext) {
+        if listener.limits.load().log_connections {
+            tracing::info!(
+                client_id = self.client_id,
+                address = %self.to,
+                previous_address = self.from.map(tracing::field::display),
+                listener = %listener.name,
+                "client address changed"
+            );
+        }
+    }
+}
+
+/// Fails if a ban applies to a connected client at the address to which it has moved.
+pub(crate) fn check_bans(
+    client_id: &str,
+    address: IpAddr,
+    admission: &Admission,
+    worker: &Worker,
+) -> Result<(), Failure> {
+    let (bans, now) = (admission.bans(), worker.now().wall);
+    let device = || BanTarget::Device(client_id.into(), network_of(address));
+    let reason = bans.reason_for_address(address, now);
+    match reason.or_else(|| bans.reason(device, now)) {
+        // DISCONNECT doesn't allow the reason code 0x8A (Banned).
+        Some(reason) => Err(Failure::new(ReasonCode::AdministrativeAction, reason)),
+        None => Ok(()),
+    }
+}

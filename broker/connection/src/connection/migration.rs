@@ -1,0 +1,82 @@
+//! Keeps the address of a client up to date when its QUIC connection moves.
+
+use std::net::SocketAddr;
+use std::task::{Context, Poll};
+
+use dunlin_auth::PrincipalDetails;
+use dunlin_net::Protocol;
+use dunlin_router::ports::Urgency;
+use dunlin_router::{ClientInfo, Router};
+use dunlin_session::Failure;
+
+use crate::address_change::AddressChange;
+use crate::client::Client;
+use crate::connection::Connection;
+use crate::read_access::identity;
+
+/// Applies the client's new address if it has one. The connection is polled again after the next move. The driver of
+/// the QUIC connection runs on the same thread, so the address can't change during the rest of the turn.
+///
+/// # Errors
+/// The client may not use its new address.
+#[inline]
+pub(crate) fn follow_address(
+    connection: &mut Connection,
+    context: &mut Context<'_>,
+) -> Result<(), Failure> {
+    if connection.client.protocol == Protocol::Quic
+        && let Poll::Ready(to) = connection.socket.stream.poll_address_change(context)
+    {
+        return move_client(connection, to);
+    }
+    Ok(())
+}
+
+#[cold]
+fn move_client(connection: &mut Connection, to: SocketAddr) -> Result<(), Failure> {
+    let Connection {
+        client,
+        admission,
+        worker,
+        ..
+    } = connection;
+    let before = client.session.client_info();
+    let change = AddressChange {
+        client_id: client.permissions.principal.client_id(),
+        user: client.permissions.principal.username(),
+        from: before.address(),
+        to,
+        was_local: before.is_local,
+    };
+    // The session gets the address before the bans are checked, so that a ban added in between finds the client.
+    client.session.set_client_info(ClientInfo {
+        address: Some((to.ip(), to.port())),
+        is_local: change.is_local(),
+        ..before
+    });
+    let outcome = change.apply(admission, &client.listener, worker);
+    if !change.is_same_host() {
+        update_details(client, to, &worker.router);
+    }
+    outcome
+}
+
+/// Updates the address that plugins see, and discards their decisions for the previous address.
+fn update_details(client: &mut Client, address: SocketAddr, router: &Router) {
+    let permissions = &mut client.permissions;
+    let Some(details) = permissions.principal.details() else {
+        return;
+    };
+    let details = PrincipalDetails {
+        address: Some(address),
+        attributes: details.attributes.clone(),
+        rules: details.rules.clone(),
+        listener: details.listener.clone(),
+    };
+    permissions.set_details(details);
+    permissions.recheck_deliveries();
+    let change = identity::to_change(&client.session, &permissions.principal, &client.listener);
+    if let Some(change) = change {
+        router.record(&[change], Urgency::Later);
+    }
+}

@@ -1,0 +1,123 @@
+//! Transport parameters of a QUIC listener, and the handshake of its connections.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quinn::crypto::rustls::QuicServerConfig;
+use quinn::{Connection, IdleTimeout, ServerConfig, TransportConfig};
+use rustls::pki_types::CertificateDer;
+
+use super::address_watch::AddressWatch;
+use super::error::QuicError;
+use super::listener::QuicIncoming;
+use super::runtime::capture_tasks;
+use super::stream::QuicStream;
+use crate::certificate::ClientCertificate;
+use crate::settings::{ListenerSettings, TlsSettings, TlsVersion};
+
+/// The only application protocol that clients may use.
+const ALPN: &str = "mqtt";
+/// Maximum unread bytes from a client, and maximum unacknowledged bytes to it. These buffers are in the memory of the
+/// broker. The size allows 5 MB/s in each direction at a round-trip time of 50 ms.
+const WINDOW_BYTES: u32 = 256 * 1024;
+/// Idle timeout if TCP keepalive is disabled. Linux gives up on unacknowledged TCP data after about the same time.
+const FALLBACK_IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+/// Minimum idle timeout, in ping intervals.
+const MIN_IDLE_PINGS: u32 = 3;
+
+/// Transport parameters for the connections of a QUIC listener.
+#[derive(Debug)]
+pub(crate) struct QuicTransport {
+    config: Arc<TransportConfig>,
+}
+
+impl QuicTransport {
+    pub fn new(settings: &ListenerSettings) -> Self {
+        let mut config = TransportConfig::default();
+        config
+            .max_concurrent_bidi_streams(1_u32.into())
+            .max_concurrent_uni_streams(0_u32.into())
+            .datagram_receive_buffer_size(None)
+            .stream_receive_window(WINDOW_BYTES.into())
+            .receive_window(WINDOW_BYTES.into())
+            .send_window(WINDOW_BYTES.into())
+            // Every reachable client acknowledges the PINGs, so the idle timeout only ends connections to dead peers.
+            .keep_alive_interval(Some(settings.quic_ping_interval))
+            .max_idle_timeout(IdleTimeout::try_from(idle_timeout(settings)).ok());
+        Self {
+            config: Arc::new(config),
+        }
+    }
+
+    /// Adapts the TLS settings of a listener to QUIC.
+    pub fn tls_settings(configured: &TlsSettings) -> TlsSettings {
+        TlsSettings {
+            minimum_version: TlsVersion::Tls13,
+            alpn: vec![ALPN.into()],
+            ..configured.clone()
+        }
+    }
+
+    /// Performs the handshake, and waits until the client opens its stream. The current tokio runtime drives the
+    /// connection. A successful handshake proves that the client receives packets at its address.
+    pub async fn accept(
+        &self,
+        attempt: Box<QuicIncoming>,
+        tls: Arc<rustls::ServerConfig>,
+    ) -> Result<(QuicStream, Option<Box<ClientCertificate>>), QuicError> {
+        debug_assert_eq!(
+            tls.max_early_data_size, 0,
+            "a CONNECT replayed as 0-RTT data would disconnect the real client"
+        );
+        let address = attempt.address();
+        let QuicIncoming {
+            incoming,
+            endpoint,
+            unvalidated: _held_during_handshake,
+        } = *attempt;
+        let crypto = QuicServerConfig::try_from(tls).map_err(|_| QuicError::MissingCipherSuite)?;
+        let mut config = ServerConfig::with_crypto(Arc::new(crypto));
+        config.transport_config(self.config.clone());
+
+        let watch = Arc::new(AddressWatch::default());
+        let (connecting, drivers) = capture_tasks(|| incoming.accept_with(Arc::new(config)));
+        for driver in drivers {
+            let (watch, endpoint) = (watch.clone(), endpoint.clone());
+            tokio::spawn(async move {
+                watch.drive(driver).await;
+                // A new listener can find and reuse the endpoint as long as a connection keeps its socket open.
+                drop(endpoint);
+            });
+        }
+        let connection = connecting?.await?;
+        let certificate = client_certificate(&connection)?;
+        // The client keeps its credit for the first stream, but gets none for another when that stream ends.
+        connection.set_max_concurrent_bi_streams(0_u32.into());
+        let (send, receive) = connection.accept_bi().await?;
+        watch.start(connection, address);
+        Ok((QuicStream::new(send, receive, watch), certificate))
+    }
+}
+
+/// Returns the time after which a client that acknowledges nothing is disconnected. TCP keepalive probes need the same
+/// time.
+fn idle_timeout(settings: &ListenerSettings) -> Duration {
+    let probing = settings.tcp_keepalive.map(|time| time.saturating_mul(2));
+    let minimum = settings.quic_ping_interval.saturating_mul(MIN_IDLE_PINGS);
+    probing.unwrap_or(FALLBACK_IDLE_TIMEOUT).max(minimum)
+}
+
+fn client_certificate(
+    connection: &Connection,
+) -> Result<Option<Box<ClientCertificate>>, QuicError> {
+    let Some(identity) = connection.peer_identity() else {
+        return Ok(None);
+    };
+    let chain = identity.downcast_ref::<Vec<CertificateDer<'static>>>();
+    let read = |certificate| {
+        let subject = ClientCertificate::from_der(certificate);
+        subject.map(Box::new).ok_or(QuicError::InvalidSubject)
+    };
+    let first = chain.and_then(|chain| chain.first());
+    first.map(read).transpose()
+}
