@@ -25,12 +25,9 @@ use crate::{
 pub struct PasswordAuthenticator {
     file: Arc<PasswordFile>,
     pool: Arc<HashingPool>,
-    verified: VerifiedCache,
+    verified: Arc<VerifiedCache>,
     had_users: bool,
 }
-
-/// Maximum number of verified credentials to cache. 10,000 take about 1 MiB.
-const MAX_VERIFIED: usize = 10_000;
 
 /// Time to cache verified credentials.
 const VERIFIED_LIFETIME: Duration = Duration::from_secs(600);
@@ -44,10 +41,13 @@ impl PasswordAuthenticator {
         file: impl Into<Arc<PasswordFile>>,
         pool: Arc<HashingPool>,
     ) -> Result<Self, HashError> {
+        let file: Arc<PasswordFile> = file.into();
+        // Has room for all users, so that a whole fleet can reconnect without hashing. An entry takes about 100 bytes.
+        let verified = VerifiedCache::new(file.users().count(), VERIFIED_LIFETIME)?;
         Ok(Self {
-            file: file.into(),
+            file,
             pool,
-            verified: VerifiedCache::new(MAX_VERIFIED, VERIFIED_LIFETIME)?,
+            verified: Arc::new(verified),
             had_users: false,
         })
     }
@@ -101,29 +101,32 @@ impl PasswordAuthenticator {
         }
         let slot = self.pool.slot(network).await;
         let slot = slot.ok_or("too many passwords are being verified")?;
-        let matches = self
-            .verify_slow_hash(username, password, &tag, slot)
-            .await?;
-        if matches {
-            self.verified.insert(tag, Instant::now());
-        }
-        Ok(matches)
+        self.verify_slow_hash(username, password, tag, slot).await
     }
 
     async fn verify_slow_hash(
         &self,
         username: &str,
         password: &Bytes,
-        tag: &CredentialsTag,
+        tag: CredentialsTag,
         slot: Slot<'_>,
     ) -> Result<bool, Cow<'static, str>> {
         // While this client waited, another client with the same user name and password may have been verified.
-        if self.verified.contains(tag, Instant::now()) {
+        if self.verified.contains(&tag, Instant::now()) {
             return Ok(true);
         }
-        let file = Arc::clone(&self.file);
+        let (file, verified) = (Arc::clone(&self.file), Arc::clone(&self.verified));
         let (username, password) = (username.to_owned(), password.clone());
-        slot.run(move || file.verify(&username, &password))
+        // The result is cached even if the client's time runs out during the computation. In a long queue, this happens
+        // to almost every client, and only the cache lets its next attempt succeed.
+        let verify = move || {
+            let matches = file.verify(&username, &password)?;
+            if matches {
+                verified.insert(tag, Instant::now());
+            }
+            Ok(matches)
+        };
+        slot.run(verify)
             .await
             .ok_or("the broker is shutting down")?
             .map_err(unavailable)
