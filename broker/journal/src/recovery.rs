@@ -1,5 +1,6 @@
 //! Creates the state from the records of a log.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -33,7 +34,8 @@ impl StoreState {
     ) -> Result<(), RecordError> {
         let mut reader = RecordReader(record);
         while !reader.is_empty() {
-            let change = Change::read(&mut reader, scratch)?;
+            let mut change = Change::read(&mut reader, scratch)?;
+            sort_recipients(&mut change);
             self.apply_one(change, segment);
         }
         Ok(())
@@ -91,5 +93,17 @@ impl StoreState {
             self.live_bytes, bytes,
             "the size of the live data differs from sessions and messages"
         );
+    }
+}
+
+/// Sorts the queue entries of a message by session. In the order of the log, which is random, each lookup among very
+/// many sessions would miss the CPU cache several times. Entries of the same session keep their order.
+fn sort_recipients(change: &mut Change<'_>) {
+    const MIN_ENTRIES: usize = 1024;
+    if let Change::Published { queued, .. } | Change::Enqueued { queued, .. } = change
+        && let Cow::Owned(queued) = queued
+        && queued.len() >= MIN_ENTRIES
+    {
+        queued.sort_by_key(|delivery| delivery.session);
     }
 }
