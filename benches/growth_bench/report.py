@@ -35,8 +35,9 @@ class Row:
     def of(cls, case: str, runs: list[Run], messages: Samples, connects: Samples, cap: float) -> Self:
         def during_runs(samples: Samples) -> list[float]:
             windows = [(run.start, run.observed_until()) for run in runs]
-            overlapping = (took for at, took in samples if any(at <= end and at + took >= start for start, end in windows))
-            return sorted(took * 1000 for took in overlapping)
+            return sorted(
+                took * 1000 for at, took in samples if any(at <= end and at + took >= start for start, end in windows)
+            )
 
         latencies, durations = during_runs(messages), [run.end - run.start for run in runs if run.end]
         is_capped = len(durations) < len(runs)
