@@ -65,6 +65,7 @@ pub use queues::dropped::report_expired;
 pub use restore::RestoredSession;
 pub use retained::limits::RetainedLimit;
 pub use retained::scan::{RETAINED_TOPICS_PER_STEP, ScanOutcome};
+pub use retained::withholding::WithholdCheck;
 pub use router::Router;
 pub use sessions::access::{CheckScope, SessionAccess};
 pub use sessions::claim::{AttachError, AttachRequest};

@@ -5,3 +5,4 @@ pub mod merge;
 pub mod scan;
 pub mod store;
 pub mod values;
+pub mod withholding;

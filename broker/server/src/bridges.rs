@@ -140,7 +140,9 @@ impl Bridges {
         let cluster = bridges.borrow().cluster.clone();
         while bridges.borrow().may_have_orphans {
             if cluster.owns_sessions_permanently().await {
-                bridges.borrow_mut().end_orphans(loaded);
+                let router = bridges.borrow().router.clone();
+                let names = systems_with_sessions(&router).await;
+                bridges.borrow_mut().end_orphans(loaded, names);
             } else {
                 sleep(ORPHAN_CHECK_INTERVAL).await;
             }
@@ -148,13 +150,13 @@ impl Bridges {
         std::future::pending().await
     }
 
-    fn end_orphans(&mut self, loaded: &LoadedConfig) {
+    fn end_orphans(&mut self, loaded: &LoadedConfig, with_sessions: Vec<String>) {
         let config = &loaded.config;
         if loaded.is_failover {
             self.queues_of_removed = QueuedMessages::Delete;
         }
         self.may_have_orphans = false;
-        for name in systems_with_sessions(&self.router) {
+        for name in with_sessions {
             if !config
                 .remote_systems
                 .iter()

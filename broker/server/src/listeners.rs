@@ -1,6 +1,6 @@
 //! Listeners of the broker, and how a reload changes them.
 //!
-//! Startup and each reload have two steps, so that a failure changes nothing. [`Listeners::stage`] reads all files and
+//! Startup and each reload have two steps, so that a failure changes nothing. [`Listeners::stage`] checks all files and
 //! binds the new sockets whose ports are free. [`Listeners::apply`] replaces the running listeners. If a new listener
 //! needs the port of an old one, call [`Listeners::release_ports`] in between.
 
@@ -9,7 +9,10 @@ mod inherited;
 mod logins;
 mod managed;
 mod open_listener;
+mod retain_source;
+mod review;
 mod running;
+mod session_terms;
 mod staged;
 
 use std::collections::BTreeMap;
@@ -19,22 +22,23 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::SystemTime;
 
 use arc_swap::ArcSwap;
-use dunlin_auth::{AccessPolicy, HashingPool, ManagedAccess, Principal};
-use dunlin_codec::ReasonCode;
-use dunlin_connection::{ListenerContext, PreAuthenticated, apply_read_permissions};
+use dunlin_auth::{AccessPolicy, HashingPool, ManagedAccess};
+use dunlin_connection::{ListenerContext, PreAuthenticated};
 use dunlin_net::{AcceptedConnection, ListenAddress, ListenerSettings, QuicPort};
-use dunlin_topic::TopicName;
 use tokio::task::JoinHandle;
 
 use crate::config::{Config, ListenerConfig};
 use crate::plugins::Plugins;
-use crate::wiring::{self, LoginState};
+use crate::wiring::{self, AccessFiles, AccessPaths, LoginState};
 pub use acceptor::{AcceptLimits, AcceptorState, HandshakeLimiter};
 pub use inherited::InheritedSockets;
 use logins::AnonymousNotice;
 use managed::ManagedPolicies;
 pub use open_listener::OpenListener;
+pub use review::ReviewCompletion;
+use review::SessionReview;
 use running::{BoundListener, RunningListener, SocketPlan};
+use session_terms::SessionTerms;
 use staged::{StagedListener, StagedListeners, match_listeners};
 
 /// The listeners of the broker.
@@ -47,6 +51,9 @@ pub struct Listeners {
     plugins: Plugins,
     logins: LoginState,
     managed: ManagedPolicies,
+    /// Password and ACL files of the configuration in effect.
+    files: AccessFiles,
+    review: SessionReview,
     /// Last logged notice about clients without a user name.
     anonymous: Option<AnonymousNotice>,
     /// Number of configurations applied so far. Access decisions cached under an earlier configuration are invalid.
@@ -57,6 +64,8 @@ impl Listeners {
     /// Creates an empty set of listeners. `plugins` is used to load the plugins of later configurations.
     pub fn new(shared: Arc<AcceptorState>, plugins: Plugins) -> Self {
         Listeners {
+            files: AccessFiles::default(),
+            review: SessionReview::new(shared.router.clone()),
             shared,
             running: Vec::new(),
             closed: Vec::new(),
@@ -125,8 +134,7 @@ impl Listeners {
     /// Replaces the managed users and rules of all listeners, with the same effects on clients as a reload. Reads no
     /// files, so an invalid file cannot delay the deletion of a user.
     pub fn set_managed(&mut self, managed: &ManagedAccess, have_rules_changed: bool) {
-        let router = &self.shared.router;
-        self.managed.replace(managed, router);
+        let users = self.managed.replace(managed, &self.shared.router);
         let running = self.running.iter().filter_map(RunningListener::context);
         let mut contexts: Vec<_> = running.collect();
         if self.generation == 0 {
@@ -134,13 +142,34 @@ impl Listeners {
             contexts = self.managed.contexts();
             contexts.dedup_by_key(|context| context.key.clone());
         }
-        if !contexts.is_empty() {
-            apply_read_permissions(router, &contexts);
-        }
-        self.disconnect_unauthorized();
+        self.review.request(SessionTerms {
+            listeners: Some(contexts).filter(|contexts| !contexts.is_empty()),
+            policies: self.connection_policies(),
+            users: users.into_iter().collect(),
+        });
         if have_rules_changed {
             self.withhold_unauthorized();
         }
+    }
+
+    /// Returns a value that tells when all changes of users and access rules so far have reached all sessions.
+    pub fn review_completion(&self) -> ReviewCompletion {
+        self.review.completion()
+    }
+
+    /// Reads the password and ACL files of a new configuration on another thread.
+    pub fn read_files(
+        &self,
+        config: &Config,
+    ) -> impl Future<Output = Result<AccessFiles, String>> + use<> {
+        // A running listener that the configuration removes stays as a closed one.
+        let closed: Vec<_> = self
+            .running
+            .iter()
+            .chain(&self.closed)
+            .map(|it| &it.listener)
+            .collect();
+        self.files.clone().reload(AccessPaths::new(config, &closed))
     }
 
     /// Whether any listener lets clients authenticate, or requires it.
@@ -181,19 +210,24 @@ impl Listeners {
     }
 
     /// Checks the listeners of a new configuration, and binds new sockets unless a running listener uses their port.
-    /// Reads all files again, even if the configuration is unchanged. The running listeners are not affected. At
-    /// startup, restored sessions get their read permissions, because bridges and other nodes publish to them before
-    /// the listeners are open.
+    /// Reads certificates again, even if the configuration is unchanged. The running listeners are not affected. At
+    /// startup, also starts to give restored sessions their read permissions: see
+    /// [`review_completion`](Listeners::review_completion).
     ///
     /// # Errors
     /// A file is invalid, or a socket cannot be bound.
-    pub fn stage(&self, config: &Config, plugins: &Plugins) -> Result<StagedListeners, String> {
+    pub fn stage(
+        &self,
+        config: &Config,
+        plugins: &Plugins,
+        files: &AccessFiles,
+    ) -> Result<StagedListeners, String> {
         let before: Vec<_> = self.running.iter().map(|one| &one.listener).collect();
         let kept = match_listeners(&before, &config.listeners);
         let ends = |index: &usize| !kept.contains(&Some(*index));
         let ending: Vec<_> = (0..before.len()).filter(ends).collect();
         let stage = |(listener, kept): (&ListenerConfig, &Option<usize>)| {
-            let socket_plans = self.socket_plans(config, plugins, listener)?;
+            let socket_plans = self.socket_plans(config, plugins, files, listener)?;
             if let Some(index) = *kept {
                 return Ok(StagedListener::Keep(index, listener.clone(), socket_plans));
             }
@@ -210,7 +244,10 @@ impl Listeners {
             limits: AcceptLimits::from_config(config),
         };
         if self.generation == 0 {
-            apply_read_permissions(&self.shared.router, &staged.contexts());
+            self.review.request(SessionTerms {
+                listeners: Some(staged.contexts()),
+                ..SessionTerms::default()
+            });
         }
         Ok(staged)
     }
@@ -226,17 +263,31 @@ impl Listeners {
             .collect()
     }
 
-    /// Replaces the running listeners by those of a new configuration.
+    /// Replaces the running listeners by those of a new configuration. If a reload has changed users or access rules,
+    /// starts to apply them to all sessions: see [`review_completion`](Listeners::review_completion).
     ///
     /// # Errors
     /// A listener could not be bound to a released port. The previous listeners are then reopened, if possible.
-    pub fn apply(&mut self, staged: StagedListeners, plugins: Plugins) -> Result<(), String> {
-        let (contexts, is_reload) = (staged.contexts(), self.generation > 0);
+    pub fn apply(
+        &mut self,
+        config: &Config,
+        staged: StagedListeners,
+        plugins: Plugins,
+        files: AccessFiles,
+    ) -> Result<(), String> {
+        let contexts = staged.contexts();
+        self.closed.retain(|closed| closed.connections() > 0);
+        let needs_review = self.generation > 0 && !self.keeps_access(&staged);
         let opened = self.replace_running(staged)?;
-        if is_reload {
-            apply_read_permissions(&self.shared.router, &contexts);
+        (self.plugins, self.files) = (plugins, files);
+        self.update_closed(config);
+        if needs_review {
+            self.review.request(SessionTerms {
+                listeners: Some(contexts),
+                policies: self.connection_policies(),
+                users: Vec::new(),
+            });
         }
-        self.plugins = plugins;
         self.withhold_unauthorized();
         opened.iter().for_each(OpenListener::log);
         let is_used =
@@ -247,13 +298,19 @@ impl Listeners {
 
     /// Applies the access rules and limits of a new configuration to connections whose listener was closed. Keeps the
     /// old ones if the new rules are invalid or contain fewer checks.
-    pub fn update_closed(&mut self, config: &Config) {
+    fn update_closed(&mut self, config: &Config) {
         self.closed.retain(|closed| closed.connections() > 0);
         for closed in &mut self.closed {
             let listener = &closed.listener;
             let (plugins, logins) = (&self.plugins, &self.logins);
-            let access =
-                wiring::load_access_policy(config, listener, plugins, logins, self.generation);
+            let access = wiring::load_access_policy(
+                config,
+                listener,
+                plugins,
+                &self.files,
+                logins,
+                self.generation,
+            );
             let access = access.map(|access| access.with_managed(&self.managed.managed));
             let before = closed.access();
             // The new configuration may have fewer rules and plugins for the closed listener. Its clients must not get
@@ -281,42 +338,32 @@ impl Listeners {
         }
     }
 
-    /// Disconnects clients that could not log in again, because their user was removed or anonymous access was
-    /// disabled. Their wills are not published.
-    pub fn disconnect_unauthorized(&self) {
-        let listeners = self.running.iter().chain(&self.closed);
-        let rules: Vec<_> = listeners.flat_map(RunningListener::rules).collect();
-        for session in self.shared.router.list_sessions(usize::MAX) {
-            let presence = session.client_info();
-            let is_its = |(name, _): &&(Arc<str>, Arc<AccessPolicy>)| {
-                let listener = presence.listener.as_ref();
-                listener.is_some_and(|listener| managed::is_listener_of(&session, listener, name))
-            };
-            if let Some((_, rules)) = rules.iter().find(is_its)
-                && !rules.still_admits(presence.user.as_deref(), presence.is_local)
-            {
-                session.disconnect(ReasonCode::NotAuthorized, "the user has lost access");
-                self.shared.router.discard_will(&session);
-            }
-        }
+    /// Returns whether a new configuration has the same listeners, users and access rules as the current one.
+    fn keeps_access(&self, staged: &StagedListeners) -> bool {
+        let is_same = |(running, next): (&RunningListener, &Arc<ListenerContext>)| {
+            running.context().is_some_and(|current| {
+                (&current.name, &current.key) == (&next.name, &next.key)
+                    && next.access.load().is_equivalent(&current.access.load())
+            })
+        };
+        let is_kept = |(index, next): (usize, &StagedListener)| matches!(next, StagedListener::Keep(its, ..) if *its == index);
+        self.closed.is_empty()
+            && self.running.len() == staged.next.len()
+            && staged.next.iter().enumerate().all(is_kept)
+            && self.running.iter().zip(&staged.contexts()).all(is_same)
     }
 
-    /// Withholds retained messages from new subscribers if their publisher may no longer write their topic on any
-    /// listener that checks this. Messages that were published without an access check are not affected.
+    /// Returns the access policies of all connections, each with the listener name that its connections have.
+    fn connection_policies(&self) -> Vec<(Arc<str>, Arc<AccessPolicy>)> {
+        let listeners = self.running.iter().chain(&self.closed);
+        listeners.flat_map(RunningListener::rules).collect()
+    }
+
     fn withhold_unauthorized(&self) {
-        let rules = self.running.iter().filter_map(RunningListener::access);
-        let rules: Vec<_> = rules.filter(|rules| rules.checks_retain_source()).collect();
-        self.shared.router.withhold_retained(&|message| {
-            let topic = TopicName::new_bounded(message.topic(), usize::MAX);
-            let (Some((client_id, username)), Ok(topic)) = (message.source(), topic) else {
-                return false;
-            };
-            let who = Principal::new(client_id, username.map(Arc::from));
-            !rules.is_empty()
-                && !rules
-                    .iter()
-                    .any(|rules| rules.permits_retain_source(&who, topic))
-        });
+        let policies = self.running.iter().filter_map(RunningListener::access);
+        self.shared
+            .router
+            .withhold_retained(retain_source::check(policies));
     }
 
     /// Whether this node is being drained and refuses new clients.
@@ -401,10 +448,11 @@ impl Listeners {
         &self,
         config: &Config,
         plugins: &Plugins,
+        files: &AccessFiles,
         listener: &ListenerConfig,
     ) -> Result<Vec<SocketPlan>, String> {
         let plan = |settings: ListenerSettings| {
-            let context = self.context(config, plugins, listener, &settings)?;
+            let context = self.context(config, plugins, files, listener, &settings)?;
             Ok((settings, context))
         };
         let sockets = wiring::socket_settings(config, listener)?;
@@ -415,12 +463,14 @@ impl Listeners {
         &self,
         config: &Config,
         plugins: &Plugins,
+        files: &AccessFiles,
         listener: &ListenerConfig,
         settings: &ListenerSettings,
     ) -> Result<Arc<ListenerContext>, String> {
         let transport = wiring::load_transport(listener, settings)?;
         let (logins, generation) = (&self.logins, self.generation + 1);
-        let access = wiring::load_access_policy(config, listener, plugins, logins, generation)?;
+        let access =
+            wiring::load_access_policy(config, listener, plugins, files, logins, generation)?;
         let access = access.with_managed(&self.managed.managed);
         let context = Arc::new(ListenerContext {
             name: listener.label().into(),

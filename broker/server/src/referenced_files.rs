@@ -6,7 +6,7 @@ use crate::bridges;
 use crate::config::Config;
 use crate::plugins::Plugins;
 use crate::telemetry::Collector;
-use crate::wiring::check_listeners;
+use crate::wiring::{AccessFiles, check_listeners};
 
 /// Loads the plugins, certificates, users and access rules of a configuration, to find their errors. Returns the plugins
 /// and the access policy of each listener.
@@ -15,8 +15,9 @@ use crate::wiring::check_listeners;
 /// A file is invalid or cannot be read.
 pub fn check_referenced_files(config: &Config) -> Result<(Plugins, Vec<AccessPolicy>), String> {
     let plugins = Plugins::check(config)?;
-    let policies = check_listeners(config, &plugins)?;
-    bridges::prepare(config, &plugins, 0)?;
+    let files = AccessFiles::read(config);
+    let policies = check_listeners(config, &plugins, &files)?;
+    bridges::prepare(config, &plugins, &files, 0)?;
     Collector::from_config(&config.opentelemetry)?;
     Ok((plugins, policies))
 }

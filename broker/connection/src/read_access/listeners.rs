@@ -9,20 +9,22 @@ use dunlin_topic::{MountPoint, SubscriptionBuf};
 use super::{ReadPermissions, identity, restricting_mount_point};
 use crate::listener::{ListenerContext, is_reserved_client_id};
 
-/// Applies the access rules of `listeners` to the messages that are queued for sessions from now on. Each session gets
+/// Applies the access rules of `listeners` to the messages that are queued for a session from now on. The session gets
 /// the rules of the listener through which its client has last connected.
-pub fn apply_read_permissions(router: &Router, listeners: &[Arc<ListenerContext>]) {
+pub fn apply_read_permissions(
+    router: &Router,
+    session: &Session,
+    listeners: &[Arc<ListenerContext>],
+) {
     let listeners = Listeners {
         all: listeners,
         is_clustered: router.cluster().is_some(),
     };
-    for session in router.list_sessions(usize::MAX) {
-        // Bridges and nodes use none of these listeners. Their connections apply new rules themselves.
-        if !is_reserved_client_id(&session.client_id) {
-            SessionAccess::update(&session, |access, filters| {
-                listeners.apply(&session, access, filters)
-            });
-        }
+    // Bridges and nodes use none of these listeners. Their connections apply new rules themselves.
+    if !is_reserved_client_id(&session.client_id) {
+        SessionAccess::update(session, |access, filters| {
+            listeners.apply(session, access, filters)
+        });
     }
 }
 

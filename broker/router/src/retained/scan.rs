@@ -115,13 +115,13 @@ impl Retained {
         // The lock is held while the messages are queued, so that a concurrent PUBLISH replaces a retained message
         // either before or after this step, never in between.
         let retained = self.lock();
-        let step = retained.scan(filter, scan.from.as_ref(), names);
+        let step = retained.scan_for_subscriber(filter, scan.from.as_ref(), names);
         scan.from = step.next;
         let matched = step.matches.len();
         for (_, message) in step.matches {
             let is_expired = message.expires().is_some_and(|at| at <= turn.wall);
             let is_own = scan.flags.no_local() && is_own(&message, session);
-            if is_expired || is_own || retained.is_withheld(message.topic()) {
+            if is_expired || is_own {
                 continue;
             }
             if quota(session, limits) == 0 || turn.plugin_time.should_yield() {

@@ -46,18 +46,6 @@ impl Retained {
         self.lock().check(message, accepts_new_topics)
     }
 
-    /// Hides retained messages for which `is_withheld` returns true from new subscribers, and shows all others. Applies
-    /// until the next call, or until the topic gets a new message.
-    pub fn withhold(&self, is_withheld: &dyn Fn(&Message) -> bool) {
-        let mut from = None;
-        loop {
-            from = self.lock().withhold(from.as_ref(), is_withheld);
-            if from.is_none() {
-                return;
-            }
-        }
-    }
-
     /// Removes some expired retained messages. Pass the result to the next call to continue.
     pub fn sweep(&self, now: Now, from: Option<Cursor>) -> Option<Cursor> {
         let mut expired_topics = Vec::new();

@@ -8,7 +8,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 
 use dunlin_journal::RetainedChange;
 use dunlin_session::{Message, MessageParts, SessionId};
@@ -16,6 +16,7 @@ use dunlin_time::{Clock, WallTime};
 use dunlin_topic::{Cursor, NameTree, ScanPage, TopicFilter, TopicName};
 
 use super::limits::RetainedLimit;
+use super::withholding::{RetainedEntry, WithholdCheck, Withholding};
 use crate::settings::RetainedLimits;
 
 /// Maximum number of retained topics that are visited before the lock is released.
@@ -28,7 +29,7 @@ pub(crate) struct RetainedMessages {
     limits: RetainedLimits,
     clock: Clock,
     /// Retained messages, and in a cluster also tombstones.
-    values: NameTree<Message>,
+    values: NameTree<RetainedEntry>,
     /// Memory use of `values` in bytes.
     bytes: usize,
     /// Number of the broker's own retained messages below `$SYS/`, which don't count towards the maximum number.
@@ -41,8 +42,7 @@ pub(crate) struct RetainedMessages {
     newest: u64,
     /// All nodes have the same retained messages up to this stamp. `None` outside a cluster.
     synchronized_until: Option<u64>,
-    /// Topics whose retained message is hidden from new subscribers.
-    withheld: HashSet<Box<str>>,
+    withholding: Withholding,
 }
 
 impl RetainedMessages {
@@ -57,7 +57,7 @@ impl RetainedMessages {
             tombstones: BTreeSet::new(),
             newest: 0,
             synchronized_until: None,
-            withheld: HashSet::new(),
+            withholding: Withholding::default(),
         }
     }
 
@@ -66,7 +66,7 @@ impl RetainedMessages {
     pub fn join_cluster(&mut self) {
         self.synchronized_until = Some(0);
         self.newest = self.newest.max(1);
-        let values = self.values.between(None, None);
+        let values = self.between(None, None);
         let unstamped = values.filter(|message| message.stamp() == 0);
         unstamped.for_each(|message| message.set_stamp(1));
     }
@@ -108,7 +108,7 @@ impl RetainedMessages {
             return Ok(());
         }
         let topic = TopicName::new_bounded(message.topic, usize::MAX).ok();
-        let earlier = topic.and_then(|topic| self.values.get(topic));
+        let earlier = topic.and_then(|topic| self.find(topic));
         let is_new = earlier.is_none_or(|earlier| earlier.payload().is_empty());
         if is_new && self.len() - self.own_count >= self.limits.messages {
             return Err(RetainedLimit::Messages);
@@ -132,7 +132,7 @@ impl RetainedMessages {
             if message.stamp() == 0 {
                 message.set_stamp(self.next_stamp());
             }
-            let earlier = self.values.get(topic);
+            let earlier = self.find(topic);
             if earlier.is_some_and(|earlier| order_key(earlier) >= order_key(message)) {
                 return RetainedChange::Untouched;
             }
@@ -150,12 +150,13 @@ impl RetainedMessages {
             self.own_count += usize::from(is_own(&message.parts()));
         }
         self.bytes += message.memory_bytes();
-        self.values.insert(topic, message.clone());
+        let entry = self.withholding.entry(message.clone());
+        self.values.insert(topic, entry);
         RetainedChange::Set
     }
 
     fn remove(&mut self, topic: TopicName<'_>) -> bool {
-        let Some(message) = self.values.remove(topic) else {
+        let Some(RetainedEntry { message, .. }) = self.values.remove(topic) else {
             return false;
         };
         debug_assert!(
@@ -169,36 +170,22 @@ impl RetainedMessages {
             self.system_count -= 1;
             self.own_count -= usize::from(is_own(&message.parts()));
         }
-        self.withheld.remove(topic.as_str());
         true
     }
 
-    /// Returns whether the retained message of a topic is hidden from new subscribers.
-    pub fn is_withheld(&self, topic: &str) -> bool {
-        !self.withheld.is_empty() && self.withheld.contains(topic)
+    /// Returns the retained message or tombstone of a topic.
+    fn find(&self, topic: TopicName<'_>) -> Option<&Message> {
+        self.values.get(topic).map(|entry| &entry.message)
     }
 
-    /// Hides retained messages for which `is_withheld` returns true from new subscribers, and shows all others. Visits
-    /// only some topics, starting at `from`. Returns the `from` of the next call, or `None` after the last topic.
-    pub fn withhold(
-        &mut self,
-        from: Option<&Cursor>,
-        is_withheld: &dyn Fn(&Message) -> bool,
-    ) -> Option<Cursor> {
-        let step = self.values.list(from, NAMES_PER_STEP);
-        for (name, message) in step.matches {
-            if is_withheld(&message) {
-                self.withheld.insert(name.into())
-            } else {
-                self.withheld.remove(&*name)
-            };
-        }
-        step.next
+    /// Replaces the check that hides retained messages from new subscribers. Returns the previous check.
+    pub fn withhold(&mut self, check: Option<WithholdCheck>) -> Option<WithholdCheck> {
+        self.withholding.replace(check)
     }
 
     /// Returns the retained message of a topic.
     pub fn get(&self, topic: TopicName<'_>) -> Option<Message> {
-        let message = self.values.get(topic)?;
+        let message = self.find(topic)?;
         (!message.payload().is_empty()).then(|| message.clone())
     }
 
@@ -209,10 +196,24 @@ impl RetainedMessages {
         from: Option<&Cursor>,
         limit: usize,
     ) -> ScanPage<Message> {
-        let mut step = self.values.scan(filter, from, limit);
-        let matches = &mut step.matches;
-        matches.retain(|(_, message)| !message.payload().is_empty());
-        step
+        messages_of(self.values.scan(filter, from, limit), |_| true)
+    }
+
+    /// Like [`scan`](Self::scan), but without the messages that are hidden from new subscribers.
+    pub fn scan_for_subscriber(
+        &self,
+        filter: TopicFilter<'_>,
+        from: Option<&Cursor>,
+        limit: usize,
+    ) -> ScanPage<Message> {
+        messages_of(self.values.scan(filter, from, limit), |copy| {
+            !self.withholding.hides(copy, |verdict| {
+                let topic = TopicName::new_bounded(copy.message.topic(), usize::MAX);
+                if let Some(entry) = topic.ok().and_then(|topic| self.values.get(topic)) {
+                    entry.verdict.set(verdict);
+                }
+            })
+        })
     }
 
     /// Returns all retained messages and tombstones with topics after `after` up to `last`, sorted by topic level.
@@ -221,7 +222,8 @@ impl RetainedMessages {
         after: Option<TopicName<'_>>,
         last: Option<TopicName<'_>>,
     ) -> impl Iterator<Item = &Message> {
-        self.values.between(after, last)
+        let entries = self.values.between(after, last);
+        entries.map(|entry| &entry.message)
     }
 
     /// Removes expired retained messages, in a cluster only those that all nodes have, and passes their topics to
@@ -234,7 +236,7 @@ impl RetainedMessages {
         mut removed: impl FnMut(&str),
     ) -> Option<Cursor> {
         let step = self.values.list(from, NAMES_PER_STEP);
-        for (name, message) in step.matches {
+        for (name, RetainedEntry { message, .. }) in step.matches {
             let is_synchronized = self
                 .synchronized_until
                 .is_none_or(|synchronized_until| message.stamp() <= synchronized_until);
@@ -276,6 +278,19 @@ pub(crate) fn is_own(message: &MessageParts<'_>) -> bool {
 /// Returns whether a message has the RETAIN flag and stays retained after a restart.
 pub(crate) fn is_retained_durably(message: &Message) -> bool {
     message.retain() && !is_own(&message.parts())
+}
+
+/// Returns the wanted messages of a page, without tombstones.
+fn messages_of(
+    page: ScanPage<RetainedEntry>,
+    is_wanted: impl Fn(&RetainedEntry) -> bool,
+) -> ScanPage<Message> {
+    let entries = page.matches.into_iter();
+    let entries = entries.filter(|(_, it)| !it.message.payload().is_empty() && is_wanted(it));
+    ScanPage {
+        matches: entries.map(|(name, entry)| (name, entry.message)).collect(),
+        next: page.next,
+    }
 }
 
 /// Returns the entry in `RetainedMessages::tombstones` for a message that cleared its topic.

@@ -12,6 +12,7 @@ use super::Router;
 use crate::ports::{Commit, Durability, Urgency};
 use crate::retained::limits::RetainedLimit;
 use crate::retained::values::NAMES_PER_STEP;
+use crate::retained::withholding::WithholdCheck;
 
 /// Log of changes.
 impl Router {
@@ -130,10 +131,12 @@ impl Router {
         self.retained.check(message, self.memory_pressure())
     }
 
-    /// Hides retained messages for which `is_withheld` returns true from new subscribers, and shows all others. Applies
-    /// until the next call, or until the topic gets a new message.
-    pub fn withhold_retained(&self, is_withheld: &dyn Fn(&Message) -> bool) {
-        self.retained.withhold(is_withheld);
+    /// Hides the current retained messages for which `check` returns true from new subscribers, and shows all others.
+    /// Applies until the next call, or until the topic gets a new message. Takes constant time.
+    pub fn withhold_retained(&self, check: Option<WithholdCheck>) {
+        let previous = self.retained.lock().withhold(check);
+        // The previous check may own the old access rules, so it is dropped after the lock is released.
+        drop(previous);
     }
 
     /// Removes some expired retained messages. Pass the result to the next call to continue.

@@ -5,13 +5,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use dunlin_auth::{AccessPolicy, AclFile, AllowAnonymous};
+use dunlin_auth::{AccessPolicy, AllowAnonymous};
 use dunlin_bridge::{RemoteSystem, SystemSettings};
 
 use super::replaceable::ReplaceableMapper;
 use crate::config::Config;
 use crate::plugins::Plugins;
 use crate::remote_systems::{SessionLimits, SystemConfig};
+use crate::wiring::AccessFiles;
 
 /// Settings and files from which a remote system was created. A reload of the configuration compares them to detect
 /// changes.
@@ -75,11 +76,12 @@ pub struct SystemInstance {
 pub fn prepare(
     config: &Config,
     plugins: &Plugins,
+    files: &AccessFiles,
     generation: u32,
 ) -> Result<Vec<PreparedSystem>, String> {
     let systems = config.remote_systems.iter();
     let prepared = systems.map(|(_, system)| {
-        let prepared = PreparedSystem::new(system, config, plugins, generation);
+        let prepared = PreparedSystem::new(system, config, plugins, files, generation);
         prepared.map_err(|error| format!("{} {}: {error}", system.kind(), system.name()))
     });
     prepared.collect()
@@ -90,6 +92,7 @@ impl PreparedSystem {
         system: &dyn SystemConfig,
         config: &Config,
         plugins: &Plugins,
+        files: &AccessFiles,
         generation: u32,
     ) -> Result<Self, String> {
         let settings = system.settings(plugins)?;
@@ -109,7 +112,7 @@ impl PreparedSystem {
                 settings,
             },
         };
-        let access = access(config, system.local_username(), generation)?;
+        let access = access(config, files, system.local_username(), generation)?;
         Ok(PreparedSystem {
             instance,
             access,
@@ -128,7 +131,12 @@ fn modified(file: &PathBuf) -> Option<SystemTime> {
 ///
 /// # Errors
 /// The ACL file cannot be read or is invalid.
-fn access(config: &Config, user: Option<&String>, generation: u32) -> Result<AccessPolicy, String> {
+fn access(
+    config: &Config,
+    files: &AccessFiles,
+    user: Option<&String>,
+    generation: u32,
+) -> Result<AccessPolicy, String> {
     let access = AccessPolicy::new(AllowAnonymous::Yes).with_generation(generation);
     if user.is_none() {
         return Ok(access);
@@ -137,6 +145,5 @@ fn access(config: &Config, user: Option<&String>, generation: u32) -> Result<Acc
     let Some(file) = &config.access.acl_file else {
         return Ok(access);
     };
-    let rules = AclFile::load(file).map_err(|error| error.to_string())?;
-    Ok(access.with_acl_file(rules))
+    Ok(access.with_acl_file(files.rules(file)?))
 }

@@ -12,6 +12,7 @@ use dunlin_router::Router;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use crate::clients::sessions;
 use crate::internal_connections::Connector;
 use crate::remote_systems::local_client_id;
 
@@ -19,13 +20,14 @@ use crate::remote_systems::local_client_id;
 const END_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the names of all remote systems that have a session in this broker.
-pub fn systems_with_sessions(router: &Router) -> Vec<String> {
-    let sessions = router.list_sessions(usize::MAX);
-    let names = sessions.iter().filter_map(|session| {
-        let name = session.client_id.strip_prefix(BRIDGE_CLIENT_ID_PREFIX)?;
-        Some(name.to_owned())
-    });
-    names.collect()
+pub async fn systems_with_sessions(router: &Router) -> Vec<String> {
+    let mut names = Vec::new();
+    sessions::for_each(router, |session| {
+        let name = session.client_id.strip_prefix(BRIDGE_CLIENT_ID_PREFIX);
+        names.extend(name.map(str::to_owned));
+    })
+    .await;
+    names
 }
 
 /// Access of a remote system to its session in this broker.

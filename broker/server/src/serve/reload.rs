@@ -1,13 +1,19 @@
 //! Reloads the configuration on SIGHUP, on request of the API, and when one of its files changes.
 
+use tokio::task::spawn_local;
+
 use super::broker::{Broker, READY_STATUS};
 use super::fallback;
 use crate::admin::{Admin, ReloadRequest, Reloaded};
 use crate::bridges;
 use crate::config::{AcceptedConfig, Config, LoadedConfig, SettingChange};
+use crate::listeners::ReviewCompletion;
 
 /// Applies a new configuration, and sends the result to the requester, if there is one. If the configuration is invalid
 /// or cannot be applied, the current one stays in effect. Returns whether the new configuration was accepted.
+///
+/// With many sessions, this returns before the new access rules have reached all of them, so that a later reload or a
+/// shutdown needn't wait. The result is sent and logged once they have.
 pub async fn reload(
     broker: &mut Broker,
     wanted: Result<LoadedConfig, String>,
@@ -40,6 +46,7 @@ pub async fn reload(
         broker.loaded = loaded;
         reloaded
     });
+    let review = broker.admin.listeners.borrow().review_completion();
     let error = outcome.as_ref().err();
     broker.admin.config.set_rejection(error.map(String::as_str));
     match &outcome {
@@ -54,11 +61,34 @@ pub async fn reload(
         }
     }
     let is_accepted = outcome.is_ok();
-    if let Some(reply) = reply {
-        // Sending fails if the requester has disconnected.
-        let _ = reply.send(outcome);
-    }
+    finish(outcome, reply, review);
     is_accepted
+}
+
+/// Logs and sends the result of a reload. If it was accepted, this happens after the review of the sessions.
+fn finish(
+    outcome: Result<Reloaded, String>,
+    reply: Option<ReloadRequest>,
+    review: ReviewCompletion,
+) {
+    let is_accepted = outcome.is_ok();
+    let announce = move || {
+        if is_accepted {
+            tracing::info!("configuration reloaded");
+        }
+        if let Some(reply) = reply {
+            // Sending fails if the requester has disconnected.
+            let _ = reply.send(outcome);
+        }
+    };
+    if is_accepted && !review.is_complete() {
+        spawn_local(async move {
+            review.wait().await;
+            announce();
+        });
+    } else {
+        announce();
+    }
 }
 
 /// Copies a new configuration if the broker may need it at its next start.
@@ -85,11 +115,13 @@ async fn apply(
     }
     let changes = Config::diff(&current.config, &loaded.config);
     let config = &loaded.config;
+    let files = listeners.borrow().read_files(config);
+    let files = files.await?;
     let (plugins, prepared, staged) = {
         let listeners = listeners.borrow();
         let plugins = listeners.plugins().load(config)?;
-        let prepared = bridges::prepare(config, &plugins, listeners.generation() + 1)?;
-        let staged = listeners.stage(config, &plugins)?;
+        let prepared = bridges::prepare(config, &plugins, &files, listeners.generation() + 1)?;
+        let staged = listeners.stage(config, &plugins, &files)?;
         (plugins, prepared, staged)
     };
     let closing = listeners.borrow_mut().release_ports(&staged);
@@ -99,9 +131,7 @@ async fn apply(
     }
     let starting = {
         let mut listeners = listeners.borrow_mut();
-        listeners.apply(staged, plugins)?;
-        listeners.update_closed(config);
-        listeners.disconnect_unauthorized();
+        listeners.apply(config, staged, plugins, files)?;
         listeners.log_anonymous(config);
         let mut bridges = bridges.borrow_mut();
         bridges.apply(config, listeners.plugins(), prepared)
@@ -132,5 +162,4 @@ fn report(loaded: &LoadedConfig, reloaded: &Reloaded) {
     for change in &reloaded.restart {
         tracing::warn!("setting changed: {change}; restart the broker to apply it");
     }
-    tracing::info!("configuration reloaded");
 }

@@ -139,14 +139,25 @@ pub async fn start(
     let listeners = Rc::new(RefCell::new(Listeners::new(shared, plugins)));
     let access = open_managed_access(&loaded, &cluster, &listeners, &remote_systems)?;
     let plugins = listeners.borrow().plugins().load(config)?;
-    let staged = listeners.borrow().stage(config, &plugins)?;
-    let prepared = bridges::prepare(config, &plugins, listeners.borrow().generation() + 1)?;
+    let files = listeners.borrow().read_files(config);
+    let files = files.await?;
+    let staged = listeners.borrow().stage(config, &plugins, &files)?;
+    let prepared = bridges::prepare(
+        config,
+        &plugins,
+        &files,
+        listeners.borrow().generation() + 1,
+    )?;
+    // Restored sessions need their read permissions before bridges and other nodes publish to them.
+    let review = || listeners.borrow().review_completion();
+    review().wait().await;
     let starting = remote_systems
         .borrow_mut()
         .apply(config, &plugins, prepared);
     let mut ready = Box::pin(async {
         cluster.wait_until_ready(&loaded).await?;
         access.catch_up()?;
+        review().wait().await;
         // Bridges must be subscribed before clients can publish, or they would miss messages.
         starting.wait_until_subscribed().await;
         Ok::<_, String>(())
@@ -164,7 +175,9 @@ pub async fn start(
     // Write the PID file before the listeners are logged, because scripts wait for these log lines and expect the file
     // to exist.
     let pid_file = config.pid_file.as_deref().and_then(PidFile::write);
-    listeners.borrow_mut().apply(staged, plugins)?;
+    listeners
+        .borrow_mut()
+        .apply(config, staged, plugins, files)?;
     listeners.borrow_mut().log_anonymous(config);
     if !is_ready {
         (&mut ready).await?;

@@ -6,25 +6,29 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use dunlin_auth::{
-    AccessPolicy, AclFile, AllowAnonymous, CertificateUsername, HashingPool, PasswordAuthenticator,
-    PasswordFile,
+    AccessPolicy, AllowAnonymous, CertificateUsername, HashingPool, PasswordAuthenticator,
 };
 
+use super::access_files::AccessFiles;
 use super::sockets::{load_transport, socket_settings};
 use crate::config::{self, Config, ListenerConfig};
 use crate::plugins::Plugins;
 
-/// Reads all files of the listeners without opening a socket. Returns the access policy of each listener.
+/// Checks all files of the listeners without opening a socket. Returns the access policy of each listener.
 ///
 /// # Errors
 /// A file is invalid or cannot be read. The error has one line for each problem.
-pub fn check_listeners(config: &Config, plugins: &Plugins) -> Result<Vec<AccessPolicy>, String> {
+pub fn check_listeners(
+    config: &Config,
+    plugins: &Plugins,
+    files: &AccessFiles,
+) -> Result<Vec<AccessPolicy>, String> {
     let logins = LoginState::default();
     let check = |listener: &ListenerConfig| {
         for settings in socket_settings(config, listener)? {
             load_transport(listener, &settings)?;
         }
-        load_access_policy(config, listener, plugins, &logins, 0)
+        load_access_policy(config, listener, plugins, files, &logins, 0)
     };
     let (mut rules, mut errors) = (Vec::new(), Vec::new());
     for checked in config.listeners.iter().map(check) {
@@ -67,6 +71,7 @@ pub fn load_access_policy(
     config: &Config,
     listener: &ListenerConfig,
     plugins: &Plugins,
+    files: &AccessFiles,
     logins: &LoginState,
     generation: u32,
 ) -> Result<AccessPolicy, String> {
@@ -78,9 +83,9 @@ pub fn load_access_policy(
     } else if listener.access.use_identity_as_username {
         access = access.with_certificate_username(CertificateUsername::CommonName);
     }
-    let mut names = Vec::new();
+    let mut users_to_check = None;
     if let Some(file) = &settings.password_file {
-        let users = PasswordFile::load(file).map_err(|error| error.to_string())?;
+        let users = files.passwords(file)?;
         let has_it = |other: &&ListenerConfig| {
             config.access.for_listener(&other.access).password_file == settings.password_file
         };
@@ -95,7 +100,7 @@ pub fn load_access_policy(
             for problem in users.problems() {
                 tracing::warn!("{problem}");
             }
-            names.extend(users.users().map(str::to_owned));
+            users_to_check = Some(users.clone());
         }
         let mut with_users = logins.files_with_users.borrow_mut();
         if users.users().next().is_some() {
@@ -107,8 +112,9 @@ pub fn load_access_policy(
         access = access.with_password_file(file.clone(), passwords);
     }
     if let Some(file) = &settings.acl_file {
-        let rules = AclFile::load(file).map_err(|error| error.to_string())?;
-        let lost = rules.users_without_patterns(names.iter().map(String::as_str));
+        let rules = files.rules(file)?;
+        let names = users_to_check.iter().flat_map(|users| users.users());
+        let lost = rules.users_without_patterns(names);
         if let Some(first) = lost.first() {
             tracing::warn!(
                 file = %file.display(),

@@ -8,6 +8,7 @@ mod support;
 
 mod certificates;
 mod fallback;
+mod many_sessions;
 mod queues;
 mod sessions;
 #[cfg(target_os = "linux")]

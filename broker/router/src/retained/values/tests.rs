@@ -1,4 +1,5 @@
-use std::sync::LazyLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use dunlin_codec::Qos;
@@ -118,6 +119,45 @@ fn a_topic_has_at_most_one_tombstone() {
 }
 
 #[test]
+fn a_message_is_checked_once_when_a_subscription_first_matches_it() {
+    let mut retained = retained();
+    for (topic, payload) in [("a/1", "hidden"), ("a/2", "shown"), ("b", "hidden")] {
+        set(&mut retained, &message(topic, payload, 1));
+    }
+    let checks = Arc::new(AtomicUsize::new(0));
+    let check = || -> Option<WithholdCheck> {
+        let checks = checks.clone();
+        Some(Box::new(move |message| {
+            checks.fetch_add(1, Ordering::Relaxed);
+            message.payload() == b"hidden"
+        }))
+    };
+    let expect = |retained: &RetainedMessages, topics: &[&str], total_checks| {
+        let filter = TopicFilter::new("a/#").expect("a valid filter");
+        let page = retained.scan_for_subscriber(filter, None, 10);
+        let visible: Vec<_> = page
+            .matches
+            .iter()
+            .map(|(topic, _)| topic.as_str())
+            .collect();
+        assert_eq!(
+            (&visible[..], checks.load(Ordering::Relaxed)),
+            (topics, total_checks)
+        );
+    };
+    retained.withhold(check());
+    expect(&retained, &["a/2"], 2);
+    expect(&retained, &["a/2"], 2);
+    // A new message was authorized when it was published, so only the next check applies to it.
+    set(&mut retained, &message("a/1", "hidden", 2));
+    expect(&retained, &["a/1", "a/2"], 2);
+    retained.withhold(check());
+    expect(&retained, &["a/2"], 4);
+    retained.withhold(None);
+    expect(&retained, &["a/1", "a/2"], 4);
+}
+
+#[test]
 fn expired_messages_are_removed() {
     let mut retained = retained();
     for topic in ["$fleet/a", "a"] {
@@ -129,8 +169,6 @@ fn expired_messages_are_removed() {
         };
         set(&mut retained, &Message::new(parts, &mut Vec::new()));
     }
-    retained.withhold(None, &|_| true);
-    assert!(retained.is_withheld("$fleet/a") && retained.is_withheld("a"));
     retained.purge_tombstones(u64::MAX, |_| ());
     let mut removed = Vec::new();
     let next = retained.sweep(WallTime(5), None, |topic| removed.push(topic.to_owned()));

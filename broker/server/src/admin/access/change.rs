@@ -77,6 +77,8 @@ pub async fn commit(call: &Call, base: &Document, edit: &Edit) -> Result<Value, 
         };
         reply::error(status, &error.to_string())
     })?;
+    let review = call.admin.listeners.borrow().review_completion();
+    review.wait().await;
     let request = NodeRequest::from_this_node(&format!("/api/v1/access?version={version}"));
     let (replies, mut missing) = request.send_to_all(&call.admin.cluster).await;
     let behind = replies.into_iter();

@@ -87,6 +87,9 @@ impl MqttEndpoint {
     /// Replaces the accepted tokens, and disconnects MQTT clients whose token is no longer valid.
     pub fn replace_tokens(&self, before: &[AdminToken], tokens: &[AdminToken], router: &Router) {
         self.set_tokens(tokens);
+        if self.connections.connections() == 0 {
+            return;
+        }
         let is_valid = |user: Option<&str>| {
             let is_its = |token: &&AdminToken| Some(&*token.name) == user;
             let mut known = before.iter().filter(is_its).peekable();

@@ -1,0 +1,123 @@
+//! Applies changed users and access rules to existing sessions, in steps that don't delay the main thread.
+//!
+//! A pass visits every session once. A change during a pass replaces the terms of that pass at once. One more pass then
+//! covers the sessions that were visited earlier, however many changes have arrived meanwhile.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use dunlin_router::Router;
+use tokio::sync::watch;
+use tokio::task::spawn_local;
+
+use super::session_terms::SessionTerms;
+use crate::clients::sessions;
+
+/// Maximum number of sessions that are reviewed at once instead of in steps. They take about a millisecond.
+const MAX_IMMEDIATE_SESSIONS: usize = 1_000;
+
+/// Reviews all sessions after each change of users or access rules.
+pub struct SessionReview(Rc<Shared>);
+
+struct Shared {
+    router: Arc<Router>,
+    /// Terms that have not reached all sessions yet. `None` while no pass runs.
+    terms: RefCell<Option<SessionTerms>>,
+    progress: watch::Sender<Progress>,
+}
+
+/// Number of changes that were requested, and number of those that have reached all sessions.
+#[derive(Clone, Copy, Default)]
+struct Progress {
+    requested: u64,
+    completed: u64,
+}
+
+/// Completion of the changes that were requested before this value was created.
+pub struct ReviewCompletion {
+    progress: watch::Receiver<Progress>,
+    change: u64,
+}
+
+impl SessionReview {
+    pub fn new(router: Arc<Router>) -> Self {
+        SessionReview(Rc::new(Shared {
+            router,
+            terms: RefCell::default(),
+            progress: watch::Sender::default(),
+        }))
+    }
+
+    /// Applies `terms` to all sessions. With few sessions, this is complete when the call returns.
+    pub fn request(&self, terms: SessionTerms) {
+        let shared = &self.0;
+        let mut pending = shared.terms.borrow_mut();
+        match &mut *pending {
+            Some(pending) => pending.supersede(terms),
+            None if terms.is_empty() => return,
+            None if shared.router.total_sessions() <= MAX_IMMEDIATE_SESSIONS => {
+                for session in shared.router.list_sessions(usize::MAX) {
+                    terms.apply(&shared.router, &session);
+                }
+                return;
+            }
+            None => {
+                *pending = Some(terms);
+                spawn_local(shared.clone().run());
+            }
+        }
+        shared.progress.send_modify(|it| it.requested += 1);
+    }
+
+    /// Returns the completion of all changes requested so far.
+    pub fn completion(&self) -> ReviewCompletion {
+        ReviewCompletion {
+            progress: self.0.progress.subscribe(),
+            change: self.0.progress.borrow().requested,
+        }
+    }
+}
+
+impl ReviewCompletion {
+    /// Returns whether the changes have reached all sessions.
+    pub fn is_complete(&self) -> bool {
+        self.progress.borrow().completed >= self.change
+    }
+
+    /// Waits until the changes have reached all sessions.
+    pub async fn wait(mut self) {
+        // Waiting fails only at shutdown.
+        let _ = self
+            .progress
+            .wait_for(|it| it.completed >= self.change)
+            .await;
+    }
+}
+
+impl Shared {
+    /// Runs passes until all changes have reached all sessions.
+    async fn run(self: Rc<Self>) {
+        loop {
+            let change = self.progress.borrow().requested;
+            let user_changes = self.terms.borrow().as_ref().map_or(0, |it| it.users.len());
+            sessions::for_each(&self.router, |session| {
+                if let Some(terms) = &*self.terms.borrow() {
+                    terms.apply(&self.router, &session);
+                }
+            })
+            .await;
+            self.progress.send_modify(|it| it.completed = change);
+            let mut terms = self.terms.borrow_mut();
+            match &mut *terms {
+                Some(terms) if self.progress.borrow().requested > change => {
+                    terms.users.drain(..user_changes);
+                }
+                _ => {
+                    *terms = None;
+                    return;
+                }
+            }
+        }
+    }
+}
