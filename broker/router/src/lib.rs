@@ -23,6 +23,7 @@
 //!
 //! | Module | Purpose |
 //! |---|---|
+//! | `listing` | Counts and sorted pages of sessions and subscriptions |
 //! | `lifecycle` | Start, handover, expiry and end of sessions |
 //! | `publish` | Plan for each message, and its execution |
 //! | `router` | [`Router`], which combines the components below |
@@ -37,6 +38,7 @@
 
 mod availability;
 mod lifecycle;
+mod listing;
 mod memory;
 pub mod ports;
 mod publish;
@@ -52,6 +54,7 @@ mod subscriptions;
 pub use availability::{NODE_ISOLATED, ServiceState};
 pub use lifecycle::attach::Attached;
 pub use lifecycle::detach::DetachRequest;
+pub use listing::Listing;
 pub use memory::{MemoryBudget, MemoryPressure};
 pub use ports::recipients::Recipients;
 pub use publish::dispatch::Dispatch;

@@ -2,6 +2,7 @@
 
 pub mod access;
 pub mod back_pressure;
+pub mod backlog;
 pub mod claim;
 pub mod client_info;
 pub mod control;
@@ -11,6 +12,7 @@ pub mod disconnects;
 pub mod inbox;
 pub mod memory_limit;
 pub mod owner;
+pub mod page;
 pub mod queue;
 pub mod session;
 pub mod subscriptions;

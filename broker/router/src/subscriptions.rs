@@ -3,6 +3,7 @@
 pub mod groups;
 pub mod observe;
 pub mod observer;
+pub mod sorted;
 pub mod subscribe;
 pub mod subscriber;
 pub mod target;

@@ -23,6 +23,8 @@ use dunlin_topic::{SubscriptionBuf, TopicName};
 
 #[path = "sessions/limits.rs"]
 mod limits;
+#[path = "sessions/listing.rs"]
+mod listing;
 #[path = "sessions/plans.rs"]
 mod plans;
 
@@ -312,11 +314,11 @@ async fn large_retained_messages_wait_for_queue_space() {
         // Newly published messages ensure that the queue is never empty.
         broker.publish(&broker.dispatch, "live", b"");
         let scanned = broker.dispatch.borrow_mut().queue_retained(&session, wall);
+        assert!(session.queue_len() <= 2);
         let retained = queued(&session).into_iter().map(|payload| payload.len());
         received.extend(retained.filter(|size| *size > 0));
-        match scanned {
-            ScanOutcome::Done => break,
-            other => assert_eq!(other, ScanOutcome::NoRoom),
+        if scanned == ScanOutcome::Done {
+            break;
         }
     }
     assert_eq!(received, sizes);

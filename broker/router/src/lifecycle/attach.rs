@@ -177,7 +177,7 @@ impl Router {
         commit: Commit,
     ) -> Attached {
         session.set_persistent(request.session_expiry > 0);
-        session.set_connected(true);
+        self.sessions.directory.set_connected(&session, true);
         self.subscriptions.update_groups(&session);
         self.sessions.memory.set_will(&session, request.will);
         Attached {

@@ -9,6 +9,7 @@ use dunlin_metrics::Counter;
 use dunlin_session::{SessionState, Will};
 use dunlin_time::Now;
 
+use super::ending::clean_up_step;
 use crate::ports::{PendingAcks, Urgency};
 use crate::publish::dispatch::Dispatch;
 use crate::router::Router;
@@ -42,7 +43,7 @@ impl Router {
         now: Now,
         dispatch: &mut Dispatch,
     ) {
-        session.set_connected(false);
+        self.sessions.directory.set_connected(session, false);
         self.subscriptions.update_groups(session);
         session.set_disconnected_at(now.wall);
         let DetachRequest {
@@ -188,16 +189,18 @@ impl Router {
         }
     }
 
-    /// Publishes due wills of offline sessions and ends expired sessions. Returns whether more may be due: the caller
-    /// should then let other tasks run and call again. One thread calls this periodically.
+    /// Publishes due wills of offline sessions and ends expired sessions. Also cleans up after large sessions that
+    /// have ended. Returns whether more may be due: the caller should then let other tasks run and call again. One thread
+    /// calls this periodically.
     pub fn run_due_timers(&self, now: Now, dispatch: &mut Dispatch) -> bool {
+        let has_leftovers = clean_up_step(self, now);
         if !self.may_serve(now.monotonic) {
             // Another node may have taken over the sessions.
-            return false;
+            return has_leftovers;
         }
         for _ in 0..MAX_DUE_PER_CALL {
             let Some(session) = self.sessions.directory.next_due(now.monotonic) else {
-                return false;
+                return has_leftovers;
             };
             self.run_due_session(&session, now, dispatch);
             if dispatch.should_yield() {

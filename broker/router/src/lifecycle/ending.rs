@@ -1,16 +1,24 @@
 //! End of sessions: their wills, subscriptions and undelivered messages.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use dunlin_metrics::Counter;
-use dunlin_session::{SessionId, SessionState, Will};
+use dunlin_session::{Delivery, SessionId, SessionState, Will};
+use dunlin_time::Now;
 
+use crate::memory::MemoryPressure;
 use crate::ports::Commit;
 use crate::publish::dispatch::Dispatch;
 use crate::publish::publication::Origin;
 use crate::router::Router;
 use crate::sessions::detached::DetachedSession;
 use crate::sessions::session::Session;
+
+/// Maximum length of a queue whose messages are freed by the thread that ends its session.
+const MAX_FREED_AT_ONCE: usize = 256;
+/// Number of messages of ended sessions that one step of the cleanup frees.
+const FREED_PER_STEP: usize = 8192;
 
 impl Dispatch {
     /// Publishes the will of a session. In a cluster, the will of a session that isn't stored is left to the cluster,
@@ -74,20 +82,48 @@ impl Dispatch {
     fn end_session(&mut self, session: &Arc<Session>, mut state: SessionState) {
         let router = self.router().clone();
         router.sessions.memory.set_will(session, None);
+        // Leftovers keep their memory a little longer.
+        let may_defer = router.memory_pressure() < MemoryPressure::High;
         let groups = router
             .subscriptions
-            .unsubscribe_all(session, self.counters());
+            .unsubscribe_all(session, may_defer, self.counters());
         // Messages for the session that are still in mailboxes between threads are moved to its queue, so that they are
         // redistributed, too.
         session.refuse_deliveries();
         router.queues.deliver_to(session.worker(), self.counters());
         let unacknowledged = state.outbound.take_shared();
         let ended = session.is_stored().then_some(session.id);
-        let undelivered = unacknowledged.into_iter().chain(session.end());
+        let mut queue = session.end();
+        if may_defer && queue.len() > MAX_FREED_AT_ONCE {
+            self.discard_later(&mut queue);
+        }
+        let undelivered = unacknowledged.into_iter().chain(queue);
         self.redistribute(undelivered, &groups, ended);
         announce_end(&router, session);
         self.counters().add(Counter::SessionsEnded, 1);
     }
+
+    /// Empties the queue of an ended session and leaves its messages to [`clean_up_step`], unless other members of a
+    /// shared subscription may need one of them.
+    fn discard_later(&self, queue: &mut VecDeque<Delivery>) {
+        if queue.iter().all(|delivery| delivery.group.is_none()) {
+            self.counters()
+                .add(Counter::DroppedSessionEnded, queue.len() as u64);
+            let messages = std::mem::take(queue).into_iter();
+            // If the backlog is full, it returns the messages, and they are freed here.
+            drop(self.router().sessions.discarded.push(messages));
+        }
+    }
+}
+
+/// Removes some subscriptions and messages that ended sessions have left, and frees a part of an unused index. Returns
+/// whether more may be left.
+pub(super) fn clean_up_step(router: &Router, now: Now) -> bool {
+    let has_filters = router.subscriptions.remove_leftovers();
+    let has_messages = router.sessions.discarded.take(FREED_PER_STEP).len() == FREED_PER_STEP;
+    let is_memory_short = router.memory_pressure() > MemoryPressure::Normal;
+    let sorted = &router.subscriptions.sorted;
+    sorted.free_step(now.monotonic, is_memory_short) || has_filters || has_messages
 }
 
 /// Announces the end of a session to other nodes, unless the client already has a new session on this node. If a

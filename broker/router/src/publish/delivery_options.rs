@@ -22,7 +22,8 @@ impl DeliveryOptions {
     #[inline]
     pub fn new(target: &SessionTarget, message: MessageFlags) -> Option<Self> {
         let flags = target.flags;
-        if flags.no_local() && message.publisher == target.session.id {
+        if flags.no_local() && message.publisher == target.session.id || target.session.has_ended()
+        {
             return None;
         }
         Some(DeliveryOptions {

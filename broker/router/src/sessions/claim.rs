@@ -100,7 +100,7 @@ impl SessionTable {
         if entry.connection_number > request.connection_number {
             return Err(AttachError::Superseded);
         }
-        let will_before = entry.session.will_bytes.load(Ordering::Relaxed);
+        let will_before = entry.session.will_bytes.load(Ordering::Relaxed) as usize;
         let additional_bytes = will_bytes(request.will).saturating_sub(will_before);
         if additional_bytes > SMALL_WILL_BYTES && !self.memory.has_room(additional_bytes) {
             return Err(AttachError::SessionBytesExceeded);

@@ -1,6 +1,8 @@
 //! Directory of all sessions and their owners, by client ID.
 
+use std::collections::BTreeSet;
 use std::hash::BuildHasher;
+use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -12,22 +14,27 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::detached::DetachedSession;
 use super::memory_limit::SessionMemory;
-use super::session::Session;
-
-const SHARD_COUNT: usize = 64;
+use super::page::Page;
+use super::session::{QueueOwner, Session};
 
 /// Returns the shard for a hash. Doesn't use the highest 7 bits, by which `HashTable` tells the entries of a shard apart
 /// before it compares client IDs, nor the lowest bits, which determine the position in the table.
 fn shard_index(hash: u64) -> usize {
-    (hash >> 48) as usize % SHARD_COUNT
+    (hash >> 48) as usize % Directory::SHARD_COUNT
 }
 
 pub(crate) struct Directory {
     hasher: RandomState,
     // Locked to look up, attach and detach sessions. A thread never locks two shards at once, and never holds a lock
     // across an await.
-    shards: Vec<Mutex<HashTable<DirectoryEntry>>>,
+    shards: Vec<Mutex<Entries>>,
     len: AtomicUsize,
+    /// Number of sessions that are queues for other nodes.
+    node_queues: AtomicUsize,
+    /// Number of sessions with a connection, except the queues for other nodes.
+    connected_clients: AtomicUsize,
+    /// Number of leading shards that have an index of their client IDs.
+    sorted_shards: AtomicUsize,
     /// Memory used by the client IDs, topic filters and wills of all sessions.
     session_memory: Arc<SessionMemory>,
     /// Timers for delayed wills and session expiry of offline sessions.
@@ -36,6 +43,24 @@ pub(crate) struct Directory {
     /// Sessions whose timer has expired, earliest last.
     // The thread that handles due sessions locks this list before `timers`.
     due: Mutex<Vec<Arc<Session>>>,
+}
+
+/// Sessions of one shard.
+#[derive(Default)]
+struct Entries {
+    table: HashTable<DirectoryEntry>,
+    /// Sorted client IDs, except those of other nodes. `None` until an operator first lists the clients.
+    sorted: Option<BTreeSet<Arc<str>>>,
+}
+
+impl Entries {
+    fn sorted(&mut self) -> &BTreeSet<Arc<str>> {
+        self.sorted.get_or_insert_with(|| {
+            let sessions = self.table.iter().map(|entry| &entry.session);
+            let clients = sessions.filter(|session| session.owner() != QueueOwner::Node);
+            clients.map(|session| session.client_id.clone()).collect()
+        })
+    }
 }
 
 pub(crate) struct DirectoryEntry {
@@ -68,17 +93,23 @@ pub(crate) enum SessionOwner {
 /// Locked shard of the directory, for access to the entry of one client ID.
 pub(crate) struct Shard<'d> {
     directory: &'d Directory,
-    table: MutexGuard<'d, HashTable<DirectoryEntry>>,
+    entries: MutexGuard<'d, Entries>,
     hash: u64,
     client_id: &'d str,
 }
 
 impl Directory {
+    /// Number of shards. With a million sessions, visiting, sorting or growing one shard takes about a millisecond.
+    pub const SHARD_COUNT: usize = 256;
+
     pub fn new(now: Monotonic, session_memory: Arc<SessionMemory>) -> Self {
         Directory {
             hasher: RandomState::default(),
-            shards: (0..SHARD_COUNT).map(|_| Mutex::default()).collect(),
+            shards: (0..Self::SHARD_COUNT).map(|_| Mutex::default()).collect(),
             len: AtomicUsize::new(0),
+            node_queues: AtomicUsize::new(0),
+            connected_clients: AtomicUsize::new(0),
+            sorted_shards: AtomicUsize::new(0),
             session_memory,
             timers: Mutex::new(TimerWheel::new(now)),
             due: Mutex::default(),
@@ -87,6 +118,50 @@ impl Directory {
 
     pub fn len(&self) -> usize {
         self.len.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number of sessions, except the queues for other nodes.
+    pub fn clients(&self) -> usize {
+        self.len()
+            .saturating_sub(self.node_queues.load(Ordering::Relaxed))
+    }
+
+    /// Returns the number of sessions with a connection, except the queues for other nodes.
+    pub fn connected_clients(&self) -> usize {
+        self.connected_clients.load(Ordering::Relaxed)
+    }
+
+    /// Sets whether a client is connected to a session. Only the session's owner may call this.
+    pub fn set_connected(&self, session: &Session, is_connected: bool) {
+        if session.owner() != QueueOwner::Node && session.is_connected() != is_connected {
+            if is_connected {
+                self.connected_clients.fetch_add(1, Ordering::Relaxed);
+            } else {
+                self.connected_clients.fetch_sub(1, Ordering::Relaxed);
+            }
+        }
+        session.set_connected(is_connected);
+    }
+
+    /// Sorts the client IDs of the next shard that has no index yet. Returns `false` if all shards have one.
+    pub fn sort_step(&self) -> bool {
+        let next = self.sorted_shards.load(Ordering::Relaxed);
+        let Some(shard) = self.shards.get(next) else {
+            return false;
+        };
+        shard.lock().sorted();
+        self.sorted_shards.fetch_max(next + 1, Ordering::Relaxed);
+        true
+    }
+
+    /// Returns the first `count` client IDs that are greater than `after`, except those of other nodes.
+    pub fn client_ids(&self, after: &str, count: usize) -> Vec<Arc<str>> {
+        let mut page = Page::new(count);
+        for shard in &self.shards {
+            let range = (Bound::Excluded(after), Bound::Unbounded);
+            page.add(shard.lock().sorted().range::<str, _>(range));
+        }
+        page.into_sorted()
     }
 
     pub fn get(&self, client_id: &str) -> Option<Arc<Session>> {
@@ -98,7 +173,7 @@ impl Directory {
     pub fn list(&self, limit: usize) -> Vec<Arc<Session>> {
         let mut all = Vec::new();
         for shard in &self.shards {
-            let table = shard.lock();
+            let table = &shard.lock().table;
             let remaining = limit - all.len();
             all.extend(
                 table
@@ -111,7 +186,7 @@ impl Directory {
     }
 
     pub fn sessions_in_shard(&self, shard: usize) -> Option<Vec<Arc<Session>>> {
-        let table = self.shards.get(shard)?.lock();
+        let table = &self.shards.get(shard)?.lock().table;
         Some(table.iter().map(|entry| entry.session.clone()).collect())
     }
 
@@ -119,7 +194,7 @@ impl Directory {
         let hash = self.hasher.hash_one(client_id);
         Shard {
             directory: self,
-            table: self.shards[shard_index(hash)].lock(),
+            entries: self.shards[shard_index(hash)].lock(),
             hash,
             client_id,
         }
@@ -156,7 +231,8 @@ impl Directory {
 impl Shard<'_> {
     pub fn entry(&mut self) -> Option<&mut DirectoryEntry> {
         let client_id = self.client_id;
-        self.table
+        self.entries
+            .table
             .find_mut(self.hash, |entry| *entry.session.client_id == *client_id)
     }
 
@@ -165,18 +241,29 @@ impl Shard<'_> {
         self.directory.session_memory.add(self.client_id.len());
         let hasher = &self.directory.hasher;
         let hash = |entry: &DirectoryEntry| hasher.hash_one(&*entry.session.client_id);
-        self.table.insert_unique(self.hash, entry, hash);
+        if entry.session.owner() == QueueOwner::Node {
+            self.directory.node_queues.fetch_add(1, Ordering::Relaxed);
+        } else if let Some(sorted) = &mut self.entries.sorted {
+            sorted.insert(entry.session.client_id.clone());
+        }
+        self.entries.table.insert_unique(self.hash, entry, hash);
         self.directory.len.fetch_add(1, Ordering::Relaxed);
     }
 
     pub fn remove(&mut self) -> Option<DirectoryEntry> {
         let client_id = self.client_id;
         let found = self
+            .entries
             .table
             .find_entry(self.hash, |entry| *entry.session.client_id == *client_id)
             .ok()
             .map(hash_table::OccupiedEntry::remove);
         let (entry, _) = found?;
+        if entry.session.owner() == QueueOwner::Node {
+            self.directory.node_queues.fetch_sub(1, Ordering::Relaxed);
+        } else if let Some(sorted) = &mut self.entries.sorted {
+            sorted.remove(client_id);
+        }
         self.directory.session_memory.remove(client_id.len());
         let length = self.directory.len.fetch_sub(1, Ordering::Relaxed);
         debug_assert!(length > 0, "the directory counts each session once");
@@ -193,7 +280,7 @@ mod tests {
     #[test]
     fn hashes_within_a_shard_differ_in_their_highest_bits() {
         let hasher = RandomState::default();
-        let hashes = (0..100_000).map(|number: u32| hasher.hash_one(number));
+        let hashes = (0..400_000).map(|number: u32| hasher.hash_one(number));
         let in_shard = hashes.filter(|hash| shard_index(*hash) == 0);
         let tags: HashSet<u64> = in_shard.map(|hash| hash >> 57).collect();
         assert!(tags.len() > 100, "only {} of 128 tags occur", tags.len());

@@ -49,7 +49,8 @@ impl SessionMemory {
     /// Updates the memory use of a session after its will was set, changed or removed.
     pub fn set_will(&self, session: &Session, will: Option<&Will>) {
         let bytes = will_bytes(will);
-        let previous = session.will_bytes.swap(bytes, Ordering::Relaxed);
+        // A will is part of a packet, which has at most 256 MiB.
+        let previous = session.will_bytes.swap(bytes as u32, Ordering::Relaxed) as usize;
         if bytes != previous {
             self.add(bytes);
             self.remove(previous);

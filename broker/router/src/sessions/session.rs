@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU16, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU16, AtomicU32, AtomicU64, Ordering};
 
 use dunlin_session::{Delivery, Message, SessionId};
 use dunlin_time::{Monotonic, WallTime};
@@ -70,13 +70,15 @@ pub struct Session {
     /// Whether the queue has refused a message because it was full, and no message was removed since. Also set when the
     /// session ends. Read by senders on other threads, which don't lock the queue.
     pub(super) full: AtomicBool,
+    /// Whether the session has ended. Its subscriptions may still be in the topic index.
+    has_ended: AtomicBool,
     /// State of back-pressure on publishers: [`INACTIVE`], [`ACTIVE`] or [`SUSPENDED`].
     // Changed only while `inbox` is locked.
     pub(super) back_pressure: AtomicU8,
     /// Messages that need a permission check before they are queued: see [`access`](super::access).
     pub(super) access_flags: AtomicU8,
     /// Memory use of the will, which counts towards [`SessionMemory`](super::memory_limit::SessionMemory).
-    pub(super) will_bytes: AtomicUsize,
+    pub(super) will_bytes: AtomicU32,
     /// Earliest expiry of a queued message, in milliseconds of [`dunlin_time::WallTime`], or [`NEVER`]. May be too
     /// early.
     // Changed only while `inbox` is locked.
@@ -102,7 +104,8 @@ impl Session {
             full: AtomicBool::new(false),
             back_pressure: AtomicU8::new(INACTIVE),
             access_flags: AtomicU8::new(0),
-            will_bytes: AtomicUsize::new(0),
+            will_bytes: AtomicU32::new(0),
+            has_ended: AtomicBool::new(false),
             next_expiry: AtomicU64::new(NEVER),
             inbox: Mutex::default(),
             client_info: Mutex::default(),
@@ -219,6 +222,16 @@ impl Session {
         {
             self.next_expiry.store(at.0, Ordering::Relaxed);
         }
+    }
+
+    /// Returns whether the session has ended, so that its remaining entries in the topic index must be ignored.
+    #[inline]
+    pub(crate) fn has_ended(&self) -> bool {
+        self.has_ended.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_ended(&self) {
+        self.has_ended.store(true, Ordering::Relaxed);
     }
 
     /// Marks the queue as full, so that other threads stop sending to a session that is ending.

@@ -7,9 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use dunlin_journal::Change;
-use dunlin_session::{SessionId, SessionState};
+use dunlin_session::{Delivery, SessionId, SessionState};
 use dunlin_time::Clock;
 
+use super::backlog::Backlog;
 use super::detached::DetachedSession;
 use super::directory::{Directory, DirectoryEntry, SessionOwner};
 use super::memory_limit::SessionMemory;
@@ -21,6 +22,8 @@ use crate::store_log::StoreLog;
 pub(crate) struct SessionTable {
     pub directory: Directory,
     pub memory: Arc<SessionMemory>,
+    /// Messages from the long queues of ended sessions, whose memory isn't freed yet.
+    pub discarded: Backlog<Delivery>,
     pub(super) store: StoreLog,
     pub(super) maximum_sessions: usize,
     clock: Clock,
@@ -38,6 +41,7 @@ impl SessionTable {
         SessionTable {
             directory: Directory::new(clock.now().monotonic, memory.clone()),
             memory,
+            discarded: Backlog::new(),
             store,
             maximum_sessions: settings.maximum_sessions,
             clock,

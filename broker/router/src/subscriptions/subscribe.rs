@@ -9,9 +9,11 @@ use dunlin_metrics::{Counter, WorkerCounters};
 use dunlin_topic::{SubscriptionBuf, SubscriptionIndex};
 
 use super::groups::{Group, Groups};
+use super::sorted::SortedSubscriptions;
 use super::subscriber::{Niche, SessionTarget};
 use super::target::Target;
 use crate::ports::{Barrier, Cluster, LocalInterest, RemoteMembers};
+use crate::sessions::backlog::Backlog;
 use crate::sessions::memory_limit::{SessionMemory, filter_bytes};
 use crate::sessions::session::Session;
 use crate::sessions::subscriptions::RetainedScan;
@@ -47,10 +49,18 @@ pub enum SubscribeOutcome {
 /// if others are shorter.
 const AVERAGE_FILTER_BYTES: usize = 128;
 
+/// Maximum number of subscriptions that are removed from the topic index by the thread that ends their session.
+const MAX_REMOVED_AT_ONCE: usize = 16;
+/// Number of subscriptions of ended sessions that one step of the cleanup removes.
+const REMOVED_PER_STEP: usize = 512;
+
 /// All subscriptions on this node.
 pub(crate) struct Subscriptions {
     pub index: SubscriptionIndex<Target>,
     pub groups: Groups,
+    pub sorted: SortedSubscriptions,
+    /// Subscriptions of ended sessions that are still in the topic index.
+    leftovers: Backlog<(Arc<Session>, SubscriptionBuf)>,
     /// Interface to the other nodes; unset outside a cluster. Set at most once, before the first
     /// [`Dispatch`](crate::Dispatch) is created.
     cluster: OnceLock<Arc<dyn Cluster>>,
@@ -65,6 +75,8 @@ impl Subscriptions {
         Subscriptions {
             index: SubscriptionIndex::new(),
             groups: Groups::new(),
+            sorted: SortedSubscriptions::new(),
+            leftovers: Backlog::new(),
             cluster: OnceLock::new(),
             memory,
             store,
@@ -129,6 +141,7 @@ impl Subscriptions {
                     filters.reserve_exact(additional);
                 }
                 filters.insert(at, subscription.clone());
+                self.sorted.insert(session, &subscription);
                 counters.add(Counter::SubscriptionsAdded, 1);
                 false
             }
@@ -253,28 +266,50 @@ impl Subscriptions {
         Some(target.flags)
     }
 
-    /// Removes all subscriptions of a session. Returns the shared ones.
+    /// Removes all subscriptions of a session that ends. Returns the shared ones. If `may_defer` is set and there are
+    /// many others, they stay in the topic index without effect until [`Subscriptions::remove_leftovers`] removes them.
     pub fn unsubscribe_all(
         &self,
         session: &Arc<Session>,
+        may_defer: bool,
         counters: &WorkerCounters,
     ) -> Vec<Arc<Group>> {
-        let all = std::mem::take(&mut *session.subscriptions.lock()).filters;
-        let shared = all
-            .iter()
-            .filter(|subscription| subscription.as_subscription().share.is_some());
-        let groups = shared.filter_map(|subscription| self.groups.find(subscription.as_str()));
-        let groups = groups.collect();
-        for subscription in &all {
-            self.remove_target(session, subscription);
-        }
-        let bytes = all.iter().map(filter_bytes).sum();
-        self.memory.remove(bytes);
+        let mut all = std::mem::take(&mut *session.subscriptions.lock()).filters;
+        self.memory.remove(all.iter().map(filter_bytes).sum());
         counters.add(Counter::SubscriptionsRemoved, all.len() as u64);
+        let mut groups = Vec::new();
+        for shared in all.extract_if(.., |it| it.as_subscription().share.is_some()) {
+            groups.extend(self.groups.find(shared.as_str()));
+            self.remove_target(session, &shared);
+        }
+        session.set_ended();
+        let (defers, session) = (
+            may_defer && all.len() > MAX_REMOVED_AT_ONCE,
+            session.clone(),
+        );
+        let others = all.into_iter().map(move |filter| (session.clone(), filter));
+        let remaining = if defers {
+            self.leftovers.push(others).err()
+        } else {
+            Some(others)
+        };
+        for (session, subscription) in remaining.into_iter().flatten() {
+            self.remove_target(&session, &subscription);
+        }
         groups
     }
 
+    /// Removes some subscriptions of ended sessions from the topic index. Returns whether more may be left.
+    pub fn remove_leftovers(&self) -> bool {
+        let leftovers = self.leftovers.take(REMOVED_PER_STEP);
+        for (session, subscription) in &leftovers {
+            self.remove_target(session, subscription);
+        }
+        leftovers.len() == REMOVED_PER_STEP
+    }
+
     fn remove_target(&self, session: &Arc<Session>, subscription: &SubscriptionBuf) {
+        self.sorted.remove(session, subscription);
         if let Some(cluster) = self.cluster() {
             cluster.unsubscribed(subscription, session.is_stored());
         }

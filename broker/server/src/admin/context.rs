@@ -1,6 +1,7 @@
 //! State and handles of the running broker, which API handlers use.
 
 mod broker;
+pub mod census;
 mod config;
 mod live_stats;
 mod mqtt;

@@ -3,6 +3,7 @@
 pub mod alarm_checks;
 pub mod alarms;
 mod bridges;
+pub mod census;
 mod collect;
 pub mod events;
 pub mod exchange;

@@ -5,15 +5,22 @@ use std::sync::Arc;
 use dunlin_router::{NODE_CLIENT_ID_PREFIX, Router, Session};
 use tokio::task::yield_now;
 
+/// Number of sessions after which a visit yields to other tasks, at the end of a shard.
+const SESSIONS_PER_STEP: usize = 500;
+
 /// Calls `visit` for each session of a client or bridge, in no particular order. Yields to other tasks in between:
 /// 50,000 sessions take 10 ms.
 pub async fn for_each(router: &Router, mut visit: impl FnMut(Arc<Session>)) {
-    let mut parts = 0..;
+    let (mut parts, mut visited) = (0.., 0);
     while let Some(sessions) = parts.next().and_then(|part| router.sessions_in_shard(part)) {
+        visited += sessions.len();
         let sessions = sessions.into_iter();
         sessions
             .filter(|session| !session.client_id.starts_with(NODE_CLIENT_ID_PREFIX))
             .for_each(&mut visit);
-        yield_now().await;
+        if visited >= SESSIONS_PER_STEP {
+            visited = 0;
+            yield_now().await;
+        }
     }
 }

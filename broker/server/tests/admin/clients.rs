@@ -209,3 +209,25 @@ fn an_operator_disconnects_a_client_and_ends_its_session() {
     again.expect_end(ReasonCode::AdministrativeAction);
     assert_eq!(end(), 404);
 }
+
+#[test]
+fn pages_include_new_clients_and_very_long_client_ids() {
+    let daemon = Daemon::with("");
+    let mut clients = vec![daemon.client("z")];
+    assert_eq!(ids(&get(&daemon, "clients")), ["z"]);
+    let long = (0..4).map(|n| format!("{}{n}", "m".repeat(1100)));
+    let all: Vec<_> = ["a".to_owned(), "b".to_owned()]
+        .into_iter()
+        .chain(long)
+        .collect();
+    clients.extend(all.iter().map(|id| daemon.client(id)));
+    let (mut found, mut after) = (Vec::new(), Some(String::new()));
+    while let Some(cursor) = after {
+        let page = get(&daemon, &format!("clients?limit=1&after={cursor}"));
+        assert_eq!((&page["total"], &page["connected"]), (&json!(7), &json!(7)));
+        found.extend(ids(&page));
+        after = page["next"].as_str().map(str::to_owned);
+    }
+    found.sort();
+    assert_eq!(found, [all, vec!["z".to_owned()]].concat());
+}

@@ -1,5 +1,6 @@
 //! Subscriptions on this node, and changes to be announced to other nodes.
 
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use dashmap::DashMap;
@@ -66,7 +67,7 @@ impl FilterInterest {
 /// Filters whose subscribers have changed, to be announced to other nodes.
 #[derive(Default)]
 struct ChangedFilters {
-    filters: Vec<Box<str>>,
+    filters: VecDeque<Box<str>>,
     /// Total number of changes so far, including those that were already taken.
     count: u64,
 }
@@ -137,7 +138,7 @@ impl InterestTable {
             return Barrier::default();
         }
         let mut changes = self.changes.lock();
-        changes.filters.push(filter.into());
+        changes.filters.push_back(filter.into());
         changes.count += 1;
         Barrier(changes.count)
     }
@@ -161,9 +162,11 @@ impl InterestTable {
     pub fn take_changes(&self, max_count: usize) -> (Barrier, Vec<(Box<str>, Interest)>) {
         let (barrier, mut filters) = {
             let mut changes = self.changes.lock();
-            let rest = changes.filters.len().min(max_count);
-            let rest = changes.filters.split_off(rest);
-            let taken = std::mem::replace(&mut changes.filters, rest);
+            let count = changes.filters.len().min(max_count);
+            let taken: Vec<_> = changes.filters.drain(..count).collect();
+            if changes.filters.is_empty() {
+                changes.filters.shrink_to_fit();
+            }
             (Barrier(changes.count - changes.filters.len() as u64), taken)
         };
         filters.sort_unstable();

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use dunlin_router::{Session, TrafficRates};
+use dunlin_time::Monotonic;
 use serde_json::{Value, json};
 use tokio::task::yield_now;
 
@@ -41,6 +42,19 @@ pub async fn collect(admin: &Admin, sessions: &[Arc<Session>]) -> Value {
         })
     });
     entries.collect()
+}
+
+/// Returns the sessions that [`collect`] would list now.
+pub fn select(sessions: &[Arc<Session>], now: Monotonic) -> impl Iterator<Item = Arc<Session>> {
+    let rates = sessions
+        .iter()
+        .map(|session| (session.traffic_rates(now), session));
+    let publishers = rates.filter(|(rates, _)| rates.received > 0.0);
+    let candidates =
+        publishers.map(|(rates, session)| (rates.received, rates.received_bytes, session));
+    let mut busiest: Vec<_> = candidates.collect();
+    keep_busiest(&mut busiest, |session| &session.client_id);
+    busiest.into_iter().map(|(_, _, session)| session.clone())
 }
 
 /// Merges another node's busiest clients into `whole`. Nodes of version 0.1 report none.

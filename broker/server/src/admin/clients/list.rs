@@ -1,9 +1,11 @@
 //! `clients`: lists connected and offline clients.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use dunlin_router::{ClientInfo, Session};
+use dunlin_router::{ClientInfo, Listing, Router, Session};
 use serde_json::json;
+use tokio::task::yield_now;
 
 use super::merge::merge_pages;
 use super::order::{self, Order};
@@ -80,6 +82,14 @@ impl<'c> Search<'c> {
         }
     }
 
+    /// Returns whether all sessions match.
+    fn is_empty(&self) -> bool {
+        self.search.is_none()
+            && self.state.is_none()
+            && self.user.is_none()
+            && self.address.is_none()
+    }
+
     fn matches(&self, session: &Session, is_connected: bool) -> bool {
         let in_state = match self.state {
             None => true,
@@ -110,6 +120,28 @@ impl<'c> Search<'c> {
     }
 }
 
+/// Returns the first `count` sessions after a cursor, in the default order. Returns `None` if very long client IDs are
+/// involved, because their keys have another order than the index.
+async fn from_index(router: &Router, after: &str, count: usize) -> Option<Vec<Arc<Session>>> {
+    let listing = Listing::of(router);
+    while listing.index_clients() {
+        yield_now().await;
+    }
+    let (mut sessions, mut after) = (Vec::new(), Arc::<str>::from(after));
+    // Sessions may end after their IDs were read. Their successors fill the page, which would otherwise seem to be the
+    // last one.
+    while sessions.len() < count {
+        let ids = listing.client_ids(&after, count - sessions.len());
+        if !ids.iter().chain([&after]).all(|id| order::is_short(id)) {
+            return None;
+        }
+        let Some(last) = ids.last() else { break };
+        after = last.clone();
+        sessions.extend(ids.iter().filter_map(|id| router.session(id)));
+    }
+    Some(sessions)
+}
+
 async fn list(call: Call) -> Reply {
     let (admin, search) = (&call.admin, Search::from_call(&call));
     let (limit, after) = (call.limit(), call.text("after"));
@@ -117,7 +149,7 @@ async fn list(call: Call) -> Reply {
     let now = admin.router.now().monotonic;
     let (mut total, mut connected) = (0, 0);
     let mut page = BTreeMap::new();
-    sessions::for_each(&admin.router, |session| {
+    let mut add = |session: Arc<Session>| {
         let is_connected = session.is_connected();
         if !search.matches(&session, is_connected) {
             return;
@@ -129,8 +161,19 @@ async fn list(call: Call) -> Reply {
         if after.is_none_or(|after| key.as_str() > after) {
             insert_into_page(&mut page, limit, key, (session, value, is_connected));
         }
-    })
-    .await;
+    };
+    if order == Order::BY_CLIENT_ID
+        && search.is_empty()
+        && let Some(sessions) =
+            from_index(&admin.router, after.unwrap_or_default(), limit + 1).await
+    {
+        sessions.into_iter().for_each(&mut add);
+        let listing = Listing::of(&admin.router);
+        total = listing.sessions();
+        connected = listing.connected().min(total);
+    } else {
+        sessions::for_each(&admin.router, add).await;
+    }
     let next = finish_page(&mut page, limit);
     let clients = page.into_values().map(|(session, value, is_connected)| {
         // The session may have changed during the scan. The list must agree with its order and its totals.

@@ -82,6 +82,13 @@ impl Order {
     }
 }
 
+/// Returns whether a client ID or a cursor is so short that, in the default order, it compares with every key as it does
+/// with the client ID of that key.
+pub fn is_short(text: &str) -> bool {
+    // A long client ID is cut at a character boundary, up to three bytes early.
+    text.len() < MAX_COMPARED_BYTES - 3
+}
+
 fn compared_part(text: &str) -> &str {
     &text[..text.floor_char_boundary(MAX_COMPARED_BYTES)]
 }

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use dunlin_router::Session;
+use dunlin_router::{Listing, Router, Session};
 use dunlin_topic::SubscriptionBuf;
 use serde_json::{Value, json};
+use tokio::task::yield_now;
 
 use super::page::{finish_page, insert_into_page};
 use crate::admin::call::Call;
@@ -42,11 +43,26 @@ fn sort_key(entry: &Value) -> String {
     sort_key_of(text("filter"), text("client_id"))
 }
 
+/// Returns the first `count` subscriptions after a cursor, or `None` if memory is too short for their index.
+async fn from_index(
+    router: &Router,
+    after: Option<&str>,
+    filter: Option<&str>,
+    count: usize,
+) -> Option<Vec<(Arc<Session>, SubscriptionBuf)>> {
+    let listing = Listing::of(router);
+    while listing.index_subscriptions() {
+        yield_now().await;
+    }
+    listing.subscriptions(after.unwrap_or_default(), filter, count)
+}
+
 async fn list(call: Call) -> Reply {
     let router = &call.admin.router;
     let (limit, after) = (call.limit(), call.text("after"));
     let filter = call.text("filter");
     let mut page: BTreeMap<String, (Arc<Session>, SubscriptionBuf)> = BTreeMap::new();
+    let mut has_more = false;
     let mut add_session = |session: Arc<Session>| {
         for subscription in router.subscriptions_of(&session) {
             if filter.is_some_and(|filter| subscription.as_str() != filter) {
@@ -63,10 +79,18 @@ async fn list(call: Call) -> Reply {
             .session(client_id)
             .into_iter()
             .for_each(&mut add_session);
+    } else if let Some(entries) = from_index(router, after, filter, limit + 1).await {
+        // Different subscriptions can have the same key, so the index decides whether more follow.
+        has_more = entries.len() > limit;
+        for (session, subscription) in entries {
+            let key = sort_key_of(subscription.as_str(), &session.client_id);
+            insert_into_page(&mut page, limit, key, (session, subscription));
+        }
     } else {
         sessions::for_each(router, add_session).await;
     }
     let next = finish_page(&mut page, limit);
+    let next = next.or_else(|| page.keys().next_back().filter(|_| has_more).cloned());
     let entries = page.values().map(|(session, subscription)| {
         let flags = router.subscription_flags(session, subscription);
         json!({

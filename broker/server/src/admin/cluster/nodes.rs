@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dunlin_router::Listing;
 use hyper::StatusCode;
 use serde_json::{Map, Value, json};
 
@@ -9,9 +10,10 @@ use crate::admin::call::Call;
 use crate::admin::context::Admin;
 use crate::admin::http::parameter::NODE;
 use crate::admin::http::reply::{self, Reply};
+use crate::admin::overview::census;
 use crate::admin::peers::replies::{NodeReplies, NodeReply};
 use crate::admin::route::Route;
-use crate::clients::{drain, sessions};
+use crate::clients::drain;
 use crate::process::usage::resident_memory_bytes;
 use crate::{version, wiring};
 
@@ -78,13 +80,11 @@ async fn local_stats(admin: &Admin) -> Map<String, Value> {
         Some(_) if router.is_short_of_memory() || router.is_storage_low() => "short",
         Some(_) => "starting",
     };
-    let (mut clients, mut all, mut queued) = (0, 0, 0);
-    sessions::for_each(router, |session| {
-        all += 1;
-        clients += usize::from(session.is_connected());
-        queued += session.queue_len();
-    })
-    .await;
+    let (clients, all) = (
+        Listing::of(router).connected(),
+        Listing::of(router).sessions(),
+    );
+    let queued = census::current(admin).queued().for_clients;
     let stats = json!({
         "name": admin.name,
         "id": null,

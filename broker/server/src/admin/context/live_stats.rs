@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use tokio::sync::broadcast;
 use tokio::time::Instant;
 
+use super::census::Census;
 use super::records::{Point, Records};
 use crate::housekeeping::system_topics::DROP_COUNTERS;
 use crate::text::timestamps::unix_millis;
@@ -26,6 +27,8 @@ pub type DashboardEvent = (&'static str, Rc<Value>);
 pub struct LiveStats {
     /// History of statistics and alarms of all nodes.
     pub records: RefCell<Records>,
+    /// Figures from the last visit of all sessions.
+    pub census: RefCell<Census>,
     samples: RefCell<VecDeque<Sample>>,
     /// Current day (days since 1970, UTC), and the number of messages dropped before that day began.
     before_today: Cell<(u64, u64)>,
@@ -60,6 +63,7 @@ impl Default for LiveStats {
     fn default() -> Self {
         LiveStats {
             records: RefCell::default(),
+            census: RefCell::default(),
             samples: RefCell::default(),
             before_today: Cell::default(),
             dropped_by_bridges: Cell::default(),

@@ -5,6 +5,7 @@ use dunlin_metrics::Counter;
 use super::sample::MetricSample;
 use super::store;
 use crate::admin::context::Admin;
+use crate::admin::overview::census;
 use crate::process::usage::resident_memory_bytes;
 
 /// Returns all counters: those of the workers, summed up, and those of the store.
@@ -18,7 +19,7 @@ pub fn counters(admin: &Admin) -> Vec<MetricSample> {
     counters
 }
 
-/// Returns all gauges. Visits the queue of every session, which takes a few milliseconds for 100,000 sessions.
+/// Returns all gauges.
 pub fn gauges(admin: &Admin) -> Vec<MetricSample> {
     let Admin {
         router, admissions, ..
@@ -27,7 +28,7 @@ pub fn gauges(admin: &Admin) -> Vec<MetricSample> {
     let opened = total(Counter::ConnectionsOpened);
     let connected = opened.saturating_sub(total(Counter::ConnectionsClosed));
     let (retained, retained_bytes) = router.total_retained();
-    let (queued, queued_bytes) = router.total_queued();
+    let queued = census::current(admin).queued();
     let uptime = router.now().monotonic.0 / 1000;
     let mut gauges = vec![
         MetricSample::new(
@@ -55,12 +56,12 @@ pub fn gauges(admin: &Admin) -> Vec<MetricSample> {
         MetricSample::new(
             "queued_messages",
             "Messages in the queues of all sessions.",
-            queued as u64,
+            queued.messages as u64,
         ),
         MetricSample::new(
             "queued_bytes",
             "Bytes in the queues of all sessions. A message counts once per queue.",
-            queued_bytes as u64,
+            queued.bytes as u64,
         ),
         MetricSample::new(
             "resident_memory_bytes",

@@ -1,27 +1,23 @@
 //! Raises and clears alarms, also while no dashboard is open, and publishes them below `$SYS/broker/alarms/`.
 
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use dunlin_codec::Qos;
-use dunlin_router::{Publication, Router, Session};
+use dunlin_router::Publication;
 use dunlin_topic::TopicName;
 use serde_json::Value;
 use tokio::time::sleep;
 
 use super::alarms::{MergedAlarm, merged};
-use super::flood;
+use super::census;
 use super::problems::{self, Problem};
 use crate::admin::context::Admin;
 use crate::admin::context::records::Alarm;
-use crate::clients::sessions;
 use crate::text::timestamps::unix_millis;
 
 /// Interval between checks for problems.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
-/// Average number of sessions whose queues a check visits. With more sessions, only some checks search for full queues.
-const SESSIONS_PER_CHECK: usize = 50_000;
 /// Maximum number of characters in the subject or title of an alarm. Client IDs can have up to 65,535 bytes.
 const MAX_NAME_CHARS: usize = 256;
 /// Maximum number of characters in the text of an alarm.
@@ -29,42 +25,26 @@ const MAX_TEXT_CHARS: usize = 1000;
 
 /// Checks for problems and publishes the alarms of all nodes. Never returns.
 pub async fn run(admin: Rc<Admin>) {
+    tokio::join!(census::run(&admin), check_periodically(&admin));
+}
+
+async fn check_periodically(admin: &Admin) {
     let records = &admin.live_stats.records;
     let mut topics = AlarmTopics::default();
-    let (mut candidates, mut checks_until_scan) = (Vec::new(), 0);
     loop {
         if !admin.config.running().current.config.sys.interval.is_zero() {
             let alarms = merged(&records.borrow(), &admin.name);
             topics.update(&alarms, |topic, retain, payload| {
-                publish(&admin, topic, retain, payload)
+                publish(admin, topic, retain, payload)
             });
         }
         sleep(CHECK_INTERVAL).await;
-        if checks_until_scan == 0 {
-            candidates = find_candidates(&admin.router).await;
-            checks_until_scan = admin.router.total_sessions() / SESSIONS_PER_CHECK;
-        } else {
-            checks_until_scan -= 1;
-        }
-        let found = problems::current(&admin, &candidates).await;
+        let candidates = census::current(admin).notable();
+        let found = problems::current(admin, &candidates).await;
         let found = found.into_iter().map(to_alarm).collect();
         let now = unix_millis(SystemTime::now());
         records.borrow_mut().own.alarms.check(now, found);
     }
-}
-
-/// Returns the sessions that may have a problem: those with nearly full queues, and those that publish a lot.
-async fn find_candidates(router: &Router) -> Vec<Arc<Session>> {
-    let (limits, mut found) = (router.settings().queue, Vec::new());
-    let now = router.now().monotonic;
-    sessions::for_each(router, |session| {
-        if problems::nearly_full_queue(&session, &limits).is_some() || flood::is_busy(&session, now)
-        {
-            found.push(session);
-        }
-    })
-    .await;
-    found
 }
 
 /// Alarms as subscribers on this node know them.

@@ -1,27 +1,28 @@
 //! Overview of this node.
 
+use dunlin_router::Listing;
 use serde_json::{Value, json};
 
-use super::members;
 use super::problems::{self, Problem};
+use super::{census, members};
 use crate::admin::bridge_state;
 use crate::admin::clients::busiest;
 use crate::admin::context::Admin;
-use crate::clients::sessions;
 use crate::process::usage::resident_memory_bytes;
 use crate::version;
 
 /// Collects this node's overview, without the samples of [`LiveStats`](crate::admin::context::LiveStats).
 pub async fn collect(admin: &Admin) -> Value {
     let router = &admin.router;
-    let mut sessions = Vec::new();
-    sessions::for_each(router, |session| sessions.push(session)).await;
-    let clients = sessions.iter().filter(|session| session.is_connected());
-    let clients = clients.count();
+    let listing = Listing::of(router);
+    let (clients, session_count) = (listing.connected(), listing.sessions());
+    let (sessions, in_queues) = {
+        let census = census::current(admin);
+        (census.notable(), census.queued().for_clients)
+    };
     let attention = problems::current(admin, &sessions).await;
     let status = admin.cluster.status().await;
     let busiest_clients = busiest::collect(admin, &sessions).await;
-    let in_queues: usize = sessions.iter().map(|session| session.queue_len()).sum();
     let in_bridges: usize = bridge_state::all(admin)
         .await
         .iter()
@@ -34,7 +35,7 @@ pub async fn collect(admin: &Admin) -> Value {
         "uptime_seconds": router.now().monotonic.0 / 1000,
         "nodes": [{ "name": admin.name, "clients": clients }],
         "attention": attention.iter().map(Problem::to_json).collect::<Vec<_>>(),
-        "sessions": sessions.len(),
+        "sessions": session_count,
         "subscriptions": router.total_subscriptions(),
         "retained": retained + retained_system,
         "retained_system": retained_system,

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use dunlin_router::{BRIDGE_CLIENT_ID_PREFIX, Session};
-use dunlin_time::Monotonic;
 
 use super::problem::Problem;
 use crate::admin::context::Admin;
@@ -22,12 +21,7 @@ const FACTOR: f64 = 10.0;
 /// Minimum number of finished steps in the history from which the usual rate is known.
 const MIN_STEPS: usize = 3;
 
-/// Returns whether a client publishes enough to affect the result of [`find`].
-pub fn is_busy(session: &Session, now: Monotonic) -> bool {
-    session.traffic_rates(now).received >= MIN_RATE / FACTOR
-}
-
-/// Returns the problem of a client that floods this node. `sessions` contains at least the busy sessions.
+/// Returns the problem of a client that floods this node. `sessions` contains at least the two busiest sessions.
 pub fn find(admin: &Admin, sessions: &[Arc<Session>]) -> Option<Problem> {
     let now = admin.router.now().monotonic;
     let rates = sessions

@@ -28,7 +28,7 @@ const DAY: u64 = 24 * 60 * 60;
 const MAX_LAG: u64 = 1000;
 
 /// Returns all current problems, starting with those of the disk, the memory and the cluster. `sessions` contains at
-/// least the sessions whose queues are nearly full, and those for which [`flood::is_busy`] is true.
+/// least the sessions whose queues are nearly full, and the two that publish the most messages.
 pub async fn current(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
     let mut problems = resources(admin);
     if let Some(status) = admin.cluster.brief_status().await {

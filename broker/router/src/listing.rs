@@ -1,0 +1,72 @@
+//! Counts and sorted pages of sessions and subscriptions, for operators.
+
+use std::sync::Arc;
+
+use dunlin_topic::SubscriptionBuf;
+
+use crate::memory::MemoryPressure;
+use crate::router::Router;
+use crate::sessions::directory::Directory;
+use crate::sessions::session::Session;
+
+/// View of the sessions of clients and bridges, without the queues for other nodes. Counts and pages cost about the
+/// same for any number of sessions.
+///
+/// Pages are read from indexes that are built at their first use, so that a broker doesn't pay for lists that no
+/// operator reads.
+#[derive(Clone, Copy)]
+pub struct Listing<'r>(&'r Router);
+
+impl<'r> Listing<'r> {
+    /// Number of shards for [`Router::sessions_in_shard`].
+    pub const SHARD_COUNT: usize = Directory::SHARD_COUNT;
+
+    /// Returns the view of a router.
+    pub fn of(router: &'r Router) -> Self {
+        Listing(router)
+    }
+
+    /// Returns the number of sessions, connected or offline.
+    pub fn sessions(self) -> usize {
+        self.0.sessions.directory.clients()
+    }
+
+    /// Returns the number of sessions with a connected client.
+    pub fn connected(self) -> usize {
+        self.0.sessions.directory.connected_clients()
+    }
+
+    /// Does one step of building the index of client IDs. Returns whether another step is needed: the caller should
+    /// then let other tasks run and call again.
+    pub fn index_clients(self) -> bool {
+        self.0.sessions.directory.sort_step()
+    }
+
+    /// Returns the first `count` client IDs that are greater than `after`, in ascending order. Call
+    /// [`Listing::index_clients`] first, or this call builds the whole index at once.
+    pub fn client_ids(self, after: &str, count: usize) -> Vec<Arc<str>> {
+        self.0.sessions.directory.client_ids(after, count)
+    }
+
+    /// Does one step of building the index of subscriptions, unless memory is short. Returns whether another step is
+    /// needed: the caller should then let other tasks run and call again.
+    pub fn index_subscriptions(self) -> bool {
+        let Listing(router) = self;
+        let (sorted, directory) = (&router.subscriptions.sorted, &router.sessions.directory);
+        router.memory_pressure() == MemoryPressure::Normal
+            && sorted.build_step(directory, router.now().monotonic)
+    }
+
+    /// Returns the first `count` subscriptions whose key is greater than `after`, in ascending order. The key is the
+    /// topic filter, a space and the client ID. `filter` selects the subscriptions with exactly this topic filter.
+    ///
+    /// Returns `None` if [`Listing::index_subscriptions`] hasn't completed the index.
+    pub fn subscriptions(
+        self,
+        after: &str,
+        filter: Option<&str>,
+        count: usize,
+    ) -> Option<Vec<(Arc<Session>, SubscriptionBuf)>> {
+        self.0.subscriptions.sorted.page(after, filter, count)
+    }
+}

@@ -1,0 +1,56 @@
+//! Figures that are only known after visiting all sessions, kept for each shard of the session directory.
+
+use std::sync::Arc;
+
+use dunlin_router::Session;
+
+/// Results of the last visit of each shard. Shards that were never visited are missing at the end.
+#[derive(Default)]
+pub struct Census {
+    pub shards: Vec<ShardCensus>,
+}
+
+/// Figures of the sessions in one shard.
+#[derive(Default)]
+pub struct ShardCensus {
+    pub queued: Queued,
+    /// Sessions that the overview may have to name: the busiest publishers, and those with nearly full queues.
+    pub notable: Vec<Arc<Session>>,
+}
+
+/// Messages in the queues of sessions.
+#[derive(Clone, Copy, Default)]
+pub struct Queued {
+    /// Number of messages in all queues, including the queues for other nodes.
+    pub messages: usize,
+    /// Bytes in all queues, including the queues for other nodes.
+    pub bytes: usize,
+    /// Number of messages in the queues of clients and bridges.
+    pub for_clients: usize,
+}
+
+impl Census {
+    /// Stores the figures of a shard. `index` is at most the number of shards that were visited before.
+    pub fn set(&mut self, index: usize, shard: ShardCensus) {
+        match self.shards.get_mut(index) {
+            Some(earlier) => *earlier = shard,
+            None => self.shards.push(shard),
+        }
+    }
+
+    /// Returns the sums of all shards.
+    pub fn queued(&self) -> Queued {
+        let shards = self.shards.iter().map(|shard| shard.queued);
+        shards.fold(Queued::default(), |sum, shard| Queued {
+            messages: sum.messages + shard.messages,
+            bytes: sum.bytes + shard.bytes,
+            for_clients: sum.for_clients + shard.for_clients,
+        })
+    }
+
+    /// Returns the notable sessions of all shards.
+    pub fn notable(&self) -> Vec<Arc<Session>> {
+        let sessions = self.shards.iter().flat_map(|shard| &shard.notable);
+        sessions.cloned().collect()
+    }
+}
