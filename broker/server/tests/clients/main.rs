@@ -3,6 +3,7 @@
 //! `.ci/setup` installs the clients. A test fails if its client is missing. Most modules test one kind of client.
 //! [`program`] runs processes with a time limit, and [`broker`] starts the broker.
 
+mod bench;
 mod broker;
 mod browser;
 mod dashboard;
@@ -18,6 +19,7 @@ mod node;
 mod ports;
 mod program;
 mod python;
+mod quic;
 mod readme;
 #[path = "../support/scale.rs"]
 mod scale;
