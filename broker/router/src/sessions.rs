@@ -9,6 +9,7 @@ pub mod control;
 pub mod detached;
 pub mod directory;
 pub mod disconnects;
+mod filter_index;
 pub mod inbox;
 pub mod memory_limit;
 pub mod owner;

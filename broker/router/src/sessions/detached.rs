@@ -14,7 +14,8 @@ pub struct DetachedSession {
     /// Delayed will and the time at which it is published. The will is discarded if the client resumes the session
     /// before this time, and published early if the session ends before [MQTT-3.1.3-9].
     pub(crate) will: Option<(Monotonic, Will)>,
-    pub(crate) timer: Option<TimerKey>,
+    /// Number of the directory's timer wheel that has the session's timer, and the key of the timer.
+    pub(crate) timer: Option<(u8, TimerKey)>,
 }
 
 impl DetachedSession {

@@ -17,6 +17,10 @@ use super::memory_limit::SessionMemory;
 use super::page::Page;
 use super::session::{QueueOwner, Session};
 
+/// Number of timer wheels. Sessions that expire at about the same time move through a wheel together, which would lock a
+/// single wheel for too long. The number is prime, because session numbers often advance in even steps.
+const WHEEL_COUNT: u8 = 17;
+
 /// Returns the shard for a hash. Doesn't use the highest 7 bits, by which `HashTable` tells the entries of a shard apart
 /// before it compares client IDs, nor the lowest bits, which determine the position in the table.
 fn shard_index(hash: u64) -> usize {
@@ -37,10 +41,11 @@ pub(crate) struct Directory {
     sorted_shards: AtomicUsize,
     /// Memory used by the client IDs, topic filters and wills of all sessions.
     session_memory: Arc<SessionMemory>,
-    /// Timers for delayed wills and session expiry of offline sessions.
+    /// Timers for delayed wills and session expiry of offline sessions. The first wheel has all sessions with a will, so
+    /// that wills are published in the order of their times.
     // A thread that locks a shard and the timers must lock the shard first.
-    timers: Mutex<TimerWheel<Arc<Session>>>,
-    /// Sessions whose timer has expired, earliest last.
+    timers: Vec<Mutex<TimerWheel<Arc<Session>>>>,
+    /// Sessions whose timer has expired, in reverse order.
     // The thread that handles due sessions locks this list before `timers`.
     due: Mutex<Vec<Arc<Session>>>,
 }
@@ -111,7 +116,9 @@ impl Directory {
             connected_clients: AtomicUsize::new(0),
             sorted_shards: AtomicUsize::new(0),
             session_memory,
-            timers: Mutex::new(TimerWheel::new(now)),
+            timers: (0..WHEEL_COUNT)
+                .map(|_| Mutex::new(TimerWheel::new(now)))
+                .collect(),
             due: Mutex::default(),
         }
     }
@@ -202,28 +209,32 @@ impl Directory {
 
     /// Sets the timer of an offline session to its expiry or the time of its delayed will, whichever is earlier.
     pub fn schedule(&self, session: &Arc<Session>, detached: &mut DetachedSession) {
-        let mut timers = self.timers.lock();
-        if let Some(timer) = detached.timer.take() {
-            timers.cancel(timer);
-        }
+        self.unschedule(detached);
         let will = detached.will.as_ref().map(|(due, _)| *due);
         let due = [detached.expires_at, will].into_iter().flatten().min();
-        detached.timer = due.map(|due| timers.insert(due, session.clone()));
+        let wheel = match will {
+            Some(_) => 0,
+            None => (session.id.number() % u64::from(WHEEL_COUNT)) as u8,
+        };
+        let timers = &self.timers[usize::from(wheel)];
+        detached.timer = due.map(|due| (wheel, timers.lock().insert(due, session.clone())));
     }
 
     /// Returns the next session whose timer has expired. Its client may have connected again in the meantime.
     pub fn next_due(&self, now: Monotonic) -> Option<Arc<Session>> {
         let mut due = self.due.lock();
         if due.is_empty() {
-            self.timers.lock().advance(now, &mut due);
+            for timers in &self.timers {
+                timers.lock().advance(now, &mut due);
+            }
             due.reverse();
         }
         due.pop()
     }
 
     pub fn unschedule(&self, detached: &mut DetachedSession) {
-        if let Some(timer) = detached.timer.take() {
-            self.timers.lock().cancel(timer);
+        if let Some((wheel, timer)) = detached.timer.take() {
+            self.timers[usize::from(wheel)].lock().cancel(timer);
         }
     }
 }

@@ -7,12 +7,18 @@ use std::sync::Arc;
 use dunlin_journal::{ClientIdentity, SubscriptionFlags};
 use dunlin_topic::{Cursor, SubscriptionBuf};
 
+use super::filter_index::FilterIndex;
 use crate::ports::ReadAccess;
+
+/// Number of topic filters from which a change uses a [`FilterIndex`] instead of keeping them sorted.
+const MIN_INDEXED: usize = 1024;
+/// Number of topic filters at which the index is dropped and they are sorted again.
+const SORT_AT: usize = 256;
 
 /// Subscriptions of a session.
 #[derive(Default)]
 pub(crate) struct SessionSubscriptions {
-    /// Subscribed topic filters, sorted.
+    /// Subscribed topic filters. They are sorted unless there are so many that they have an index.
     pub filters: Vec<SubscriptionBuf>,
     cold_state: Option<Box<ColdState>>,
 }
@@ -24,6 +30,7 @@ struct ColdState {
     scans: VecDeque<RetainedScan>,
     /// Whether `scans` may contain removed subscriptions. These are discarded on the next access.
     has_stale: bool,
+    index: Option<Box<FilterIndex>>,
     permissions: Permissions,
     restored: RestoredIdentity,
 }
@@ -32,6 +39,76 @@ type Permissions = Option<Arc<dyn ReadAccess>>;
 type RestoredIdentity = Option<Box<ClientIdentity>>;
 
 impl SessionSubscriptions {
+    pub fn contains(&self, filter: &SubscriptionBuf) -> bool {
+        contains(&self.filters, self.index(), filter)
+    }
+
+    /// Returns the total length of the topic filters.
+    pub fn text_bytes(&self) -> usize {
+        let sum = || self.filters.iter().map(|it| it.as_str().len()).sum();
+        self.index().map_or_else(sum, |index| index.text_bytes)
+    }
+
+    /// Returns the shared subscriptions.
+    pub fn shared(&self) -> impl Iterator<Item = &SubscriptionBuf> {
+        let position = |text| self.filters.partition_point(|it| it.as_str() < text);
+        let candidates = match self.index() {
+            Some(index) if index.shared == 0 => 0..0,
+            Some(_) => 0..self.filters.len(),
+            // `0` is the character after `/`.
+            None => position("$share/")..position("$share0"),
+        };
+        let candidates = self.filters[candidates].iter();
+        candidates.filter(|it| it.as_subscription().share.is_some())
+    }
+
+    /// Adds a topic filter that the session doesn't have yet.
+    pub fn insert(&mut self, filter: SubscriptionBuf) {
+        if let Some((index, filters)) = self.index_for_change() {
+            return index.push(filters, filter);
+        }
+        let filters = &mut self.filters;
+        // Doubles the capacity, starting at one: most sessions have one or two subscriptions.
+        if filters.len() == filters.capacity() {
+            filters.reserve_exact(filters.len().max(1));
+        }
+        filters.insert(filters.partition_point(|it| *it < filter), filter);
+    }
+
+    /// Removes a subscription, and returns whether it existed. No more retained messages are queued for it
+    /// [MQTT-3.10.4-2].
+    pub fn remove(&mut self, filter: &SubscriptionBuf) -> bool {
+        let existed = match self.index_for_change() {
+            Some((index, filters)) => index.remove(filters, filter),
+            None => {
+                let position = self.filters.binary_search(filter);
+                position.map(|at| self.filters.remove(at)).is_ok()
+            }
+        };
+        if let Some(state) = self.cold_state.as_mut().filter(|_| existed) {
+            state.has_stale = true;
+            if self.filters.len() <= SORT_AT && state.index.take().is_some() {
+                self.filters.sort_unstable();
+                self.filters.shrink_to_fit();
+            }
+        }
+        existed
+    }
+
+    fn index(&self) -> Option<&FilterIndex> {
+        self.cold_state.as_ref()?.index.as_deref()
+    }
+
+    /// Returns the index with the topic filters, and creates it if there are many. Returns `None` if they are sorted.
+    fn index_for_change(&mut self) -> Option<(&mut FilterIndex, &mut Vec<SubscriptionBuf>)> {
+        if self.filters.len() >= MIN_INDEXED && self.index().is_none() {
+            let index = Box::new(FilterIndex::new(&self.filters));
+            self.cold_state.get_or_insert_default().index = Some(index);
+        }
+        let index = self.cold_state.as_mut()?.index.as_deref_mut()?;
+        Some((index, &mut self.filters))
+    }
+
     /// Returns the read permissions of the session's client.
     pub fn permissions(&self) -> Permissions {
         self.cold_state.as_ref()?.permissions.clone()
@@ -60,7 +137,7 @@ impl SessionSubscriptions {
             return;
         };
         state.scans = VecDeque::new();
-        if state.permissions.is_none() && state.restored.is_none() {
+        if state.permissions.is_none() && state.restored.is_none() && state.index.is_none() {
             self.cold_state = None;
         }
     }
@@ -87,18 +164,10 @@ impl SessionSubscriptions {
         state.scans.push_front(scan);
     }
 
-    /// Removes the subscription at index `at`. No more retained messages are queued for it [MQTT-3.10.4-2].
-    pub fn remove(&mut self, at: usize) {
-        self.filters.remove(at);
-        if let Some(state) = &mut self.cold_state {
-            state.has_stale = true;
-        }
-    }
-
     fn remove_stale_scans(&mut self) {
         if let Some(state) = self.cold_state.as_mut().filter(|state| state.has_stale) {
-            let exists =
-                |scan: &RetainedScan| self.filters.binary_search(&scan.subscription).is_ok();
+            let index = state.index.as_deref();
+            let exists = |scan: &RetainedScan| contains(&self.filters, index, &scan.subscription);
             state.scans.retain(exists);
             state.has_stale = false;
         }
@@ -111,6 +180,17 @@ impl SessionSubscriptions {
             self.free_unused();
         }
         scan
+    }
+}
+
+fn contains(
+    filters: &[SubscriptionBuf],
+    index: Option<&FilterIndex>,
+    filter: &SubscriptionBuf,
+) -> bool {
+    match index {
+        Some(index) => index.contains(filters, filter),
+        None => filters.binary_search(filter).is_ok(),
     }
 }
 
@@ -135,5 +215,45 @@ impl RetainedScan {
             identifier,
             from: None,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn filters_behave_like_a_set_at_every_size() {
+        let filter = |n: usize| {
+            let share = if n.is_multiple_of(7) { "$share/g/" } else { "" };
+            SubscriptionBuf::new(format!("{share}t/{n}")).expect("a filter")
+        };
+        let (mut subscriptions, mut model) = (SessionSubscriptions::default(), BTreeSet::new());
+        // Each pass visits all numbers in another order. The first adds them, the second removes them, and so on.
+        for stride in [1, 7, 11, 13] {
+            for step in 0..3000 {
+                let filter = filter(step * stride % 3000);
+                assert_eq!(subscriptions.contains(&filter), model.contains(&filter));
+                let existed = model.remove(&filter);
+                assert_eq!(subscriptions.remove(&filter), existed);
+                if !existed {
+                    subscriptions.insert(filter.clone());
+                    model.insert(filter);
+                }
+                assert!(subscriptions.next_scan().is_none());
+                if step % 100 == 0 {
+                    let shared = model.iter().filter(|it| it.as_str().starts_with('$'));
+                    assert_eq!(
+                        subscriptions.shared().collect::<BTreeSet<_>>(),
+                        shared.collect()
+                    );
+                    let bytes: usize = model.iter().map(|it| it.as_str().len()).sum();
+                    assert_eq!(subscriptions.text_bytes(), bytes);
+                }
+            }
+        }
+        assert!(subscriptions.filters.is_empty() && subscriptions.cold_state.is_none());
     }
 }

@@ -16,7 +16,7 @@ use crate::ports::{Barrier, Cluster, LocalInterest, RemoteMembers};
 use crate::sessions::backlog::Backlog;
 use crate::sessions::memory_limit::{SessionMemory, filter_bytes};
 use crate::sessions::session::Session;
-use crate::sessions::subscriptions::RetainedScan;
+use crate::sessions::subscriptions::{RetainedScan, SessionSubscriptions};
 use crate::settings::Settings;
 use crate::store_log::StoreLog;
 
@@ -124,28 +124,19 @@ impl Subscriptions {
         if subscriptions.pending_scans() >= limit {
             return SubscribeOutcome::LimitReached;
         }
-        let filters = &mut subscriptions.filters;
-        let existed = match filters.binary_search(&subscription) {
-            Ok(_) => true,
-            Err(_) if filters.len() >= limit || is_too_long(&subscription, filters, limit) => {
+        let existed = subscriptions.contains(&subscription);
+        if !existed {
+            if subscriptions.filters.len() >= limit
+                || is_too_long(&subscription, &subscriptions, limit)
+                || !self.memory.has_room(filter_bytes(&subscription))
+            {
                 return SubscribeOutcome::LimitReached;
             }
-            Err(_) if !self.memory.has_room(filter_bytes(&subscription)) => {
-                return SubscribeOutcome::LimitReached;
-            }
-            Err(at) => {
-                self.memory.add(filter_bytes(&subscription));
-                // Doubles the capacity, starting at one: most sessions have one or two subscriptions.
-                let additional = filters.len().max(1);
-                if filters.len() == filters.capacity() {
-                    filters.reserve_exact(additional);
-                }
-                filters.insert(at, subscription.clone());
-                self.sorted.insert(session, &subscription);
-                counters.add(Counter::SubscriptionsAdded, 1);
-                false
-            }
-        };
+            self.memory.add(filter_bytes(&subscription));
+            subscriptions.insert(subscription.clone());
+            self.sorted.insert(session, &subscription);
+            counters.add(Counter::SubscriptionsAdded, 1);
+        }
         let change = Change::Subscribed {
             session: session.id,
             filter: subscription.as_str().into(),
@@ -195,10 +186,7 @@ impl Subscriptions {
     /// Updates the session's shared subscriptions after its client has connected or disconnected: connected members are
     /// preferred.
     pub fn update_groups(&self, session: &Session) {
-        let filters = &session.subscriptions.lock().filters;
-        let first = filters.partition_point(|filter| filter.as_str() < "$share/");
-        let shared = filters[first..].iter();
-        for shared in shared.take_while(|filter| filter.as_subscription().share.is_some()) {
+        for shared in session.subscriptions.lock().shared() {
             if let Some(group) = self.groups.find(shared.as_str()) {
                 group.update_member(session.id);
             }
@@ -229,10 +217,9 @@ impl Subscriptions {
         counters: &WorkerCounters,
     ) -> bool {
         let mut subscriptions = session.subscriptions.lock();
-        let Ok(at) = subscriptions.filters.binary_search(subscription) else {
+        if !subscriptions.remove(subscription) {
             return false;
-        };
-        subscriptions.remove(at);
+        }
         self.memory.remove(filter_bytes(subscription));
         self.remove_target(session, subscription);
         let change = Change::Unsubscribed {
@@ -329,10 +316,13 @@ impl Subscriptions {
 
 /// Returns whether a new filter would exceed the maximum total length of the filters of a session, which may have
 /// `limit` subscriptions.
-fn is_too_long(subscription: &SubscriptionBuf, filters: &[SubscriptionBuf], limit: usize) -> bool {
-    let length = |filter: &SubscriptionBuf| filter.as_str().len();
-    let new_length = length(subscription);
+fn is_too_long(
+    subscription: &SubscriptionBuf,
+    existing: &SessionSubscriptions,
+    limit: usize,
+) -> bool {
+    let new_length = subscription.as_str().len();
     // The total length is computed only if the new filter is longer than the average.
     new_length > AVERAGE_FILTER_BYTES
-        && new_length + filters.iter().map(length).sum::<usize>() > limit * AVERAGE_FILTER_BYTES
+        && new_length + existing.text_bytes() > limit * AVERAGE_FILTER_BYTES
 }

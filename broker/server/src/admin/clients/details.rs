@@ -115,7 +115,8 @@ fn finite(limit: usize) -> Option<usize> {
 }
 
 fn subscriptions(router: &Router, session: &Session) -> Value {
-    let subscriptions = router.subscriptions_of(session);
+    let mut subscriptions = router.subscriptions_of(session);
+    subscriptions.sort_unstable();
     let entries = subscriptions.iter().filter_map(|subscription| {
         let flags = router.subscription_flags(session, subscription)?;
         Some(json!({
