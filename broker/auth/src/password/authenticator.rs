@@ -117,8 +117,8 @@ impl PasswordAuthenticator {
         }
         let (file, verified) = (Arc::clone(&self.file), Arc::clone(&self.verified));
         let (username, password) = (username.to_owned(), password.clone());
-        // The result is cached even if the client's time runs out during the computation. In a long queue, this happens
-        // to almost every client, and only the cache lets its next attempt succeed.
+        // The result is cached even if the client's time runs out during the computation, which is likely after a long
+        // wait in the queue. Its next attempt then succeeds without waiting.
         let verify = move || {
             let matches = file.verify(&username, &password)?;
             if matches {
