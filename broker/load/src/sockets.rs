@@ -3,7 +3,7 @@
 use crate::poller::{Poller, Ready};
 use crate::reactor::{AsyncSocket, Reactor};
 use crate::stream::Stream;
-use crate::transport::{Closing, Transport};
+use crate::transport::{Closing, RESPONSE_TIMEOUT, Transport};
 use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
 use std::{
     fmt,
@@ -48,7 +48,10 @@ impl Sockets {
                 Socket::Plain(socket)
             }
             Sockets::Async(reactor, transport) => {
-                let opening = transport.clone().connect(broker, source, Closing::Reset);
+                let opening =
+                    transport
+                        .clone()
+                        .connect(broker, source, Closing::Reset, RESPONSE_TIMEOUT);
                 Socket::Async(Box::new(reactor.add(opening, client)))
             }
         };

@@ -89,12 +89,14 @@ impl Transport {
         )
     }
 
-    /// Connects to `broker` from the address `source`, and performs all handshakes.
+    /// Connects to `broker` from the address `source`, and performs all handshakes. `time_limit` applies to the TCP or
+    /// QUIC handshake.
     pub(crate) async fn connect(
         self,
         broker: SocketAddr,
         source: Option<IpAddr>,
         closing: Closing,
+        time_limit: Duration,
     ) -> io::Result<Box<dyn ReadWrite>> {
         let (host, port) = (broker.ip().to_string(), broker.port());
         let (tls, websocket) = match self {
@@ -103,18 +105,12 @@ impl Transport {
                 config,
                 server_name,
             } => {
-                let stream = client::connect_quic(
-                    &host,
-                    port,
-                    &server_name,
-                    source,
-                    &config,
-                    RESPONSE_TIMEOUT,
-                );
+                let stream =
+                    client::connect_quic(&host, port, &server_name, source, &config, time_limit);
                 return stream.await.map_err(|e| io::Error::other(e.to_string()));
             }
         };
-        let socket = client::connect_tcp(&host, port, source, RESPONSE_TIMEOUT).await;
+        let socket = client::connect_tcp(&host, port, source, time_limit).await;
         let socket = socket.map_err(io::Error::other)?;
         if closing == Closing::Reset {
             set_socket_linger(&socket, Some(Duration::ZERO))?;

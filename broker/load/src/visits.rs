@@ -6,7 +6,7 @@ use crate::histogram::Histogram;
 use crate::process::{Process, SPARE_FILES, allow_open_files};
 use crate::reactor::Reactor;
 use crate::report::{Latency, VisitReport};
-use crate::transport::{Closing, RESPONSE_TIMEOUT};
+use crate::transport::Closing;
 use dunlin_codec::{Connect, Decoded, Disconnect, Packet, Version, decode, encode};
 use dunlin_net::client::ReadWrite;
 use std::{
@@ -21,6 +21,9 @@ use tokio::task::JoinSet;
 
 /// Time for the broker to finish background work after the last client.
 const SETTLE_TIME: Duration = Duration::from_millis(200);
+/// Maximum time to connect or disconnect over TLS, WebSocket or QUIC. Allows for repeated packet loss in a handshake,
+/// which doubles the time until each retransmission.
+const VISIT_TIMEOUT: Duration = Duration::from_secs(40);
 /// Maximum size of a CONNACK.
 const MAX_CONNACK_BYTES: usize = 1024;
 
@@ -109,7 +112,7 @@ async fn connect(target: Target, client: usize) -> io::Result<(Box<dyn ReadWrite
     let started = Instant::now();
     let mut stream = target
         .transport
-        .connect(address, None, Closing::Normal)
+        .connect(address, None, Closing::Normal, VISIT_TIMEOUT)
         .await?;
     stream.write_all(&packet).await?;
     stream.flush().await?;
@@ -121,8 +124,8 @@ async fn connect(target: Target, client: usize) -> io::Result<(Box<dyn ReadWrite
 }
 
 async fn with_timeout<T>(step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    let message = |_| format!("no response for {RESPONSE_TIMEOUT:?}");
-    let result = tokio::time::timeout(RESPONSE_TIMEOUT, step).await;
+    let message = |_| format!("no response for {VISIT_TIMEOUT:?}");
+    let result = tokio::time::timeout(VISIT_TIMEOUT, step).await;
     result.map_err(|elapsed| io::Error::new(ErrorKind::TimedOut, message(elapsed)))?
 }
 
