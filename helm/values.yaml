@@ -41,11 +41,12 @@ image:
   tag: "" # defaults to the appVersion of the chart
   pullPolicy: IfNotPresent
 
-ports: # ports of the service; 0 disables a port; mqtts and wss require tls
+ports: # ports of the service; 0 disables a port; mqtts, wss and quic require tls
   mqtt: 1883
   ws: 8080
   mqtts: 8883
   wss: 8443
+  quic: 0 # UDP; usually 14567
 listeners: {} # additional settings for the listener of a port, such as { mqtts: { proxy_protocol: true } }
 
 tlsClientCertificates: "" # "optional" or "required": request client certificates signed by ca.crt in the TLS Secret

@@ -1,10 +1,11 @@
-{{- /* Returns the enabled ports as JSON, with their name, number in the service and pod, and use of TLS and WebSocket. */}}
+{{- /* Returns the enabled ports as JSON, with their name, number in the service and pod, and use of TLS, WebSocket and QUIC. */}}
 {{- define "dunlin.ports" -}}
 {{- $all := list
   (dict "name" "mqtt" "pod" 1883 "tls" false "ws" false)
   (dict "name" "ws" "pod" 8080 "tls" false "ws" true)
   (dict "name" "mqtts" "pod" 8883 "tls" true "ws" false)
-  (dict "name" "wss" "pod" 8443 "tls" true "ws" true) }}
+  (dict "name" "wss" "pod" 8443 "tls" true "ws" true)
+  (dict "name" "quic" "pod" 14567 "tls" true "ws" false "quic" true) }}
 {{- $open := list }}
 {{- range $all }}
 {{- $port := get $.Values.ports .name | int }}
@@ -38,6 +39,7 @@
 {{- range include "dunlin.ports" . | fromJsonArray }}
 {{- $listener := dict "name" .name "address" (printf "[::]:%v" .pod) }}
 {{- if .ws }}{{ $_ := set $listener "protocol" "websockets" }}{{ end }}
+{{- if .quic }}{{ $_ := set $listener "protocol" "quic" }}{{ end }}
 {{- if .tls }}
 {{- $tls := dict "certificate" "/etc/dunlin/tls/tls.crt" "key" "/etc/dunlin/tls/tls.key" }}
 {{- with $.Values.tlsClientCertificates }}

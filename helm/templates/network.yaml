@@ -13,7 +13,7 @@ spec:
   ingress:
     - ports:
         {{- range include "dunlin.ports" . | fromJsonArray }}
-        - { port: {{ .name }} }
+        - { port: {{ .name }}{{ if .quic }}, protocol: UDP{{ end }} }
         {{- end }}
     # Metrics and the HTTP API, which require a token, are available to all pods.
     - ports: [{ port: admin }]

@@ -31,7 +31,7 @@ spec:
     {{- include "dunlin.selector" . | nindent 4 }}
   ports:
     {{- range $ports }}
-    - { name: {{ .name }}, port: {{ .port }}, targetPort: {{ .name }} }
+    - { name: {{ .name }}, port: {{ .port }}, targetPort: {{ .name }}{{ if .quic }}, protocol: UDP{{ end }} }
     {{- end }}
     - { name: admin, port: 9883, targetPort: admin }
 {{- if .Values.external.enabled }}
@@ -74,6 +74,9 @@ spec:
     - name: {{ .name }}
       port: {{ get ($external.servicePorts | default dict) .name | default .port }}
       targetPort: {{ .name }}
+      {{- if .quic }}
+      protocol: UDP
+      {{- end }}
       {{- with get ($external.nodePorts | default dict) .name }}
       nodePort: {{ . }}
       {{- end }}

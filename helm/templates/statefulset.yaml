@@ -54,7 +54,7 @@ spec:
           terminationMessagePolicy: FallbackToLogsOnError
           ports:
             {{- range include "dunlin.ports" . | fromJsonArray }}
-            - { name: {{ .name }}, containerPort: {{ .pod }} }
+            - { name: {{ .name }}, containerPort: {{ .pod }}{{ if .quic }}, protocol: UDP{{ end }} }
             {{- end }}
             - { name: admin, containerPort: 9883 }
             - { name: peers, containerPort: 7883, protocol: UDP }

@@ -31,7 +31,7 @@ FOREIGN = {"PodMonitor", "PrometheusRule", "Certificate"}
 # Groups of chart values that are tested in all combinations.
 CHOICES = [
     {"replicas": 1, "access.anonymous": True},
-    {"tls.issuer": "letsencrypt", "external.enabled": True},
+    {"tls.issuer": "letsencrypt", "external.enabled": True, "ports.quic": 14567},
     {"access.users": {"ada": "secret", "eve": "$6$x$y"}, "access.acl": "user ada\ntopic readwrite #\n"},
     {"monitoring": {"podMonitor": True, "rules": True, "dashboard": True, "disabledRules": ["DunlinRestarts"]}},
     {

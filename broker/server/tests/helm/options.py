@@ -103,6 +103,14 @@ def external_service() -> None:
     changed = service(type="NodePort", servicePorts={"mqtt": 443}, nodePorts={"mqtt": 30883})
     assert changed == default | {"type": "NodePort", "ports": ports}
 
+    objects = render({"tls.secret": "tls", "ports.quic": 443, "external": {"enabled": True, "ports": ["quic"]}})
+    quic = {"name": "quic", "port": 443, "targetPort": "quic", "protocol": "UDP"}
+    assert objects["Service", "dunlin-external"]["spec"]["ports"] == [quic]
+    assert quic in objects["Service", "dunlin"]["spec"]["ports"]
+    [broker] = pod_of(objects["StatefulSet", "dunlin"])["spec"]["containers"]
+    assert {"name": "quic", "containerPort": 14567, "protocol": "UDP"} in broker["ports"]
+    assert {"port": "quic", "protocol": "UDP"} in objects["NetworkPolicy", "dunlin"]["spec"]["ingress"][0]["ports"]
+
 
 def pre_stop() -> None:
     external = {"external": {"enabled": True, "ports": ["mqtt"]}}

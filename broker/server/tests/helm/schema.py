@@ -115,7 +115,7 @@ def schema(reference: str) -> Schema:
     listener = listener["properties"]["listeners"]["items"]
     for own in ["name", "address", "protocol"]:
         del listener["properties"][own]
-    ports = ["mqtt", "ws", "mqtts", "wss"]
+    ports = ["mqtt", "ws", "mqtts", "wss", "quic"]
     quantity = {"type": ["string", "number"]}
     secret_name = {"type": "string", "maxLength": 253}
     values = closed(
