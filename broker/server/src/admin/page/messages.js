@@ -64,5 +64,6 @@ export function messages(signal) {
     autocomplete: "off", pattern: FILTER, title: "+ matches one level, # at the end matches all remaining levels" });
   const panel = h("aside.panel", h("h2", "Subscriptions"), chips,
     h("form.add", { onsubmit: submit }, filter, h("button", "Subscribe")), publisher());
-  return { body: [heading("Messages", about, text, pause), h("div.split", stream, panel)] };
+  // The panel comes first for the keyboard, because the list has two tab stops for each message and keeps growing.
+  return { body: [heading("Messages", about, text, pause), h("div.split", panel, stream)] };
 }

@@ -104,8 +104,9 @@ async function useKeyboard(page) {
   await page.tabTo("Messages");
   await page.press("Enter");
   await page.shows(/connected to ws:/);
+  // The field keeps the focus after each subscription.
+  await page.tabTo("Topic filter");
   for (const filter of ["water/#", "+/+/flow"]) {
-    await page.tabTo("Topic filter");
     await page.type(filter);
     await page.press("Enter");
     await page.shows(filter);
