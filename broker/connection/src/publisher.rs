@@ -1,6 +1,7 @@
 //! Publishing of a client's messages.
 
 pub(crate) mod back_pressure;
+mod large_fan_out;
 mod sampler;
 mod will;
 
@@ -20,6 +21,7 @@ use crate::listener::ClientKind;
 use crate::worker::samples::TopicSample;
 use crate::worker::turn::Turn;
 use back_pressure::{BackPressure, PendingPublish};
+use large_fan_out::UnfinishedPublish;
 use sampler::Sampler;
 
 /// Reason String for a message that no subscriber can take.
@@ -207,6 +209,10 @@ impl Publisher {
             spans::record_processed(worker, client, topic.as_str(), publish, result);
         }
         match published {
+            Ok(published) if !published.is_complete() => {
+                let message = UnfinishedPublish::new(client, turn, published, acknowledgement);
+                self.back_pressure.wait_for_fan_out(message);
+            }
             Ok(published) => self.finish_publish(client, turn, published, acknowledgement),
             Err(message) => {
                 let deferred_ack = acknowledgement.map(|one| client.mqtt.defer(one));

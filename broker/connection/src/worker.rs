@@ -3,6 +3,7 @@
 pub(crate) mod budget;
 pub(crate) mod release_conditions;
 pub(crate) mod samples;
+mod slices;
 pub(crate) mod timer;
 pub(crate) mod trace;
 pub(crate) mod trace_notes;
@@ -112,6 +113,10 @@ impl Worker {
         tokio::task::spawn_local(async move { worker.timers.run().await });
         let worker = self.clone();
         tokio::task::spawn_local(async move { worker.budget.run().await });
+        let worker = self.clone();
+        tokio::task::spawn_local(
+            async move { slices::run(&worker.router, &worker.dispatch).await },
+        );
         loop {
             poll_fn(|context| self.dispatch.borrow_mut().poll_mailboxes(context)).await;
         }
@@ -130,6 +135,11 @@ impl Worker {
     /// Removes and returns the samples of published messages. Call it periodically while sampling is enabled.
     pub fn take_samples(&self) -> SampleBatch {
         self.samples.borrow_mut().take()
+    }
+
+    /// Returns whether the worker may stop: it has no connections, and all published messages are in their queues.
+    pub fn is_idle(&self) -> bool {
+        self.connections() == 0 && !self.router.has_large_fan_outs()
     }
 
     /// Returns the number of connections with a session on this worker.

@@ -37,6 +37,8 @@ pub struct StoreState {
     /// Messages affected by the record that is being applied. They are removed afterwards if they are neither in a
     /// queue nor retained.
     touched: Vec<MessageId>,
+    /// Message whose queue entries are in the log, but only partly in `sessions`. See [`StoreState::apply_large`].
+    queueing: Option<MessageId>,
 }
 
 /// A message, stored once for all queues that contain it.
@@ -131,6 +133,48 @@ impl StoreState {
             self.apply_one(change, segment);
         }
         // Unreferenced messages are removed last, because a later change of the same record may add them to a queue.
+        self.drop_touched();
+    }
+
+    /// Like [`StoreState::apply`], but leaves out the queue entries of the first change, which queues a message for very
+    /// many sessions. They must follow through [`StoreState::apply_queued`].
+    pub fn apply_large(&mut self, mut changes: Vec<Change<'_>>, segment: u64) {
+        debug_assert!(self.queueing.is_none(), "one large record at a time");
+        let (id, queued) = match changes.first_mut() {
+            Some(Change::Published {
+                message, queued, ..
+            }) => (message.id(), queued),
+            Some(Change::Enqueued { message, queued }) => (Some(*message), queued),
+            _ => return self.apply(changes, segment),
+        };
+        if let Some(id) = id {
+            *queued = Cow::Borrowed(&[]);
+            self.messages.entry(id).or_default().references += 1;
+            self.queueing = Some(id);
+        }
+        self.apply(changes, segment);
+    }
+
+    /// Applies some of the queue entries that [`StoreState::apply_large`] has left out.
+    pub fn apply_queued(&mut self, queued: &[QueuedDelivery], is_last: bool) {
+        let Some(id) = self.queueing else {
+            return;
+        };
+        self.queued(id, Cow::Borrowed(queued));
+        if is_last {
+            self.queueing = None;
+            self.release(id);
+            self.drop_touched();
+        }
+    }
+
+    /// Returns whether some sessions lack a queue entry that is already in the log. A snapshot of such a session would
+    /// delete the entry.
+    pub fn is_behind_log(&self) -> bool {
+        self.queueing.is_some()
+    }
+
+    fn drop_touched(&mut self) {
         while let Some(id) = self.touched.pop() {
             self.drop_unreferenced(id);
         }

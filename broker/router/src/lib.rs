@@ -27,6 +27,8 @@
 //! | `lifecycle` | Start, handover, expiry and end of sessions |
 //! | `publish` | Plan for each message, and its execution |
 //! | `router` | [`Router`], which combines the components below |
+//! | `large_fan_outs` | Messages with so many recipients that they are queued in slices |
+//! | `publication` | Input and result of publishing |
 //! | `retained` | Retained messages, their limits, and their delivery to new subscribers |
 //! | `subscriptions` | Topic index, shared subscriptions, observers, and announcements to other nodes |
 //! | `queues` | Space in the queues, and deliveries from any thread |
@@ -37,10 +39,12 @@
 #![forbid(unsafe_code)]
 
 mod availability;
+mod large_fan_outs;
 mod lifecycle;
 mod listing;
 mod memory;
 pub mod ports;
+mod publication;
 mod publish;
 mod queues;
 mod restore;
@@ -57,13 +61,14 @@ pub use lifecycle::detach::DetachRequest;
 pub use listing::Listing;
 pub use memory::{MemoryBudget, MemoryPressure};
 pub use ports::recipients::Recipients;
+pub use publication::{Origin, Publication, Published};
 pub use publish::dispatch::Dispatch;
 pub use publish::plan::RetainedPlan;
-pub use publish::publication::{Origin, Publication, Published};
 pub use publish::routing_plan::{
     NodeDelivery, NodeDeliveryState, PlannedGroup, PlannedSession, QueueState, RoutingPlan,
     ShareTarget,
 };
+pub use publish::slices::SliceOutcome;
 pub use queues::dropped::report_expired;
 pub use restore::RestoredSession;
 pub use retained::limits::RetainedLimit;

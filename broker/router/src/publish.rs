@@ -6,6 +6,6 @@ pub mod execution;
 pub mod fan_out;
 pub mod member_choice;
 pub mod plan;
-pub mod publication;
 pub mod routing_plan;
 pub mod shared;
+pub mod slices;

@@ -5,4 +5,5 @@ pub mod capacity;
 pub mod dropped;
 pub mod mailbox;
 pub mod outbox;
+pub mod pacing;
 pub mod timestamp;

@@ -14,6 +14,7 @@ use dunlin_time::{Clock, Monotonic, Now};
 use dunlin_topic::SubscriptionBuf;
 
 use crate::availability::{Availability, ServiceState};
+use crate::large_fan_outs::LargeFanOuts;
 use crate::memory::MemoryPressure;
 use crate::ports::{Barrier, Cluster, LocalMembers, Store};
 use crate::queues::capacity::Capacity;
@@ -44,6 +45,7 @@ pub struct Router {
     pub(crate) subscriptions: Arc<Subscriptions>,
     pub(crate) queues: Queues,
     pub(crate) retained: Retained,
+    pub(crate) large_fan_outs: LargeFanOuts,
 }
 
 impl Router {
@@ -62,6 +64,7 @@ impl Router {
             subscriptions: Subscriptions::new(&settings, store.clone(), memory).into(),
             queues: Queues::new(settings.workers, capacity),
             retained: Retained::new(settings.retained, clock, store.clone()),
+            large_fan_outs: LargeFanOuts::default(),
             store,
             is_storage_low: AtomicBool::new(false),
             disconnects: DisconnectRecords::default(),

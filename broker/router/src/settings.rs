@@ -42,6 +42,9 @@ pub struct Settings {
     pub maximum_sessions: usize,
     /// Maximum bytes of the client IDs, topic filters and wills of all sessions.
     pub session_bytes: usize,
+    /// Number of matching subscriptions above which a message is queued in slices, so that other clients don't wait.
+    /// Below it, subscribers get several messages with one write.
+    pub large_fan_out: usize,
 }
 
 impl Default for Settings {
@@ -62,6 +65,7 @@ impl Default for Settings {
             maximum_subscriptions: 10_000,
             maximum_sessions: 1_000_000,
             session_bytes: 128 * 1024 * 1024,
+            large_fan_out: 8192,
         }
     }
 }

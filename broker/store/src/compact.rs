@@ -34,7 +34,9 @@ impl DiskStore {
         let obsolete_at = {
             let mut journal = self.journal.lock();
             if journal.obsolete_at.is_none() {
-                if !self.is_worth_compacting(&journal, newest - oldest + 1) {
+                if journal.state.is_behind_log()
+                    || !self.is_worth_compacting(&journal, newest - oldest + 1)
+                {
                     return Ok(false);
                 }
                 if self.rewrite_live_data(&mut journal, oldest) == Step::More {

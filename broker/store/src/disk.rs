@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::task::Waker;
 
-use dunlin_journal::{Change, FormatVersion, StoreState};
+use dunlin_journal::{Change, FormatVersion, QueuedDelivery, StoreState};
 use dunlin_log::{
     CommitError, CommitStage, Disk, Log, LogStats, OpenError, Options, Position, RecoveryProgress,
     RecoveryReport,
@@ -218,6 +218,33 @@ impl DiskStore {
     pub fn stats(&self) -> LogStats {
         self.log.stats()
     }
+
+    /// Writes changes to the log as one record, and passes them to `apply` with the record's segment.
+    fn append<'a>(
+        &self,
+        changes: &[Change<'a>],
+        urgency: Urgency,
+        apply: impl FnOnce(&mut StoreState, Vec<Change<'a>>, u64),
+    ) -> Commit {
+        let mut guard = self.journal.lock();
+        let Journal {
+            state,
+            scratch,
+            format,
+            ..
+        } = &mut *guard;
+        scratch.clear();
+        let changes = state.assign_message_ids(changes);
+        for change in &changes {
+            change.write(*format, scratch);
+        }
+        let appended = self.log.append(scratch, log_urgency(urgency));
+        apply(state, changes, appended.segment);
+        if scratch.capacity() > MAX_SCRATCH_BYTES {
+            *scratch = Vec::new();
+        }
+        Commit(appended.position.0)
+    }
 }
 
 impl Store for DiskStore {
@@ -239,24 +266,15 @@ impl Store for DiskStore {
     }
 
     fn record(&self, changes: &[Change<'_>], urgency: Urgency) -> Commit {
-        let mut guard = self.journal.lock();
-        let Journal {
-            state,
-            scratch,
-            format,
-            ..
-        } = &mut *guard;
-        scratch.clear();
-        let changes = state.assign_message_ids(changes);
-        for change in &changes {
-            change.write(*format, scratch);
-        }
-        let appended = self.log.append(scratch, log_urgency(urgency));
-        state.apply(changes, appended.segment);
-        if scratch.capacity() > MAX_SCRATCH_BYTES {
-            *scratch = Vec::new();
-        }
-        Commit(appended.position.0)
+        self.append(changes, urgency, StoreState::apply)
+    }
+
+    fn record_large(&self, changes: &[Change<'_>], urgency: Urgency) -> Commit {
+        self.append(changes, urgency, StoreState::apply_large)
+    }
+
+    fn apply_queued(&self, queued: &[QueuedDelivery], is_last: bool) {
+        self.journal.lock().state.apply_queued(queued, is_last);
     }
 
     fn commit_now(&self) {

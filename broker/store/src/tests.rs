@@ -372,6 +372,46 @@ fn messages_stay_while_any_queue_contains_them() {
 }
 
 #[test]
+fn a_large_record_survives_compaction_and_crashes_while_it_is_applied() {
+    let files = MemoryDisk::default();
+    let disk = open(&files);
+    let sessions = [1, 2, 3].map(|number| begin(&disk, number));
+    // These records make the store worth compacting.
+    for number in 10..1000 {
+        let session = begin(&disk, number);
+        disk.record(&[Change::SessionEnded { session }], Urgency::Now);
+        commit(&disk);
+    }
+    let delivery = delivery(&message("a", b"1", None), Qos::AtLeastOnce, false);
+    let queued = sessions.map(|session| QueuedDelivery::new(session, &delivery));
+    let published = Change::Published {
+        message: Cow::Borrowed(&delivery.message),
+        retained: RetainedChange::Untouched,
+        queued: queued[..].into(),
+    };
+    disk.record_large(&[published], Urgency::Now);
+    disk.apply_queued(&queued[..1], false);
+    let session = sessions[0];
+    disk.record(&[Change::SessionEnded { session }], Urgency::Now);
+    let compact = || {
+        commit(&disk);
+        while disk.compact().unwrap() {
+            commit(&disk);
+        }
+    };
+    compact();
+    let after_crash = snapshot(&open(&files.copy()));
+    disk.apply_queued(&queued[1..], true);
+    assert_eq!(snapshot(&disk), after_crash);
+    let segments = disk.segment_count();
+    compact();
+    compact();
+    assert!(disk.segment_count() < segments);
+    assert_eq!(snapshot(&open(&files.copy())), after_crash);
+    assert_eq!(disk.message_count(), 1);
+}
+
+#[test]
 fn subscription_identifiers_count_as_live_data() {
     let disk = open(&MemoryDisk::default());
     let session = begin(&disk, 1);

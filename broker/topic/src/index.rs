@@ -6,6 +6,7 @@ mod exact;
 mod generation;
 mod level_map;
 mod matches;
+mod pages;
 mod shards;
 mod targets;
 mod trie;
@@ -19,6 +20,7 @@ use hashbrown::HashSet;
 pub use cache::{CacheLimits, MatchCache};
 pub use change::{Inserted, Removed};
 pub use matches::Matches;
+pub use pages::{ListLimit, Page};
 pub use targets::Target;
 
 use crate::{TopicFilter, TopicName};
@@ -134,6 +136,21 @@ impl<T: Target> SubscriptionIndex<T> {
         }
     }
 
+    /// Returns about `count` targets that match `topic`: those with the smallest keys above `after` and below `before`.
+    /// Pass [`Page::next`] as `after` for the next page. The pages contain each key that matches during all calls.
+    pub fn page(
+        &self,
+        topic: TopicName<'_>,
+        after: Option<T::Key>,
+        before: T::Key,
+        count: usize,
+    ) -> Page<T> {
+        let mut filters = Vec::from_iter(self.exact.get(topic.as_str()));
+        let indexes = self.shards.shard_indexes(topic);
+        self.shards.matching(topic, indexes, &mut filters);
+        pages::page(&filters, after, before, count)
+    }
+
     /// Checks the next `slots` cache entries and drops outdated ones, so that they don't keep removed targets in
     /// memory. Workers call this regularly. Repeated calls cycle through the whole cache.
     pub fn sweep(&self, cache: &mut MatchCache<T>, slots: usize) {
@@ -159,9 +176,9 @@ impl<T: Target> SubscriptionIndex<T> {
     ) -> &'c Matches<T> {
         self.sweep(cache, SWEPT_PER_MISS);
         let indexes = self.shards.shard_indexes(topic);
-        let found = &mut cache.found;
+        let (found, limit) = (&mut cache.found, cache.list_limit);
         let matches = Stamped::read(self.shards.generations(indexes), || {
-            self.read(topic, indexes, found)
+            self.read(topic, indexes, limit, found)
         });
         cache.insert(CacheEntry {
             hash,
@@ -175,10 +192,17 @@ impl<T: Target> SubscriptionIndex<T> {
         &self,
         topic: TopicName<'_>,
         indexes: ShardIndexes,
+        limit: Option<ListLimit<T::Key>>,
         found: &mut Vec<Targets<T>>,
     ) -> Matches<T> {
-        let exact = self.exact.get(topic.as_str()).map(Targets::into_slice);
+        let exact = self.exact.get(topic.as_str());
         self.shards.matching(topic, indexes, found);
+        let all = exact.iter().chain(&*found);
+        if let Some(partial) = limit.and_then(|limit| pages::partial(all, limit)) {
+            found.clear();
+            return partial;
+        }
+        let exact = exact.map(Targets::into_slice);
         let filters = found.len() + usize::from(exact.is_some());
         let wildcard = match found.len() {
             0 => None,
@@ -191,6 +215,7 @@ impl<T: Target> SubscriptionIndex<T> {
             exact,
             wildcard,
             has_duplicates,
+            unlisted: 0,
         }
     }
 }

@@ -22,7 +22,9 @@ mod subscription;
 mod sync;
 
 pub use filter::TopicFilter;
-pub use index::{CacheLimits, Inserted, MatchCache, Matches, Removed, SubscriptionIndex, Target};
+pub use index::{
+    CacheLimits, Inserted, ListLimit, MatchCache, Matches, Page, Removed, SubscriptionIndex, Target,
+};
 pub use mount_point::MountPoint;
 pub use name::{LEVELS_CEILING, MAX_LEVELS, MAX_TOPIC_BYTES, TopicError, TopicName};
 pub use name_tree::{Cursor, NameTree, ScanPage};

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_topic::{
-    CacheLimits, Cursor, MatchCache, NameTree, SubscriptionIndex, Target, TopicFilter, TopicName,
+    CacheLimits, Cursor, ListLimit, MatchCache, NameTree, SubscriptionIndex, Target, TopicFilter,
+    TopicName,
 };
 use proptest::prelude::*;
 
@@ -128,11 +129,48 @@ fn run(steps: Vec<Step>, limits: CacheLimits) -> Result<(), TestCaseError> {
                 prop_assert_eq!(matches.is_empty(), matches.iter().next().is_none());
                 let keys: BTreeSet<_> = matches.iter().map(Target::key).collect();
                 prop_assert_eq!(matches.has_duplicates, keys.len() < matches.len());
+                check_pages(&index, topic, matches.iter().copied().collect())?;
             }
         }
         prop_assert_eq!(index.len(), model.0.len());
         prop_assert_eq!(index.is_empty(), model.0.is_empty());
     }
+    Ok(())
+}
+
+/// Checks that the pages of a topic and a limited lookup together contain `expected`, and no key twice.
+fn check_pages(
+    index: &SubscriptionIndex<Client>,
+    topic: TopicName<'_>,
+    mut expected: Vec<Client>,
+) -> Result<(), TestCaseError> {
+    const LISTED_FROM: u8 = 30;
+    let limit = ListLimit {
+        targets: 0,
+        listed_from: LISTED_FROM,
+    };
+    let limits = CacheLimits {
+        entries: 1,
+        ..CacheLimits::default()
+    };
+    let mut cache = MatchCache::with_list_limit(limits, limit);
+    let listed = index.lookup(topic, &mut cache);
+    prop_assert_eq!(listed.len() + listed.unlisted, expected.len());
+    let (mut found, mut after) = (listed.iter().copied().collect::<Vec<_>>(), None);
+    loop {
+        let page = index.page(topic, after, LISTED_FROM, 1);
+        let keys: BTreeSet<_> = page.matches.iter().map(Target::key).collect();
+        prop_assert_eq!(page.matches.has_duplicates, keys.len() < page.matches.len());
+        prop_assert!(found.iter().all(|client| !keys.contains(&client.id)));
+        found.extend(page.matches.iter());
+        after = page.next;
+        if after.is_none() {
+            break;
+        }
+    }
+    found.sort_unstable();
+    expected.sort_unstable();
+    prop_assert_eq!(found, expected);
     Ok(())
 }
 

@@ -30,6 +30,7 @@ pub(crate) fn record_processed(
         return;
     };
     let (recipients, error) = match result {
+        PublishResult::Routed(published) if !published.is_complete() => (None, None),
         PublishResult::Routed(Published {
             matched, full: 0, ..
         }) => (Some(*matched), None),

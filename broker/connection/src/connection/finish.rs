@@ -39,6 +39,14 @@ pub(crate) async fn finish(mut connection: Box<Connection>, reason: CloseReason)
         Poll::Ready(())
     })
     .await;
+    // The will and the client's next connection must not overtake its last message.
+    poll_fn(|context| {
+        let Connection {
+            client, publisher, ..
+        } = &mut *connection;
+        publisher.back_pressure.poll_closed(client, context)
+    })
+    .await;
     connection.count_close(&reason);
     connection.client.report_closed(&worker.counters, &reason);
     connection.log_close(reason.cause());

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::task::Context;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use dunlin_codec::{Packet, Publish, Qos};
@@ -14,6 +14,7 @@ use dunlin_time::Monotonic;
 
 use crate::client::Client;
 use crate::client::filter_changes::FilterChanges;
+use crate::publisher::large_fan_out::UnfinishedPublish;
 use crate::worker::turn::Turn;
 
 /// Maximum time for which a publisher's packets wait for a slow subscriber. Each timeout halves this time for the
@@ -59,6 +60,8 @@ enum WaitReason {
         /// Commit for which the connection's waker is registered, or the default value if there is none.
         requested: Commit,
     },
+    /// The client's last message has very many recipients, and is not in all their queues yet.
+    FanOut(Box<UnfinishedPublish>),
     /// Other connections are polled first, because this one has done much work, for example for messages with many
     /// recipients, or is closing.
     Yield {
@@ -70,6 +73,9 @@ enum WaitReason {
     /// A SUBSCRIBE or UNSUBSCRIBE isn't complete, because the worker's budget is spent.
     Filters(Box<FilterChanges>),
 }
+
+/// Reason of packets that may be handled at once.
+const READY: WaitReason = WaitReason::Yield { requested: true };
 
 /// Message to publish when the store is no longer busy.
 pub(crate) struct PendingPublish {
@@ -115,12 +121,23 @@ impl BackPressure {
     /// Delays the next packets of the client with the session `own` until a slow subscriber has caught up. Does nothing
     /// if the packets already wait, if the client itself is the slow subscriber, or if it has waited in vain too often.
     pub fn wait_for_consumer(&mut self, own: &Session, session: Arc<Session>, now: Monotonic) {
-        let timeout = CONSUMER_TIMEOUT / (1 << self.timeouts);
-        if self.is_blocked() || session.id == own.id || timeout.is_zero() {
-            return;
+        if !self.is_blocked()
+            && let Some(reason) = self.slow_consumer(own, session, now)
+        {
+            self.block(reason, false);
         }
+    }
+
+    fn slow_consumer(
+        &self,
+        own: &Session,
+        session: Arc<Session>,
+        now: Monotonic,
+    ) -> Option<WaitReason> {
+        let timeout = CONSUMER_TIMEOUT / (1 << self.timeouts);
         let until = now + timeout;
-        self.block(WaitReason::SlowConsumer { session, until }, false);
+        (session.id != own.id && !timeout.is_zero())
+            .then_some(WaitReason::SlowConsumer { session, until })
     }
 
     /// Delays the client's next packets until the store is no longer busy, and then publishes `message`. If the
@@ -140,6 +157,23 @@ impl BackPressure {
             requested: Commit::default(),
         };
         self.block(reason, has_qos_0);
+    }
+
+    /// Delays the client's next packets until a message with very many recipients is in all their queues.
+    pub fn wait_for_fan_out(&mut self, message: UnfinishedPublish) {
+        match &mut self.blocked {
+            // This QoS 0 message has passed packets that wait for the store. The next ones must not pile up behind it.
+            Some(blocked) => blocked.has_qos_0 = true,
+            None => self.block(WaitReason::FanOut(Box::new(message)), false),
+        }
+    }
+
+    /// Waits until the last message of a closed connection is in all its queues.
+    pub fn poll_closed(&mut self, client: &mut Client, context: &mut Context<'_>) -> Poll<()> {
+        match self.blocked.as_mut().map(|blocked| &mut blocked.reason) {
+            Some(WaitReason::FanOut(message)) => message.poll_closed(client, context),
+            _ => Poll::Ready(()),
+        }
     }
 
     /// Delays the client's next packets until the worker thread has polled its other connections.
@@ -171,8 +205,7 @@ impl BackPressure {
     /// Ends the wait for a SUBSCRIBE or UNSUBSCRIBE, and returns this packet if there is one.
     pub fn complete_filter_changes(&mut self) -> Option<FilterChanges> {
         self.filter_changes()?;
-        let ready = WaitReason::Yield { requested: true };
-        match std::mem::replace(&mut self.blocked.as_mut()?.reason, ready) {
+        match std::mem::replace(&mut self.blocked.as_mut()?.reason, READY) {
             WaitReason::Filters(changes) => Some(*changes),
             _ => None,
         }
@@ -204,13 +237,24 @@ impl BackPressure {
     /// wait again. Otherwise the connection is polled again when the reason is gone.
     pub fn take_ready(&mut self, client: &mut Client, turn: &mut Turn<'_, '_>) -> Option<Vec<u8>> {
         let mut blocked = self.blocked.take()?;
+        if let WaitReason::Store { message, requested } = &mut blocked.reason
+            && let Some(next) = poll_store(client, turn, message, requested)
+        {
+            blocked.reason = next;
+        }
+        if let WaitReason::FanOut(message) = &mut blocked.reason
+            && let Poll::Ready(published) = message.poll_acknowledge(client, turn)
+        {
+            let now = turn.now.monotonic;
+            let slow_consumer = published.slow_consumer;
+            let next = slow_consumer.and_then(|it| self.slow_consumer(&client.session, it, now));
+            blocked.reason = next.unwrap_or(READY);
+        }
         let is_ready = match &mut blocked.reason {
             WaitReason::SlowConsumer { session, until } => {
                 self.has_consumer_caught_up(turn, session, *until)
             }
-            WaitReason::Store { message, requested } => {
-                has_store_caught_up(client, turn, message, requested)
-            }
+            WaitReason::Store { .. } | WaitReason::FanOut(_) => false,
             WaitReason::Yield { requested } => {
                 if !*requested {
                     turn.schedule_next();
@@ -271,7 +315,10 @@ impl BackPressure {
         let Some(blocked) = &mut self.blocked else {
             return;
         };
-        if matches!(blocked.reason, WaitReason::Budget | WaitReason::Filters(_)) {
+        if matches!(
+            blocked.reason,
+            WaitReason::Budget | WaitReason::Filters(_) | WaitReason::FanOut(_)
+        ) {
             return;
         }
         let reason = std::mem::replace(&mut blocked.reason, WaitReason::Yield { requested: false });
@@ -285,41 +332,47 @@ impl BackPressure {
     }
 }
 
-/// Returns `false` if the store is still busy. Otherwise, publishes the message that has waited for it and returns
-/// `true`.
-fn has_store_caught_up(
+/// Returns `None` if the store is still busy. Otherwise, publishes the message that has waited for it, and returns what
+/// the client's packets wait for next.
+fn poll_store(
     client: &mut Client,
     turn: &mut Turn<'_, '_>,
     message: &Option<Box<PendingPublish>>,
     requested: &mut Commit,
-) -> bool {
+) -> Option<WaitReason> {
     let worker = turn.worker;
     loop {
         if worker.router.is_store_busy() {
             let next = worker.router.next_commit();
             if *requested == next || worker.router.wake_on_commit(next, turn.context.waker()) {
                 *requested = next;
-                return false;
+                return None;
             }
             continue;
         }
         let Some(waiting) = message else {
-            return true;
+            return Some(READY);
         };
         let mut dispatch = worker.dispatch.borrow_mut();
-        if let Some(published) = dispatch.retry(&waiting.message, waiting.origin) {
-            drop(dispatch);
-            if let Some(deferred_ack) = waiting.deferred_ack {
-                turn.conditions.hold_for_commit(published.commit);
-                if let Some(arrival) = waiting.message.arrival() {
-                    turn.conditions.acked.add(arrival.at_us);
-                }
-                client
-                    .mqtt
-                    .acknowledge_deferred(deferred_ack, published.reason(), turn.out);
-            }
-            return true;
+        let Some(published) = dispatch.retry(&waiting.message, waiting.origin) else {
+            continue;
+        };
+        drop(dispatch);
+        if !published.is_complete() {
+            let message =
+                UnfinishedPublish::with_deferred_ack(turn, published, waiting.deferred_ack);
+            return Some(WaitReason::FanOut(Box::new(message)));
         }
+        if let Some(deferred_ack) = waiting.deferred_ack {
+            turn.conditions.hold_for_commit(published.commit);
+            if let Some(arrival) = waiting.message.arrival() {
+                turn.conditions.acked.add(arrival.at_us);
+            }
+            client
+                .mqtt
+                .acknowledge_deferred(deferred_ack, published.reason(), turn.out);
+        }
+        return Some(READY);
     }
 }
 

@@ -7,6 +7,7 @@ mod bans;
 mod broker;
 mod budget;
 mod durable;
+mod large_fan_outs;
 mod mount_points;
 mod node_refusals;
 mod permission;

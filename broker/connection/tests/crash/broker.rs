@@ -45,10 +45,12 @@ pub struct LogOptions {
 
 impl Broker {
     /// Starts a broker with the data on the disk. Must be called in a `LocalSet`.
+    /// With `is_sliced`, every message is queued like one with very many recipients.
     pub fn start(
         files: &FaultyDisk,
         log_options: LogOptions,
         wall: WallTime,
+        is_sliced: bool,
     ) -> Result<Self, OpenError> {
         let options = Options {
             durability: log_options.durability,
@@ -65,8 +67,12 @@ impl Broker {
         // The clock is leaked, because it must live as long as the process.
         let clock: &'static ManualClock = Box::leak(Box::new(ManualClock::at(wall)));
         let metrics = Arc::new(Registry::default());
+        let mut settings = Settings::default();
+        if is_sliced {
+            settings.large_fan_out = 0;
+        }
         let router = Router::new(
-            Settings::default(),
+            settings,
             Clock::manual(clock),
             store.clone(),
             metrics.clone(),
@@ -140,9 +146,10 @@ impl Broker {
         self.store.compact().unwrap_or(false)
     }
 
-    /// Returns whether all recorded changes are committed.
+    /// Returns whether all published messages are recorded, and all recorded changes are committed.
     pub fn is_committed(&self) -> bool {
-        self.router.last_committed() >= self.router.last_recorded()
+        !self.router.has_large_fan_outs()
+            && self.router.last_committed() >= self.router.last_recorded()
     }
 }
 

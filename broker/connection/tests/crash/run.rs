@@ -148,7 +148,8 @@ impl Run {
             // The broker will crash while it opens the store.
             self.disk.crash_at(self.disk.operations() + rng.below(30));
         }
-        let broker = match Broker::start(&self.disk, options, self.wall) {
+        let is_sliced = remaining_crashes % 3 == 1;
+        let broker = match Broker::start(&self.disk, options, self.wall, is_sliced) {
             Ok(broker) => broker,
             Err(error) if is_simulated_fault(&error) => return RunEnd::Crashed,
             Err(error) => return RunEnd::StoreFailed(format!("the store does not open: {error}")),

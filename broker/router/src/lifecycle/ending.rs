@@ -9,8 +9,8 @@ use dunlin_time::Now;
 
 use crate::memory::MemoryPressure;
 use crate::ports::Commit;
+use crate::publication::{Origin, Published};
 use crate::publish::dispatch::Dispatch;
-use crate::publish::publication::Origin;
 use crate::router::Router;
 use crate::sessions::detached::DetachedSession;
 use crate::sessions::session::Session;
@@ -40,16 +40,21 @@ impl Dispatch {
         } else {
             Origin::Untracked
         };
-        self.publish_will_message(will, session.id, origin);
+        let mut published = self.publish_will_message(will, session.id, origin);
+        if session.is_stored() {
+            // The caller's next record deletes the will from the store.
+            self.complete_now(&mut published);
+        }
     }
 
     /// Publishes a will that was passed to [`Cluster::publish_will`](crate::ports::Cluster::publish_will). Returns the
     /// position in the store's log that must be committed before the will is safe.
     pub fn publish_cluster_will(&mut self, will: &Will, publisher: SessionId) -> Commit {
-        let commit = self.publish_will_message(will, publisher, Origin::Untracked);
+        let mut published = self.publish_will_message(will, publisher, Origin::Untracked);
+        self.complete_now(&mut published);
         // Subscribers must get the will before the messages of the client's next connection.
         self.flush_mailboxes();
-        commit
+        published.commit
     }
 
     fn publish_will_message(
@@ -57,10 +62,10 @@ impl Dispatch {
         will: &Will,
         publisher: SessionId,
         origin: Origin,
-    ) -> Commit {
+    ) -> Published {
         let message = will.to_message(publisher, &will.topic, self.router().now().wall);
         self.counters().add(Counter::WillsPublished, 1);
-        self.publish_message(&message, origin).commit
+        self.publish_message(&message, origin)
     }
 
     /// Ends a session that was removed from the directory or replaced there, and publishes its delayed will

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::task::Waker;
 
-use dunlin_journal::Change;
+use dunlin_journal::{Change, QueuedDelivery};
 
 /// Durable storage of sessions and messages, on disk or replicated to another node.
 ///
@@ -34,6 +34,16 @@ pub trait Store: Send + Sync + 'static {
 
     /// Appends changes to the log. After a crash, either all or none of them exist. Assigns an ID to each new message.
     fn record(&self, changes: &[Change<'_>], urgency: Urgency) -> Commit;
+
+    /// Like [`Store::record`], if the first change queues a message for very many sessions. The store may postpone its
+    /// work for each session, so the caller must pass the same entries to [`Store::apply_queued`] before it records other
+    /// changes to these entries, or another large record.
+    fn record_large(&self, changes: &[Change<'_>], urgency: Urgency) -> Commit {
+        self.record(changes, urgency)
+    }
+
+    /// Does the work that [`Store::record_large`] has postponed, for some of the sessions.
+    fn apply_queued(&self, _queued: &[QueuedDelivery], _is_last: bool) {}
 
     /// Commits all recorded changes as soon as possible, as if they had [`Urgency::Now`].
     fn commit_now(&self) {}

@@ -6,17 +6,18 @@ use std::task::{Context, Poll};
 use dunlin_metrics::WorkerCounters;
 use dunlin_session::{Delivery, Message, SessionId};
 use dunlin_time::WallTime;
-use dunlin_topic::{CacheLimits, MatchCache, TopicName};
+use dunlin_topic::{CacheLimits, ListLimit, MatchCache, TopicName};
 
 use super::fan_out::FanOut;
 use super::plan::Plan;
-use super::publication::{Origin, Publication, Published};
 use super::routing_plan::RoutingPlan;
+use super::slices::SliceOutcome;
 use crate::ports::{Commit, OfflineDestination, PendingAcks, WorkerLinks};
+use crate::publication::{Origin, Publication, Published};
 use crate::retained::scan::{ScanOutcome, ScanTurn};
 use crate::router::Router;
 use crate::sessions::session::Session;
-use crate::subscriptions::groups::Group;
+use crate::subscriptions::groups::{FIRST_GROUP_KEY, Group};
 use crate::subscriptions::target::Target;
 
 /// A thread's handle for publishing. Contains its cache of topic lookups, its counters and its unsent deliveries.
@@ -57,6 +58,17 @@ impl Router {
         attached.transpose()
     }
 
+    /// Waits until there is a message with very many recipients. Each worker calls this, and then
+    /// [`Dispatch::run_slice`] until it is done.
+    pub async fn wait_for_large_fan_out(&self) {
+        self.large_fan_outs.wait_for_message().await;
+    }
+
+    /// Returns whether messages with very many recipients are not yet in all their queues.
+    pub fn has_large_fan_outs(&self) -> bool {
+        self.large_fan_outs.len() > 0
+    }
+
     /// Creates a [`Dispatch`] that delivers messages from other nodes, to local sessions only.
     pub fn dispatch_for_peers(self: &Arc<Self>, counters: Arc<WorkerCounters>) -> Dispatch {
         let plugin_time = self.queues.capacity.plugin_time();
@@ -68,10 +80,14 @@ impl Router {
 
 impl Dispatch {
     fn new(router: &Arc<Router>, fan_out: FanOut) -> Self {
+        let list_limit = ListLimit {
+            targets: router.settings().large_fan_out,
+            listed_from: FIRST_GROUP_KEY,
+        };
         Dispatch {
             fan_out,
             router: router.clone(),
-            cache: MatchCache::new(CacheLimits::default()),
+            cache: MatchCache::with_list_limit(CacheLimits::default(), list_limit),
             scratch: Vec::new(),
         }
     }
@@ -110,7 +126,7 @@ impl Dispatch {
             fan_out.is_for_peers,
         );
         fan_out.plan_remote(&mut plan, origin, true);
-        RoutingPlan::new(&plan, router)
+        RoutingPlan::new(&plan, origin, router)
     }
 
     /// Queues a message for all matching subscriptions on this node, and forwards it to other nodes. Usually doesn't
@@ -149,6 +165,19 @@ impl Dispatch {
             return Err(message);
         }
         Ok(fan_out.execute(router, &message, plan, publication.origin))
+    }
+
+    /// Queues the oldest message with very many recipients for some more of them.
+    pub fn run_slice(&mut self) -> SliceOutcome {
+        let outcome = self.fan_out.run_slice(&self.router);
+        self.flush();
+        outcome
+    }
+
+    /// Completes the result of a message with very many recipients on the calling thread, for callers that can't wait.
+    pub fn complete_now(&mut self, published: &mut Published) {
+        let is_incomplete = || !published.try_complete();
+        self.fan_out.run_slices_while(&self.router, is_incomplete);
     }
 
     /// Queues retained messages for a session's new subscriptions, as many as fit. Only the session's own connection

@@ -7,9 +7,9 @@ use dunlin_session::{Message, MessageParts, SessionId};
 
 use super::fan_out::FanOut;
 use super::plan::{LocalDelivery, Plan, RetainedPlan};
-use super::publication::{Origin, Published};
 use super::shared::GroupOutcome;
 use crate::ports::{RemotePlan, Urgency};
+use crate::publication::{Origin, Published};
 use crate::retained::limits::report_not_retained;
 use crate::router::Router;
 
@@ -52,23 +52,26 @@ impl FanOut {
             self.plugin_time.set_locked(true);
         }
         self.queue_locally(router, message, &mut plan, origin, &mut published);
-        if let Some(remote) = &plan.remote {
-            let (destinations, is_from_node) = (remote.queued(), plan.is_from_node);
-            self.queue_for_nodes(router, message, destinations, is_from_node, &mut published);
-        }
-        if matches!(origin, Origin::Node { .. }) {
-            // Full queues aren't reported to the other node: the publisher already has its acknowledgement, and after
-            // an error the node would only send the message to the full queues again.
-            published.full = 0;
-        }
-        if retained.is_some() || !self.outbox.stored.is_empty() || origin.is_tracked() {
-            self.record(router, message, change, origin, &mut published);
+        if plan.is_sliced {
+            self.start_slices(router, message, &plan, change, origin, &mut published);
+        } else {
+            if let Some(remote) = &plan.remote {
+                let (destinations, is_from_node) = (remote.queued(), plan.is_from_node);
+                self.queue_for_nodes(router, message, destinations, is_from_node, &mut published);
+            }
+            published.ignore_full_queues_for(origin);
+            if retained.is_some() || !self.outbox.stored.is_empty() || origin.is_tracked() {
+                self.record(router, message, change, origin, &mut published);
+            }
         }
         if retained.take().is_some() {
             self.plugin_time.set_locked(false);
         }
         self.reassign_returned(router);
         self.send(router, &plan, Some(message), origin, &mut published);
+        if plan.is_sliced {
+            self.limit_backlog(router);
+        }
         published
     }
 
@@ -95,7 +98,7 @@ impl FanOut {
 
     /// Queues a message for the sessions and shared subscriptions on this node that get it. If no member of a shared
     /// subscription accepts the message and other nodes have members, the message goes to one of them.
-    fn queue_locally(
+    pub(super) fn queue_locally(
         &mut self,
         router: &Router,
         message: &Message,
@@ -103,9 +106,10 @@ impl FanOut {
         origin: Origin,
         published: &mut Published,
     ) {
-        let is_from_node = plan.is_from_node;
+        let (is_from_node, is_sliced) = (plan.is_from_node, plan.is_sliced);
         let mut refused = Vec::new();
         plan.for_each_local(|local| match local {
+            LocalDelivery::Session(..) | LocalDelivery::Observer(_) if is_sliced => {}
             LocalDelivery::Session(session, options) => {
                 let delivery = options.map(|options| options.into_delivery(message.clone(), None));
                 self.queue(router, session, message, delivery, is_from_node, published);
@@ -149,7 +153,7 @@ impl FanOut {
         {
             self.send_to_nodes(router, plan.message, remote, message, published);
         }
-        if published.matched == 0 {
+        if published.matched == 0 && published.is_complete() {
             self.outbox.counters.add(Counter::PublishesUnrouted, 1);
         }
     }

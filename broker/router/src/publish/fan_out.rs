@@ -9,8 +9,8 @@ use dunlin_journal::{Change, RetainedChange};
 use dunlin_metrics::WorkerCounters;
 use dunlin_session::{Arrival, Delivery, Message};
 
-use super::publication::{Origin, Published};
 use crate::ports::{Forwarder, OfflineDestination, PluginTime, Urgency};
+use crate::publication::{Origin, Published};
 use crate::queues::outbox::Outbox;
 use crate::retained::values::is_retained_durably;
 use crate::router::Router;

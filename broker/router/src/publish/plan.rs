@@ -8,9 +8,9 @@ use dunlin_session::MessageParts;
 use dunlin_topic::{MatchCache, Matches, Target as _, TopicName};
 
 use super::delivery_options::{DeliveryOptions, MessageFlags};
-use super::publication::Origin;
 use crate::ports::recipients::Recipients;
 use crate::ports::{Forwarder, LocalMembers, PlanRequest, RemotePlan};
+use crate::publication::Origin;
 use crate::retained::limits::RetainedLimit;
 use crate::retained::values::is_own;
 use crate::router::Router;
@@ -37,6 +37,9 @@ pub(crate) struct Plan<'m> {
     recipients: Recipients,
     /// Whether another node has sent the message. It has also chosen the members of shared subscriptions.
     pub is_from_node: bool,
+    /// Whether sessions and observers get the message later, in slices: there are very many, or an earlier message with
+    /// the same topic is still being queued. `matches` may then list only the shared subscriptions.
+    pub is_sliced: bool,
 }
 
 /// Effect of a message on the retained message of its topic.
@@ -90,14 +93,32 @@ impl<'m> Plan<'m> {
             retained = plan_retained(router, message, origin, is_from_node);
             message.retain = !matches!(retained, RetainedPlan::Refused(_));
         }
+        let matches = router.subscriptions.index.lookup(topic, cache);
+        Plan {
+            retained,
+            is_sliced: matches.unlisted > 0 || router.large_fan_outs.has_topic(topic.as_str()),
+            ..Plan::for_page(topic, message, matches, origin, is_from_node)
+        }
+    }
+
+    /// Returns the plan for only some of the subscriptions that match a message.
+    #[inline]
+    pub fn for_page(
+        topic: TopicName<'m>,
+        message: &'m MessageParts<'m>,
+        matches: &'m Matches<Target>,
+        origin: Origin,
+        is_from_node: bool,
+    ) -> Self {
         Plan {
             topic,
             message,
-            matches: router.subscriptions.index.lookup(topic, cache),
-            retained,
+            matches,
+            retained: RetainedPlan::Unchanged,
             remote: None,
             recipients: origin.recipients(),
             is_from_node,
+            is_sliced: false,
         }
     }
 
@@ -169,13 +190,15 @@ impl<'m> Plan<'m> {
             && (message.retain && !is_own(message) || origin.is_tracked() || self.is_for_stored())
     }
 
-    /// Returns whether any of the matching subscribers has a session that is stored on disk.
+    /// Returns whether any of the matching subscribers has a session that is stored on disk. Assumes so if not
+    /// all are listed.
     fn is_for_stored(&self) -> bool {
-        self.matches.iter().any(|target| match target {
-            Target::Session(target) => target.session.is_stored(),
-            Target::Group(group) => group.is_stored(),
-            Target::Observer(_) => false,
-        })
+        self.matches.unlisted > 0
+            || self.matches.iter().any(|target| match target {
+                Target::Session(target) => target.session.is_stored(),
+                Target::Group(group) => group.is_stored(),
+                Target::Observer(_) => false,
+            })
     }
 
     /// Returns the shared subscriptions with members on this node that match the message.

@@ -8,9 +8,14 @@ use dunlin_codec::Qos;
 use super::delivery_options::{DeliveryOptions, MessageFlags};
 use super::plan::{LocalDelivery, Plan, RetainedPlan};
 use crate::ports::{GroupDestination, ReadDecision, ReadRequest, StoreAction, StoreDelivery};
+use crate::publication::Origin;
 use crate::router::Router;
 use crate::sessions::access;
 use crate::sessions::session::Session;
+use crate::subscriptions::groups::FIRST_GROUP_KEY;
+
+/// Number of subscriptions that are read from the topic index with one lock, if a message has very many.
+const PAGE_SESSIONS: usize = 1024;
 
 /// Decision about one message: which clients and nodes get it, and whether it is retained. Returned by
 /// [`Dispatch::plan`](crate::Dispatch::plan).
@@ -97,7 +102,7 @@ pub enum NodeDeliveryState {
 }
 
 impl RoutingPlan {
-    pub(crate) fn new(plan: &Plan<'_>, router: &Router) -> Self {
+    pub(crate) fn new(plan: &Plan<'_>, origin: Origin, router: &Router) -> Self {
         let message = MessageFlags::from(plan.message);
         let (mut sessions, mut denied, mut groups) = (Vec::new(), Vec::new(), Vec::new());
         let time = &mut router.queues.capacity.plugin_time();
@@ -110,7 +115,7 @@ impl RoutingPlan {
             access::needs_check(session, options.unchecked)
                 && access::decide(session, request, time) == ReadDecision::Denied
         };
-        plan.for_each_local(|local| match local {
+        let mut add = |local: LocalDelivery<'_>| match local {
             LocalDelivery::Session(session, Some(options)) if is_denied(session, &options) => {
                 denied.push(session.client_id.clone());
             }
@@ -130,7 +135,22 @@ impl RoutingPlan {
                 });
             }
             LocalDelivery::Observer(_) => {}
-        });
+        };
+        plan.for_each_local(&mut add);
+        let (mut after, mut has_more) = (None, plan.matches.unlisted > 0);
+        while has_more {
+            let index = &router.subscriptions.index;
+            let page = index.page(plan.topic, after, FIRST_GROUP_KEY, PAGE_SESSIONS);
+            Plan::for_page(
+                plan.topic,
+                plan.message,
+                &page.matches,
+                origin,
+                plan.is_from_node,
+            )
+            .for_each_local(&mut add);
+            (after, has_more) = (page.next, page.next.is_some());
+        }
         let remote = plan.remote.iter().flat_map(|remote| &remote.groups);
         groups.extend(remote.map(|group| PlannedGroup {
             subscription: group.subscription.clone(),

@@ -9,8 +9,8 @@ use dunlin_session::{Delivery, Message, SessionId};
 
 use super::fan_out::FanOut;
 use super::member_choice::{Choice, MemberChoice};
-use super::publication::{Origin, Published};
 use crate::ports::{ReadDecision, ReadRequest, RemoteMembers, ShareOutcome, Urgency};
+use crate::publication::{Origin, Published};
 use crate::queues::dropped;
 use crate::router::Router;
 use crate::sessions::access::{self, SessionAccess};

@@ -3,7 +3,7 @@
 //! most once until it polls its mailboxes.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Poll, Waker};
 
 use dunlin_metrics::WorkerCounters;
@@ -26,6 +26,8 @@ struct Receiver {
     mailboxes: Vec<Mutex<Mailbox>>,
     /// Whether the receiving worker was woken and has not polled its mailboxes since.
     is_woken: AtomicBool,
+    /// Number of times that the receiving worker has polled its mailboxes after it was woken.
+    polls: AtomicU64,
     waker: Mutex<Option<Waker>>,
 }
 
@@ -50,6 +52,7 @@ impl Queues {
         let receiver = |_| Receiver {
             mailboxes: mailboxes(),
             is_woken: AtomicBool::new(false),
+            polls: AtomicU64::new(0),
             waker: Mutex::default(),
         };
         Queues {
@@ -96,15 +99,20 @@ impl Queues {
     /// Returns `Ready` if worker `to` was woken to read its mailboxes since its last poll.
     pub fn poll_woken(&self, to: u16, waker: &Waker) -> Poll<()> {
         let receiver = &self.receivers[to as usize];
-        if receiver.is_woken.swap(false, Ordering::AcqRel) {
-            return Poll::Ready(());
+        if !receiver.is_woken.swap(false, Ordering::AcqRel) {
+            *receiver.waker.lock() = Some(waker.clone());
+            if !receiver.is_woken.swap(false, Ordering::AcqRel) {
+                return Poll::Pending;
+            }
         }
-        *receiver.waker.lock() = Some(waker.clone());
-        if receiver.is_woken.swap(false, Ordering::AcqRel) {
-            Poll::Ready(())
-        } else {
-            Poll::Pending
-        }
+        // Only the receiving worker writes the counter.
+        receiver.polls.store(self.polls(to) + 1, Ordering::Relaxed);
+        Poll::Ready(())
+    }
+
+    /// Returns how often worker `to` has reacted to [`Queues::wake`].
+    pub fn polls(&self, to: u16) -> u64 {
+        self.receivers[to as usize].polls.load(Ordering::Relaxed)
     }
 
     /// Moves all deliveries in the mailboxes of worker `to` into the queues of its sessions.

@@ -75,9 +75,7 @@ impl Outbox {
                 MailboxOutcome::Local => {}
                 MailboxOutcome::Full => return false,
                 MailboxOutcome::Sent(worker) => {
-                    if !self.workers_to_wake.contains(&worker) {
-                        self.workers_to_wake.push(worker);
-                    }
+                    self.wake_later(worker);
                     if session.has_back_pressure() {
                         slow_consumer.get_or_insert_with(|| session.clone());
                     }
@@ -135,6 +133,17 @@ impl Outbox {
             let refused = session.push_reserved(delivery);
             returned.extend(refused.filter(|delivery| delivery.group.is_some()));
         }
+    }
+
+    /// Makes [`Outbox::wake_workers`] wake a worker, unless it is the current thread.
+    pub fn wake_later(&mut self, worker: u16) {
+        if worker != self.thread && !self.workers_to_wake.contains(&worker) {
+            self.workers_to_wake.push(worker);
+        }
+    }
+
+    pub fn workers_to_wake(&self) -> &[u16] {
+        &self.workers_to_wake
     }
 
     /// Wakes the workers that have new deliveries in their mailboxes.

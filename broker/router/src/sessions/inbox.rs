@@ -47,7 +47,12 @@ impl Inbox {
     #[inline(always)]
     pub(super) fn push(&mut self, delivery: Delivery) -> Option<Waker> {
         if self.queue.capacity() == 0 {
-            self.queue = VecDeque::with_capacity(INITIAL_CAPACITY);
+            let capacity = if self.is_connected {
+                INITIAL_CAPACITY
+            } else {
+                1
+            };
+            self.queue = VecDeque::with_capacity(capacity);
         }
         self.may_have_qos_0 |= delivery.qos == Qos::AtMostOnce;
         self.queue.push_back(delivery);
@@ -147,6 +152,6 @@ impl Inbox {
     }
 }
 
-/// Capacity of a session's queue when it gets its first message. It is greater than one because messages often come in
+/// Capacity of a connected client's queue when it gets its first message. It is greater than one because messages often come in
 /// bursts. An empty queue uses no memory.
 const INITIAL_CAPACITY: usize = 16;

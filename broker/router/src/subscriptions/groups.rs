@@ -15,6 +15,9 @@ use parking_lot::Mutex;
 use super::subscriber::SessionTarget;
 use crate::ports::LocalMembers;
 
+/// Smallest key of a shared subscription in the topic index. Sessions and observers have smaller keys.
+pub(crate) const FIRST_GROUP_KEY: u64 = 1 << 63;
+
 /// Shared subscription: the sessions that subscribed to one filter with one share name.
 pub struct Group {
     number: NonZeroU32,
@@ -121,7 +124,7 @@ impl Group {
     }
 
     pub(crate) fn key(&self) -> u64 {
-        1 << 63 | u64::from(self.number.get())
+        FIRST_GROUP_KEY | u64::from(self.number.get())
     }
 
     /// Returns the next connected member in round-robin order. Members that may read only some topics of the filter are

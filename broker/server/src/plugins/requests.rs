@@ -92,18 +92,20 @@ pub async fn execute_requests(
                     continue;
                 };
                 let message = Publication::from_server(topic, qos, retain, &payload);
-                let published = dispatch.borrow_mut().publish(message);
-                if let Err(message) = published {
+                let result = dispatch.borrow_mut().publish(message);
+                let published = match result {
+                    Ok(published) => published,
                     // The store is busy, so publish the message again after the next commit.
-                    while dispatch
-                        .borrow_mut()
-                        .retry(&message, Origin::Untracked)
-                        .is_none()
-                    {
-                        router.wait_for_commit(router.next_commit()).await;
-                    }
-                }
+                    Err(message) => loop {
+                        let retried = dispatch.borrow_mut().retry(&message, Origin::Untracked);
+                        match retried {
+                            Some(published) => break published,
+                            None => router.wait_for_commit(router.next_commit()).await,
+                        }
+                    },
+                };
                 dispatch.borrow_mut().flush();
+                published.complete().await;
             }
             PluginRequest::Disconnect(client_id) => {
                 if let Some(session) = router.session(&client_id) {

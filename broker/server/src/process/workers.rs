@@ -202,7 +202,7 @@ async fn receive(worker: Rc<Worker>, mut new_connections: mpsc::Receiver<NewConn
     while let Some(connection) = new_connections.recv().await {
         tokio::task::spawn_local(serve(worker.clone(), connection));
     }
-    while worker.connections() > 0 {
+    while !worker.is_idle() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }

@@ -35,6 +35,7 @@ pub fn router_settings(config: &Config) -> Settings {
         maximum_subscriptions: limits.subscriptions as usize,
         maximum_sessions: count(share.sessions),
         session_bytes,
+        ..Settings::default()
     }
 }
 

@@ -7,6 +7,7 @@ use foldhash::fast::RandomState;
 
 use super::generation::{Generation, Stamped};
 use super::matches::Matches;
+use super::pages::ListLimit;
 use super::shards::ShardIndexes;
 use super::targets::{Target, Targets};
 use crate::TopicName;
@@ -49,6 +50,7 @@ pub struct MatchCache<T: Target> {
     next_slot: usize,
     /// Targets found by the current lookup. The buffer is reused to avoid allocations.
     pub(super) found: Vec<Targets<T>>,
+    pub(super) list_limit: Option<ListLimit<T::Key>>,
 }
 
 pub(super) struct CacheEntry<T: Target> {
@@ -72,6 +74,15 @@ impl<T: Target> MatchCache<T> {
             uncached: None,
             next_slot: 0,
             found: Vec::new(),
+            list_limit: None,
+        }
+    }
+
+    /// Creates an empty cache for lookups whose results leave out most targets if there are too many.
+    pub fn with_list_limit(limits: CacheLimits, list_limit: ListLimit<T::Key>) -> Self {
+        Self {
+            list_limit: Some(list_limit),
+            ..Self::new(limits)
         }
     }
 

@@ -11,10 +11,13 @@ pub struct Matches<T> {
     pub wildcard: Option<Arc<[T]>>,
     /// Whether the key of any target appears more than once in `exact` and `wildcard` together.
     pub has_duplicates: bool,
+    /// Number of further matching targets, which are left out because of a [`ListLimit`](super::ListLimit). The listed
+    /// ones are then all in `wildcard`.
+    pub unlisted: usize,
 }
 
 impl<T> Matches<T> {
-    /// Returns all matching targets, starting with those whose filter has no wildcards.
+    /// Returns the listed targets, starting with those whose filter has no wildcards.
     pub fn iter(&self) -> impl Iterator<Item = &T> {
         self.exact
             .iter()
@@ -22,7 +25,7 @@ impl<T> Matches<T> {
             .flat_map(|targets| targets.iter())
     }
 
-    /// Returns the number of matching targets. A target counts once for each of its matching filters.
+    /// Returns the number of listed targets. A target counts once for each of its matching filters.
     pub fn len(&self) -> usize {
         let length =
             |targets: &Option<Arc<[T]>>| targets.as_ref().map_or(0, |targets| targets.len());
@@ -31,6 +34,6 @@ impl<T> Matches<T> {
 
     /// Returns whether no subscription matches the topic.
     pub fn is_empty(&self) -> bool {
-        self.exact.is_none() && self.wildcard.is_none()
+        self.exact.is_none() && self.wildcard.is_none() && self.unlisted == 0
     }
 }

@@ -1,11 +1,10 @@
 //! Targets (subscribers) of a single topic filter.
 
-use std::hash::{BuildHasher, Hash};
+use std::collections::BTreeMap;
+use std::hash::Hash;
+use std::ops::RangeBounds;
 use std::sync::Arc;
 
-use foldhash::fast::RandomState;
-use hashbrown::HashTable;
-use hashbrown::hash_table::Entry;
 use parking_lot::Mutex;
 
 /// Value that the index returns for matching topics, such as a subscriber with its subscription options.
@@ -14,7 +13,7 @@ use parking_lot::Mutex;
 /// words.
 pub trait Target: Clone + Send + Sync + 'static {
     /// Key that identifies a target within a filter.
-    type Key: Copy + Eq + Hash + Send + Sync;
+    type Key: Copy + Ord + Hash + Send + Sync;
 
     /// Returns the key, which must never change.
     fn key(&self) -> Self::Key;
@@ -95,6 +94,32 @@ impl<T: Target> Targets<T> {
         }
     }
 
+    pub(crate) fn len(&self) -> usize {
+        match self {
+            Self::One(_) => 1,
+            Self::Few(targets) => targets.len(),
+            Self::Many(group) => group.members.lock().by_key.len(),
+        }
+    }
+
+    /// Appends the targets whose keys are in `range`. From a [`Group`], only takes those with the `count` smallest keys,
+    /// and returns the last of these keys if more follow.
+    pub(crate) fn copy_range(
+        &self,
+        range: impl RangeBounds<T::Key>,
+        count: usize,
+        into: &mut Vec<T>,
+    ) -> Option<T::Key> {
+        let targets = match self {
+            Self::One(target) => std::slice::from_ref(target),
+            Self::Few(targets) => targets,
+            Self::Many(group) => return group.copy_range(range, count, into),
+        };
+        let in_range = targets.iter().filter(|it| range.contains(&it.key()));
+        into.extend(in_range.cloned());
+        None
+    }
+
     /// Creates targets from a vector that is not empty.
     fn from_vec(mut targets: Vec<T>) -> Self {
         debug_assert!(!targets.is_empty(), "a topic filter has no targets");
@@ -118,82 +143,70 @@ impl<T: Target> Clone for Targets<T> {
     }
 }
 
-/// Large set of targets. A change takes amortized O(1), and the first read after it O(n).
+/// Large set of targets, sorted by key. A change takes O(log n), and the first snapshot after it O(n).
 pub(crate) struct Group<T: Target> {
-    hashing: RandomState,
     /// Members of the group. Locked because the first reader after a change creates the snapshot for all readers.
     /// Writers are already serialized by the lock of the filter's shard.
     members: Mutex<Members<T>>,
 }
 
-struct Members<T> {
-    by_key: HashTable<T>,
+struct Members<T: Target> {
+    by_key: BTreeMap<T::Key, T>,
     /// Current members as a slice, or `None` after a change.
     snapshot: Option<Arc<[T]>>,
 }
 
 impl<T: Target> Group<T> {
     fn new(targets: Vec<T>) -> Self {
-        let group = Self {
-            hashing: RandomState::default(),
-            members: Mutex::new(Members {
-                by_key: HashTable::new(),
-                snapshot: None,
-            }),
+        let members = Members {
+            by_key: targets.into_iter().map(|it| (it.key(), it)).collect(),
+            snapshot: None,
         };
-        for target in targets {
-            group.insert(target);
+        Self {
+            members: Mutex::new(members),
         }
-        group
     }
 
     fn insert(&self, target: T) -> Option<T> {
-        let key = target.key();
         let mut members = self.members.lock();
         members.snapshot = None;
-        let hash = self.hashing.hash_one(key);
-        let hash_of = |target: &T| self.hashing.hash_one(target.key());
-        match members
-            .by_key
-            .entry(hash, |target| target.key() == key, hash_of)
-        {
-            Entry::Occupied(mut earlier) => Some(std::mem::replace(earlier.get_mut(), target)),
-            Entry::Vacant(place) => {
-                place.insert(target);
-                None
-            }
-        }
+        members.by_key.insert(target.key(), target)
     }
 
     fn remove(&self, key: &T::Key) -> Option<T> {
         let mut members = self.members.lock();
-        let hash = self.hashing.hash_one(key);
-        let entry = members
-            .by_key
-            .find_entry(hash, |target| target.key() == *key)
-            .ok()?;
-        let removed = entry.remove().0;
+        let removed = members.by_key.remove(key)?;
         members.snapshot = None;
-        let table = &mut members.by_key;
-        if table.len() < table.capacity() / 8 {
-            table.shrink_to(table.len() * 2, |target| {
-                self.hashing.hash_one(target.key())
-            });
-        }
         Some(removed)
+    }
+
+    fn copy_range(
+        &self,
+        range: impl RangeBounds<T::Key>,
+        count: usize,
+        into: &mut Vec<T>,
+    ) -> Option<T::Key> {
+        let members = self.members.lock();
+        let mut in_range = members.by_key.range(range);
+        let mut last = None;
+        for (key, target) in in_range.by_ref().take(count) {
+            into.push(target.clone());
+            last = Some(*key);
+        }
+        in_range.next().and(last)
     }
 
     /// Converts the group to a slice if it has become small enough.
     fn as_few(&self) -> Option<Targets<T>> {
         let members = self.members.lock();
         (members.by_key.len() <= GROUP_MIN)
-            .then(|| Targets::from_vec(members.by_key.iter().cloned().collect()))
+            .then(|| Targets::from_vec(members.by_key.values().cloned().collect()))
     }
 
     fn snapshot(&self) -> Arc<[T]> {
         let mut members = self.members.lock();
         let Members { by_key, snapshot } = &mut *members;
-        Arc::clone(snapshot.get_or_insert_with(|| by_key.iter().cloned().collect()))
+        Arc::clone(snapshot.get_or_insert_with(|| by_key.values().cloned().collect()))
     }
 }
 
@@ -240,16 +253,6 @@ mod tests {
         }
         assert!(matches!(targets, Targets::One((99, 'a'))));
         assert!(matches!(targets.without(&99), Some((None, (99, 'a')))));
-    }
-
-    #[test]
-    fn removed_targets_free_memory() {
-        let group = Group::new((0..1000).map(|key| (key, 'a')).collect());
-        for key in 0..1000 {
-            assert_eq!(group.remove(&key), Some((key, 'a')));
-            let table = &group.members.lock().by_key;
-            assert!(table.len() >= table.capacity() / 8);
-        }
     }
 
     #[test]

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use dunlin_meta::{Epoch, NodeId};
 use dunlin_peer::{Channel, ReturnPath, Transport};
-use dunlin_router::Router;
 use dunlin_router::ports::{Commit, PendingAcks};
+use dunlin_router::{Published, Router};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{Instant, timeout_at};
 
@@ -23,6 +23,8 @@ const MAX_DELAY: Duration = Duration::from_millis(5);
 /// until further nodes have confirmed those that were forwarded to them.
 pub(super) struct PendingConfirmation {
     pub commit: Commit,
+    /// Messages with very many recipients, which are still being queued.
+    pub incomplete: Vec<Published>,
     pub acks: Option<Arc<PendingAcks>>,
     /// Message path on which the batch arrived, if any.
     pub reply: Option<Arc<dyn ReturnPath>>,
@@ -68,7 +70,11 @@ pub(super) async fn confirm(
         if received == Some(0) {
             return durable.take_all().for_each(send);
         }
-        for confirmation in batches.drain(..) {
+        for mut confirmation in batches.drain(..) {
+            for published in std::mem::take(&mut confirmation.incomplete) {
+                durable.take_all().for_each(send);
+                confirmation.commit = confirmation.commit.max(published.complete().await.commit);
+            }
             if !confirmation.is_durable(&router) {
                 durable.take_all().for_each(send);
                 router.wait_for_commit(confirmation.commit).await;
@@ -122,6 +128,7 @@ mod tests {
     fn batch(thread: u16, number: u64, delayed_since: Option<Instant>) -> PendingConfirmation {
         PendingConfirmation {
             commit: Commit::default(),
+            incomplete: Vec::new(),
             acks: None,
             reply: None,
             to: NodeId(1.try_into().expect("not 0")),

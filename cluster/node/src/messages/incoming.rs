@@ -9,7 +9,7 @@ use dunlin_meta::wire::{DecodeError, Reader};
 use dunlin_meta::{Epoch, NodeId};
 use dunlin_peer::{Channel, ReturnPath, Transport};
 use dunlin_router::ports::{Commit, Forwarder as _, ShareOutcome};
-use dunlin_router::{Dispatch, Origin, Publication, Router};
+use dunlin_router::{Dispatch, Origin, Publication, Published, Router};
 use dunlin_session::{Message, MessageParts};
 use dunlin_time::Monotonic;
 use dunlin_topic::TopicName;
@@ -47,6 +47,9 @@ struct ReceivingLane {
     /// Epoch and number of the last batch with a number.
     last: (Epoch, u64),
     publishers: SparsePublishers,
+    /// Messages above QoS 0 with very many recipients, which are still being queued. The lane's next confirmation waits
+    /// for them.
+    incomplete: Vec<Published>,
 }
 
 struct DeliveryState {
@@ -148,7 +151,13 @@ impl Incoming {
                 let message_commit = match envelope.shared {
                     None => {
                         let recipients = envelope.recipients;
-                        state.publish(message, envelope.stamp, Origin::Forwarded { recipients })?
+                        let origin = Origin::Forwarded { recipients };
+                        let published = state.publish(message, envelope.stamp, origin)?;
+                        let commit = published.commit;
+                        if !published.is_complete() && message.qos != Qos::AtMostOnce {
+                            lane.incomplete.push(published);
+                        }
+                        commit
                     }
                     Some((subscription, tries)) => {
                         self.share(state, from, message, subscription, tries)
@@ -163,11 +172,12 @@ impl Incoming {
         let acks = state.forwarder.take_pending_acks();
         if header.number > 0 {
             // Stored messages already share their commit, and the sender would queue them again if this node failed.
-            may_wait &= commit == Commit::default();
+            may_wait &= commit == Commit::default() && lane.incomplete.is_empty();
             // Confirmations must be sent in the order of the batches, because each also confirms
             // all earlier batches.
             let _ = self.confirmations[usize::from(was_forwarded)].send(PendingConfirmation {
                 commit,
+                incomplete: std::mem::take(&mut lane.incomplete),
                 acks: acks.filter(|_| !was_forwarded),
                 reply: reply.cloned(),
                 to: from,
@@ -246,14 +256,13 @@ impl Latencies {
 }
 
 impl DeliveryState {
-    /// Delivers a message to local subscribers. Returns the store commit after which the message is
-    /// durable.
+    /// Delivers a message to local subscribers.
     fn publish(
         &mut self,
         message: MessageParts<'_>,
         stamp: u64,
         origin: Origin,
-    ) -> Result<Commit, DecodeError> {
+    ) -> Result<Published, DecodeError> {
         let topic = TopicName::new_bounded(message.topic, usize::MAX);
         let topic = topic.map_err(|_| DecodeError("invalid topic"))?;
         let message_copy = if message.retain {
@@ -272,12 +281,12 @@ impl DeliveryState {
                 origin,
             });
             match published {
-                Ok(published) => return Ok(published.commit),
+                Ok(published) => return Ok(published),
                 // The store is busy, but the publisher's node has already accepted the message, so
                 // it must be stored anyway.
                 Err(message_copy) => message_copy,
             }
         };
-        Ok(self.dispatch.publish_message(&message_copy, origin).commit)
+        Ok(self.dispatch.publish_message(&message_copy, origin))
     }
 }

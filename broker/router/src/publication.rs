@@ -1,12 +1,16 @@
 //! Input and result of publishing a message.
 
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 
 use dunlin_codec::{PacketId, Qos, ReasonCode};
 use dunlin_journal::Change;
 use dunlin_session::{MessageParts, SessionId};
 use dunlin_time::WallTime;
 use dunlin_topic::TopicName;
+use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use crate::ports::Commit;
 use crate::ports::recipients::Recipients;
@@ -140,7 +144,8 @@ impl Origin {
     }
 }
 
-/// Result of publishing a message.
+/// Result of publishing a message. A message with very many recipients is queued in the background: then the fields are
+/// only valid once the result [is complete](Published::is_complete).
 #[derive(Default)]
 pub struct Published {
     /// Number of recipients: local sessions with a matching subscription, and other nodes with one. A shared
@@ -155,9 +160,74 @@ pub struct Published {
     pub slow_consumer: Option<Arc<Session>>,
     /// Position in the store's log that must be committed before the message is acknowledged.
     pub commit: Commit,
+    /// Result of the part that is queued in the background.
+    remaining: Option<oneshot::Receiver<Published>>,
 }
 
 impl Published {
+    pub(crate) fn incomplete(remaining: oneshot::Receiver<Published>) -> Self {
+        Published {
+            remaining: Some(remaining),
+            ..Published::default()
+        }
+    }
+
+    /// Returns whether the message is in all its queues. If not, it must not be acknowledged yet. Dropping the result
+    /// doesn't stop the delivery.
+    #[inline]
+    pub fn is_complete(&self) -> bool {
+        self.remaining.is_none()
+    }
+
+    /// Completes the result once the message is in all its queues.
+    pub fn poll_complete(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let Some(remaining) = &mut self.remaining else {
+            return Poll::Ready(());
+        };
+        let rest = ready!(Pin::new(remaining).poll(context));
+        self.add_remaining(rest.ok());
+        Poll::Ready(())
+    }
+
+    /// Completes the result if the message is in all its queues. Returns whether it is.
+    pub(crate) fn try_complete(&mut self) -> bool {
+        match self.remaining.as_mut().map(oneshot::Receiver::try_recv) {
+            Some(Err(TryRecvError::Empty)) => return false,
+            Some(rest) => self.add_remaining(rest.ok()),
+            None => {}
+        }
+        true
+    }
+
+    fn add_remaining(&mut self, rest: Option<Published>) {
+        self.remaining = None;
+        let Some(rest) = rest else {
+            // The router was dropped, so the message counts as refused.
+            (self.matched, self.full) = (1, 1);
+            return;
+        };
+        self.matched += rest.matched;
+        self.full += rest.full;
+        self.is_retained |= rest.is_retained;
+        self.slow_consumer = rest.slow_consumer.or(self.slow_consumer.take());
+        self.commit = self.commit.max(rest.commit);
+    }
+
+    /// Waits until the message is in all its queues, and returns the complete result.
+    pub async fn complete(mut self) -> Self {
+        poll_fn(|context| self.poll_complete(context)).await;
+        self
+    }
+
+    /// Hides full queues from another node that had queued the message. The publisher already has its acknowledgement,
+    /// and after an error the node would only send the message to the full queues again.
+    #[inline]
+    pub(crate) fn ignore_full_queues_for(&mut self, origin: Origin) {
+        if matches!(origin, Origin::Node { .. }) {
+            self.full = 0;
+        }
+    }
+
     /// Returns the reason code for PUBACK or PUBREC. Send it once [`Published::commit`] is committed.
     pub fn reason(&self) -> ReasonCode {
         match (self.matched, self.full) {

@@ -1,0 +1,93 @@
+//! Message of a client that has so many recipients that the router queues it in the background.
+
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use dunlin_codec::ReasonCode;
+use dunlin_router::Published;
+use dunlin_router::ports::PendingAcks;
+use dunlin_session::{Acknowledgement, DeferredAck};
+
+use crate::client::Client;
+use crate::worker::turn::Turn;
+
+/// Message that is not in all its queues yet. Its acknowledgement and the client's next packets wait for it.
+pub(crate) struct UnfinishedPublish {
+    published: Published,
+    /// PUBACK or PUBREC to send afterwards; `None` for QoS 0.
+    deferred_ack: Option<DeferredAck>,
+    /// Acknowledgements that other nodes owe for the message.
+    node_acks: Option<Arc<PendingAcks>>,
+    /// Arrival of the message, in microseconds of the process clock.
+    arrived_us: u64,
+}
+
+impl UnfinishedPublish {
+    /// Postpones the acknowledgement of a message that the client has just published.
+    #[cold]
+    pub fn new(
+        client: &mut Client,
+        turn: &mut Turn<'_, '_>,
+        published: Published,
+        acknowledgement: Option<Acknowledgement>,
+    ) -> Self {
+        let deferred_ack = acknowledgement.map(|one| client.mqtt.defer(one));
+        Self::with_deferred_ack(turn, published, deferred_ack)
+    }
+
+    pub fn with_deferred_ack(
+        turn: &mut Turn<'_, '_>,
+        published: Published,
+        deferred_ack: Option<DeferredAck>,
+    ) -> Self {
+        // The counter also covers the earlier messages of this turn.
+        let node_acks = turn.worker.dispatch.borrow_mut().take_pending_acks();
+        turn.conditions.hold_for_acks(node_acks.clone());
+        UnfinishedPublish {
+            published,
+            deferred_ack,
+            node_acks: node_acks.filter(|_| deferred_ack.is_some()),
+            arrived_us: turn.worker.counters.turn_start_us(),
+        }
+    }
+
+    /// Acknowledges the message once it is in all its queues and other nodes have confirmed it. Returns the complete
+    /// result.
+    pub fn poll_acknowledge(
+        &mut self,
+        client: &mut Client,
+        turn: &mut Turn<'_, '_>,
+    ) -> Poll<Published> {
+        ready!(self.published.poll_complete(turn.context));
+        let mut node_acks = self.node_acks.iter();
+        if node_acks.any(|acks| acks.wake_on_complete(turn.context.waker())) {
+            return Poll::Pending;
+        }
+        if let Some(deferred_ack) = self.deferred_ack.take() {
+            turn.conditions.hold_for_commit(self.published.commit);
+            turn.conditions.acked.add(self.arrived_us);
+            let reason = self.published.reason();
+            client
+                .mqtt
+                .acknowledge_deferred(deferred_ack, reason, turn.out);
+        }
+        Poll::Ready(std::mem::take(&mut self.published))
+    }
+
+    /// Waits until the message is in all its queues, although the connection has ended. The client gets no
+    /// acknowledgement, but its session must recognize a retransmission of a QoS 2 message [MQTT-4.3.3-10].
+    pub fn poll_closed(&mut self, client: &mut Client, context: &mut Context<'_>) -> Poll<()> {
+        ready!(self.published.poll_complete(context));
+        let reason = self.published.reason();
+        // The client sends a refused message again.
+        if let Some(deferred_ack) = self.deferred_ack.take()
+            && reason != ReasonCode::QuotaExceeded
+        {
+            let discarded = &mut Vec::new();
+            client
+                .mqtt
+                .acknowledge_deferred(deferred_ack, reason, discarded);
+        }
+        Poll::Ready(())
+    }
+}

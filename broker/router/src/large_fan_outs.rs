@@ -1,0 +1,137 @@
+//! Messages with so many recipients that they are queued in slices, and the order in which this happens.
+//!
+//! One message is in progress at a time, and the others wait in the order in which they were published.
+//! `publish/slices.rs` does the work.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use dunlin_journal::QueuedDelivery;
+use dunlin_session::{Delivery, Message};
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::{Notify, oneshot};
+
+use crate::ports::OfflineDestination;
+use crate::publication::{Origin, Published};
+use crate::queues::pacing::Pacing;
+use crate::sessions::session::Session;
+
+/// Message that is not yet in the queues of all its recipients on this node.
+pub(crate) struct LargeFanOut {
+    pub message: Message,
+    pub origin: Origin,
+    pub is_from_node: bool,
+    /// Number of matching subscriptions when the message was published.
+    pub expected: usize,
+    pub phase: Phase,
+    /// Entries for the message's record in the store.
+    pub stored: Vec<QueuedDelivery>,
+    /// Deliveries that have reserved space in their queues, and enter them once the message is recorded.
+    pub reserved: VecDeque<(Arc<Session>, Delivery)>,
+    /// Queues for other nodes that must get the message in the same record as the sessions.
+    pub node_queues: Vec<OfflineDestination>,
+    pub pacing: Pacing,
+    pub published: Published,
+    pub result: oneshot::Sender<Published>,
+}
+
+/// Next step of a [`LargeFanOut`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Phase {
+    /// Offers the message to the sessions whose key in the topic index is greater than `after`.
+    Offer { after: Option<u64> },
+    /// Writes the message and all its stored deliveries to the store, in one record.
+    Record,
+    /// Passes the entries of the record to the store's view of the queues, starting at index `from`.
+    Apply { from: usize },
+    /// Adds the reserved deliveries to their queues.
+    Release,
+}
+
+/// Unfinished large fan-outs of a router. Clients and plugins have at most one each, because they wait for it.
+#[derive(Default)]
+pub(crate) struct LargeFanOuts {
+    /// Number of unfinished messages, including the one in progress.
+    len: AtomicUsize,
+    // Locked briefly. No other lock is taken while it is held.
+    waiting: Mutex<Waiting>,
+    // Locked for one slice, by the thread that works on it.
+    in_progress: Mutex<Option<LargeFanOut>>,
+    added: Notify,
+}
+
+#[derive(Default)]
+struct Waiting {
+    messages: VecDeque<LargeFanOut>,
+    /// Number of unfinished messages for each topic, including the one in progress.
+    topics: HashMap<Box<str>, usize>,
+}
+
+impl LargeFanOuts {
+    #[inline]
+    pub fn len(&self) -> usize {
+        self.len.load(Ordering::Acquire)
+    }
+
+    /// Returns whether a message with this topic is unfinished. New messages with the topic must not overtake it.
+    #[inline]
+    pub fn has_topic(&self, topic: &str) -> bool {
+        self.len() > 0 && self.find_topic(topic)
+    }
+
+    #[cold]
+    fn find_topic(&self, topic: &str) -> bool {
+        self.waiting.lock().topics.contains_key(topic)
+    }
+
+    /// Adds a message after all others, and wakes a worker for it.
+    pub fn add(&self, fan_out: LargeFanOut) {
+        let mut waiting = self.waiting.lock();
+        let topic = fan_out.message.topic().into();
+        *waiting.topics.entry(topic).or_default() += 1;
+        waiting.messages.push_back(fan_out);
+        self.len.fetch_add(1, Ordering::Release);
+        drop(waiting);
+        self.added.notify_one();
+    }
+
+    /// Waits until a message is added. Each message wakes one caller.
+    pub async fn wait_for_message(&self) {
+        self.added.notified().await;
+    }
+
+    /// Locks the oldest message, or `None` if all are finished.
+    pub fn lock_oldest(&self) -> MutexGuard<'_, Option<LargeFanOut>> {
+        self.start_next(self.in_progress.lock())
+    }
+
+    /// Like [`LargeFanOuts::lock_oldest`], but fails if another thread is working on a slice.
+    pub fn try_lock_oldest(&self) -> Option<MutexGuard<'_, Option<LargeFanOut>>> {
+        self.in_progress.try_lock().map(|it| self.start_next(it))
+    }
+
+    fn start_next<'a>(
+        &self,
+        mut in_progress: MutexGuard<'a, Option<LargeFanOut>>,
+    ) -> MutexGuard<'a, Option<LargeFanOut>> {
+        if in_progress.is_none() {
+            *in_progress = self.waiting.lock().messages.pop_front();
+        }
+        in_progress
+    }
+
+    /// Removes a message that is in all its queues, and passes the result to its publisher.
+    pub fn finish(&self, fan_out: LargeFanOut) {
+        let topic = fan_out.message.topic();
+        let mut waiting = self.waiting.lock();
+        match waiting.topics.get_mut(topic) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => drop(waiting.topics.remove(topic)),
+        }
+        self.len.fetch_sub(1, Ordering::Release);
+        drop(waiting);
+        // Sending fails if the publisher doesn't need the result.
+        let _ = fan_out.result.send(fan_out.published);
+    }
+}

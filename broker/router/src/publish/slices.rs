@@ -1,0 +1,257 @@
+//! Queueing of a message for very many sessions, in slices between which the worker serves other clients.
+//!
+//! The steps are those of any other message, and the store still gets one record. After a crash, all persistent sessions
+//! therefore have the message, or none.
+
+use std::borrow::Cow;
+
+use dunlin_codec::Qos;
+use dunlin_journal::{Change, RetainedChange};
+use dunlin_session::Message;
+use dunlin_topic::TopicName;
+use tokio::sync::oneshot;
+
+use super::fan_out::FanOut;
+use super::plan::Plan;
+use crate::large_fan_outs::{LargeFanOut, Phase};
+use crate::ports::Urgency;
+use crate::publication::{Origin, Published};
+use crate::queues::pacing::Pacing;
+use crate::router::Router;
+use crate::subscriptions::groups::FIRST_GROUP_KEY;
+
+/// Number of sessions in a slice. If all are connected, their worker needs about 2 ms to write to their sockets.
+const SLICE_SESSIONS: usize = 256;
+/// Number of unfinished large fan-outs above which publishers that don't wait must help to finish them.
+const MAX_BACKLOG: usize = 256;
+
+/// Result of [`Dispatch::run_slice`](crate::Dispatch::run_slice).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SliceOutcome {
+    /// All messages are in their queues.
+    Done,
+    /// A slice was queued. Continue after other connections had their turn.
+    More,
+    /// Another thread is working on a slice, or other workers have not caught up. Try again after a short pause.
+    Wait,
+}
+
+impl FanOut {
+    /// Leaves the sessions that match a message to [`FanOut::run_slice`]. If the origin is tracked, the deliveries that
+    /// are not recorded yet go there too, because they must be in one record with the packet ID or the end of the will.
+    #[cold]
+    pub(super) fn start_slices(
+        &mut self,
+        router: &Router,
+        message: &Message,
+        plan: &Plan<'_>,
+        retained: RetainedChange,
+        origin: Origin,
+        published: &mut Published,
+    ) {
+        let queued = plan.remote.iter().flat_map(|remote| remote.queued());
+        let (mut stored, mut reserved, mut node_queues) = Default::default();
+        if origin.is_tracked() {
+            stored = std::mem::take(&mut self.outbox.stored);
+            reserved = std::mem::take(&mut self.outbox.reserved);
+            node_queues = queued.collect();
+        } else {
+            self.queue_for_nodes(router, message, queued, plan.is_from_node, published);
+        }
+        self.record(router, message, retained, Origin::Untracked, published);
+        // The publisher's earlier messages must reach their queues first, whichever thread runs the slices.
+        let outbox = &self.outbox;
+        router.queues.deliver_from(outbox.thread, &outbox.counters);
+        let (result, remaining) = oneshot::channel();
+        router.large_fan_outs.add(LargeFanOut {
+            message: message.clone(),
+            origin,
+            is_from_node: plan.is_from_node,
+            expected: plan.matches.unlisted,
+            phase: Phase::Offer { after: None },
+            stored,
+            reserved: reserved.into(),
+            node_queues,
+            pacing: Pacing::default(),
+            published: std::mem::replace(published, Published::incomplete(remaining)),
+            result,
+        });
+    }
+
+    /// Runs one slice of the oldest large fan-out, without blocking.
+    pub(super) fn run_slice(&mut self, router: &Router) -> SliceOutcome {
+        let Some(mut oldest) = router.large_fan_outs.try_lock_oldest() else {
+            return SliceOutcome::Wait;
+        };
+        let Some(fan_out) = &mut *oldest else {
+            return SliceOutcome::Done;
+        };
+        if router.is_shutting_down() {
+            // Workers that have stopped never catch up.
+            self.advance_alone(router, &mut oldest);
+        } else if fan_out.pacing.must_wait(&router.queues) {
+            return SliceOutcome::Wait;
+        } else {
+            self.advance(router, &mut oldest);
+        }
+        SliceOutcome::More
+    }
+
+    /// Runs slices of large fan-outs as long as `is_needed` returns `true`. Blocks the calling thread, but holds
+    /// locks only briefly.
+    pub(super) fn run_slices_while(
+        &mut self,
+        router: &Router,
+        mut is_needed: impl FnMut() -> bool,
+    ) {
+        while is_needed() {
+            self.advance_alone(router, &mut router.large_fan_outs.lock_oldest());
+        }
+    }
+
+    /// Finishes the oldest large fan-out at once if too many are waiting. This bounds the messages of other nodes and
+    /// of the server itself, which don't wait for their results.
+    #[cold]
+    pub(super) fn limit_backlog(&mut self, router: &Router) {
+        let backlog = &router.large_fan_outs;
+        let has_clients = self.outbox.thread < router.settings().workers;
+        if !has_clients && backlog.len() > MAX_BACKLOG {
+            let mut oldest = backlog.lock_oldest();
+            while oldest.is_some() {
+                self.advance_alone(router, &mut oldest);
+            }
+        }
+    }
+
+    /// Runs a slice without relying on other workers to empty their mailboxes.
+    fn advance_alone(&mut self, router: &Router, oldest: &mut Option<LargeFanOut>) {
+        self.advance(router, oldest);
+        let outbox = &self.outbox;
+        router.queues.deliver_from(outbox.thread, &outbox.counters);
+    }
+
+    fn advance(&mut self, router: &Router, oldest: &mut Option<LargeFanOut>) {
+        let Some(fan_out) = oldest else {
+            return;
+        };
+        let next = match fan_out.phase {
+            Phase::Offer { after } => Some(self.offer_slice(router, fan_out, after)),
+            Phase::Record => Some(self.record_all(router, fan_out)),
+            Phase::Apply { from } => Some(apply_slice(router, fan_out, from)),
+            Phase::Release => self.release_slice(router, fan_out),
+        };
+        for &worker in self.outbox.workers_to_wake() {
+            fan_out.pacing.add_slice(&router.queues, worker);
+        }
+        self.outbox.wake_workers(&router.queues);
+        if let Some(next) = next {
+            fan_out.phase = next;
+        } else if let Some(finished) = oldest.take() {
+            // Later messages may come from any thread, so the message must leave all mailboxes first.
+            for worker in 0..router.settings().workers {
+                router.queues.deliver_to(worker, &self.outbox.counters);
+            }
+            router.large_fan_outs.finish(finished);
+        }
+    }
+
+    fn offer_slice(
+        &mut self,
+        router: &Router,
+        fan_out: &mut LargeFanOut,
+        after: Option<u64>,
+    ) -> Phase {
+        let (message, origin) = (&fan_out.message, fan_out.origin);
+        let parts = message.parts();
+        // The topic is valid, because the message was published with it.
+        let Ok(topic) = TopicName::new_bounded(parts.topic, usize::MAX) else {
+            return Phase::Record;
+        };
+        let index = &router.subscriptions.index;
+        let page = index.page(topic, after, FIRST_GROUP_KEY, SLICE_SESSIONS);
+        let mut plan = Plan::for_page(topic, &parts, &page.matches, origin, fan_out.is_from_node);
+        self.queue_locally(router, message, &mut plan, origin, &mut fan_out.published);
+        self.move_reserved(fan_out);
+        match page.next {
+            Some(last) => Phase::Offer { after: Some(last) },
+            None => Phase::Record,
+        }
+    }
+
+    /// Moves the deliveries that wait for a record out of this thread's outbox, which other messages use in between.
+    fn move_reserved(&mut self, fan_out: &mut LargeFanOut) {
+        let outbox = &mut self.outbox;
+        if !outbox.reserved.is_empty() {
+            // Growing the lists step by step would copy them while other clients wait.
+            let missing = fan_out.expected.saturating_sub(fan_out.reserved.len());
+            fan_out.stored.reserve(missing);
+            fan_out.reserved.reserve(missing);
+        }
+        fan_out.stored.append(&mut outbox.stored);
+        fan_out.reserved.extend(outbox.reserved.drain(..));
+    }
+
+    fn record_all(&mut self, router: &Router, fan_out: &mut LargeFanOut) -> Phase {
+        let (message, is_from_node) = (&fan_out.message, fan_out.is_from_node);
+        let nodes = fan_out.node_queues.drain(..);
+        self.queue_for_nodes(router, message, nodes, is_from_node, &mut fan_out.published);
+        fan_out.published.ignore_full_queues_for(fan_out.origin);
+        self.move_reserved(fan_out);
+        if !router.store.is_durable() {
+            return Phase::Release;
+        }
+        let (message, published) = (&fan_out.message, &mut fan_out.published);
+        let origin = fan_out
+            .origin
+            .change(message.publisher(), published.reason());
+        let urgency = match message.qos() {
+            Qos::AtMostOnce => Urgency::Later,
+            _ => Urgency::Now,
+        };
+        let (commit, next) = if !fan_out.stored.is_empty() {
+            let queued = Change::Published {
+                message: Cow::Borrowed(message),
+                retained: RetainedChange::Untouched,
+                queued: Cow::Borrowed(&fan_out.stored),
+            };
+            let changes: Vec<_> = [queued].into_iter().chain(origin).collect();
+            let commit = router.store.record_large(&changes, urgency);
+            (commit, Phase::Apply { from: 0 })
+        } else if let Some(change) = origin {
+            (router.store.record(&[change], urgency), Phase::Release)
+        } else {
+            return Phase::Release;
+        };
+        if urgency == Urgency::Now {
+            published.commit = commit;
+        }
+        next
+    }
+
+    /// Returns `None` after the last slice.
+    fn release_slice(&mut self, router: &Router, fan_out: &mut LargeFanOut) -> Option<Phase> {
+        let count = fan_out.reserved.len().min(SLICE_SESSIONS);
+        for (session, delivery) in fan_out.reserved.drain(..count) {
+            // The worker handles this wake-up after those of the connections, which shows that it has caught up.
+            self.outbox.wake_later(session.worker());
+            self.outbox.reserved.push((session, delivery));
+        }
+        self.push_recorded(router);
+        self.reassign_returned(router);
+        (!fan_out.reserved.is_empty()).then_some(Phase::Release)
+    }
+}
+
+fn apply_slice(router: &Router, fan_out: &mut LargeFanOut, from: usize) -> Phase {
+    let until = fan_out.stored.len().min(from + SLICE_SESSIONS);
+    let is_last = until == fan_out.stored.len();
+    router
+        .store
+        .apply_queued(&fan_out.stored[from..until], is_last);
+    if is_last {
+        fan_out.stored = Vec::new();
+        Phase::Release
+    } else {
+        Phase::Apply { from: until }
+    }
+}
