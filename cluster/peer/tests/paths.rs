@@ -157,9 +157,10 @@ async fn shutdown_delivers_all_frames_and_releases_the_workers() {
     link(&[&a.node, &b.node]);
     a.send(&b, Worker(0), "first");
     b.next_frame();
-    (0..100).for_each(|number| a.send(&b, Worker(0), vec![number; 500]));
+    // No frame starts with `?`, because the reply could fail during the shutdown.
+    (100..200).for_each(|number| a.send(&b, Worker(0), vec![number; 500]));
     a.node.quic.shut_down().await;
-    (0..100).for_each(|number| assert_eq!(b.next_frame().1, vec![number; 500]));
+    (100..200).for_each(|number| assert_eq!(b.next_frame().1, vec![number; 500]));
     assert_eq!(b.node.wait_disconnected().1, "the node shut down");
     let sent = a.node.quic.send_on_path(b.node.id, Worker(0), Bytes::new());
     assert_eq!(sent, Err(SendError::NotConnected));
