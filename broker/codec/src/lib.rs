@@ -38,6 +38,7 @@
 //! ```
 #![forbid(unsafe_code)]
 
+mod burst;
 mod decode;
 mod encode;
 mod error;
@@ -51,6 +52,7 @@ mod sender;
 mod version;
 mod wire;
 
+pub use burst::{Burst, BurstLimits};
 pub use decode::{Decoded, decode, decode_publish, packet_length};
 pub use encode::{encode, encoded_len};
 pub use error::{DecodeError, EncodeError};

@@ -143,6 +143,7 @@ impl Client {
     pub fn trace_output(&self, turn: &mut Turn<'_, '_>) {
         let (traces, notes) = (&turn.worker.traces, &mut turn.trace_notes);
         if self.is_traced(traces) {
+            turn.large_payloads.insert_into(turn.out);
             let client_id = self.permissions.principal.shared_client_id();
             traces.trace(turn.now.wall, false, client_id, &self.mqtt, turn.out, notes);
         }

@@ -17,7 +17,7 @@ mod unsent;
 
 use std::task::{Context, Waker};
 
-use dunlin_codec::Version;
+use dunlin_codec::{Burst, Version};
 use dunlin_net::{ReadinessSource, Stream};
 use dunlin_router::ports::Durability;
 use dunlin_session::{Delivery, SendOutcome, Server};
@@ -26,6 +26,7 @@ use dunlin_time::Monotonic;
 use crate::close_reason::CloseReason;
 use crate::listener::ListenerContext;
 use crate::worker::Worker;
+use crate::worker::large_payloads::MIN_LARGE_PAYLOAD_BYTES;
 use crate::worker::turn::Turn;
 use pending::PendingOutput;
 use socket::Socket;
@@ -53,18 +54,20 @@ impl Output {
         version: Version,
         listener: &ListenerContext,
     ) -> Result<(), CloseReason> {
+        let had_unsent = !self.unsent.is_empty();
+        if had_unsent || self.is_waiting(turn) {
+            turn.large_payloads.insert_into(turn.out);
+        }
         self.hold_and_release(turn, version, listener);
         debug_assert!(
             !turn.conditions.is_pending(),
             "output with unmet conditions must not reach the socket"
         );
-        let had_unsent = !self.unsent.is_empty();
         if had_unsent {
             self.unsent.push(turn.out);
         } else if !turn.out.is_empty() {
-            let written = socket.write(turn.context, &turn.worker.counters, turn.out)?;
-            if written < turn.out.len() {
-                self.unsent.push(&turn.out[written..]);
+            self.write(turn, socket)?;
+            if !self.unsent.is_empty() {
                 let timeout = listener.limits.load().slow_consumer_timeout;
                 self.unsent
                     .update_deadline(turn.now.monotonic, timeout, true);
@@ -76,6 +79,22 @@ impl Output {
             self.flush_unsent(turn, socket, listener)?;
         }
         socket.flush_layers(turn.context)
+    }
+
+    /// Writes the output of a turn, and keeps the bytes that the socket doesn't accept.
+    fn write(&mut self, turn: &mut Turn<'_, '_>, socket: &mut Socket) -> Result<(), CloseReason> {
+        let counters = &turn.worker.counters;
+        if turn.large_payloads.is_empty() {
+            let written = socket.write(turn.context, counters, turn.out)?;
+            self.unsent.push(&turn.out[written..]);
+        } else {
+            let payloads = std::mem::take(&mut turn.large_payloads);
+            let slices = &mut payloads.slices(turn.out);
+            for rest in socket.write_vectored(turn.context, counters, slices)? {
+                self.unsent.push(rest);
+            }
+        }
+        Ok(())
     }
 
     /// Writes unsent bytes even if the runtime hasn't reported the socket as writable. The kernel reports it only after
@@ -151,17 +170,38 @@ impl Output {
     }
 
     /// Encodes a message. It gets no topic alias if it may reach the client before packets that were written earlier.
+    /// `is_plain` is set if the client's socket has no TLS or WebSocket layer, which would copy the payload anyway.
+    #[inline]
     pub fn write_message(
         &self,
         mqtt: &mut Server,
         turn: &mut Turn<'_, '_>,
         delivery: Delivery,
+        is_plain: bool,
     ) -> SendOutcome {
         if self.is_waiting(turn) {
-            mqtt.deliver_without_alias(turn.now.wall, delivery, turn.out)
-        } else {
-            mqtt.deliver(turn.now.wall, delivery, turn.out)
+            return mqtt.deliver_without_alias(turn.now.wall, delivery, turn.out);
         }
+        if !is_plain || delivery.message.payload().len() < MIN_LARGE_PAYLOAD_BYTES {
+            return mqtt.deliver(turn.now.wall, delivery, turn.out);
+        }
+        let message = delivery.message.clone();
+        let outcome = mqtt.deliver_head(turn.now.wall, delivery, turn.out);
+        if outcome == SendOutcome::Sent {
+            turn.large_payloads.push(message, turn.out);
+        }
+        outcome
+    }
+
+    /// Encodes all messages of a burst. Returns `false`, and writes nothing, if they must be sent one by one.
+    pub fn write_burst(
+        &self,
+        mqtt: &mut Server,
+        turn: &mut Turn<'_, '_>,
+        delivery: &Delivery,
+        burst: Burst<'_>,
+    ) -> bool {
+        !self.is_waiting(turn) && mqtt.deliver_burst(turn.now.wall, delivery, burst, turn.out)
     }
 
     /// Queues the output of a turn that isn't a poll of the connection, such as CONNACK. It is sent when the connection

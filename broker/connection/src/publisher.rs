@@ -1,6 +1,7 @@
 //! Publishing of a client's messages.
 
 pub(crate) mod back_pressure;
+pub(crate) mod burst;
 mod large_fan_out;
 mod sampler;
 mod will;
@@ -98,7 +99,7 @@ impl Publisher {
     ) -> Result<bool, CloseReason> {
         turn.messages.received += 1;
         turn.messages.received_bytes += publish.payload.len() as u64;
-        client.rates.charge_message(turn.now.monotonic);
+        client.rates.charge_messages(1, turn.now.monotonic);
         let is_cacheable = match client.check_publish(turn, topic, is_known, publish) {
             Ok(is_cacheable) => is_cacheable,
             Err(refusal) => {
@@ -196,7 +197,7 @@ impl Publisher {
             check_retained(client, turn, &publication)?;
         }
         if self.sampler.is_due(turn.now.monotonic) {
-            self.sample(client, turn, topic, publish);
+            self.sample(client, turn, &publication);
         }
         let origin = publication.origin;
         let published = dispatch.publish(publication);
@@ -233,13 +234,7 @@ impl Publisher {
 
     /// Records a message for the rates and recent values of its topic.
     #[cold]
-    fn sample(
-        &mut self,
-        client: &Client,
-        turn: &Turn<'_, '_>,
-        topic: TopicName<'_>,
-        publish: &Publish<'_>,
-    ) {
+    fn sample(&mut self, client: &Client, turn: &Turn<'_, '_>, message: &Publication<'_>) {
         let (now, mut samples) = (turn.now, turn.worker.samples.borrow_mut());
         // Messages from other nodes are sampled on the node of their publisher.
         if !samples.is_enabled || client.is_node() {
@@ -247,12 +242,12 @@ impl Publisher {
         }
         let selected = self.sampler.select(now.monotonic, samples.random());
         let sample = TopicSample {
-            topic: topic.as_str(),
+            topic: message.topic.as_str(),
             client_id: &client.session.client_id,
-            payload: publish.payload,
-            payload_bytes: publish.payload.len(),
-            qos: publish.qos,
-            retain: publish.retain,
+            payload: message.payload,
+            payload_bytes: message.payload.len(),
+            qos: message.qos,
+            retain: message.retain,
             at: now.wall,
             weight: selected.weight,
         };

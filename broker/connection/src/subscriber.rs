@@ -9,10 +9,13 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use dunlin_auth::Decision;
-use dunlin_codec::Qos;
+use dunlin_codec::{Burst, Qos};
 use dunlin_metrics::{Counter, Timing};
-use dunlin_router::{CheckScope, RETAINED_TOPICS_PER_STEP, ScanOutcome, report_expired};
-use dunlin_session::{Delivery, SendOutcome};
+use dunlin_net::Protocol;
+use dunlin_router::{
+    CheckScope, LATENCY_SAMPLE_INTERVAL, RETAINED_TOPICS_PER_STEP, ScanOutcome, report_expired,
+};
+use dunlin_session::{Arrival, Delivery, SendOutcome};
 use dunlin_time::Monotonic;
 
 use crate::client::{Client, spans};
@@ -106,7 +109,7 @@ impl Subscriber {
             let accepts = output.accepts_messages()
                 && !self.waits_for_access_decision(turn.now.monotonic)
                 && !waits_for_node;
-            let limit = if accepts && turn.out.len() < MAX_TURN_BYTES {
+            let limit = if accepts && !turn.is_output_full() {
                 client.mqtt.send_quota().min(MAX_BATCH)
             } else {
                 0
@@ -132,12 +135,13 @@ impl Subscriber {
                 turn.schedule_next();
             }
             if limit == 0 {
-                if turn.out.len() >= MAX_TURN_BYTES && accepts {
+                if turn.is_output_full() && accepts {
                     turn.schedule_next();
                 }
                 return DeliverOutcome::Done;
             }
-            if sent == 0 {
+            // If the queue is empty, the connection is woken by the next message.
+            if sent == 0 || !taken.has_deliveries && !check_all && !self.waits_for_access {
                 return DeliverOutcome::Done;
             }
         }
@@ -152,6 +156,13 @@ impl Subscriber {
         check_all: bool,
     ) {
         while let Some(delivery) = batch.pop_front() {
+            if let Some(burst) = delivery.message.burst() {
+                if check_all || !self.send_burst(client, output, turn, &delivery, burst) {
+                    let singles = delivery.split().into_iter().rev();
+                    singles.for_each(|single| batch.push_front(single));
+                }
+                continue;
+            }
             let now = turn.now.monotonic;
             let decision = if delivery.unchecked || check_all {
                 client.permissions.may_receive(&delivery, now)
@@ -180,6 +191,41 @@ impl Subscriber {
                     }
                 }
             }
+        }
+    }
+
+    /// Sends all messages of a burst. Returns `false`, and sends nothing, if they must be sent one by one.
+    fn send_burst(
+        &self,
+        client: &mut Client,
+        output: &Output,
+        turn: &mut Turn<'_, '_>,
+        delivery: &Delivery,
+        burst: Burst<'_>,
+    ) -> bool {
+        let mount_point = &client.mqtt.options().mount_point;
+        let is_sent = !delivery.unchecked
+            && mount_point.contains(delivery.message.topic_bytes())
+            && output.write_burst(&mut client.mqtt, turn, delivery, burst);
+        if is_sent {
+            turn.messages.sent += burst.count as u64;
+            turn.messages.sent_bytes += burst.payload_bytes as u64;
+            let samples = burst.count.div_ceil(LATENCY_SAMPLE_INTERVAL.into());
+            self.record_latency(turn, delivery.message.arrival(), samples as u64);
+        }
+        is_sent
+    }
+
+    #[inline]
+    fn record_latency(&self, turn: &Turn<'_, '_>, arrival: Option<Arrival>, samples: u64) {
+        if let Some(arrival) = arrival.filter(|arrival| arrival.at_us >= self.connected_at_us) {
+            let timing = if arrival.from_node {
+                Timing::DeliveryFromNode
+            } else {
+                Timing::Delivery
+            };
+            let counters = &turn.worker.counters;
+            counters.record_since(timing, arrival.at_us, samples);
         }
     }
 
@@ -217,12 +263,13 @@ impl Subscriber {
             Some(_) => spans::start_sending(turn.worker, client, &delivery),
             None => None,
         };
+        let is_plain = matches!(client.protocol, Protocol::Tcp | Protocol::Unix);
         let sent = if delivery.stored {
-            let sent = output.write_message(&mut client.mqtt, turn, delivery.clone());
+            let sent = output.write_message(&mut client.mqtt, turn, delivery.clone(), is_plain);
             client.record_sent(turn, &sent, &delivery);
             sent
         } else {
-            output.write_message(&mut client.mqtt, turn, delivery)
+            output.write_message(&mut client.mqtt, turn, delivery, is_plain)
         };
         if let Some(span) = span {
             spans::finish_sending(turn.worker, *span, &sent);
@@ -232,16 +279,7 @@ impl Subscriber {
             SendOutcome::Sent => {
                 turn.messages.sent += 1;
                 turn.messages.sent_bytes += bytes;
-                if let Some(arrival) =
-                    arrival.filter(|arrival| arrival.at_us >= self.connected_at_us)
-                {
-                    let timing = if arrival.from_node {
-                        Timing::DeliveryFromNode
-                    } else {
-                        Timing::Delivery
-                    };
-                    counters.record_since(timing, arrival.at_us, 1);
-                }
+                self.record_latency(turn, arrival, 1);
             }
             SendOutcome::Expired => report_expired(&client.session, None, counters),
             SendOutcome::TooLarge => match for_node {

@@ -1,6 +1,7 @@
 //! Worker thread with its connections.
 
 pub(crate) mod budget;
+pub(crate) mod large_payloads;
 pub(crate) mod release_conditions;
 pub(crate) mod samples;
 mod slices;
@@ -15,7 +16,7 @@ use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use dunlin_codec::ReasonCode;
+use dunlin_codec::{BurstLimits, ReasonCode};
 use dunlin_metrics::{Counter, Timing, WorkerCounters};
 use dunlin_router::{Dispatch, Router};
 use dunlin_session::{Delivery, Failure};
@@ -59,6 +60,7 @@ pub struct Worker {
     pub(crate) traces: Arc<Traces>,
     pub(crate) spans: Option<Arc<SpanBuffer>>,
     pub(crate) dispatch: RefCell<Dispatch>,
+    pub(crate) burst_limits: BurstLimits,
     pub(crate) timers: Timers,
     pub(crate) budget: WorkBudget,
     /// Buffer for reading from sockets.
@@ -87,10 +89,12 @@ impl Worker {
             traces,
             spans,
         } = settings;
+        let dispatch = router.dispatch(Some(number), counters.clone());
         Rc::new(Worker {
             number,
             clock,
-            dispatch: RefCell::new(router.dispatch(Some(number), counters.clone())),
+            burst_limits: dispatch.burst_limits(),
+            dispatch: RefCell::new(dispatch),
             router,
             counters,
             session_locator,

@@ -63,6 +63,7 @@ pub use memory::{MemoryBudget, MemoryPressure};
 pub use ports::recipients::Recipients;
 pub use publication::{Origin, Publication, Published};
 pub use publish::dispatch::Dispatch;
+pub use publish::fan_out::LATENCY_SAMPLE_INTERVAL;
 pub use publish::plan::RetainedPlan;
 pub use publish::routing_plan::{
     NodeDelivery, NodeDeliveryState, PlannedGroup, PlannedSession, QueueState, RoutingPlan,

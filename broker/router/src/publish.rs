@@ -1,5 +1,6 @@
 //! Publishing: the plan for each message, and its execution.
 
+pub mod burst;
 pub mod delivery_options;
 pub mod dispatch;
 pub mod execution;

@@ -24,6 +24,7 @@
 
 mod alias;
 mod broker_properties;
+mod burst;
 pub mod client;
 mod encode;
 mod failure;

@@ -3,7 +3,7 @@ use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
 
-use dunlin_codec::{PacketType, Properties, PropertyContext, Qos};
+use dunlin_codec::{Burst, PacketType, Properties, PropertyContext, Qos};
 use dunlin_time::WallTime;
 use triomphe::ThinArc;
 
@@ -11,6 +11,9 @@ use crate::{MessageId, SessionId};
 
 /// Application message with topic, forwarded properties and payload in one allocation. All queues share it: cloning
 /// only increments a reference count.
+///
+/// Between a publisher and the connections of its subscribers, one value can stand for a [burst](Message::burst) of
+/// messages. Bursts are never stored, retained or sent to other nodes.
 #[derive(Clone)]
 pub struct Message(ThinArc<Header, u8>);
 
@@ -28,7 +31,7 @@ struct Header {
     forwarded_length: u32,
     topic_length: u16,
     qos: Qos,
-    /// Bit set of the flags [`RETAIN`] and [`HELD`].
+    /// Bit set of the flags [`RETAIN`], [`HELD`], [`BURST`] and [`BURST_HAS_PROPERTIES`].
     flags: AtomicU8,
 }
 
@@ -37,6 +40,10 @@ const HEADER_BYTES: usize = size_of::<Header>() + 2 * size_of::<usize>();
 
 const RETAIN: u8 = 1;
 const HELD: u8 = 2;
+/// The value contains several messages. Instead of a payload, it has their number and the total length of their payloads
+/// in two bytes each, and then their packets.
+const BURST: u8 = 4;
+const BURST_HAS_PROPERTIES: u8 = 8;
 const NEVER: WallTime = WallTime(u64::MAX);
 
 /// Time and source of a message's arrival in this process.
@@ -87,6 +94,41 @@ impl Message {
         scratch.extend_from_slice(parts.topic.as_bytes());
         scratch.extend_from_slice(parts.forwarded);
         scratch.extend_from_slice(parts.payload);
+        Message::with_content(parts, if parts.retain { RETAIN } else { 0 }, scratch)
+    }
+
+    /// Creates one value for all messages of a burst, whose packets take less than 64 KiB.
+    pub fn from_burst(
+        publisher: SessionId,
+        topic: &str,
+        burst: Burst<'_>,
+        scratch: &mut Vec<u8>,
+    ) -> Self {
+        debug_assert!(burst.packets.len() <= u16::MAX.into(), "a burst is small");
+        scratch.clear();
+        scratch.extend_from_slice(topic.as_bytes());
+        scratch.extend_from_slice(&(burst.count as u16).to_le_bytes());
+        scratch.extend_from_slice(&(burst.payload_bytes as u16).to_le_bytes());
+        scratch.extend_from_slice(burst.packets);
+        let parts = MessageParts {
+            publisher,
+            qos: Qos::AtMostOnce,
+            retain: false,
+            expires: None,
+            topic,
+            forwarded: &[],
+            payload: &[],
+        };
+        let format = if burst.has_properties {
+            BURST_HAS_PROPERTIES
+        } else {
+            0
+        };
+        Message::with_content(parts, BURST | format, scratch)
+    }
+
+    #[inline]
+    fn with_content(parts: MessageParts<'_>, flags: u8, content: &[u8]) -> Self {
         let head = Header {
             id: AtomicU64::new(0),
             stamp: AtomicU64::new(0),
@@ -96,9 +138,30 @@ impl Message {
             forwarded_length: parts.forwarded.len() as u32,
             topic_length: parts.topic.len() as u16,
             qos: parts.qos,
-            flags: AtomicU8::new(if parts.retain { RETAIN } else { 0 }),
+            flags: AtomicU8::new(flags),
         };
-        Message(ThinArc::from_header_and_slice(head, scratch))
+        Message(ThinArc::from_header_and_slice(head, content))
+    }
+
+    /// Returns the messages of a value that [`Message::from_burst`] has created, or `None` for a single message.
+    #[inline]
+    pub fn burst(&self) -> Option<Burst<'_>> {
+        if !self.has(BURST) {
+            return None;
+        }
+        let (sizes, packets) = self.0.slice[self.topic_length()..].split_first_chunk::<4>()?;
+        Some(Burst {
+            packets,
+            count: u16::from_le_bytes([sizes[0], sizes[1]]).into(),
+            payload_bytes: u16::from_le_bytes([sizes[2], sizes[3]]).into(),
+            has_properties: self.has(BURST_HAS_PROPERTIES),
+        })
+    }
+
+    /// Returns the number of messages that this value stands for: 1 unless it is a burst.
+    #[inline]
+    pub fn count(&self) -> usize {
+        self.burst().map_or(1, |burst| burst.count)
     }
 
     /// Returns the parts from which an equal message can be created.
@@ -218,7 +281,9 @@ impl Message {
     }
 
     /// Returns the application payload.
+    #[inline]
     pub fn payload(&self) -> &[u8] {
+        debug_assert!(!self.has(BURST), "a burst has no single payload");
         &self.0.slice[self.payload_offset()..]
     }
 
@@ -227,9 +292,13 @@ impl Message {
         self.0.slice.len()
     }
 
-    /// Returns the memory use of the message, in bytes.
+    /// Returns the memory use of the message, in bytes. A burst counts like its separate messages.
+    #[inline]
     pub fn memory_bytes(&self) -> usize {
-        HEADER_BYTES + self.0.slice.len()
+        match self.burst() {
+            None => HEADER_BYTES + self.0.slice.len(),
+            Some(burst) => burst.count * (HEADER_BYTES + self.topic_length()) + burst.payload_bytes,
+        }
     }
 
     fn topic_length(&self) -> usize {
@@ -247,7 +316,8 @@ impl fmt::Debug for Message {
             .field("topic", &self.topic())
             .field("qos", &self.qos())
             .field("retain", &self.retain())
-            .field("payload_bytes", &self.payload().len())
+            .field("count", &self.count())
+            .field("content_bytes", &self.content_bytes())
             .finish()
     }
 }
@@ -281,7 +351,32 @@ impl Delivery {
             Identifiers::None | Identifiers::One(_) => 0,
             Identifiers::Many(identifiers) => size_of_val(&identifiers.slice),
         };
-        self.message.memory_bytes() + identifiers
+        self.message.memory_bytes() + identifiers * self.message.count()
+    }
+
+    /// Returns one delivery for each message of a burst, or this delivery if it is a single message.
+    #[cold]
+    pub fn split(self) -> Vec<Delivery> {
+        let Some(burst) = self.message.burst() else {
+            return vec![self];
+        };
+        let scratch = &mut Vec::new();
+        let single = |payload| {
+            let parts = MessageParts {
+                publisher: self.message.publisher(),
+                qos: Qos::AtMostOnce,
+                retain: false,
+                expires: None,
+                topic: self.message.topic(),
+                forwarded: &[],
+                payload,
+            };
+            Delivery {
+                message: Message::new(parts, scratch),
+                ..self.clone()
+            }
+        };
+        burst.payloads().map(single).collect()
     }
 }
 

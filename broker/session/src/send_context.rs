@@ -18,6 +18,8 @@ pub struct SendContext<'a> {
     pub mount_point_bytes: usize,
     /// Whether the peer is a bridge, which may see the bridges that a message has passed.
     pub is_bridge: bool,
+    /// Whether the caller sends the payload itself, after the encoded bytes.
+    pub omits_payload: bool,
 }
 
 /// Whether a PUBLISH fits into the peer's Maximum Packet Size.
@@ -41,7 +43,14 @@ impl PacketFit {
             return PacketFit::WithAlias;
         }
         let packet_id = Some(PacketId::MIN).filter(|_| delivery.qos != Qos::AtMostOnce);
-        let length = parts(delivery, packet_id, false, context).encoded_len(context.version);
+        let length = parts(
+            delivery,
+            delivery.message.payload(),
+            packet_id,
+            false,
+            context,
+        )
+        .encoded_len(context.version);
         if length <= maximum {
             PacketFit::WithoutAlias
         } else {
@@ -60,6 +69,7 @@ fn largest_packet(maximum_packet_size: u32) -> usize {
 #[inline]
 fn parts<'d>(
     delivery: &'d Delivery,
+    payload: &'d [u8],
     packet_id: Option<PacketId>,
     dup: bool,
     context: &SendContext<'_>,
@@ -75,7 +85,7 @@ fn parts<'d>(
         message_expiry_interval: expires.map(|at| seconds_left(at - context.wall)),
         topic_alias: None,
         subscription_identifiers: delivery.identifiers.as_slice(),
-        payload: delivery.message.payload(),
+        payload,
     }
 }
 
@@ -94,20 +104,38 @@ pub(crate) fn write_publish(
     context: &mut SendContext<'_>,
     out: &mut Vec<u8>,
 ) {
+    let payload = delivery.message.payload();
+    write_publish_head(delivery, payload, packet_id, dup, size, context, out);
+    if !context.omits_payload {
+        out.extend_from_slice(payload);
+    }
+}
+
+/// Encodes the bytes of a PUBLISH that precede `payload`.
+#[inline(always)]
+pub(crate) fn write_publish_head(
+    delivery: &Delivery,
+    payload: &[u8],
+    packet_id: Option<PacketId>,
+    dup: bool,
+    size: PacketFit,
+    context: &mut SendContext<'_>,
+    out: &mut Vec<u8>,
+) {
     let version = context.version;
     let aliases = context
         .aliases
         .as_mut()
         .filter(|_| size == PacketFit::WithAlias);
     let alias = aliases.and_then(|aliases| aliases.for_topic(delivery.message.topic_bytes()));
-    let mut parts = parts(delivery, packet_id, dup, context);
+    let mut parts = parts(delivery, payload, packet_id, dup, context);
     if let Some(alias) = alias {
         parts.topic_alias = Some(alias.alias);
         if alias.known {
             parts.topic = b"";
         }
     }
-    let written = parts.encode(version, out);
+    let written = parts.encode_head(version, out);
     debug_assert!(written.is_ok(), "{written:?}");
 }
 

@@ -9,12 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_codec::{
-    Disconnect, Packet, PacketId, PacketType, Properties, PropertiesBuf, Property, ReasonCode,
-    ReasonCodesBuf, Suback, Version, encoded_len,
+    Burst, Disconnect, Packet, PacketId, PacketType, Properties, PropertiesBuf, Property,
+    ReasonCode, ReasonCodesBuf, Suback, Version, encoded_len,
 };
 use dunlin_time::{Monotonic, Now, WallTime};
 
 use crate::alias::{IncomingAliases, OutgoingAliases};
+use crate::burst::write_burst;
 use crate::encode::{write_auth_within, write_packet, write_with_reason_string};
 use crate::send_context::SendContext;
 use crate::{
@@ -145,6 +146,32 @@ impl Server {
     ) -> SendOutcome {
         let (outbound, context) = self.outbound(wall);
         outbound.send(delivery, context, out)
+    }
+
+    /// Like [`Server::deliver`], but leaves out the payload. If the message is sent, the caller must write its payload
+    /// after the encoded bytes.
+    pub fn deliver_head(
+        &mut self,
+        wall: WallTime,
+        delivery: Delivery,
+        out: &mut Vec<u8>,
+    ) -> SendOutcome {
+        let (outbound, mut context) = self.outbound(wall);
+        context.omits_payload = true;
+        outbound.send(delivery, context, out)
+    }
+
+    /// Sends all messages of `burst`, which belongs to `delivery`. Returns `false`, and sends nothing, if they must be sent
+    /// one by one.
+    #[inline]
+    pub fn deliver_burst(
+        &mut self,
+        wall: WallTime,
+        delivery: &Delivery,
+        burst: Burst<'_>,
+        out: &mut Vec<u8>,
+    ) -> bool {
+        write_burst(delivery, burst, self.outbound(wall).1, out)
     }
 
     /// Sends a message without a topic alias. Needed if the message may reach the client before packets that were
@@ -357,6 +384,7 @@ impl Server {
             wall,
             mount_point_bytes: self.options.mount_point.len(),
             is_bridge: self.is_bridge,
+            omits_payload: false,
         };
         (&mut self.outbound, context)
     }

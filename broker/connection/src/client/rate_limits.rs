@@ -48,11 +48,11 @@ impl RateLimits {
     }
 
     #[inline]
-    pub fn charge_message(&mut self, now: Monotonic) {
+    pub fn charge_messages(&mut self, count: usize, now: Monotonic) {
         if let Some(buckets) = &mut self.0
             && let Some(bucket) = &mut buckets.messages
         {
-            bucket.take(1, now);
+            bucket.take(count as u64, now);
         }
     }
 
@@ -115,10 +115,10 @@ mod tests {
         assert!(rates.0.is_none() && !rates.is_blocked(now));
 
         rates.update(Some(limit(1)), Some(limit(10)), now);
-        rates.charge_message(now);
+        rates.charge_messages(1, now);
         rates.charge_bytes(10, now);
         assert!(!rates.is_blocked(now));
-        rates.charge_message(now);
+        rates.charge_messages(1, now);
         assert_eq!(rates.blocked_until(), Some(Monotonic(1000)));
         // A reload with the same limits doesn't reset them.
         rates.update(Some(limit(1)), None, now);

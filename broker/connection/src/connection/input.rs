@@ -14,11 +14,14 @@ use dunlin_topic::TopicName;
 
 use crate::close_reason::{CloseReason, PACKET_SIZE_SETTINGS, decode_failure};
 use crate::connection::Connection;
+use crate::publisher::burst;
 use crate::subscriber::subscribe::filter_work;
 use crate::worker::turn::Turn;
 
 /// Maximum number of reads each time a connection is polled. TLS and WebSocket may return data in small portions.
 const MAX_READS: usize = 4;
+/// Number of messages below which a connection continues to read although it has filled the read buffer.
+const MAX_LARGE_MESSAGES: u64 = 32;
 /// Number of missing bytes above which an incomplete packet counts as activity for Keep Alive, as in Mosquitto: on a
 /// slow connection, a large packet may take longer than the Keep Alive interval. A client that sends slowly on purpose
 /// gains no more than with PINGREQ, and its buffered data is limited by the maximum packet size.
@@ -44,7 +47,9 @@ impl Connection {
             self.client.rates.charge_bytes(count, turn.now.monotonic);
             self.handle_input(turn, &scratch[..count])?;
             total += count;
-            if total >= scratch.len() {
+            // Large messages are cheap to route, and their subscribers should get several with one write.
+            if total >= scratch.len() && !(1..MAX_LARGE_MESSAGES).contains(&turn.messages.received)
+            {
                 break;
             }
         }
@@ -169,11 +174,28 @@ impl Connection {
             turn.trace_notes.enable();
         }
         let mut traced = 0;
+        // Position before which no burst is searched, because its messages must be handled one by one.
+        let mut bursts_from = if is_traced { usize::MAX } else { 0 };
         let outcome = loop {
             // Each packet is traced before the next one is handled, so that it gets its own notes.
             if is_traced {
                 self.client.trace_input(turn, &bytes[traced..used]);
                 traced = used;
+            }
+            if let Some(topic) = known_topic
+                && used >= bursts_from
+                && !self.publisher.back_pressure.is_blocked()
+                && let Some(burst) = burst::find(&self.client, turn, &bytes[used..], topic)
+            {
+                bursts_from = used + burst.packets.len();
+                if self
+                    .publisher
+                    .publish_burst(&mut self.client, turn, topic, burst)
+                {
+                    packets += burst.count as u64;
+                    used = bursts_from;
+                    continue;
+                }
             }
             // Fast path for PUBLISH, the most frequent packet. The general decoder returns a larger enum.
             let known_text = known_topic.map_or("", TopicName::as_str);

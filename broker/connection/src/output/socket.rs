@@ -1,6 +1,6 @@
 //! Socket of a client, with its traffic counters.
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -59,6 +59,28 @@ impl Socket {
         counters.add(Counter::BytesSent, written as u64);
         self.traffic.sent_bytes.add(written as u64);
         Ok(written)
+    }
+
+    /// Like [`Socket::write`], for several parts. Returns the parts that the socket hasn't accepted.
+    pub fn write_vectored<'s, 'b>(
+        &mut self,
+        context: &mut Context<'_>,
+        counters: &WorkerCounters,
+        mut slices: &'s mut [IoSlice<'b>],
+    ) -> Result<&'s [IoSlice<'b>], CloseReason> {
+        while !slices.is_empty() {
+            match Pin::new(&mut self.stream).poll_write_vectored(context, slices) {
+                Poll::Ready(Ok(0)) => return Err(CloseReason::Closed),
+                Poll::Ready(Ok(count)) => {
+                    counters.add(Counter::BytesSent, count as u64);
+                    self.traffic.sent_bytes.add(count as u64);
+                    IoSlice::advance_slices(&mut slices, count);
+                }
+                Poll::Ready(Err(error)) => return Err(CloseReason::Io(error)),
+                Poll::Pending => break,
+            }
+        }
+        Ok(slices)
     }
 
     /// Flushes the buffers of TLS and WebSocket.

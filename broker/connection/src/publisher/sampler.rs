@@ -43,6 +43,16 @@ impl Sampler {
         false
     }
 
+    /// Counts `count` messages if none of them is due. Returns whether it has counted them.
+    #[inline]
+    pub fn skip_all(&mut self, count: usize, now: Monotonic) -> bool {
+        let is_skipped = count <= self.skip as usize && self.window == window_of(now);
+        if is_skipped {
+            self.skip -= count as u32;
+        }
+        is_skipped
+    }
+
     /// Samples the current message, and uses `random` to choose the next one.
     pub fn select(&mut self, now: Monotonic, random: u32) -> Selected {
         if self.window != window_of(now) {

@@ -107,7 +107,7 @@ impl NodeRefusals {
                     self.0 = None;
                 }
                 Action::Probe => {
-                    output.write_message(&mut client.mqtt, turn, probe());
+                    output.write_message(&mut client.mqtt, turn, probe(), false);
                     retry.probe_sent(client.mqtt.last_packet_id());
                 }
                 Action::Resend { send, give_up } => {

@@ -11,6 +11,7 @@ use dunlin_time::Now;
 use tokio::task::yield_now;
 
 use crate::worker::Worker;
+use crate::worker::large_payloads::LargePayloads;
 use crate::worker::release_conditions::ReleaseConditions;
 use crate::worker::trace_notes::TraceNotes;
 
@@ -31,6 +32,8 @@ pub(crate) struct Turn<'t, 'c> {
     pub is_storage_low: bool,
     /// Encoded packets for the client.
     pub out: &'t mut Vec<u8>,
+    /// Payloads that belong into `out`, but aren't copied there.
+    pub large_payloads: LargePayloads,
     /// Commits and confirmations that must exist before `out` may be sent.
     pub conditions: ReleaseConditions,
     /// Message counts that are added to the metrics at the end of the turn.
@@ -59,11 +62,17 @@ impl<'t, 'c> Turn<'t, 'c> {
             now: worker.now(),
             is_storage_low: worker.router.is_storage_low(),
             out,
+            large_payloads: LargePayloads::default(),
             conditions: ReleaseConditions::default(),
             messages: MessageCounts::default(),
             trace_notes: TraceNotes::default(),
             work: 0,
         }
+    }
+
+    /// Returns whether the turn has so much output that the connection should yield to others.
+    pub fn is_output_full(&self) -> bool {
+        self.out.len() + self.large_payloads.bytes() >= MAX_TURN_BYTES
     }
 
     /// Schedules another poll of a connection that has more to do. It runs after the other ready connections, and after

@@ -6,6 +6,7 @@ mod access_unavailable;
 mod bans;
 mod broker;
 mod budget;
+mod bursts;
 mod durable;
 mod large_fan_outs;
 mod mount_points;

@@ -123,9 +123,9 @@ async fn a_closing_connection_yields_to_others() {
             assert_eq!(read(&mut client, 5).await, [0x90, 3, 0, 1, 0]);
         }
         let mut client = client.into_std().unwrap();
-        client
-            .write_all(&[0x30, 3, 0, 1, b't'].repeat(20_000))
-            .unwrap();
+        // The topics alternate, because a burst with one topic is too little work.
+        let messages = [0x30, 3, 0, 1, b't', 0x30, 3, 0, 1, b'u'];
+        client.write_all(&messages.repeat(10_000)).unwrap();
         let mut turns = 0;
         let others = async {
             loop {

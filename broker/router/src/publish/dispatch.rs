@@ -3,11 +3,13 @@
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use dunlin_codec::{Burst, BurstLimits};
 use dunlin_metrics::WorkerCounters;
 use dunlin_session::{Delivery, Message, SessionId};
 use dunlin_time::WallTime;
 use dunlin_topic::{CacheLimits, ListLimit, MatchCache, TopicName};
 
+use super::burst;
 use super::fan_out::FanOut;
 use super::plan::Plan;
 use super::routing_plan::RoutingPlan;
@@ -165,6 +167,27 @@ impl Dispatch {
             return Err(message);
         }
         Ok(fan_out.execute(router, &message, plan, publication.origin))
+    }
+
+    /// Returns the limits for [`Dispatch::publish_burst`].
+    pub fn burst_limits(&self) -> BurstLimits {
+        burst::limits(&self.router.settings().queue)
+    }
+
+    /// Queues all messages of a burst. `first` describes the first of them. Returns `None`, and has no effect, if they must
+    /// be published one by one.
+    pub fn publish_burst(&mut self, first: Publication<'_>, burst: Burst<'_>) -> Option<Published> {
+        let Dispatch {
+            router,
+            cache,
+            scratch,
+            fan_out,
+        } = self;
+        let mut parts = first.parts();
+        let mut plan = Plan::new(router, cache, first.topic, &mut parts, first.origin, false);
+        fan_out.plan_remote(&mut plan, first.origin, true);
+        burst::is_possible(router, &plan)
+            .then(|| burst::queue(fan_out, router, &plan, burst, scratch))
     }
 
     /// Queues the oldest message with very many recipients for some more of them.

@@ -40,7 +40,7 @@ pub(crate) struct FanOut {
 }
 
 /// Latency is measured for one in this many QoS 0 messages.
-const LATENCY_SAMPLE_INTERVAL: u8 = 16;
+pub const LATENCY_SAMPLE_INTERVAL: u8 = 16;
 
 impl FanOut {
     pub fn new(

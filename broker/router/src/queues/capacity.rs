@@ -80,11 +80,32 @@ impl Capacity {
     ) -> Result<PushOutcome, Delivery> {
         let limits = &self.limits_of(session);
         match session.push(delivery, limits) {
+            Err(delivery) if delivery.message.burst().is_some() => {
+                Ok(self.push_separately(session, delivery, counters))
+            }
             Err(delivery) if self.make_room(session, &delivery, counters) => {
                 session.push(delivery, limits)
             }
             pushed => pushed,
         }
+    }
+
+    /// Queues those messages of a burst that fit, and reports the others as dropped.
+    #[cold]
+    fn push_separately(
+        &self,
+        session: &Session,
+        burst: Delivery,
+        counters: &WorkerCounters,
+    ) -> PushOutcome {
+        let mut outcome = PushOutcome::Queued;
+        for delivery in burst.split() {
+            match self.push(session, delivery, counters) {
+                Ok(pushed) => outcome = pushed,
+                Err(dropped) => self.report_dropped(session, dropped.message.topic(), counters),
+            }
+        }
+        outcome
     }
 
     /// Reserves space for a delivery in a session's queue. If the queue is full, tries to drop less important messages

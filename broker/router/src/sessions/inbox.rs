@@ -38,11 +38,47 @@ pub(super) struct ColdState {
     /// Number of QoS 0 messages refused since the last call of [`Session::accept_qos_0`](crate::Session::accept_qos_0).
     /// Set only while the session's client is a bridge that can't reach its remote broker.
     pub(super) refused_qos_0: Option<u32>,
+    /// Number of queued messages that share their entry with an earlier message of their burst.
+    in_bursts: usize,
     /// Recent messages of the current connection.
     pub(super) traffic: TrafficMeter,
 }
 
 impl Inbox {
+    /// Returns the number of queued messages.
+    #[inline]
+    pub(super) fn len(&self) -> usize {
+        self.queue.len() + self.in_bursts()
+    }
+
+    #[inline]
+    fn in_bursts(&self) -> usize {
+        self.cold_state.as_ref().map_or(0, |state| state.in_bursts)
+    }
+
+    /// Counts the further messages of a burst that is added to the queue.
+    #[inline]
+    pub(super) fn count_burst(&mut self, delivery: &Delivery) {
+        if let Some(burst) = delivery.message.burst() {
+            self.cold_state().in_bursts += burst.count - 1;
+        }
+    }
+
+    /// Replaces bursts by their messages, so that these can be removed and counted one by one.
+    pub(super) fn split_bursts(&mut self) {
+        if self.in_bursts() > 0 {
+            let queue = std::mem::take(&mut self.queue);
+            self.queue.reserve(queue.len() + self.in_bursts());
+            for delivery in queue {
+                match delivery.message.burst() {
+                    Some(_) => self.queue.extend(delivery.split()),
+                    None => self.queue.push_back(delivery),
+                }
+            }
+            self.cold_state().in_bursts = 0;
+        }
+    }
+
     /// Adds a delivery to the queue. Returns the waker of the session's connection if it waits for deliveries.
     #[inline(always)]
     pub(super) fn push(&mut self, delivery: Delivery) -> Option<Waker> {
@@ -55,6 +91,7 @@ impl Inbox {
             self.queue = VecDeque::with_capacity(capacity);
         }
         self.may_have_qos_0 |= delivery.qos == Qos::AtMostOnce;
+        self.count_burst(&delivery);
         self.queue.push_back(delivery);
         if self.wants_deliveries {
             self.waker.take()
@@ -72,6 +109,9 @@ impl Inbox {
                 "the queue counts the bytes of its deliveries"
             );
             self.bytes = 0;
+            if let Some(cold_state) = &mut self.cold_state {
+                cold_state.in_bursts = 0;
+            }
             return;
         }
         let mut size = 0;
@@ -80,6 +120,9 @@ impl Inbox {
                 break;
             };
             size += delivery.memory_bytes();
+            if let Some(burst) = delivery.message.burst() {
+                self.cold_state().in_bursts -= burst.count - 1;
+            }
             batch.push_back(delivery);
         }
         self.subtract(size);
@@ -121,6 +164,7 @@ impl Inbox {
         self.cold_state.take_if(|state| {
             state.control.is_empty()
                 && state.waiting_for_room.is_empty()
+                && state.in_bursts == 0
                 && state.refused_qos_0.is_none()
                 && state.traffic.is_empty()
         });
@@ -143,15 +187,15 @@ impl Inbox {
 
     /// Returns whether the queue respects its limits, including reserved space. A single message may be larger.
     pub(super) fn is_within(&self, limits: &QueueLimits) -> bool {
-        let messages = self.queue.len() + self.reserved as usize;
+        let messages = self.len() + self.reserved as usize;
         messages <= 1 || (messages <= limits.messages && self.bytes <= limits.bytes)
     }
 
     pub(super) fn is_above_high_water(&self, limits: &QueueLimits) -> bool {
-        self.queue.len() * 2 > limits.messages || self.bytes * 2 > limits.bytes
+        self.len() * 2 > limits.messages || self.bytes * 2 > limits.bytes
     }
 }
 
-/// Capacity of a connected client's queue when it gets its first message. It is greater than one because messages often come in
-/// bursts. An empty queue uses no memory.
+/// Capacity of a connected client's queue when it gets its first message. It is greater than one, because more
+/// messages often follow. An empty queue uses no memory.
 const INITIAL_CAPACITY: usize = 16;

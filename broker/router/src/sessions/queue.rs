@@ -133,8 +133,9 @@ impl Session {
         waker: &Waker,
     ) -> TakeOutcome {
         let mut inbox = self.inbox.lock();
+        let before = inbox.len();
         inbox.take(limit, bytes, batch);
-        let taken = batch.len();
+        let taken = before - inbox.len();
         if taken > 0 && self.is_full() {
             self.full.store(false, Ordering::Relaxed);
         }
@@ -152,7 +153,7 @@ impl Session {
                 empty => *empty = Some(waker.clone()),
             }
         }
-        let wakers = if is_empty || inbox.queue.len() < taken {
+        let wakers = if is_empty || inbox.len() < taken {
             self.take_room_waiters(&mut inbox)
         } else {
             Vec::new()
@@ -174,6 +175,7 @@ impl Session {
             inbox.bytes += delivery.memory_bytes();
             self.note_expiry(&delivery);
             inbox.may_have_qos_0 |= delivery.qos == Qos::AtMostOnce;
+            inbox.count_burst(&delivery);
             inbox.queue.push_front(delivery);
         }
     }
@@ -229,11 +231,14 @@ impl Session {
         if inbox.ended {
             return Some(PushOutcome::Full);
         }
-        let messages = inbox.queue.len() + inbox.reserved as usize;
+        let messages = inbox.len() + inbox.reserved as usize + delivery.message.count();
         let bytes = inbox.bytes + delivery.memory_bytes();
         // An empty queue accepts a message that is larger than the limit.
-        if (messages >= limits.messages || bytes > limits.bytes) && messages > 0 {
-            self.full.store(true, Ordering::Relaxed);
+        if (messages > limits.messages || bytes > limits.bytes) && messages > 1 {
+            // Some messages of a burst may still fit.
+            if delivery.message.burst().is_none() {
+                self.full.store(true, Ordering::Relaxed);
+            }
             return Some(PushOutcome::Full);
         }
         None

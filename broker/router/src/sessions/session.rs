@@ -150,19 +150,19 @@ impl Session {
 
     /// Returns the number of queued messages.
     pub fn queue_len(&self) -> usize {
-        self.inbox.lock().queue.len()
+        self.inbox.lock().len()
     }
 
     /// Returns the number of queued messages, including those that are added once the store has recorded them.
     pub fn queued_and_reserved(&self) -> usize {
         let inbox = self.inbox.lock();
-        inbox.queue.len() + inbox.reserved as usize
+        inbox.len() + inbox.reserved as usize
     }
 
     /// Returns the number of queued messages and their bytes.
     pub fn queue_usage(&self) -> (usize, usize) {
         let inbox = self.inbox.lock();
-        (inbox.queue.len(), inbox.bytes)
+        (inbox.len(), inbox.bytes)
     }
 
     /// Returns the oldest queued message.

@@ -47,7 +47,7 @@ impl Session {
         if !inbox.may_have_qos_0 {
             return VecDeque::new();
         }
-        let mut messages = inbox.queue.len() / 16 + 1;
+        let mut messages = inbox.len() / 16 + 1;
         self.remove_matching(inbox, |delivery| {
             let is_removed = delivery.qos == Qos::AtMostOnce && (messages > 0 || bytes > 0);
             if is_removed {
@@ -65,6 +65,7 @@ impl Session {
         mut inbox: MutexGuard<'_, Inbox>,
         is_removed: impl FnMut(&Delivery) -> bool,
     ) -> VecDeque<Delivery> {
+        inbox.split_bursts();
         let queue = std::mem::take(&mut inbox.queue);
         let (removed, kept): (VecDeque<_>, VecDeque<_>) = queue.into_iter().partition(is_removed);
         inbox.subtract(removed.iter().map(Delivery::memory_bytes).sum());
@@ -90,6 +91,7 @@ impl Session {
         let mut inbox = self.inbox.lock();
         inbox.ended = true;
         inbox.bytes = 0;
+        inbox.split_bursts();
         std::mem::take(&mut inbox.queue)
     }
 }

@@ -25,6 +25,9 @@ pub fn printable(text: &str) -> Cow<'_, str> {
 
 /// Appends text, escaped as by [`printable`].
 pub fn push_printable(out: &mut String, mut text: &str) {
+    if text.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
+        return out.push_str(text);
+    }
     while let Some(at) = text.find(is_unsafe) {
         out.push_str(&text[..at]);
         let mut rest = text[at..].chars();

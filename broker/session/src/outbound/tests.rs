@@ -37,6 +37,7 @@ fn context() -> SendContext<'static> {
         wall: WallTime(0),
         mount_point_bytes: 0,
         is_bridge: true,
+        omits_payload: false,
     }
 }
 

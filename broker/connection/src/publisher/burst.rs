@@ -1,0 +1,78 @@
+//! Publishing of a [`Burst`]: QoS 0 messages with the same topic that were received together.
+
+use dunlin_codec::{Burst, BurstLimits, Qos};
+use dunlin_router::Publication;
+use dunlin_topic::TopicName;
+
+use super::Publisher;
+use crate::client::Client;
+use crate::worker::turn::Turn;
+
+/// Returns the burst for `topic` at the start of a client's input. No packet in it exceeds a limit of the listener.
+#[inline]
+pub(crate) fn find<'p>(
+    client: &Client,
+    turn: &Turn<'_, '_>,
+    input: &'p [u8],
+    topic: TopicName<'_>,
+) -> Option<Burst<'p>> {
+    let (limits, options) = (turn.worker.burst_limits, client.mqtt.options());
+    let maximum = options
+        .maximum_payload_bytes
+        .min(options.maximum_packet_size as usize);
+    let limits = BurstLimits {
+        packet_bytes: limits.packet_bytes.min(maximum),
+        ..limits
+    };
+    Burst::find(input, topic.as_str(), client.mqtt.version(), limits)
+}
+
+impl Publisher {
+    /// Publishes all messages of a burst, on a topic to which the client may publish without a check. Returns `false`,
+    /// and publishes nothing, if they must be handled one by one.
+    pub fn publish_burst(
+        &mut self,
+        client: &mut Client,
+        turn: &mut Turn<'_, '_>,
+        topic: TopicName<'_>,
+        burst: Burst<'_>,
+    ) -> bool {
+        if client.is_node() || !client.permissions.access.filters().is_empty() {
+            return false;
+        }
+        let payload = burst.payloads().next().unwrap_or_default();
+        let publication = Publication {
+            publisher: client.session.id,
+            ..Publication::from_server(topic, Qos::AtMostOnce, false, payload)
+        };
+        let mut dispatch = turn.worker.dispatch.borrow_mut();
+        let Some(published) = dispatch.publish_burst(publication, burst) else {
+            return false;
+        };
+        let has_done_much = dispatch.should_yield();
+        drop(dispatch);
+        let now = turn.now.monotonic;
+        turn.messages.received += burst.count as u64;
+        turn.messages.received_bytes += burst.payload_bytes as u64;
+        client.rates.charge_messages(burst.count, now);
+        if !self.sampler.skip_all(burst.count, now) {
+            for payload in burst.payloads() {
+                if self.sampler.is_due(now) {
+                    self.sample(
+                        client,
+                        turn,
+                        &Publication {
+                            payload,
+                            ..publication
+                        },
+                    );
+                }
+            }
+        }
+        self.finish_publish(client, turn, published, None);
+        if has_done_much {
+            self.back_pressure.yield_to_others();
+        }
+        true
+    }
+}
