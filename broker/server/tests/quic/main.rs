@@ -4,6 +4,9 @@
 #[path = "../support/daemon.rs"]
 #[allow(dead_code, reason = "every test binary uses its part of it")]
 mod daemon;
+#[path = "../support/ports.rs"]
+#[allow(dead_code, reason = "every test binary uses its part of it")]
+mod ports;
 #[path = "../support/mod.rs"]
 mod support;
 
@@ -13,3 +16,5 @@ mod fixture;
 mod lifecycle;
 #[cfg(target_os = "linux")]
 mod moves;
+#[cfg(target_os = "linux")]
+mod relay;

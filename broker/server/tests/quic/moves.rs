@@ -1,5 +1,6 @@
 //! Clients that move to another address. On Linux, all addresses in 127.0.0.0/8 belong to the loopback interface.
 
+use std::net::SocketAddr;
 use std::process::Command;
 
 use dunlin_codec::{Packet, Publish, Qos, ReasonCode, Version, encode};
@@ -7,16 +8,22 @@ use dunlin_codec::{Packet, Publish, Qos, ReasonCode, Version, encode};
 use crate::connections::with_will;
 use crate::daemon::LISTENER;
 use crate::fixture::{QUIC, QuicBroker, connect, wait};
+use crate::support::Client;
 
-fn ban(broker: &QuicBroker, address: &str) {
+pub fn ban(broker: &QuicBroker, address: &str) {
     let ban = format!(r#"{{"kind": "address", "value": "{address}", "reason": "test"}}"#);
     assert_eq!(broker.daemon.http("POST", "/api/v1/bans", &ban).0, 200);
 }
 
-fn expect_api_address(broker: &QuicBroker, client_id: &str, address: std::net::SocketAddr) {
-    let path = format!("/api/v1/clients/{client_id}");
-    let (_, client) = broker.daemon.http("GET", &path, "");
-    assert!(client.contains(&address.to_string()), "{client}");
+/// Waits until the API shows this address for the client "mobile". The broker returns to the previous address for a
+/// moment if the client is slow to confirm the new one.
+fn expect_api_address(broker: &QuicBroker, client: &mut Client, address: SocketAddr) {
+    let is_shown = (0..100).any(|_| {
+        client.ping();
+        let (_, details) = broker.daemon.http("GET", "/api/v1/clients/mobile", "");
+        details.contains(&address.to_string())
+    });
+    assert!(is_shown, "the API never shows {address}");
 }
 
 #[test]
@@ -26,14 +33,13 @@ fn a_connection_survives_a_move_and_has_the_new_address() {
     client.subscribe("a", Qos::AtLeastOnce);
 
     let new_port = quic.move_to([127, 0, 0, 1]);
-    client.ping();
-    expect_api_address(&broker, "mobile", new_port);
+    expect_api_address(&broker, &mut client, new_port);
 
     // The broker notices the move although the client sends no MQTT packet.
     let new_host = quic.move_to([127, 0, 0, 2]);
     let line = broker.daemon.expect_log("client address changed");
     assert!(line.contains(&format!(" address={new_host}")), "{line}");
-    expect_api_address(&broker, "mobile", new_host);
+    expect_api_address(&broker, &mut client, new_host);
 
     ban(&broker, "127.0.0.1");
     client.publish("a", b"moved", Qos::AtLeastOnce);
