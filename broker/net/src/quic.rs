@@ -12,9 +12,11 @@
 mod address_watch;
 mod endpoint;
 mod error;
+mod keep_alive;
 mod keys;
 mod listener;
 mod runtime;
+mod session;
 mod stream;
 mod transport;
 

@@ -11,8 +11,8 @@ use crate::forwarded::AddressRange;
 /// disabled the MQTT keep alive.
 const TCP_KEEPALIVE: Duration = Duration::from_secs(120);
 
-/// Default of [`ListenerSettings::quic_ping_interval`]. Many QUIC clients and NAT routers forget a connection after 30
-/// seconds without packets.
+/// Default of [`ListenerSettings::quic_ping_interval`]. Many NAT routers forget a UDP binding after 30 seconds without
+/// packets.
 const QUIC_PING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Address and protocol layers of a listener.
@@ -31,7 +31,8 @@ pub struct ListenerSettings {
     /// Idle time after which the kernel sends TCP keepalive probes. If the client doesn't respond within the same time,
     /// the connection is closed. `None` disables probes. QUIC connections are closed after the same total time.
     pub tcp_keepalive: Option<Duration>,
-    /// Idle time after which a QUIC listener sends a PING frame to a client.
+    /// Idle time after which a QUIC listener sends a PING frame to a client. Clients with a short idle timeout get
+    /// packets more often.
     pub quic_ping_interval: Duration,
     /// Expect a PROXY protocol header (version 1 or 2) on every connection, and trust it. Only use this for listeners
     /// that only a load balancer can reach.

@@ -11,6 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::address_watch::AddressWatch;
 use super::error::QuicError;
+use super::keep_alive::KeepAlive;
 use crate::stream::ByteStream;
 
 /// Future that waits until the client has acknowledged the end of the stream.
@@ -22,16 +23,23 @@ pub(crate) struct QuicStream {
     send: SendStream,
     receive: RecvStream,
     watch: Arc<AddressWatch>,
+    _keep_alive: Option<KeepAlive>,
     /// Set while a shutdown is in progress.
     shutdown: Option<Acknowledgement>,
 }
 
 impl QuicStream {
-    pub(super) fn new(send: SendStream, receive: RecvStream, watch: Arc<AddressWatch>) -> Self {
+    pub(super) fn new(
+        send: SendStream,
+        receive: RecvStream,
+        watch: Arc<AddressWatch>,
+        keep_alive: Option<KeepAlive>,
+    ) -> Self {
         Self {
             send,
             receive,
             watch,
+            _keep_alive: keep_alive,
             shutdown: None,
         }
     }

@@ -9,8 +9,10 @@ use rustls::pki_types::CertificateDer;
 
 use super::address_watch::AddressWatch;
 use super::error::QuicError;
+use super::keep_alive::{KeepAlive, PACKETS_PER_IDLE_TIMEOUT};
 use super::listener::QuicIncoming;
 use super::runtime::capture_tasks;
+use super::session::RevealingConfig;
 use super::stream::QuicStream;
 use crate::certificate::ClientCertificate;
 use crate::settings::{ListenerSettings, TlsSettings, TlsVersion};
@@ -22,13 +24,12 @@ const ALPN: &str = "mqtt";
 const WINDOW_BYTES: u32 = 256 * 1024;
 /// Idle timeout if TCP keepalive is disabled. Linux gives up on unacknowledged TCP data after about the same time.
 const FALLBACK_IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-/// Minimum idle timeout, in ping intervals.
-const MIN_IDLE_PINGS: u32 = 3;
 
 /// Transport parameters for the connections of a QUIC listener.
 #[derive(Debug)]
 pub(crate) struct QuicTransport {
     config: Arc<TransportConfig>,
+    ping_interval: Duration,
 }
 
 impl QuicTransport {
@@ -46,6 +47,7 @@ impl QuicTransport {
             .max_idle_timeout(IdleTimeout::try_from(idle_timeout(settings)).ok());
         Self {
             config: Arc::new(config),
+            ping_interval: settings.quic_ping_interval,
         }
     }
 
@@ -76,7 +78,7 @@ impl QuicTransport {
             unvalidated: _held_during_handshake,
         } = *attempt;
         let crypto = QuicServerConfig::try_from(tls).map_err(|_| QuicError::MissingCipherSuite)?;
-        let mut config = ServerConfig::with_crypto(Arc::new(crypto));
+        let mut config = ServerConfig::with_crypto(Arc::new(RevealingConfig(Arc::new(crypto))));
         config.transport_config(self.config.clone());
 
         let watch = Arc::new(AddressWatch::default());
@@ -94,8 +96,12 @@ impl QuicTransport {
         // The client keeps its credit for the first stream, but gets none for another when that stream ends.
         connection.set_max_concurrent_bi_streams(0_u32.into());
         let (send, receive) = connection.accept_bi().await?;
+        let keep_alive = KeepAlive::start(&connection, self.ping_interval, WINDOW_BYTES);
         watch.start(connection, address);
-        Ok((QuicStream::new(send, receive, watch), certificate))
+        Ok((
+            QuicStream::new(send, receive, watch, keep_alive),
+            certificate,
+        ))
     }
 }
 
@@ -103,7 +109,9 @@ impl QuicTransport {
 /// time.
 fn idle_timeout(settings: &ListenerSettings) -> Duration {
     let probing = settings.tcp_keepalive.map(|time| time.saturating_mul(2));
-    let minimum = settings.quic_ping_interval.saturating_mul(MIN_IDLE_PINGS);
+    let minimum = settings
+        .quic_ping_interval
+        .saturating_mul(PACKETS_PER_IDLE_TIMEOUT);
     probing.unwrap_or(FALLBACK_IDLE_TIMEOUT).max(minimum)
 }
 

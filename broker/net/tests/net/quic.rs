@@ -9,7 +9,10 @@ use std::time::Duration;
 
 use dunlin_net::{ListenAddress, ListenerSettings, Peer, Protocol, Stream, TlsSettings};
 use quinn::crypto::rustls::QuicClientConfig;
-use quinn::{ClientConfig, Connecting, Connection, Endpoint, RecvStream, SendStream};
+use quinn::{
+    ClientConfig, Connecting, Connection, ConnectionError, Endpoint, RecvStream, SendStream,
+    TransportConfig,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::authority::{Authority, Identity};
@@ -25,6 +28,7 @@ fn settings(tls: TlsSettings) -> ListenerSettings {
 /// A QUIC client with its own socket.
 struct Dialer {
     endpoint: Endpoint,
+    config: ClientConfig,
     server: SocketAddr,
 }
 
@@ -51,16 +55,22 @@ impl Dialer {
         tls.alpn_protocols = alpn.iter().map(|name| name.as_bytes().into()).collect();
         tls.enable_early_data = true;
         let crypto = QuicClientConfig::try_from(tls).unwrap();
-        let mut endpoint = Endpoint::client(([127, 0, 0, 1], 0).into()).unwrap();
-        endpoint.set_default_client_config(ClientConfig::new(Arc::new(crypto)));
+        let endpoint = Endpoint::client(([127, 0, 0, 1], 0).into()).unwrap();
+        let config = ClientConfig::new(Arc::new(crypto));
         let ListenAddress::Udp(server) = *server.listener.local_address() else {
             panic!("the listener does not use UDP");
         };
-        Self { endpoint, server }
+        Self {
+            endpoint,
+            config,
+            server,
+        }
     }
 
     fn start(&self) -> Connecting {
-        self.endpoint.connect(self.server, "localhost").unwrap()
+        self.endpoint
+            .connect_with(self.config.clone(), self.server, "localhost")
+            .unwrap()
     }
 
     /// Connects, and opens the stream with one byte, which the server reads.
@@ -230,6 +240,29 @@ async fn an_idle_client_gets_pings() {
         }
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_client_gets_packets_within_its_idle_timeout() {
+    let authority = Authority::new("CA");
+    let mut server = Server::start(&ListenerSettings {
+        quic_ping_interval: Duration::from_secs(3600),
+        ..settings(authority.issue_server())
+    });
+    let mut dialer = Dialer::new(&server, &authority);
+    let mut transport = TransportConfig::default();
+    transport.max_idle_timeout(Duration::from_secs(9).try_into().ok());
+    dialer.config.transport_config(Arc::new(transport));
+    let (stream, _, client) = dialer.open(&mut server).await;
+    with_timeout(async {
+        while client.connection.stats().frame_rx.max_data == 0 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await;
+    drop(stream);
+    let closed = with_timeout(client.connection.closed()).await;
+    assert!(matches!(closed, ConnectionError::ApplicationClosed(_)));
 }
 
 #[tokio::test]

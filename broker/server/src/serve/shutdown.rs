@@ -22,7 +22,7 @@ const DETACH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Minimum time that clients get to close their connections after their sessions have moved.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum time for the workers to send the packets that close the remaining QUIC connections.
-const QUIC_CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
+const QUIC_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Stops the broker: disconnects all clients within `drain_timeout` and writes pending changes. A node of a cluster
 /// moves its persistent sessions to another process first, if it can. A second signal ends the process without waiting

@@ -148,9 +148,9 @@ section! {
 section! {
     /// QUIC settings of a listener.
     pub struct QuicConfig {
-        /// Idle time after which the broker sends a QUIC PING to a client. It must be shorter than
-        /// the idle timeouts of the clients and of NAT routers, unless the clients send packets
-        /// often enough themselves. Raise it for devices that run on batteries.
+        /// Idle time after which the broker sends a QUIC PING to a client. It keeps the bindings
+        /// of NAT routers open. Clients that announce a short idle timeout get packets more often.
+        /// Raise it for devices that run on batteries.
         pub ping_interval: Duration = Duration::from_secs(10); 100..=86_400_000,
     }
 }

@@ -1,0 +1,48 @@
+//! Keeps a connection open whose client has an idle timeout that is too short for the listener's PING frames.
+
+use std::time::Duration;
+
+use quinn::Connection;
+use tokio::task::AbortHandle;
+
+use super::session::client_idle_timeout;
+
+/// Number of packets that the broker sends to an idle client within an idle timeout, so that one of them may be lost.
+pub(super) const PACKETS_PER_IDLE_TIMEOUT: u32 = 3;
+/// Minimum interval between two such packets, which bounds the work that a client can request.
+const MIN_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Task that sends packets to a client at regular intervals, until this value is dropped.
+pub(super) struct KeepAlive(AbortHandle);
+
+impl KeepAlive {
+    /// Starts the task, unless a PING after each `ping_interval` is enough for the client. `receive_window` is the
+    /// current flow control window of the connection.
+    pub fn start(
+        connection: &Connection,
+        ping_interval: Duration,
+        receive_window: u32,
+    ) -> Option<Self> {
+        let interval =
+            (client_idle_timeout(connection)? / PACKETS_PER_IDLE_TIMEOUT).max(MIN_INTERVAL);
+        if interval >= ping_interval {
+            return None;
+        }
+        let connection = connection.clone();
+        let task = tokio::spawn(async move {
+            // quinn can't send a PING on request. A larger window makes it send MAX_DATA, which the client acknowledges
+            // too. The window of the only stream still bounds the buffered bytes.
+            for window in receive_window + 1..=u32::MAX {
+                tokio::time::sleep(interval).await;
+                connection.set_receive_window(window.into());
+            }
+        });
+        Some(Self(task.abort_handle()))
+    }
+}
+
+impl Drop for KeepAlive {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
