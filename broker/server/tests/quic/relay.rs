@@ -25,6 +25,8 @@ fn two_nodes() -> [QuicBroker; 2] {
     let second = QuicBroker::start(&format!(
         "cluster.address = \"127.0.0.1:0\"\ncluster.join = [\"{address}\"]\ncluster.token = \"{token}\"\n{QUIC}"
     ));
+    daemon.expect_status("/readyz", 200);
+    second.daemon.expect_status("/readyz", 200);
     [QuicBroker { daemon, authority }, second]
 }
 
