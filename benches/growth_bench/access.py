@@ -2,7 +2,7 @@
 
 import base64
 
-from . import mqtt
+from . import mqtt, retained
 from .case import Context
 from .data import OPEN_ACL
 
@@ -43,6 +43,8 @@ def measure_reloads(context: Context, files: dict[str, str], what: str) -> None:
 
 def reload_with_retained(context: Context) -> None:
     measure_reloads(context, patterns(context.size), f"{context.size // 100} patterns")
+    # A broker may check the publishers of retained messages only when a subscriber needs them.
+    retained.receive_all(context, "first subscriber to # afterwards")
 
 
 def reload_with_sessions(context: Context) -> None:

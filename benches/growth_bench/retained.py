@@ -11,18 +11,22 @@ SLOW_SECONDS, SLOW_BYTES_PER_SECOND, SLOW_READS_PER_SECOND = 2, 300_000, 20
 LIMIT = 10
 
 
-def fast_subscriber(context: Context) -> None:
+def receive_all(context: Context, operation: str) -> None:
     last = retained_topic(context.size - 1).encode()
-    for run in context.runs():
-        client = mqtt.Client(context.broker.port, f"fast-{run}")
-        with context.measure(f"subscriber gets {context.size} retained"):
-            client.send(mqtt.subscribe(["#"]))
-            data = b""
-            while last not in data:
-                if not (more := client.socket.recv(1 << 18)):
-                    raise mqtt.Failure("the broker closed the connection")
-                data = data[-len(last) :] + more
-        client.close()
+    client = mqtt.Client(context.broker.port, "fast")
+    with context.measure(operation):
+        client.send(mqtt.subscribe(["#"]))
+        data = b""
+        while last not in data:
+            if not (more := client.socket.recv(1 << 18)):
+                raise mqtt.Failure("the broker closed the connection")
+            data = data[-len(last) :] + more
+    client.close()
+
+
+def fast_subscriber(context: Context) -> None:
+    for _ in context.runs():
+        receive_all(context, f"subscriber gets {context.size} retained")
 
 
 def slow_subscriber(context: Context) -> None:
