@@ -14,6 +14,7 @@ mod explain;
 mod families;
 #[path = "../support/users.rs"]
 mod managed;
+mod many_sessions;
 mod metrics;
 mod mqtt;
 mod opentelemetry;

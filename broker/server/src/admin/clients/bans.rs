@@ -12,6 +12,7 @@ use dunlin_router::{Router, Session};
 use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tokio::task::spawn_local;
 use tokio::time::sleep;
 
 use crate::admin::call::Call;
@@ -22,6 +23,7 @@ use crate::admin::peers::replies::NodeReplies;
 use crate::admin::peers::request::NodeRequest;
 use crate::admin::route::Route;
 use crate::clients::bans::BanRecord;
+use crate::clients::sessions;
 
 pub const ROUTES: &[Route] = &[
     Route::get("bans", "Bans with their expiry and reason", |call| {
@@ -39,7 +41,7 @@ pub const ROUTES: &[Route] = &[
     Route::post(
         "bans",
         "Ban a client ID, a user name, an address, or a client ID from an address",
-        |call| Box::pin(async move { add(&call) }),
+        |call| Box::pin(async move { add(&call).await }),
     )
     .on_all_nodes(merge_change),
     Route::delete("bans/{kind}/{value}", "Lift a ban", |call| {
@@ -119,7 +121,7 @@ pub async fn sync_from_nodes(admin: Rc<Admin>) {
             for (who, ban) in known.filter(|(_, ban)| ban.operator.is_some()) {
                 let (bans, now) = (admin.admissions.bans(), admin.router.now().wall);
                 if bans.merge(&who, &ban, now) {
-                    disconnect(&admin.router, &who);
+                    disconnect(&admin.router, &who).await;
                 }
             }
         }
@@ -127,7 +129,7 @@ pub async fn sync_from_nodes(admin: Rc<Admin>) {
     }
 }
 
-fn add(call: &Call) -> Reply {
+async fn add(call: &Call) -> Reply {
     let request: Request = match call.json() {
         Ok(request) => request,
         Err(refusal) => return refusal,
@@ -154,18 +156,14 @@ fn add(call: &Call) -> Reply {
         let what = format!("limit of {MAX_BANS} manual bans reached: lift some first");
         return reply::error(StatusCode::CONFLICT, &what);
     }
-    disconnect(&admin.router, &who);
+    // A task of its own continues if the caller closes its connection. It only fails if the runtime stops.
+    let router = admin.router.clone();
+    let _ = spawn_local(async move { disconnect(&router, &who).await }).await;
     reply::json(&answer)
 }
 
-fn disconnect(router: &Router, who: &BanTarget) {
-    for session in banned_sessions(router, who) {
-        session.disconnect(ReasonCode::AdministrativeAction, "banned by the operator");
-    }
-}
-
-/// Returns the sessions of all clients that a ban applies to.
-fn banned_sessions(router: &Router, who: &BanTarget) -> Vec<Arc<Session>> {
+/// Disconnects all clients that a ban applies to.
+async fn disconnect(router: &Router, who: &BanTarget) {
     let is_banned = |session: &Arc<Session>| {
         let info = session.client_info();
         let comes_from = |address: &IpAddr| {
@@ -179,14 +177,19 @@ fn banned_sessions(router: &Router, who: &BanTarget) -> Vec<Arc<Session>> {
             BanTarget::Device(id, address) => *session.client_id == **id && comes_from(address),
         }
     };
-    let mut sessions = match who {
-        BanTarget::Client(id) | BanTarget::Device(id, _) => {
-            router.session(id).into_iter().collect()
+    let visit = |session: Arc<Session>| {
+        if is_banned(&session) {
+            session.disconnect(ReasonCode::AdministrativeAction, "banned by the operator");
         }
-        _ => router.list_sessions(usize::MAX),
     };
-    sessions.retain(is_banned);
-    sessions
+    match who {
+        BanTarget::Client(id) | BanTarget::Device(id, _) => {
+            if let Some(session) = router.session(id) {
+                visit(session);
+            }
+        }
+        _ => sessions::for_each(router, visit).await,
+    }
 }
 
 fn lift(call: &Call) -> Reply {
