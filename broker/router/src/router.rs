@@ -270,14 +270,6 @@ impl Router {
         self.queues.capacity.bridge_drops.get(client_id)
     }
 
-    /// Returns the total number and the total bytes of all sessions' queued messages. Slow, because it visits every
-    /// session.
-    pub fn total_queued(&self) -> (usize, usize) {
-        let sessions = self.list_sessions(usize::MAX);
-        let queues = sessions.iter().map(|session| session.queue_usage());
-        queues.fold((0, 0), |sum, queue| (sum.0 + queue.0, sum.1 + queue.1))
-    }
-
     /// Sets the memory pressure, which the caller has measured.
     pub fn set_memory_pressure(&self, pressure: MemoryPressure) {
         self.queues.capacity.pressure.set(pressure);
