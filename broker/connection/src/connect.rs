@@ -14,6 +14,7 @@ use std::task::{Context, Poll, ready};
 use dunlin_codec::ReasonCode;
 use dunlin_metrics::{Counter, Incident};
 use dunlin_net::{AcceptedConnection, HandshakeError, Transport, handshake};
+use dunlin_router::MemoryPressure;
 use tokio::time::{Instant, timeout_at};
 
 use crate::Admission;
@@ -149,7 +150,7 @@ async fn establish(worker: Rc<Worker>, connection: NewConnection) -> Option<Box<
             return None;
         }
     };
-    if was_unvalidated {
+    if was_unvalidated && worker.router.memory_pressure() < MemoryPressure::Exhausted {
         admission.try_take_slot();
     }
     if let Some(pre_authenticated) = &pre_authenticated {

@@ -34,6 +34,12 @@ impl Process {
     }
 
     fn with_socket(tables: [&str; 2], state: &str, port: u16) -> Option<Process> {
+        /// The kernel may skip a line of a table if other sockets are closed while the table is read.
+        const ATTEMPTS: usize = 3;
+        (0..ATTEMPTS).find_map(|_| Process::find_socket(tables, state, port))
+    }
+
+    fn find_socket(tables: [&str; 2], state: &str, port: u16) -> Option<Process> {
         let sockets: Vec<String> = tables
             .iter()
             .filter_map(|path| fs::read_to_string(path).ok())

@@ -25,7 +25,7 @@ use crate::{
 pub struct PasswordAuthenticator {
     file: Arc<PasswordFile>,
     pool: Arc<HashingPool>,
-    verified: Arc<VerifiedCache>,
+    verified: VerifiedCache,
     had_users: bool,
 }
 
@@ -47,7 +47,7 @@ impl PasswordAuthenticator {
         Ok(Self {
             file,
             pool,
-            verified: Arc::new(verified),
+            verified,
             had_users: false,
         })
     }
@@ -115,21 +115,18 @@ impl PasswordAuthenticator {
         if self.verified.contains(&tag, Instant::now()) {
             return Ok(true);
         }
-        let (file, verified) = (Arc::clone(&self.file), Arc::clone(&self.verified));
+        let file = Arc::clone(&self.file);
         let (username, password) = (username.to_owned(), password.clone());
-        // The result is cached even if the client's time runs out during the computation, which is likely after a long
-        // wait in the queue. Its next attempt then succeeds without waiting.
-        let verify = move || {
-            let matches = file.verify(&username, &password)?;
-            if matches {
-                verified.insert(tag, Instant::now());
-            }
-            Ok(matches)
-        };
-        slot.run(verify)
-            .await
+        let result = slot.run(move || file.verify(&username, &password)).await;
+        let matches = result
             .ok_or("the broker is shutting down")?
-            .map_err(unavailable)
+            .map_err(unavailable)?;
+        // Only a client that is still waiting fills the cache. Otherwise, it could leave before a wrong password counts
+        // towards a ban, and learn from the speed of its next attempt whether the password was right.
+        if matches {
+            self.verified.insert(tag, Instant::now());
+        }
+        Ok(matches)
     }
 }
 

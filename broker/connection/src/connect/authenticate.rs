@@ -1,6 +1,7 @@
 //! Authentication of a connecting client, and search for the cluster node that has the client's session.
 
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use dunlin_auth::{
@@ -92,6 +93,7 @@ impl ConnectingClient {
             negotiated.assign_client_id(&client_id);
             request.client_id = client_id;
         }
+        self.check_address(&negotiated)?;
         let claimed_user = request.username.as_deref();
         self.check_bans(&negotiated, claimed_user)?;
         if !limits.is_bridge {
@@ -214,6 +216,22 @@ impl ConnectingClient {
         let counters = &self.worker.counters;
         counters.add(Counter::ConnectionsShortOfMemory, 1);
         let failure = Failure::new(ReasonCode::QuotaExceeded, pressure.as_str());
+        Err(Refusal::new(negotiated, failure))
+    }
+
+    /// Refuses a QUIC client that has moved to another host since its handshake, because the broker would authenticate
+    /// it for an address that it no longer has.
+    fn check_address(&mut self, negotiated: &Negotiated) -> Result<(), Refusal> {
+        let context = &mut Context::from_waker(Waker::noop());
+        let Poll::Ready(to) = self.stream.poll_address_change(context) else {
+            return Ok(());
+        };
+        if self.peer.address.is_some_and(|from| from.ip() == to.ip()) {
+            self.peer.address = Some(to);
+            return Ok(());
+        }
+        let cause = "the client changed its address before CONNECT, and must connect again";
+        let failure = Failure::new(ReasonCode::ServerUnavailable, cause);
         Err(Refusal::new(negotiated, failure))
     }
 

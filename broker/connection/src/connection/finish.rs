@@ -76,13 +76,13 @@ pub(crate) async fn finish(mut connection: Box<Connection>, reason: CloseReason)
         // The client may still read after it has finished its stream, and dropping a QUIC connection discards the
         // output that is on its way.
         (CloseReason::Closed, _) if client.protocol == Protocol::Quic => {
-            close(socket.stream, output.unsent()).await;
+            close(socket.stream, client.protocol, output.unsent()).await;
         }
         (CloseReason::Closed | CloseReason::Io(_), _) => {}
         // The client has sent DISCONNECT and all output was sent, so the socket can be dropped.
         (CloseReason::Disconnected(_), Stream::Tcp(..) | Stream::Unix(..))
             if output.unsent().is_empty() => {}
-        _ => close(socket.stream, output.unsent()).await,
+        _ => close(socket.stream, client.protocol, output.unsent()).await,
     }
 }
 

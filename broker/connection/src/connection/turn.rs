@@ -248,7 +248,11 @@ impl Connection {
         self.client.refresh(turn.now.monotonic);
         follow_address(self, turn.context)?;
         self.unblock(turn)?;
-        if self.publisher.back_pressure.is_blocked() || self.read_more(turn)? {
+        if self.publisher.back_pressure.is_blocked() {
+            // `unblock` has arranged the next poll.
+            return Ok(0);
+        }
+        if self.read_more(turn)? {
             turn.schedule_next();
             return Ok(0);
         }

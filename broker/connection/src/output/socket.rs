@@ -7,13 +7,16 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use dunlin_metrics::{Counter, ListenerTraffic, WorkerCounters};
-use dunlin_net::{ReadinessSource, Stream};
+use dunlin_net::{Protocol, ReadinessSource, Stream};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::time::{Instant, timeout_at};
 
 use crate::close_reason::CloseReason;
 
 /// Maximum time for sending the last bytes to the client and closing the socket.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Like [`CLOSE_TIMEOUT`], for QUIC. No kernel retransmits its last packets after the connection is dropped.
+const QUIC_CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of received bytes that are discarded while a socket is closed.
 const MAX_DISCARDED_BYTES: usize = 64 * 1024;
 
@@ -131,10 +134,20 @@ pub(crate) fn write(
 
 /// Sends the last bytes and closes the socket. Reads remaining input for a limited time: closing a socket with unread
 /// data would reset the connection, and the client might not receive the last bytes.
-pub(crate) async fn close(mut stream: Stream, last_bytes: &[u8]) {
-    let closing = async {
+pub(crate) async fn close(mut stream: Stream, protocol: Protocol, last_bytes: &[u8]) {
+    let started = Instant::now();
+    let send_timeout = match protocol {
+        Protocol::Quic => QUIC_CLOSE_TIMEOUT,
+        _ => CLOSE_TIMEOUT,
+    };
+    let send = async {
         stream.write_all(last_bytes).await?;
-        stream.shutdown().await?;
+        stream.shutdown().await
+    };
+    let Ok(Ok(())) = timeout_at(started + send_timeout, send).await else {
+        return;
+    };
+    let discard = async {
         let mut drained = 0;
         let mut sink = [0; 1024];
         while drained < MAX_DISCARDED_BYTES {
@@ -146,5 +159,5 @@ pub(crate) async fn close(mut stream: Stream, last_bytes: &[u8]) {
         Ok::<_, io::Error>(())
     };
     // Errors and timeouts can be ignored, because the socket is dropped in any case.
-    let _ = tokio::time::timeout(CLOSE_TIMEOUT, closing).await;
+    let _ = timeout_at(started + CLOSE_TIMEOUT, discard).await;
 }

@@ -41,12 +41,13 @@ impl UnfinishedPublish {
         deferred_ack: Option<DeferredAck>,
     ) -> Self {
         // The counter also covers the earlier messages of this turn.
-        let node_acks = turn.worker.dispatch.borrow_mut().take_pending_acks();
+        let mut dispatch = turn.worker.dispatch.borrow_mut();
+        let node_acks = deferred_ack.and_then(|_| dispatch.take_pending_acks());
         turn.conditions.hold_for_acks(node_acks.clone());
         UnfinishedPublish {
             published,
             deferred_ack,
-            node_acks: node_acks.filter(|_| deferred_ack.is_some()),
+            node_acks,
             arrived_us: turn.worker.counters.turn_start_us(),
         }
     }

@@ -18,6 +18,8 @@ use crate::sessions::session::Session;
 
 /// Maximum time for a client's old connection to hand over the session to the new one.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum number of times that a new connection waits for [`HANDOVER_TIMEOUT`] during large fan-outs.
+const MAX_HANDOVER_ROUNDS: u32 = 10;
 
 /// Maximum time that a new connection waits while the store has a backlog of uncommitted changes.
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -59,7 +61,9 @@ impl Router {
                 }
                 (session, detached)
             }
-            ClaimResult::Owned(session, receiver) => (session, wait_for_handover(receiver).await?),
+            ClaimResult::Owned(session, receiver) => {
+                (session, wait_for_handover(self, receiver).await?)
+            }
         };
         self.resume_or_replace(&request, session, detached, &mut dispatch.borrow_mut())
     }
@@ -190,10 +194,17 @@ impl Router {
 
 /// Waits for the client's older connection to hand over the session.
 async fn wait_for_handover(
+    router: &Router,
     mut receiver: oneshot::Receiver<Box<DetachedSession>>,
 ) -> Result<Box<DetachedSession>, AttachError> {
-    if let Ok(Ok(detached)) = tokio::time::timeout(HANDOVER_TIMEOUT, &mut receiver).await {
-        return Ok(detached);
+    for _ in 0..MAX_HANDOVER_ROUNDS {
+        // The older connection waits until its last message is in all queues.
+        let may_take_longer = router.has_large_fan_outs();
+        match tokio::time::timeout(HANDOVER_TIMEOUT, &mut receiver).await {
+            Ok(Ok(detached)) => return Ok(detached),
+            Err(_) if may_take_longer => {}
+            _ => break,
+        }
     }
     // Closing the channel keeps the old connection from handing over the session any more. If it did so just after the
     // timeout, the session is still accepted.

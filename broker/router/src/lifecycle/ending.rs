@@ -44,6 +44,8 @@ impl Dispatch {
         if session.is_stored() {
             // The caller's next record deletes the will from the store.
             self.complete_now(&mut published);
+        } else if !published.is_complete() {
+            self.limit_backlog();
         }
     }
 

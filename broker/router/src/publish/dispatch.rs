@@ -203,6 +203,11 @@ impl Dispatch {
         self.fan_out.run_slices_while(&self.router, is_incomplete);
     }
 
+    /// Must be called after a message with very many recipients, if its publisher doesn't wait for the result.
+    pub(crate) fn limit_backlog(&mut self) {
+        self.fan_out.limit_backlog(&self.router);
+    }
+
     /// Queues retained messages for a session's new subscriptions, as many as fit. Only the session's own connection
     /// may call this.
     pub fn queue_retained(&mut self, session: &Session, wall: WallTime) -> ScanOutcome {

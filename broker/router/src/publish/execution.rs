@@ -69,7 +69,7 @@ impl FanOut {
         }
         self.reassign_returned(router);
         self.send(router, &plan, Some(message), origin, &mut published);
-        if plan.is_sliced {
+        if plan.is_sliced && self.outbox.thread == router.settings().workers {
             self.limit_backlog(router);
         }
         published

@@ -109,13 +109,12 @@ impl FanOut {
         }
     }
 
-    /// Finishes the oldest large fan-out at once if too many are waiting. This bounds the messages of other nodes and
-    /// of the server itself, which don't wait for their results.
+    /// Finishes the oldest large fan-out at once if too many are waiting. This bounds wills and the messages of other nodes
+    /// and of the server itself, which don't wait for their results.
     #[cold]
     pub(super) fn limit_backlog(&mut self, router: &Router) {
         let backlog = &router.large_fan_outs;
-        let has_clients = self.outbox.thread < router.settings().workers;
-        if !has_clients && backlog.len() > MAX_BACKLOG {
+        if backlog.len() > MAX_BACKLOG {
             let mut oldest = backlog.lock_oldest();
             while oldest.is_some() {
                 self.advance_alone(router, &mut oldest);

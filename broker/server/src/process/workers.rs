@@ -163,11 +163,13 @@ fn run(
     runtime.block_on(async {
         tokio::task::spawn_local(clean_up(worker.clone(), router, heartbeat, samples));
         let links = links.map(tokio::task::spawn_local);
-        receive(worker, new_connections).await;
+        receive(worker.clone(), new_connections).await;
         // The last messages of the clients may still be on their way to other nodes.
         if let Some(links) = links {
             let _ = links.await;
         }
+        // Meanwhile, this worker may have started on a large fan-out of another one.
+        wait_until_idle(&worker).await;
     });
 }
 
@@ -202,6 +204,10 @@ async fn receive(worker: Rc<Worker>, mut new_connections: mpsc::Receiver<NewConn
     while let Some(connection) = new_connections.recv().await {
         tokio::task::spawn_local(serve(worker.clone(), connection));
     }
+    wait_until_idle(&worker).await;
+}
+
+async fn wait_until_idle(worker: &Worker) {
     while !worker.is_idle() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }

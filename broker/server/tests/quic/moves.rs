@@ -68,7 +68,7 @@ fn packets_from_a_banned_address_are_not_handled() {
 }
 
 #[test]
-fn packets_behind_connect_are_not_handled_after_a_move_to_a_banned_address() {
+fn a_client_that_moves_before_connect_is_refused() {
     let mut broker = QuicBroker::start(&format!("{QUIC}{LISTENER}"));
     let mut watcher = broker.tcp_client("watcher");
     watcher.subscribe("#", Qos::AtMostOnce);
@@ -91,9 +91,12 @@ fn packets_behind_connect_are_not_handled_after_a_move_to_a_banned_address() {
     broker.daemon.expect_metric("connections", 2);
     quic.move_to([127, 0, 0, 2]);
     wait(send.write_all(&bytes[1..])).unwrap();
-    let line = broker.daemon.expect_log("client disconnected");
-    assert!(line.contains("this address is banned"), "{line}");
-    watcher.expect_message("will", b"mobile");
+    broker
+        .daemon
+        .expect_log("changed its address before CONNECT");
+    // Neither the message nor the will has arrived before this one.
+    watcher.publish("later", b"", Qos::AtMostOnce);
+    watcher.expect_message("later", b"");
 }
 
 #[test]

@@ -135,23 +135,6 @@ async fn waiting_login_uses_result_cached_meanwhile() {
 }
 
 #[tokio::test]
-async fn client_that_timed_out_during_its_hash_needs_no_second_one() {
-    let passwords = passwords(HashingPool::new(1, 1));
-    let request = request("slow", "correct horse");
-    let mut answer = Box::pin(authenticate_request(&passwords, &request));
-    let mut context = std::task::Context::from_waker(std::task::Waker::noop());
-    // The first poll starts the computation, which may even finish at once.
-    let _ = answer.as_mut().poll(&mut context);
-    drop(answer);
-    let _only_slot = passwords.pool.slot(None).await.expect("room in the queue");
-    let retry = std::pin::pin!(authenticate_request(&passwords, &request));
-    assert_eq!(
-        retry.poll(&mut context),
-        Poll::Ready(Ok(Some("slow".into())))
-    );
-}
-
-#[tokio::test]
 async fn disconnected_client_frees_its_queue_slot() {
     let passwords = passwords(HashingPool::new(1, 1));
     let slot = passwords.pool.slot(None).await.expect("a free slot");
