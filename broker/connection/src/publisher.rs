@@ -254,6 +254,7 @@ impl Publisher {
         samples.add(now.monotonic, selected.position, sample);
     }
 
+    #[inline(always)]
     fn finish_publish(
         &mut self,
         client: &mut Client,

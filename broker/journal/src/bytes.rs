@@ -6,6 +6,7 @@
 
 mod format;
 mod kind;
+mod large;
 mod number;
 mod parts;
 mod read;
@@ -14,4 +15,5 @@ mod tests;
 mod write;
 
 pub use format::FormatVersion;
+pub use large::EncodedDeliveries;
 pub use number::{RecordError, RecordReader};

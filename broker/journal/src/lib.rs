@@ -28,7 +28,7 @@ mod session_record;
 mod state;
 mod subscription;
 
-pub use bytes::{FormatVersion, RecordError, RecordReader};
+pub use bytes::{EncodedDeliveries, FormatVersion, RecordError, RecordReader};
 pub use change::{Change, QueuedDelivery, RetainedChange};
 pub use compaction::CompactionItem;
 pub use identity::{ClientIdentity, IdentityDetails};

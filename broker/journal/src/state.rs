@@ -136,26 +136,23 @@ impl StoreState {
         self.drop_touched();
     }
 
-    /// Like [`StoreState::apply`], but leaves out the queue entries of the first change, which queues a message for very
-    /// many sessions. They must follow through [`StoreState::apply_queued`].
-    pub fn apply_large(&mut self, mut changes: Vec<Change<'_>>, segment: u64) {
+    /// Like [`StoreState::apply`], if the first change queues a message for very many sessions, which it doesn't list.
+    /// They must follow through [`StoreState::apply_queued`].
+    pub fn apply_large(&mut self, changes: Vec<Change<'_>>, segment: u64) {
         debug_assert!(self.queueing.is_none(), "one large record at a time");
-        let (id, queued) = match changes.first_mut() {
-            Some(Change::Published {
-                message, queued, ..
-            }) => (message.id(), queued),
-            Some(Change::Enqueued { message, queued }) => (Some(*message), queued),
-            _ => return self.apply(changes, segment),
+        let id = match changes.first() {
+            Some(Change::Published { message, .. }) => message.id(),
+            Some(Change::Enqueued { message, .. }) => Some(*message),
+            _ => None,
         };
         if let Some(id) = id {
-            *queued = Cow::Borrowed(&[]);
             self.messages.entry(id).or_default().references += 1;
             self.queueing = Some(id);
         }
         self.apply(changes, segment);
     }
 
-    /// Applies some of the queue entries that [`StoreState::apply_large`] has left out.
+    /// Applies some of the queue entries that [`StoreState::apply_large`] didn't get.
     pub fn apply_queued(&mut self, queued: &[QueuedDelivery], is_last: bool) {
         let Some(id) = self.queueing else {
             return;

@@ -7,7 +7,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use dunlin_journal::QueuedDelivery;
+use dunlin_journal::{EncodedDeliveries, QueuedDelivery};
 use dunlin_session::{Delivery, Message};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
@@ -27,6 +27,8 @@ pub(crate) struct LargeFanOut {
     pub phase: Phase,
     /// Entries for the message's record in the store.
     pub stored: Vec<QueuedDelivery>,
+    /// The entries of `stored` in the format of the record.
+    pub encoded: EncodedDeliveries,
     /// Deliveries that have reserved space in their queues, and enter them once the message is recorded.
     pub reserved: VecDeque<(Arc<Session>, Delivery)>,
     /// Queues for other nodes that must get the message in the same record as the sessions.

@@ -192,6 +192,7 @@ impl Outbound {
     }
 
     /// Sends a message. For QoS 1 and 2, [`Outbound::send_quota`] must be greater than 0.
+    #[inline(always)]
     pub fn send(
         &mut self,
         delivery: Delivery,
@@ -226,6 +227,7 @@ impl Outbound {
     ///
     /// # Errors
     /// The packet ID belongs to a QoS 2 message.
+    #[inline(always)]
     pub fn puback(&mut self, packet_id: PacketId) -> Result<Option<Delivery>, Failure> {
         let Some(at) = self.inflight.find(packet_id) else {
             return Ok(None);
@@ -382,6 +384,7 @@ impl Outbound {
         self.inflight.reserve_packet_id()
     }
 
+    #[inline(always)]
     fn finish(&mut self, at: usize) -> Option<Delivery> {
         let delivery = self.inflight.remove(at);
         self.bytes -= delivery.as_ref().map_or(0, memory_bytes);
@@ -409,6 +412,7 @@ fn retransmit(message: &Inflight, context: &mut SendContext<'_>, out: &mut Vec<u
     }
 }
 
+#[inline(always)]
 fn memory_bytes(delivery: &Delivery) -> u32 {
     // The size always fits into 32 bits, because an MQTT packet has at most 2^28 bytes.
     u32::try_from(delivery.memory_bytes()).unwrap_or(u32::MAX)

@@ -33,6 +33,7 @@ pub(crate) enum PacketFit {
 }
 
 impl PacketFit {
+    #[inline(always)]
     pub fn of(delivery: &Delivery, context: &SendContext<'_>) -> Self {
         let maximum = largest_packet(context.maximum_packet_size);
         let identifiers = delivery.identifiers.as_slice();
@@ -96,6 +97,7 @@ fn topic<'d>(delivery: &'d Delivery, context: &SendContext<'_>) -> &'d [u8] {
 }
 
 /// Encodes a delivery as PUBLISH.
+#[inline(always)]
 pub(crate) fn write_publish(
     delivery: &Delivery,
     packet_id: Option<PacketId>,

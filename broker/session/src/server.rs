@@ -138,6 +138,7 @@ impl Server {
     }
 
     /// Sends a message. For QoS 1 and 2, [`Server::send_quota`] must be greater than 0.
+    #[inline(always)]
     pub fn deliver(
         &mut self,
         wall: WallTime,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::task::Waker;
 
-use dunlin_journal::{Change, FormatVersion, QueuedDelivery, StoreState};
+use dunlin_journal::{Change, EncodedDeliveries, FormatVersion, QueuedDelivery, StoreState};
 use dunlin_log::{
     CommitError, CommitStage, Disk, Log, LogStats, OpenError, Options, Position, RecoveryProgress,
     RecoveryReport,
@@ -219,12 +219,13 @@ impl DiskStore {
         self.log.stats()
     }
 
-    /// Writes changes to the log as one record, and passes them to `apply` with the record's segment.
-    fn append<'a>(
+    /// Writes changes to the log as one record, and applies them. `large` contains the sessions of the first change if
+    /// there are very many.
+    fn append(
         &self,
-        changes: &[Change<'a>],
+        changes: &[Change<'_>],
+        large: Option<&EncodedDeliveries>,
         urgency: Urgency,
-        apply: impl FnOnce(&mut StoreState, Vec<Change<'a>>, u64),
     ) -> Commit {
         let mut guard = self.journal.lock();
         let Journal {
@@ -235,11 +236,17 @@ impl DiskStore {
         } = &mut *guard;
         scratch.clear();
         let changes = state.assign_message_ids(changes);
-        for change in &changes {
-            change.write(*format, scratch);
+        for (index, change) in changes.iter().enumerate() {
+            match large {
+                Some(queued) if index == 0 => queued.write(change, *format, scratch),
+                _ => change.write(*format, scratch),
+            }
         }
         let appended = self.log.append(scratch, log_urgency(urgency));
-        apply(state, changes, appended.segment);
+        match large {
+            Some(_) => state.apply_large(changes, appended.segment),
+            None => state.apply(changes, appended.segment),
+        }
         if scratch.capacity() > MAX_SCRATCH_BYTES {
             *scratch = Vec::new();
         }
@@ -266,11 +273,16 @@ impl Store for DiskStore {
     }
 
     fn record(&self, changes: &[Change<'_>], urgency: Urgency) -> Commit {
-        self.append(changes, urgency, StoreState::apply)
+        self.append(changes, None, urgency)
     }
 
-    fn record_large(&self, changes: &[Change<'_>], urgency: Urgency) -> Commit {
-        self.append(changes, urgency, StoreState::apply_large)
+    fn record_large(
+        &self,
+        changes: &[Change<'_>],
+        queued: &EncodedDeliveries,
+        urgency: Urgency,
+    ) -> Commit {
+        self.append(changes, Some(queued), urgency)
     }
 
     fn apply_queued(&self, queued: &[QueuedDelivery], is_last: bool) {

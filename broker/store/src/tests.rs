@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use dunlin_codec::Qos;
 use dunlin_journal::{
-    Change, EntryKey, QueuedDelivery, RetainedChange, StoreState, SubscriptionFlags,
-    SubscriptionState,
+    Change, EncodedDeliveries, EntryKey, QueuedDelivery, RetainedChange, StoreState,
+    SubscriptionFlags, SubscriptionState,
 };
 use dunlin_log::{FaultyDisk, MemoryDisk, Options};
 use dunlin_router::ports::{Store, Urgency};
@@ -387,9 +387,11 @@ fn a_large_record_survives_compaction_and_crashes_while_it_is_applied() {
     let published = Change::Published {
         message: Cow::Borrowed(&delivery.message),
         retained: RetainedChange::Untouched,
-        queued: queued[..].into(),
+        queued: Cow::default(),
     };
-    disk.record_large(&[published], Urgency::Now);
+    let mut encoded = EncodedDeliveries::default();
+    queued.chunks(2).for_each(|some| encoded.extend(some));
+    disk.record_large(&[published], &encoded, Urgency::Now);
     disk.apply_queued(&queued[..1], false);
     let session = sessions[0];
     disk.record(&[Change::SessionEnded { session }], Urgency::Now);

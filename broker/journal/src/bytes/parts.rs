@@ -140,9 +140,13 @@ const MAX_RESERVED_ENTRIES: u64 = 1024;
 pub(super) fn put_queued(out: &mut Vec<u8>, queued: &[QueuedDelivery]) {
     put_number(out, queued.len() as u64);
     for one in queued {
-        put_number(out, one.session.get());
-        put_entry(out, &one.entry);
+        put_queued_delivery(out, one);
     }
+}
+
+pub(super) fn put_queued_delivery(out: &mut Vec<u8>, queued: &QueuedDelivery) {
+    put_number(out, queued.session.get());
+    put_entry(out, &queued.entry);
 }
 
 pub(super) fn read_queued(

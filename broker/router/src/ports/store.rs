@@ -3,7 +3,7 @@
 use std::fmt;
 use std::task::Waker;
 
-use dunlin_journal::{Change, QueuedDelivery};
+use dunlin_journal::{Change, EncodedDeliveries, QueuedDelivery};
 
 /// Durable storage of sessions and messages, on disk or replicated to another node.
 ///
@@ -35,14 +35,19 @@ pub trait Store: Send + Sync + 'static {
     /// Appends changes to the log. After a crash, either all or none of them exist. Assigns an ID to each new message.
     fn record(&self, changes: &[Change<'_>], urgency: Urgency) -> Commit;
 
-    /// Like [`Store::record`], if the first change queues a message for very many sessions. The store may postpone its
-    /// work for each session, so the caller must pass the same entries to [`Store::apply_queued`] before it records other
-    /// changes to these entries, or another large record.
-    fn record_large(&self, changes: &[Change<'_>], urgency: Urgency) -> Commit {
+    /// Like [`Store::record`], if the first change queues a message for very many sessions. These are not in the change,
+    /// but in `queued`. The caller must then pass the same entries to [`Store::apply_queued`], before it records other
+    /// changes to these entries or another large record. The default is for stores that don't keep queues.
+    fn record_large(
+        &self,
+        changes: &[Change<'_>],
+        _queued: &EncodedDeliveries,
+        urgency: Urgency,
+    ) -> Commit {
         self.record(changes, urgency)
     }
 
-    /// Does the work that [`Store::record_large`] has postponed, for some of the sessions.
+    /// Adds some entries of the last large record to the store's view of the queues.
     fn apply_queued(&self, _queued: &[QueuedDelivery], _is_last: bool) {}
 
     /// Commits all recorded changes as soon as possible, as if they had [`Urgency::Now`].

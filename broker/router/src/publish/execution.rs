@@ -24,6 +24,7 @@ impl FanOut {
 
     /// Carries out the plan for a message: queues the message for its recipients on this node, stores it, and sends it
     /// to other nodes.
+    #[inline(always)]
     pub fn execute(
         &mut self,
         router: &Router,
@@ -98,6 +99,7 @@ impl FanOut {
 
     /// Queues a message for the sessions and shared subscriptions on this node that get it. If no member of a shared
     /// subscription accepts the message and other nodes have members, the message goes to one of them.
+    #[inline(always)]
     pub(super) fn queue_locally(
         &mut self,
         router: &Router,

@@ -77,6 +77,7 @@ impl FanOut {
     }
 
     /// Queues a message for a session that counts as a recipient. `delivery` is `None` if the session doesn't get it.
+    #[inline(always)]
     pub fn queue(
         &mut self,
         router: &Router,

@@ -78,7 +78,7 @@ pub(crate) enum LocalDelivery<'m> {
 impl<'m> Plan<'m> {
     /// Decides what happens to a message on this node. Has no effect, except that it clears the RETAIN flag of a
     /// message that a limit prevents from being retained.
-    #[inline]
+    #[inline(always)]
     pub fn new(
         router: &Router,
         cache: &'m mut MatchCache<Target>,
@@ -231,7 +231,7 @@ impl<'m> Plan<'m> {
     }
 
     /// Calls `visit` for each recipient on this node. Sessions with several matching subscriptions are visited once.
-    #[inline]
+    #[inline(always)]
     pub fn for_each_local(&self, mut visit: impl FnMut(LocalDelivery<'m>)) {
         let exact = self.matches.exact.as_deref().unwrap_or_default();
         let wildcard = self.matches.wildcard.as_deref().unwrap_or_default();

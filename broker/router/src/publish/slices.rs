@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 
 use dunlin_codec::Qos;
-use dunlin_journal::{Change, RetainedChange};
+use dunlin_journal::{Change, EncodedDeliveries, RetainedChange};
 use dunlin_session::Message;
 use dunlin_topic::TopicName;
 use tokio::sync::oneshot;
@@ -50,7 +50,7 @@ impl FanOut {
         published: &mut Published,
     ) {
         let queued = plan.remote.iter().flat_map(|remote| remote.queued());
-        let (mut stored, mut reserved, mut node_queues) = Default::default();
+        let (mut stored, mut reserved, mut node_queues) = (Vec::new(), Vec::new(), Vec::new());
         if origin.is_tracked() {
             stored = std::mem::take(&mut self.outbox.stored);
             reserved = std::mem::take(&mut self.outbox.reserved);
@@ -62,6 +62,8 @@ impl FanOut {
         // The publisher's earlier messages must reach their queues first, whichever thread runs the slices.
         let outbox = &self.outbox;
         router.queues.deliver_from(outbox.thread, &outbox.counters);
+        let mut encoded = EncodedDeliveries::default();
+        encoded.extend(&stored);
         let (result, remaining) = oneshot::channel();
         router.large_fan_outs.add(LargeFanOut {
             message: message.clone(),
@@ -70,6 +72,7 @@ impl FanOut {
             expected: plan.matches.unlisted,
             phase: Phase::Offer { after: None },
             stored,
+            encoded,
             reserved: reserved.into(),
             node_queues,
             pacing: Pacing::default(),
@@ -186,6 +189,7 @@ impl FanOut {
             fan_out.stored.reserve(missing);
             fan_out.reserved.reserve(missing);
         }
+        fan_out.encoded.extend(&outbox.stored);
         fan_out.stored.append(&mut outbox.stored);
         fan_out.reserved.extend(outbox.reserved.drain(..));
     }
@@ -211,10 +215,12 @@ impl FanOut {
             let queued = Change::Published {
                 message: Cow::Borrowed(message),
                 retained: RetainedChange::Untouched,
-                queued: Cow::Borrowed(&fan_out.stored),
+                queued: Cow::default(),
             };
             let changes: Vec<_> = [queued].into_iter().chain(origin).collect();
-            let commit = router.store.record_large(&changes, urgency);
+            let commit = router
+                .store
+                .record_large(&changes, &fan_out.encoded, urgency);
             (commit, Phase::Apply { from: 0 })
         } else if let Some(change) = origin {
             (router.store.record(&[change], urgency), Phase::Release)

@@ -71,7 +71,7 @@ impl Capacity {
     ///
     /// # Errors
     /// Returns the delivery if the queue is full or the session has ended.
-    #[inline]
+    #[inline(always)]
     pub fn push(
         &self,
         session: &Session,

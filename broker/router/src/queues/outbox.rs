@@ -41,7 +41,7 @@ impl Outbox {
 
     /// Adds a delivery to a session's queue, or to a mailbox of the worker that owns the session. Returns `false` if
     /// the session doesn't get the message, because a limit is reached or the session has ended.
-    #[inline]
+    #[inline(always)]
     pub fn offer(
         &mut self,
         queues: &Queues,

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::hash::BuildHasher;
 use std::ops::Bound;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, LazyLock};
 
 use dunlin_time::{Monotonic, TimerWheel};
 use foldhash::fast::RandomState;
@@ -27,8 +27,12 @@ fn shard_index(hash: u64) -> usize {
     (hash >> 48) as usize % Directory::SHARD_COUNT
 }
 
+fn hash(client_id: &str) -> u64 {
+    static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::default);
+    HASHER.hash_one(client_id)
+}
+
 pub(crate) struct Directory {
-    hasher: RandomState,
     // Locked to look up, attach and detach sessions. A thread never locks two shards at once, and never holds a lock
     // across an await.
     shards: Vec<Mutex<Entries>>,
@@ -109,7 +113,6 @@ impl Directory {
 
     pub fn new(now: Monotonic, session_memory: Arc<SessionMemory>) -> Self {
         Directory {
-            hasher: RandomState::default(),
             shards: (0..Self::SHARD_COUNT).map(|_| Mutex::default()).collect(),
             len: AtomicUsize::new(0),
             node_queues: AtomicUsize::new(0),
@@ -197,8 +200,13 @@ impl Directory {
         Some(table.iter().map(|entry| entry.session.clone()).collect())
     }
 
+    /// Returns the number of the shard that contains a client's session.
+    pub fn shard_of(client_id: &str) -> usize {
+        shard_index(hash(client_id))
+    }
+
     pub fn lock<'d>(&'d self, client_id: &'d str) -> Shard<'d> {
-        let hash = self.hasher.hash_one(client_id);
+        let hash = hash(client_id);
         Shard {
             directory: self,
             entries: self.shards[shard_index(hash)].lock(),
@@ -250,8 +258,7 @@ impl Shard<'_> {
     pub fn insert(&mut self, entry: DirectoryEntry) {
         debug_assert!(self.entry().is_none(), "a client has one session");
         self.directory.session_memory.add(self.client_id.len());
-        let hasher = &self.directory.hasher;
-        let hash = |entry: &DirectoryEntry| hasher.hash_one(&*entry.session.client_id);
+        let hash = |entry: &DirectoryEntry| hash(&entry.session.client_id);
         if entry.session.owner() == QueueOwner::Node {
             self.directory.node_queues.fetch_add(1, Ordering::Relaxed);
         } else if let Some(sorted) = &mut self.entries.sorted {

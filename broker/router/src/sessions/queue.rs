@@ -48,7 +48,7 @@ impl Session {
     ///
     /// # Errors
     /// Returns the delivery if the queue is full or the session has ended.
-    #[inline]
+    #[inline(always)]
     pub fn push(&self, delivery: Delivery, limits: &QueueLimits) -> Result<PushOutcome, Delivery> {
         debug_assert!(
             !self.is_stored() || delivery.qos == Qos::AtMostOnce,

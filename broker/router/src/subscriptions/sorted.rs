@@ -18,7 +18,6 @@ use crate::sessions::directory::Directory;
 use crate::sessions::page::Page;
 use crate::sessions::session::{QueueOwner, Session};
 
-const SHARD_COUNT: usize = 256;
 /// Time after the last read at which the copy is freed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -58,7 +57,9 @@ impl SortedSubscriptions {
         SortedSubscriptions {
             is_active: AtomicBool::new(false),
             state: Mutex::new(State::Absent),
-            shards: (0..SHARD_COUNT).map(|_| Mutex::default()).collect(),
+            shards: (0..Directory::SHARD_COUNT)
+                .map(|_| Mutex::default())
+                .collect(),
         }
     }
 
@@ -163,9 +164,8 @@ impl SortedSubscriptions {
     }
 
     fn shard(&self, session: &Session) -> &Mutex<BTreeSet<Entry>> {
-        // Connections and sessions share one sequence of numbers, so the lowest bits of IDs aren't evenly distributed.
-        let mixed = session.id.get().wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        &self.shards[(mixed >> 48) as usize % SHARD_COUNT]
+        // Each step of building the copy then fills one shard, which fits into the CPU's cache.
+        &self.shards[Directory::shard_of(&session.client_id)]
     }
 }
 

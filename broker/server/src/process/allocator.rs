@@ -23,3 +23,10 @@ pub fn release_unused() {
     // the calling thread's heap.
     unsafe { libmimalloc_sys::mi_collect(true) };
 }
+
+/// Returns memory to the system that has been unused for a while. Without this call, the allocator only does so during
+/// larger allocations, so an idle broker would keep the memory of its largest messages.
+pub fn release_expired() {
+    // SAFETY: See `release_unused`.
+    unsafe { libmimalloc_sys::mi_collect(false) };
+}

@@ -176,11 +176,11 @@ fn run(
 /// Interval at which worker threads clean up their caches.
 const CLEANUP_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Number of cache cleanups between two releases of unused memory, while memory use is high but within its limit.
+/// Number of cache cleanups between two releases of unused memory, while memory use is within its limit.
 const CLEANUPS_PER_RELEASE: u32 = 20;
 
 /// Periodically cleans up the caches of a worker thread, passes on its samples of published messages, and releases
-/// unused memory while memory use is high.
+/// unused memory.
 async fn clean_up(
     worker: Rc<Worker>,
     router: Arc<Router>,
@@ -195,6 +195,8 @@ async fn clean_up(
         let pressure = router.memory_pressure();
         if pressure >= MemoryPressure::Over || pressure > MemoryPressure::Normal && tick == 0 {
             allocator::release_unused();
+        } else if tick == 0 {
+            allocator::release_expired();
         }
     }
 }

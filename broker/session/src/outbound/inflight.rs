@@ -80,6 +80,7 @@ impl InflightMessages {
     }
 
     /// Removes a message, which frees its packet ID.
+    #[inline(always)]
     pub fn remove(&mut self, at: usize) -> Option<Delivery> {
         let message = match at {
             0 => self.messages.pop_front()?,

@@ -197,6 +197,7 @@ impl Server {
         Ok(ClientRequest::Acknowledged(progress))
     }
 
+    #[inline(always)]
     fn check_options(&self, publish: &Publish<'_>) -> Result<(), Failure> {
         self.options.check_flags(publish.qos, publish.retain)?;
         if publish.properties.is_empty() {

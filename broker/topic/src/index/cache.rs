@@ -98,6 +98,7 @@ impl<T: Target> MatchCache<T> {
     }
 
     /// Returns the slot with the cached result for `topic`, if there is one and it is up to date.
+    #[inline(always)]
     pub(super) fn find(
         &self,
         hash: u64,

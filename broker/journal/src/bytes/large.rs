@@ -1,0 +1,37 @@
+//! Encoding of a change that queues a message for very many sessions, in small steps.
+
+use super::format::FormatVersion;
+use super::number::put_number;
+use super::parts::put_queued_delivery;
+use crate::{Change, QueuedDelivery};
+
+/// Encoded list of the sessions to whose queues a message is added.
+#[derive(Debug, Default)]
+pub struct EncodedDeliveries {
+    count: usize,
+    bytes: Vec<u8>,
+}
+
+impl EncodedDeliveries {
+    /// Adds sessions to the list.
+    pub fn extend(&mut self, queued: &[QueuedDelivery]) {
+        self.count += queued.len();
+        for one in queued {
+            put_queued_delivery(&mut self.bytes, one);
+        }
+    }
+
+    /// Like [`Change::write`], with this list as the field `queued` of `change`. The change must be
+    /// [`Change::Published`] or [`Change::Enqueued`], and its own list must be empty.
+    pub fn write(&self, change: &Change<'_>, format: FormatVersion, out: &mut Vec<u8>) {
+        debug_assert!(
+            matches!(change, Change::Published { queued, .. } | Change::Enqueued { queued, .. } if queued.is_empty()),
+            "the list replaces an empty one"
+        );
+        change.write(format, out);
+        // Both changes end with their list, which is only the number 0 if it is empty.
+        out.pop();
+        put_number(out, self.count as u64);
+        out.extend_from_slice(&self.bytes);
+    }
+}
