@@ -19,6 +19,7 @@ workers = 1
 data_dir = "{directory}/data"
 admin.address = "{host}:{admin_port}"
 logging.level = "warn"
+limits.connections = 19000
 limits.handshakes_per_second = "unlimited"
 access.allow_anonymous = {anonymous}
 {password_file}
