@@ -153,6 +153,10 @@ impl SortedSubscriptions {
         Some(entries.collect())
     }
 
+    #[expect(
+        clippy::mutable_key_type,
+        reason = "the order depends only on immutable fields of a session"
+    )]
     fn free_shard(&self, index: usize) -> State {
         let Some(shard) = self.shards.get(index) else {
             return State::Absent;

@@ -116,7 +116,8 @@ fn a_client_with_thousands_of_matching_filters_does_not_block_others() {
     let mut other = daemon.client("other");
     let topic = &filters[0];
     let length = topic.len() as u8;
-    let publish = [&[0x30, length + 3, 0, length], topic.as_bytes(), &[0]].concat();
+    // The messages have a property, because the broker would otherwise route them together as one burst.
+    let publish = [&[0x30, length + 5, 0, length], topic.as_bytes(), &[2, 1, 1]].concat();
     greedy.send_bytes(&publish.repeat(MESSAGES));
     greedy.expect_message(topic, b"");
     other.send(&Packet::Publish(Publish {
