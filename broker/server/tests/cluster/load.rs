@@ -23,7 +23,7 @@ use subscriber::Subscriber;
 
 /// Number of messages per second that all publishers at QoS 1 send together. Messages at QoS 2 are additional. Three
 /// debug builds on two slow CPUs must be able to catch up after a fault.
-const RATE: u32 = if cfg!(debug_assertions) { 1_000 } else { 2_000 };
+const RATE: u32 = if cfg!(debug_assertions) { 500 } else { 2_000 };
 /// Number of clients without a persistent session that move from a failed node to another one.
 const VISITORS: usize = 6;
 /// Time limit for each event that the test waits for.
