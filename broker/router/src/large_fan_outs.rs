@@ -1,4 +1,4 @@
-//! Messages with so many recipients that they are queued in slices, and the order in which this happens.
+//! Large fan-outs: messages with very many recipients, which are queued in slices.
 //!
 //! One message is in progress at a time, and the others wait in the order in which they were published.
 //! `publish/slices.rs` does the work.

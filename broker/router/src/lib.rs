@@ -27,7 +27,7 @@
 //! | `lifecycle` | Start, handover, expiry and end of sessions |
 //! | `publish` | Plan for each message, and its execution |
 //! | `router` | [`Router`], which combines the components below |
-//! | `large_fan_outs` | Messages with so many recipients that they are queued in slices |
+//! | `large_fan_outs` | Messages with very many recipients, which are queued in slices |
 //! | `publication` | Input and result of publishing |
 //! | `retained` | Retained messages, their limits, and their delivery to new subscribers |
 //! | `subscriptions` | Topic index, shared subscriptions, observers, and announcements to other nodes |

@@ -1,4 +1,4 @@
-//! Message of a client that has so many recipients that the router queues it in the background.
+//! Message of a client that the router queues in the background, because it has very many recipients.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};

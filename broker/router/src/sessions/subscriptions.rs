@@ -18,7 +18,7 @@ const SORT_AT: usize = 256;
 /// Subscriptions of a session.
 #[derive(Default)]
 pub(crate) struct SessionSubscriptions {
-    /// Subscribed topic filters. They are sorted unless there are so many that they have an index.
+    /// Subscribed topic filters. Sorted, except in large sessions, which have a hash index instead.
     pub filters: Vec<SubscriptionBuf>,
     cold_state: Option<Box<ColdState>>,
 }

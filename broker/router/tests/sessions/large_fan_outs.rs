@@ -1,4 +1,4 @@
-//! Messages with so many recipients that they are queued in slices.
+//! Large fan-outs: messages with very many recipients, which are queued in slices.
 
 use dunlin_router::SliceOutcome;
 
