@@ -1,16 +1,18 @@
-//! Bursts: consecutive PUBLISH packets with QoS 0 and the same topic.
+//! Bursts: consecutive PUBLISH packets with the same topic and QoS.
 //!
-//! Clients with high message rates send many such packets at once. They differ only in their payloads, so a broker can
-//! check and route them together, and forward their bytes unchanged.
+//! Clients with high message rates send many such packets at once. They differ only in their payloads and packet IDs, so
+//! a broker can check and route them together.
 
 use crate::wire::VarInt;
-use crate::{PacketType, Version};
+use crate::{PacketId, PacketType, Qos, Version};
 
-/// Consecutive PUBLISH packets with QoS 0 and the same topic, without RETAIN flag and properties.
+/// Consecutive PUBLISH packets with the same topic and QoS, without DUP, RETAIN and properties.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Burst<'a> {
     /// The encoded packets.
     pub packets: &'a [u8],
+    /// QoS of all packets: 0 or 1.
+    pub qos: Qos,
     /// Number of packets.
     pub count: usize,
     /// Total length of the payloads.
@@ -41,21 +43,21 @@ impl<'a> Burst<'a> {
     ) -> Option<Self> {
         let has_properties = version.has_properties();
         let bytes = &bytes[..bytes.len().min(limits.bytes)];
-        let head = head(split_packet(bytes)?.0, has_properties)?;
-        if head[2..head.len() - usize::from(has_properties)] != *topic.as_bytes() {
-            return None;
-        }
+        let qos = [Qos::AtMostOnce, Qos::AtLeastOnce]
+            .into_iter()
+            .find(|qos| bytes.first() == Some(&first_byte(*qos)))?;
         let (mut rest, mut count, mut payload_bytes) = (bytes, 0, 0);
         while count < limits.count
-            && let Some((body, after)) = split_packet(rest)
+            && let Some((packet, after)) = split_packet(rest, qos, has_properties)
             && rest.len() - after.len() <= limits.packet_bytes
-            && let Some(payload) = body.strip_prefix(head)
+            && packet.topic == topic.as_bytes()
         {
             (rest, count) = (after, count + 1);
-            payload_bytes += payload.len();
+            payload_bytes += packet.payload.len();
         }
         (count > 1).then(|| Burst {
             packets: &bytes[..bytes.len() - rest.len()],
+            qos,
             count,
             payload_bytes,
             has_properties,
@@ -64,35 +66,59 @@ impl<'a> Burst<'a> {
 
     /// Returns the payloads of the packets, in their order.
     pub fn payloads(self) -> impl Iterator<Item = &'a [u8]> {
+        self.split().map(|packet| packet.payload)
+    }
+
+    /// Returns the packet IDs in the order of their packets. A burst with QoS 0 has none.
+    pub fn packet_ids(self) -> impl Iterator<Item = PacketId> {
+        self.split().map_while(|packet| packet.packet_id)
+    }
+
+    fn split(self) -> impl Iterator<Item = BurstPacket<'a>> {
         let mut rest = self.packets;
         std::iter::from_fn(move || {
-            let (body, after) = split_packet(rest)?;
+            let (packet, after) = split_packet(rest, self.qos, self.has_properties)?;
             rest = after;
-            Some(&body[head(body, self.has_properties)?.len()..])
+            Some(packet)
         })
     }
 }
 
-/// Splits off a complete PUBLISH packet without flags. Returns its bytes after the fixed header, and the following bytes.
-#[inline]
-fn split_packet(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (&first_byte, rest) = bytes.split_first()?;
-    if first_byte != PacketType::Publish.first_byte() {
-        return None;
-    }
+struct BurstPacket<'a> {
+    topic: &'a [u8],
+    packet_id: Option<PacketId>,
+    payload: &'a [u8],
+}
+
+fn first_byte(qos: Qos) -> u8 {
+    PacketType::Publish.first_byte() | (qos as u8) << 1
+}
+
+/// Splits off a complete PUBLISH packet that can be a part of a burst. Returns the packet and the following bytes.
+#[inline(always)]
+fn split_packet(bytes: &[u8], qos: Qos, has_properties: bool) -> Option<(BurstPacket<'_>, &[u8])> {
+    let rest = bytes.strip_prefix(&[first_byte(qos)])?;
     let remaining = VarInt::read(rest).ok()??;
     if remaining.is_overlong {
         return None;
     }
-    rest[remaining.len..].split_at_checked(remaining.value as usize)
-}
-
-/// Returns the bytes of a packet's body before its payload, or `None` if the packet has properties.
-#[inline]
-fn head(body: &[u8], has_properties: bool) -> Option<&[u8]> {
-    let topic_end = 2 + usize::from(u16::from_be_bytes(*body.first_chunk()?));
-    let head = body.get(..topic_end + usize::from(has_properties))?;
-    (!has_properties || head[topic_end] == 0).then_some(head)
+    let (body, after) = rest[remaining.len..].split_at_checked(remaining.value as usize)?;
+    let (length, body) = body.split_first_chunk()?;
+    let (topic, mut payload) = body.split_at_checked(u16::from_be_bytes(*length).into())?;
+    let mut packet_id = None;
+    if qos != Qos::AtMostOnce {
+        let (id, rest) = payload.split_first_chunk()?;
+        (packet_id, payload) = (Some(PacketId::new(u16::from_be_bytes(*id))?), rest);
+    }
+    if has_properties {
+        payload = payload.strip_prefix(&[0])?;
+    }
+    let packet = BurstPacket {
+        topic,
+        packet_id,
+        payload,
+    };
+    Some((packet, after))
 }
 
 #[cfg(test)]
@@ -100,7 +126,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::{Qos, decode_publish};
+    use crate::decode_publish;
 
     const LIMITS: BurstLimits = BurstLimits {
         count: 4,
@@ -142,19 +168,21 @@ mod tests {
     proptest! {
         #[test]
         fn the_packets_of_a_burst_decode_like_the_first(
-            bodies in prop::collection::vec(prop::collection::vec(0..2u8, 0..4), 0..6),
+            bodies in prop::collection::vec(prop::collection::vec(0..2u8, 0..5), 0..6),
+            qos in prop::sample::select(vec![Qos::AtMostOnce, Qos::AtLeastOnce]),
             version in prop::sample::select(vec![Version::Mqtt311, Version::Mqtt5]),
         ) {
-            let packet = |rest: &Vec<u8>| [&[0x30, 3 + rest.len() as u8, 0, 1, b't'], &rest[..]].concat();
+            let packet = |rest: &Vec<u8>| [&[first_byte(qos), 3 + rest.len() as u8, 0, 1, b't'], &rest[..]].concat();
             let bytes: Vec<u8> = bodies.iter().flat_map(packet).collect();
             let Some(burst) = Burst::find(&bytes, "t", version, LIMITS) else {
                 return Ok(());
             };
-            let mut rest = burst.packets;
+            let (mut rest, mut packet_ids) = (burst.packets, burst.packet_ids());
             for payload in burst.payloads() {
                 let decoded = decode_publish(rest, version, u32::MAX, "");
                 let (publish, length) = decoded.expect("valid").expect("complete");
-                prop_assert_eq!((publish.topic, publish.qos, publish.payload), ("t", Qos::AtMostOnce, payload));
+                prop_assert_eq!((publish.topic, publish.qos, publish.payload), ("t", qos, payload));
+                prop_assert_eq!(publish.packet_id, packet_ids.next());
                 prop_assert!(publish.properties.is_empty());
                 rest = &rest[length..];
             }

@@ -22,6 +22,7 @@ use crate::close_reason::CloseReason;
 use crate::connection::Connection;
 use crate::connection::finish::finish;
 use crate::connection::migration::follow_address;
+use crate::connection::running::RunningConnection;
 use crate::listener::ListenerContext;
 use crate::session_locator::PreAuthenticated;
 use crate::worker::Worker;
@@ -47,8 +48,8 @@ pub fn serve(worker: Rc<Worker>, connection: NewConnection) -> impl Future<Outpu
 
 /// Phase of a connection. Each one is boxed to keep the tasks of idle clients small.
 enum Stage {
-    Establishing(Pin<Box<dyn Future<Output = Option<Box<Connection>>>>>),
-    Running(Option<Box<Connection>>),
+    Establishing(Pin<Box<dyn Future<Output = Option<Connection>>>>),
+    Running(Option<RunningConnection>),
     Finishing(Pin<Box<dyn Future<Output = ()>>>),
 }
 
@@ -66,10 +67,10 @@ impl Future for Stage {
                     let Some(connection) = running else {
                         return Poll::Ready(());
                     };
-                    let reason = ready!(connection.turn(context));
+                    let reason = ready!(connection.poll(context));
                     let connection = running.take();
                     connection.map_or(Stage::Running(None), |connection| {
-                        Stage::finish(connection, reason)
+                        Stage::finish(connection.into_inner(), reason)
                     })
                 }
                 Stage::Finishing(future) => return future.as_mut().poll(context),
@@ -81,23 +82,25 @@ impl Future for Stage {
 
 impl Stage {
     /// Starts a connection that has a session.
-    fn start(mut connection: Box<Connection>, context: &mut Context<'_>) -> Self {
+    #[inline(never)]
+    fn start(mut connection: Connection, context: &mut Context<'_>) -> Self {
         let followed = follow_address(&mut connection, context).map_err(CloseReason::from);
         match followed.and_then(|()| connection.handle_early_packets()) {
-            Ok(()) => Stage::Running(Some(connection)),
+            Ok(()) => Stage::Running(Some(RunningConnection::new(connection, context.waker()))),
             Err(reason) => Stage::finish(connection, reason),
         }
     }
 
     /// Ends a connection. If the client caused an abnormal end, it counts for automatic bans. A takeover doesn't count.
-    fn finish(connection: Box<Connection>, reason: CloseReason) -> Self {
+    #[inline(never)]
+    fn finish(connection: Connection, reason: CloseReason) -> Self {
         if reason.is_abnormal() {
             let Connection {
                 client,
                 admission,
                 worker,
                 ..
-            } = &*connection;
+            } = &connection;
             let from = client.address().map(|address| address.ip());
             let bans = admission.bans();
             bans.connection_broken(&client.session.client_id, from, worker.now());
@@ -106,7 +109,7 @@ impl Stage {
     }
 }
 
-async fn establish(worker: Rc<Worker>, connection: NewConnection) -> Option<Box<Connection>> {
+async fn establish(worker: Rc<Worker>, connection: NewConnection) -> Option<Connection> {
     let NewConnection {
         listener,
         accepted,

@@ -10,6 +10,8 @@ pub(crate) mod draining;
 pub(crate) mod finish;
 mod input;
 pub(crate) mod migration;
+pub(crate) mod partial_packet;
+pub(crate) mod running;
 mod turn;
 
 use std::rc::Rc;
@@ -24,6 +26,7 @@ use crate::subscriber::Subscriber;
 use crate::worker::Worker;
 use crate::worker::timer::ConnectionTimer;
 use draining::Draining;
+use partial_packet::PartialPacket;
 
 /// Established connection with a session. Rarely used state is boxed to keep idle connections small.
 pub(crate) struct Connection {
@@ -33,8 +36,7 @@ pub(crate) struct Connection {
     pub subscriber: Subscriber,
     pub reauthentication: Reauthentication,
     pub socket: Socket,
-    /// Received bytes of a packet that isn't complete yet.
-    pub partial_packet: Vec<u8>,
+    pub partial_packet: PartialPacket,
     pub output: Output,
     pub timer: ConnectionTimer,
     pub draining: Draining,
@@ -53,6 +55,6 @@ mod tests {
     fn an_idle_connection_is_small() {
         // Debug builds of the socket are larger, so its size isn't included.
         let bytes = size_of::<Connection>() - size_of::<Stream>();
-        assert!(bytes <= 472, "{bytes}");
+        assert!(bytes <= 480, "{bytes}");
     }
 }

@@ -8,7 +8,8 @@
 //!
 //! A connection is one task on one [`Worker`] from accept to close. In each turn, that is, each poll of the task, it
 //! handles everything that has happened since the last turn. An idle connection owns no buffers: it reads and encodes
-//! into buffers of the worker, and keeps only incomplete packets and bytes that the socket hasn't accepted.
+//! into buffers of the worker, and keeps only incomplete packets and bytes that the socket hasn't accepted. Small
+//! output is written after all ready connections had their turn (`worker/write_batch.rs`).
 //!
 //! This crate makes few decisions itself: `dunlin-session` implements the protocol, `dunlin-auth` the permissions, and
 //! `dunlin-router` the delivery.

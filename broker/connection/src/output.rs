@@ -12,13 +12,15 @@
 //! have confirmed the client's messages and subscriptions.
 
 pub(crate) mod pending;
+pub(crate) mod sender;
 pub(crate) mod socket;
 mod unsent;
 
-use std::task::{Context, Waker};
+use std::rc::Weak;
+use std::task::Waker;
 
 use dunlin_codec::{Burst, Version};
-use dunlin_net::{ReadinessSource, Stream};
+use dunlin_net::ReadinessSource;
 use dunlin_router::ports::Durability;
 use dunlin_session::{Delivery, SendOutcome, Server};
 use dunlin_time::Monotonic;
@@ -26,11 +28,12 @@ use dunlin_time::Monotonic;
 use crate::close_reason::CloseReason;
 use crate::listener::ListenerContext;
 use crate::worker::Worker;
-use crate::worker::large_payloads::MIN_LARGE_PAYLOAD_BYTES;
+use crate::worker::large_payloads::{MIN_LARGE_PAYLOAD_BYTES, MIN_LAYERED_PAYLOAD_BYTES};
 use crate::worker::turn::Turn;
+use crate::worker::write_batch::BatchWriter;
 use pending::PendingOutput;
+use sender::Sender;
 use socket::Socket;
-use unsent::Unsent;
 
 /// Capacity to which a larger output buffer is reduced after use.
 const MAX_BUFFER_BYTES: usize = 1024 * 1024;
@@ -40,22 +43,22 @@ const MAX_BUFFER_BYTES: usize = 1024 * 1024;
 pub(crate) struct Output {
     /// Output that waits until the store or other nodes have confirmed what it acknowledges.
     pending: Option<Box<PendingOutput>>,
-    /// Bytes that the socket hasn't accepted yet.
-    unsent: Unsent,
+    /// Output that may be sent, but isn't in the socket yet.
+    pub sender: Sender,
 }
 
 impl Output {
     /// Sends the output of a turn, after all earlier output. Keeps packets that must wait for the store or other nodes,
-    /// and bytes that the socket doesn't accept.
+    /// and bytes that the socket doesn't accept. With a `writer`, small output is left to the worker's batch.
     pub fn flush(
         &mut self,
         turn: &mut Turn<'_, '_>,
         socket: &mut Socket,
         version: Version,
         listener: &ListenerContext,
+        writer: Option<Weak<dyn BatchWriter>>,
     ) -> Result<(), CloseReason> {
-        let had_unsent = !self.unsent.is_empty();
-        if had_unsent || self.is_waiting(turn) {
+        if self.is_waiting(turn) {
             turn.large_payloads.insert_into(turn.out);
         }
         self.hold_and_release(turn, version, listener);
@@ -63,38 +66,10 @@ impl Output {
             !turn.conditions.is_pending(),
             "output with unmet conditions must not reach the socket"
         );
-        if had_unsent {
-            self.unsent.push(turn.out);
-        } else if !turn.out.is_empty() {
-            self.write(turn, socket)?;
-            if !self.unsent.is_empty() {
-                let timeout = listener.limits.load().slow_consumer_timeout;
-                self.unsent
-                    .update_deadline(turn.now.monotonic, timeout, true);
-            }
-        }
+        let sent = self.sender.send(turn, socket, listener, writer);
         turn.out.clear();
         turn.out.shrink_to(MAX_BUFFER_BYTES);
-        if had_unsent {
-            self.flush_unsent(turn, socket, listener)?;
-        }
-        socket.flush_layers(turn.context)
-    }
-
-    /// Writes the output of a turn, and keeps the bytes that the socket doesn't accept.
-    fn write(&mut self, turn: &mut Turn<'_, '_>, socket: &mut Socket) -> Result<(), CloseReason> {
-        let counters = &turn.worker.counters;
-        if turn.large_payloads.is_empty() {
-            let written = socket.write(turn.context, counters, turn.out)?;
-            self.unsent.push(&turn.out[written..]);
-        } else {
-            let payloads = std::mem::take(&mut turn.large_payloads);
-            let slices = &mut payloads.slices(turn.out);
-            for rest in socket.write_vectored(turn.context, counters, slices)? {
-                self.unsent.push(rest);
-            }
-        }
-        Ok(())
+        sent
     }
 
     /// Writes unsent bytes even if the runtime hasn't reported the socket as writable. The kernel reports it only after
@@ -106,29 +81,9 @@ impl Output {
         listener: &ListenerContext,
     ) -> Result<(), CloseReason> {
         socket.set_readiness_source(ReadinessSource::Socket);
-        let outcome = self.flush_unsent(turn, socket, listener);
+        let outcome = self.sender.send_unsent(turn, socket, listener);
         socket.set_readiness_source(ReadinessSource::Runtime);
         outcome
-    }
-
-    fn flush_unsent(
-        &mut self,
-        turn: &mut Turn<'_, '_>,
-        socket: &mut Socket,
-        listener: &ListenerContext,
-    ) -> Result<(), CloseReason> {
-        let unsent = &mut self.unsent;
-        let written = socket.write(turn.context, &turn.worker.counters, unsent.as_slice())?;
-        unsent.advance(written);
-        if unsent.is_empty() {
-            // No messages were taken from the queue while bytes were unsent, so the connection is polled again to
-            // continue.
-            turn.context.waker().wake_by_ref();
-        } else {
-            let timeout = listener.limits.load().slow_consumer_timeout;
-            unsent.update_deadline(turn.now.monotonic, timeout, written > 0);
-        }
-        Ok(())
     }
 
     /// Removes packets from the turn's output that must wait for the store or other nodes, and adds earlier ones that
@@ -170,8 +125,8 @@ impl Output {
     }
 
     /// Encodes a message. It gets no topic alias if it may reach the client before packets that were written earlier.
-    /// `is_plain` is set if the client's socket has no TLS or WebSocket layer, which would copy the payload anyway.
-    #[inline]
+    /// `is_plain` is set if the client's socket has no TLS or WebSocket layer, so that smaller payloads aren't worth a copy.
+    #[inline(always)]
     pub fn write_message(
         &self,
         mqtt: &mut Server,
@@ -182,7 +137,12 @@ impl Output {
         if self.is_waiting(turn) {
             return mqtt.deliver_without_alias(turn.now.wall, delivery, turn.out);
         }
-        if !is_plain || delivery.message.payload().len() < MIN_LARGE_PAYLOAD_BYTES {
+        let min_large_bytes = if is_plain {
+            MIN_LARGE_PAYLOAD_BYTES
+        } else {
+            MIN_LAYERED_PAYLOAD_BYTES
+        };
+        if delivery.message.payload().len() < min_large_bytes {
             return mqtt.deliver(turn.now.wall, delivery, turn.out);
         }
         let message = delivery.message.clone();
@@ -213,13 +173,14 @@ impl Output {
             let acked = std::mem::take(&mut turn.conditions.acked);
             acked.record_latency(&turn.worker.counters);
         }
-        self.unsent.push(turn.out);
+        self.sender.unsent.push(turn.out);
         turn.out.clear();
     }
 
     /// Called at the end of the connection. Releases the output that the store and other nodes have confirmed, unless
     /// this node has lost its lease, and drops the rest. Returns whether CONNACK was sent: otherwise, no other packet may be sent [MQTT-3.2.0-1].
     pub fn release_on_close(&mut self, worker: &Worker) -> bool {
+        self.sender.leave_batch(&worker.write_batch);
         let Some(mut pending) = self.pending.take() else {
             return true;
         };
@@ -228,35 +189,24 @@ impl Output {
         if router.may_serve(worker.now().monotonic) {
             pending.release(router, counters, Durability::Full, Waker::noop(), &mut out);
         }
-        self.unsent.push(&out);
+        self.sender.unsent.push(&out);
         !pending.has_connack()
     }
 
     /// Adds the last bytes before the connection closes.
     pub fn push_final(&mut self, bytes: &[u8]) {
-        self.unsent.push(bytes);
-    }
-
-    /// Writes unsent bytes before the connection closes, as many as the socket accepts without blocking.
-    pub fn send_final(
-        &mut self,
-        stream: &mut Stream,
-        context: &mut Context<'_>,
-    ) -> Result<(), CloseReason> {
-        let written = socket::write(stream, context, self.unsent.as_slice())?;
-        self.unsent.advance(written);
-        Ok(())
+        self.sender.unsent.push(bytes);
     }
 
     /// Returns whether so much output is waiting that the connection should stop reading.
     pub fn pauses_reading(&self) -> bool {
-        self.unsent.pauses_reading() || self.is_pending_full()
+        self.sender.unsent.pauses_reading() || self.is_pending_full()
     }
 
     /// Returns whether new messages may be sent: the socket has accepted all earlier bytes, and not too much output
     /// waits for confirmation.
     pub fn accepts_messages(&self) -> bool {
-        self.unsent.is_empty() && !self.is_pending_full()
+        self.sender.unsent.is_empty() && !self.is_pending_full()
     }
 
     fn is_pending_full(&self) -> bool {
@@ -267,11 +217,11 @@ impl Output {
 
     /// Returns the time at which the connection is closed because the client doesn't read.
     pub fn deadline(&self) -> Option<Monotonic> {
-        self.unsent.deadline()
+        self.sender.unsent.deadline()
     }
 
-    /// Returns the bytes that the socket hasn't accepted yet.
-    pub fn unsent(&self) -> &[u8] {
-        self.unsent.as_slice()
+    /// Returns the bytes that the socket hasn't accepted yet, in consecutive parts.
+    pub fn unsent(&self) -> impl Iterator<Item = &[u8]> {
+        self.sender.unsent.slices()
     }
 }

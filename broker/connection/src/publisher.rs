@@ -200,7 +200,7 @@ impl Publisher {
             self.sample(client, turn, &publication);
         }
         let origin = publication.origin;
-        let published = dispatch.publish(publication);
+        let published = dispatch.publish_from_packet(&publication, turn.large_packet.as_ref());
         let has_done_much = dispatch.should_yield();
         drop(dispatch);
         if !properties.is_empty() && worker.spans.is_some() {

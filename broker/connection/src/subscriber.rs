@@ -264,13 +264,11 @@ impl Subscriber {
             None => None,
         };
         let is_plain = matches!(client.protocol, Protocol::Tcp | Protocol::Unix);
-        let sent = if delivery.stored {
-            let sent = output.write_message(&mut client.mqtt, turn, delivery.clone(), is_plain);
+        let stored = delivery.stored.then(|| delivery.clone());
+        let sent = output.write_message(&mut client.mqtt, turn, delivery, is_plain);
+        if let Some(delivery) = stored {
             client.record_sent(turn, &sent, &delivery);
-            sent
-        } else {
-            output.write_message(&mut client.mqtt, turn, delivery, is_plain)
-        };
+        }
         if let Some(span) = span {
             spans::finish_sending(turn.worker, *span, &sent);
         }

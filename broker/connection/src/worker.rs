@@ -9,6 +9,7 @@ pub(crate) mod timer;
 pub(crate) mod trace;
 pub(crate) mod trace_notes;
 pub(crate) mod turn;
+pub(crate) mod write_batch;
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -28,6 +29,7 @@ use crate::worker::budget::WorkBudget;
 use crate::worker::samples::{SampleBatch, TopicSamples};
 use crate::worker::timer::Timers;
 use crate::worker::trace::Traces;
+use crate::worker::write_batch::WriteBatch;
 
 /// Settings of a worker.
 #[derive(Clone)]
@@ -63,6 +65,7 @@ pub struct Worker {
     pub(crate) burst_limits: BurstLimits,
     pub(crate) timers: Timers,
     pub(crate) budget: WorkBudget,
+    pub(crate) write_batch: WriteBatch,
     /// Buffer for reading from sockets.
     pub(crate) input: RefCell<Box<[u8]>>,
     /// Buffer into which packets for a client are encoded, used by one connection at a time.
@@ -75,7 +78,7 @@ pub struct Worker {
 }
 
 /// Size of the read buffer: maximum bytes per read.
-const READ_BUFFER_BYTES: usize = 64 * 1024;
+pub(crate) const READ_BUFFER_BYTES: usize = 64 * 1024;
 
 impl Worker {
     /// Creates the worker of the current thread.
@@ -102,6 +105,7 @@ impl Worker {
             spans,
             timers: Timers::new(clock),
             budget: WorkBudget::default(),
+            write_batch: WriteBatch::default(),
             input: RefCell::new(vec![0; READ_BUFFER_BYTES].into()),
             output: RefCell::default(),
             batch: RefCell::default(),
@@ -110,13 +114,15 @@ impl Worker {
         })
     }
 
-    /// Delivers messages from other workers to this worker's clients, runs the timers and renews the work budget.
-    /// Never returns.
+    /// Delivers messages from other workers to this worker's clients, writes batched output, runs the timers and
+    /// renews the work budget. Never returns.
     pub async fn run(self: Rc<Self>) {
         let worker = self.clone();
         tokio::task::spawn_local(async move { worker.timers.run().await });
         let worker = self.clone();
         tokio::task::spawn_local(async move { worker.budget.run().await });
+        let worker = self.clone();
+        tokio::task::spawn_local(async move { worker.write_batch.run().await });
         let worker = self.clone();
         tokio::task::spawn_local(
             async move { slices::run(&worker.router, &worker.dispatch).await },

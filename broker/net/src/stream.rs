@@ -90,6 +90,14 @@ impl Stream {
         }
     }
 
+    /// Returns whether each write is a system call: the stream is a TCP or unix socket, or a layer on top of one.
+    pub fn is_socket(&mut self) -> bool {
+        match self {
+            Self::Tcp(..) | Self::Unix(..) => true,
+            Self::Boxed(stream) => stream.inner_mut().is_some_and(Stream::is_socket),
+        }
+    }
+
     /// Returns the client's address if it has changed since the handshake or the last result. Only QUIC connections
     /// can move. In either case, the task is woken at the next change.
     pub fn poll_address_change(&mut self, context: &mut Context<'_>) -> Poll<SocketAddr> {

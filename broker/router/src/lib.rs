@@ -62,6 +62,7 @@ pub use listing::Listing;
 pub use memory::{MemoryBudget, MemoryPressure};
 pub use ports::recipients::Recipients;
 pub use publication::{Origin, Publication, Published};
+pub use publish::burst::PublishedBurst;
 pub use publish::dispatch::Dispatch;
 pub use publish::fan_out::LATENCY_SAMPLE_INTERVAL;
 pub use publish::plan::RetainedPlan;

@@ -30,13 +30,12 @@ pub struct Delivery {
 
 impl Delivery {
     /// Returns the memory use of the delivery in bytes, including the whole message, even if other deliveries share it.
-    #[inline]
+    #[inline(always)]
     pub fn memory_bytes(&self) -> usize {
-        let identifiers = match &self.identifiers {
-            Identifiers::None | Identifiers::One(_) => 0,
-            Identifiers::Many(identifiers) => size_of_val(&identifiers.slice),
-        };
-        self.message.memory_bytes() + identifiers * self.message.count()
+        match self.identifiers.memory_bytes() {
+            0 => self.message.memory_bytes(),
+            bytes => self.message.memory_bytes() + bytes * self.message.count(),
+        }
     }
 
     /// Returns one delivery for each message of a burst, or this delivery if it is a single message.
@@ -78,6 +77,15 @@ pub enum Identifiers {
 }
 
 impl Identifiers {
+    /// Returns the memory that the identifiers use outside their [`Delivery`], in bytes.
+    #[inline]
+    pub fn memory_bytes(&self) -> usize {
+        match self {
+            Identifiers::None | Identifiers::One(_) => 0,
+            Identifiers::Many(identifiers) => size_of_val(&identifiers.slice),
+        }
+    }
+
     /// Returns all Subscription Identifiers.
     #[inline]
     pub fn as_slice(&self) -> &[NonZeroU32] {

@@ -53,6 +53,12 @@ pub struct Acknowledgement {
 }
 
 impl Acknowledgement {
+    /// Returns the acknowledgement for a QoS 1 message of a burst.
+    pub fn in_burst(packet_id: PacketId) -> Self {
+        let kind = AckKind::Puback;
+        Acknowledgement { kind, packet_id }
+    }
+
     /// Returns the packet ID if the message has QoS 2. The ID stays in use until PUBREL.
     pub fn qos_2_packet_id(&self) -> Option<PacketId> {
         (self.kind == AckKind::Pubrec).then_some(self.packet_id)
@@ -104,6 +110,7 @@ impl Inbound {
     }
 
     /// Acknowledges a received PUBLISH as soon as all earlier PUBLISH packets with the same QoS are acknowledged.
+    #[inline]
     pub fn acknowledge(
         &mut self,
         acknowledgement: Acknowledgement,
@@ -119,6 +126,7 @@ impl Inbound {
     }
 
     /// Postpones the acknowledgement of a PUBLISH until [`Inbound::acknowledge_deferred`].
+    #[inline(never)]
     pub fn defer(&mut self, acknowledgement: Acknowledgement) -> DeferredAck {
         let deferred = self.deferred.get_or_insert_default();
         let handle = DeferredAck(deferred.next_handle);
@@ -218,6 +226,7 @@ impl Inbound {
         }
     }
 
+    #[inline]
     fn write(
         &mut self,
         Acknowledgement { kind, packet_id }: Acknowledgement,

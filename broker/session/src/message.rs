@@ -1,17 +1,21 @@
 //! Application messages, shared by all their deliveries.
 
+#[cfg(test)]
+mod tests;
+
 use std::fmt;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use dunlin_codec::{Burst, PacketType, Properties, PropertyContext, Qos};
 use dunlin_time::WallTime;
 use triomphe::ThinArc;
 
 use crate::{MessageId, SessionId};
 
-/// Application message with topic, forwarded properties and payload in one allocation. All queues share it: cloning
-/// only increments a reference count.
+/// Application message with topic, forwarded properties and payload, in one allocation unless the payload is
+/// [very large](Message::from_packet). All queues share it: cloning only increments a reference count.
 ///
 /// Between a publisher and the connections of its subscribers, one value can stand for a [burst](Message::burst) of
 /// messages. Bursts are never stored, retained or sent to other nodes.
@@ -27,12 +31,12 @@ struct Header {
     /// others contain the time. 0 if unknown.
     arrival: AtomicU64,
     publisher: SessionId,
-    /// Time of expiry, or [`NEVER`].
-    expires: WallTime,
+    /// Payload that is too large to be copied; see [`Message::from_packet`].
+    shared_payload: Option<Box<Bytes>>,
     forwarded_length: u32,
     topic_length: u16,
     qos: Qos,
-    /// Bit set of the flags [`RETAIN`], [`HELD`], [`BURST`] and [`BURST_HAS_PROPERTIES`].
+    /// Bit set of the flags [`RETAIN`], [`HELD`], [`BURST`], [`BURST_HAS_PROPERTIES`] and [`EXPIRES`].
     flags: AtomicU8,
 }
 
@@ -45,7 +49,8 @@ const HELD: u8 = 2;
 /// in two bytes each, and then their packets.
 const BURST: u8 = 4;
 const BURST_HAS_PROPERTIES: u8 = 8;
-const NEVER: WallTime = WallTime(u64::MAX);
+/// The time of expiry follows the properties. It isn't in the header, because most messages have none.
+const EXPIRES: u8 = 16;
 
 /// Time and source of a message's arrival in this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,19 +91,48 @@ impl MessageParts<'_> {
     pub fn memory_bytes(&self) -> usize {
         HEADER_BYTES + self.topic.len() + self.forwarded.len() + self.payload.len()
     }
+
+    /// Replaces `content` by the bytes of a [`Message`] that precede its payload. Returns the flags for its header.
+    #[inline(always)]
+    fn write_without_payload(&self, content: &mut Vec<u8>) -> u8 {
+        content.clear();
+        content.extend_from_slice(self.topic.as_bytes());
+        if !self.forwarded.is_empty() {
+            content.extend_from_slice(self.forwarded);
+        }
+        let flags = if self.retain { RETAIN } else { 0 };
+        match self.expires {
+            Some(WallTime(at)) if at != u64::MAX => {
+                content.extend_from_slice(&at.to_le_bytes());
+                flags | EXPIRES
+            }
+            _ => flags,
+        }
+    }
 }
 
 impl Message {
     /// Creates a message. `scratch` is a temporary buffer that the caller can reuse.
     pub fn new(parts: MessageParts<'_>, scratch: &mut Vec<u8>) -> Self {
-        scratch.clear();
-        scratch.extend_from_slice(parts.topic.as_bytes());
-        scratch.extend_from_slice(parts.forwarded);
+        let flags = parts.write_without_payload(scratch);
         scratch.extend_from_slice(parts.payload);
-        Message::with_content(parts, if parts.retain { RETAIN } else { 0 }, scratch)
+        Message::with_content(parts, flags, scratch, None)
     }
 
-    /// Creates one value for all messages of a burst, whose packets take less than 64 KiB.
+    /// Creates a message from a large packet. If the payload is a part of `packet` and takes most of it, the message
+    /// keeps `packet` instead of a copy.
+    #[cold]
+    pub fn from_packet(parts: MessageParts<'_>, packet: &Bytes, scratch: &mut Vec<u8>) -> Self {
+        let is_inside = packet.as_ptr_range().contains(&parts.payload.as_ptr());
+        if !is_inside || parts.payload.len() < packet.len() - packet.len() / 8 {
+            return Message::new(parts, scratch);
+        }
+        let flags = parts.write_without_payload(scratch);
+        let payload = Box::new(packet.slice_ref(parts.payload));
+        Message::with_content(parts, flags, scratch, Some(payload))
+    }
+
+    /// Creates one value for all messages of a QoS 0 burst, whose packets take less than 64 KiB.
     pub fn from_burst(
         publisher: SessionId,
         topic: &str,
@@ -106,6 +140,11 @@ impl Message {
         scratch: &mut Vec<u8>,
     ) -> Self {
         debug_assert!(burst.packets.len() <= u16::MAX.into(), "a burst is small");
+        debug_assert_eq!(
+            burst.qos,
+            Qos::AtMostOnce,
+            "messages with packet IDs are separate"
+        );
         scratch.clear();
         scratch.extend_from_slice(topic.as_bytes());
         scratch.extend_from_slice(&(burst.count as u16).to_le_bytes());
@@ -125,17 +164,22 @@ impl Message {
         } else {
             0
         };
-        Message::with_content(parts, BURST | format, scratch)
+        Message::with_content(parts, BURST | format, scratch, None)
     }
 
     #[inline]
-    fn with_content(parts: MessageParts<'_>, flags: u8, content: &[u8]) -> Self {
+    fn with_content(
+        parts: MessageParts<'_>,
+        flags: u8,
+        content: &[u8],
+        shared_payload: Option<Box<Bytes>>,
+    ) -> Self {
         let head = Header {
             id: AtomicU64::new(0),
             stamp: AtomicU64::new(0),
             arrival: AtomicU64::new(0),
             publisher: parts.publisher,
-            expires: parts.expires.unwrap_or(NEVER),
+            shared_payload,
             forwarded_length: parts.forwarded.len() as u32,
             topic_length: parts.topic.len() as u16,
             qos: parts.qos,
@@ -153,6 +197,7 @@ impl Message {
         let (sizes, packets) = self.0.slice[self.topic_length()..].split_first_chunk::<4>()?;
         Some(Burst {
             packets,
+            qos: Qos::AtMostOnce,
             count: u16::from_le_bytes([sizes[0], sizes[1]]).into(),
             payload_bytes: u16::from_le_bytes([sizes[2], sizes[3]]).into(),
             has_properties: self.has(BURST_HAS_PROPERTIES),
@@ -245,19 +290,24 @@ impl Message {
         flags.fetch_or(HELD, Ordering::Relaxed);
     }
 
-    fn has(&self, flag: u8) -> bool {
-        self.0.header.header.flags.load(Ordering::Relaxed) & flag != 0
+    /// Returns whether any of these flags is set.
+    fn has(&self, flags: u8) -> bool {
+        self.0.header.header.flags.load(Ordering::Relaxed) & flags != 0
     }
 
     /// Returns the time after which the message is no longer delivered, or `None` if it doesn't expire.
+    #[inline]
     pub fn expires(&self) -> Option<WallTime> {
-        let expires = self.0.header.header.expires;
-        (expires != NEVER).then_some(expires)
+        if !self.has(EXPIRES) {
+            return None;
+        }
+        let bytes = self.0.slice[self.forwarded_end()..].first_chunk()?;
+        Some(WallTime(u64::from_le_bytes(*bytes)))
     }
 
     /// Returns the topic name.
     pub fn topic(&self) -> &str {
-        // Always valid UTF-8, because `new` is the only constructor and copies the bytes from a `&str`.
+        // Always valid UTF-8, because the constructors copy the bytes from a `&str`.
         std::str::from_utf8(&self.0.slice[..self.topic_length()]).unwrap_or_default()
     }
 
@@ -268,7 +318,7 @@ impl Message {
 
     /// Returns the encoded properties that are forwarded to subscribers unchanged.
     pub fn forwarded(&self) -> &[u8] {
-        &self.0.slice[self.topic_length()..self.payload_offset()]
+        &self.0.slice[self.topic_length()..self.forwarded_end()]
     }
 
     /// Returns the properties that are forwarded to subscribers. Empty if they are malformed, which callers of
@@ -285,19 +335,46 @@ impl Message {
     #[inline]
     pub fn payload(&self) -> &[u8] {
         debug_assert!(!self.has(BURST), "a burst has no single payload");
-        &self.0.slice[self.payload_offset()..]
+        match &self.0.header.header.shared_payload {
+            None => &self.0.slice[self.forwarded_end() + self.expiry_length()..],
+            Some(payload) => payload,
+        }
+    }
+
+    /// Returns topic name and payload if the message has nothing else: no properties and no time of expiry. Faster than
+    /// the separate methods.
+    #[inline(always)]
+    pub(crate) fn as_plain(&self) -> Option<(&[u8], &[u8])> {
+        let header = &self.0.header.header;
+        if header.forwarded_length > 0
+            || header.shared_payload.is_some()
+            || self.has(EXPIRES | BURST)
+        {
+            return None;
+        }
+        self.0.slice.split_at_checked(header.topic_length.into())
     }
 
     /// Returns the total bytes of topic name, properties and payload.
+    #[inline]
     pub fn content_bytes(&self) -> usize {
-        self.0.slice.len()
+        let shared_payload = self.0.header.header.shared_payload.as_deref();
+        self.0.slice.len() - self.expiry_length() + shared_payload.map_or(0, Bytes::len)
     }
 
     /// Returns the memory use of the message, in bytes. A burst counts like its separate messages.
-    #[inline]
+    #[inline(always)]
     pub fn memory_bytes(&self) -> usize {
+        if self.has(EXPIRES | BURST) || self.0.header.header.shared_payload.is_some() {
+            return self.memory_bytes_of_any();
+        }
+        HEADER_BYTES + self.0.slice.len()
+    }
+
+    #[inline(never)]
+    fn memory_bytes_of_any(&self) -> usize {
         match self.burst() {
-            None => HEADER_BYTES + self.0.slice.len(),
+            None => HEADER_BYTES + self.content_bytes(),
             Some(burst) => burst.count * (HEADER_BYTES + self.topic_length()) + burst.payload_bytes,
         }
     }
@@ -306,7 +383,15 @@ impl Message {
         self.0.header.header.topic_length.into()
     }
 
-    fn payload_offset(&self) -> usize {
+    fn expiry_length(&self) -> usize {
+        if self.has(EXPIRES) {
+            size_of::<u64>()
+        } else {
+            0
+        }
+    }
+
+    fn forwarded_end(&self) -> usize {
         self.topic_length() + self.0.header.header.forwarded_length as usize
     }
 }
@@ -320,66 +405,5 @@ impl fmt::Debug for Message {
             .field("count", &self.count())
             .field("content_bytes", &self.content_bytes())
             .finish()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_message_returns_its_parts() {
-        let parts = MessageParts {
-            publisher: SessionId::new(0, 7),
-            qos: Qos::AtLeastOnce,
-            retain: true,
-            expires: Some(WallTime(9)),
-            topic: "a/b",
-            forwarded: &[1, 1],
-            payload: b"payload",
-        };
-        let message = Message::new(parts, &mut Vec::new());
-        assert_eq!(message.topic(), "a/b");
-        assert_eq!(message.forwarded(), [1, 1]);
-        assert_eq!(message.payload(), b"payload");
-        assert_eq!(message.publisher().number(), 7);
-        assert_eq!(message.qos(), Qos::AtLeastOnce);
-        assert_eq!(message.topic_bytes(), b"a/b");
-        assert_eq!(message.id(), None);
-        message.set_id(MessageId::from_u64(9).unwrap());
-        assert_eq!(message.id(), MessageId::from_u64(9));
-        assert_eq!(message.expires(), Some(WallTime(9)));
-        assert_eq!(message.arrival(), None);
-        for from_node in [true, false] {
-            let arrival = Arrival {
-                at_us: 1000,
-                from_node,
-            };
-            message.set_arrival(arrival);
-            assert_eq!(message.arrival(), Some(arrival));
-        }
-        assert!(message.retain() && !message.is_held_until_durable());
-        message.hold_until_durable();
-        assert!(message.retain() && message.is_held_until_durable());
-    }
-
-    #[test]
-    fn memory_use_is_content_plus_constant_overhead() {
-        let of = |payload: &[u8]| {
-            let parts = MessageParts {
-                publisher: SessionId::SERVER,
-                qos: Qos::AtMostOnce,
-                retain: false,
-                expires: None,
-                topic: "t",
-                forwarded: &[],
-                payload,
-            };
-            Message::new(parts, &mut Vec::new()).memory_bytes()
-        };
-        // Besides its contents, a message needs memory for a reference count, the length and the header.
-        let overhead = size_of::<([usize; 2], Header)>();
-        assert_eq!(of(b""), overhead + 1);
-        assert_eq!(of(&[0; 1000]), overhead + 1001);
     }
 }

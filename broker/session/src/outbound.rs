@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 use dunlin_codec::{AckKind, PacketId, Qos, ReasonCode, Version, encode_ack};
 
-use crate::send_context::{PacketFit, SendContext, write_publish};
+use crate::send_context::{PacketFit, SendContext, plain_publish, write_publish};
 use crate::{Delivery, Failure, Message};
 use inflight::{Inflight, InflightMessages};
 
@@ -196,6 +196,26 @@ impl Outbound {
     pub fn send(
         &mut self,
         delivery: Delivery,
+        context: SendContext<'_>,
+        out: &mut Vec<u8>,
+    ) -> SendOutcome {
+        let Some(mut publish) = plain_publish(&delivery, &context) else {
+            return self.send_any(delivery, context, out);
+        };
+        let is_acknowledged = delivery.qos != Qos::AtMostOnce;
+        publish.packet_id = is_acknowledged.then(|| self.inflight.reserve_packet_id());
+        let written = publish.encode(context.version, out);
+        debug_assert!(written.is_ok(), "{written:?}");
+        if is_acknowledged {
+            self.add_sent(delivery);
+        }
+        SendOutcome::Sent
+    }
+
+    #[inline(never)]
+    fn send_any(
+        &mut self,
+        delivery: Delivery,
         mut context: SendContext<'_>,
         out: &mut Vec<u8>,
     ) -> SendOutcome {
@@ -216,10 +236,16 @@ impl Outbound {
         }
         let packet_id = self.inflight.reserve_packet_id();
         write_publish(&delivery, Some(packet_id), false, size, &mut context, out);
+        self.add_sent(delivery);
+        SendOutcome::Sent
+    }
+
+    /// Keeps a message that was sent with the last packet ID until it is acknowledged.
+    #[inline(always)]
+    fn add_sent(&mut self, delivery: Delivery) {
         self.sent += 1;
         self.bytes += memory_bytes(&delivery);
         self.inflight.push(Some(delivery));
-        SendOutcome::Sent
     }
 
     /// Processes PUBACK. Returns the completed message, or `None` if the packet ID is unknown, which can happen after a
@@ -238,6 +264,23 @@ impl Outbound {
                 "PUBACK for a QoS 2 message [MQTT-4.3.2-3]",
             )),
         }
+    }
+
+    /// Processes a PUBACK if it is for the oldest message, the store doesn't have this message, and no message waits for
+    /// retransmission. Returns `false`, and has no effect, if [`Outbound::puback`] is needed.
+    #[inline(always)]
+    pub(crate) fn try_puback_oldest(&mut self, packet_id: PacketId) -> bool {
+        let is_simple = |oldest: &Inflight| {
+            oldest.packet_id() == packet_id
+                && matches!(&oldest.delivery, Some(it) if it.qos == Qos::AtLeastOnce && !it.stored)
+        };
+        let messages = &self.inflight.messages;
+        let is_possible =
+            usize::from(self.sent) == messages.len() && messages.front().is_some_and(is_simple);
+        if is_possible {
+            self.finish(0);
+        }
+        is_possible
     }
 
     /// Processes PUBREC: sends PUBREL, or ends the flow if the peer refused the message. Returns the message that the

@@ -3,9 +3,12 @@ use std::time::Duration;
 use dunlin_codec::{MAX_PACKET_SIZE, PacketId, PublishParts, Qos, Version};
 use dunlin_time::WallTime;
 
-use crate::Delivery;
 use crate::alias::OutgoingAliases;
 use crate::broker_properties::visible_properties;
+use crate::{Delivery, Identifiers};
+
+/// Upper bound of the bytes of a PUBLISH for its fixed header, packet ID, property length, expiry and topic alias.
+const MAX_OTHER_BYTES: usize = 32;
 
 /// Properties of the peer that determine how messages are encoded for it.
 #[derive(Debug)]
@@ -37,9 +40,8 @@ impl PacketFit {
     pub fn of(delivery: &Delivery, context: &SendContext<'_>) -> Self {
         let maximum = largest_packet(context.maximum_packet_size);
         let identifiers = delivery.identifiers.as_slice();
-        // Upper bound of the packet's length, including fixed header, packet ID, property length, expiry, alias and
-        // identifiers.
-        let maximum_length = delivery.message.content_bytes() + 32 + 5 * identifiers.len();
+        let maximum_length =
+            delivery.message.content_bytes() + MAX_OTHER_BYTES + 5 * identifiers.len();
         if maximum_length <= maximum {
             return PacketFit::WithAlias;
         }
@@ -67,7 +69,7 @@ fn largest_packet(maximum_packet_size: u32) -> usize {
     MAX_PACKET_SIZE.min(maximum_packet_size as usize)
 }
 
-#[inline]
+#[inline(always)]
 fn parts<'d>(
     delivery: &'d Delivery,
     payload: &'d [u8],
@@ -94,6 +96,29 @@ fn parts<'d>(
 fn topic<'d>(delivery: &'d Delivery, context: &SendContext<'_>) -> &'d [u8] {
     let topic = delivery.message.topic_bytes();
     topic.get(context.mount_point_bytes..).unwrap_or(topic)
+}
+
+/// Returns the PUBLISH for a delivery, without its packet ID, if it has no properties and certainly fits into the peer's
+/// Maximum Packet Size. This is the most common kind, for which encoding needs few decisions.
+#[inline(always)]
+pub(crate) fn plain_publish<'d>(
+    delivery: &'d Delivery,
+    context: &SendContext<'_>,
+) -> Option<PublishParts<'d>> {
+    let (topic, payload) = delivery.message.as_plain()?;
+    let is_plain = matches!(delivery.identifiers, Identifiers::None)
+        && context.aliases.is_none()
+        && context.mount_point_bytes == 0
+        && !context.omits_payload
+        && topic.len() + payload.len() + MAX_OTHER_BYTES
+            <= largest_packet(context.maximum_packet_size);
+    is_plain.then_some(PublishParts {
+        qos: delivery.qos,
+        retain: delivery.retain,
+        topic,
+        payload,
+        ..PublishParts::default()
+    })
 }
 
 /// Encodes a delivery as PUBLISH.

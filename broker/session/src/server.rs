@@ -95,6 +95,7 @@ impl Server {
     }
 
     /// Acknowledges a received PUBLISH as soon as all earlier PUBLISH packets with the same QoS are acknowledged.
+    #[inline]
     pub fn acknowledge(&mut self, ack: Acknowledgement, reason: ReasonCode, out: &mut Vec<u8>) {
         self.inbound.acknowledge(ack, reason, self.version, out);
     }

@@ -1,7 +1,8 @@
 //! Index of a large rule set.
 //!
 //! The index only selects candidates. [`Rule`] still decides whether a candidate applies, so the index can't change the
-//! meaning of a rule.
+//! meaning of a rule. The coverage of a filter can be more exact than without the index: a pattern that a very long name
+//! makes invalid doesn't count for unrelated filters.
 
 use dunlin_topic::{MAX_LEVELS, MAX_TOPIC_BYTES, TopicFilter, TopicName};
 

@@ -133,7 +133,7 @@ impl PublishParts<'_> {
     ///
     /// # Errors
     /// Same errors as [`PublishParts::encode_head`].
-    #[inline]
+    #[inline(always)]
     pub fn encode(&self, version: Version, out: &mut Vec<u8>) -> Result<(), EncodeError> {
         self.encode_head(version, out)?;
         out.extend_from_slice(self.payload);
@@ -146,14 +146,14 @@ impl PublishParts<'_> {
     /// # Errors
     /// If the packet or a field is too long, a subscription identifier is out of range, or packet ID and DUP don't
     /// match the QoS. `out` stays unchanged.
-    #[inline]
+    #[inline(always)]
     pub fn encode_head(&self, version: Version, out: &mut Vec<u8>) -> Result<(), EncodeError> {
         self.check()?;
         let remaining = self.remaining_len(version);
         if remaining > MAX_REMAINING_LENGTH {
             return Err(EncodeError::PacketTooLarge);
         }
-        out.reserve(5 + remaining);
+        out.reserve(5 + remaining - self.payload.len());
         out.u8(self.first_byte());
         out.var_int(remaining);
         out.binary(self.topic);
@@ -166,6 +166,7 @@ impl PublishParts<'_> {
         Ok(())
     }
 
+    #[inline(always)]
     fn check(&self) -> Result<(), EncodeError> {
         let acknowledged = self.qos != Qos::AtMostOnce;
         if self.packet_id.is_some() != acknowledged || self.dup && !acknowledged {
@@ -187,6 +188,7 @@ impl PublishParts<'_> {
             | if self.retain { RETAIN } else { 0 }
     }
 
+    #[inline(always)]
     fn remaining_len(&self, version: Version) -> usize {
         let packet_id = if self.packet_id.is_some() { 2 } else { 0 };
         let properties = if version.has_properties() {
@@ -198,6 +200,7 @@ impl PublishParts<'_> {
         2 + self.topic.len() + packet_id + properties + self.payload.len()
     }
 
+    #[inline(always)]
     fn properties_len(&self) -> usize {
         let identifiers = self.subscription_identifiers.iter();
         self.forwarded.len()
@@ -212,6 +215,7 @@ impl PublishParts<'_> {
                 .sum::<usize>()
     }
 
+    #[inline(always)]
     fn write_properties(&self, out: &mut Vec<u8>) {
         out.var_int(self.properties_len());
         if let Some(seconds) = self.message_expiry_interval {

@@ -8,14 +8,19 @@ pub(crate) trait Sink {
     fn bytes(&mut self, bytes: &[u8]);
     fn refuse(&mut self, error: EncodeError);
 
+    #[inline(always)]
     fn u8(&mut self, value: u8) {
         self.bytes(&[value]);
     }
 
+    #[inline(always)]
     fn u16(&mut self, value: u16) {
-        self.bytes(&value.to_be_bytes());
+        let [high, low] = value.to_be_bytes();
+        self.u8(high);
+        self.u8(low);
     }
 
+    #[inline(always)]
     fn var_int(&mut self, mut value: usize) {
         if value > MAX_REMAINING_LENGTH {
             return self.refuse(EncodeError::PacketTooLarge);
@@ -27,6 +32,7 @@ pub(crate) trait Sink {
         self.u8(value as u8);
     }
 
+    #[inline(always)]
     fn binary(&mut self, bytes: &[u8]) {
         match u16::try_from(bytes.len()) {
             Ok(len) => {
@@ -43,6 +49,12 @@ pub(crate) trait Sink {
 }
 
 impl Sink for Vec<u8> {
+    #[inline(always)]
+    fn u8(&mut self, value: u8) {
+        self.push(value);
+    }
+
+    #[inline(always)]
     fn bytes(&mut self, bytes: &[u8]) {
         self.extend_from_slice(bytes);
     }

@@ -41,7 +41,7 @@ impl ConnectingClient {
         self,
         authenticated: Authenticated,
         limits: &ConnectionLimits,
-    ) -> Option<Box<Connection>> {
+    ) -> Option<Connection> {
         let Authenticated {
             mut negotiated,
             principal,
@@ -167,7 +167,7 @@ impl ConnectingClient {
         grant: Grant,
         attached: Attached,
         limits: &ConnectionLimits,
-    ) -> Box<Connection> {
+    ) -> Connection {
         let listener = self.listener;
         if limits.log_connections {
             log_connect(&listener, &self.peer, &negotiated, &principal, &attached);
@@ -212,20 +212,20 @@ impl ConnectingClient {
         let mut output = Output::default();
         output.push(turn, client.mqtt.version());
         let expires_at = grant.expires_in.map(|expires| now + expires);
-        Box::new(Connection {
+        Connection {
             subscriber: Subscriber::new(counters.turn_start_us()),
             socket: Socket::new(self.stream, counters.traffic(&client.listener.name)),
             client,
             publisher,
             reauthentication: Reauthentication::new(expires_at),
-            partial_packet: self.input,
+            partial_packet: self.input.into(),
             output,
             timer: ConnectionTimer::default(),
             draining: Draining::default(),
             number: self.number,
             admission: self.admission,
             worker,
-        })
+        }
     }
 }
 

@@ -185,7 +185,7 @@ impl ConnectingClient {
                 () = self.worker.router.wait_for_shutdown() => {}
             }
         }
-        close(self.stream, self.peer.protocol, &out).await;
+        close(self.stream, self.peer.protocol, [out.as_slice()]).await;
     }
 
     /// Logs why a client was refused, unless the same refusal was logged recently. Returns whether it was logged.

@@ -119,7 +119,7 @@ impl ConnectingClient {
         };
         // `close` has a timeout, so a vanished client doesn't count towards the connection limits any longer. TCP would
         // need up to 15 minutes to notice.
-        close(self.stream, self.peer.protocol, &last_bytes).await;
+        close(self.stream, self.peer.protocol, [&last_bytes[..]]).await;
         worker.counters.add(Counter::RelaysClosed, 1);
     }
 }

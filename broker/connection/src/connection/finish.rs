@@ -17,7 +17,7 @@ use crate::subscriber::node_refusals::remove_probe;
 use crate::worker::Worker;
 
 /// Sends DISCONNECT, releases the session, publishes the will and closes the socket.
-pub(crate) async fn finish(mut connection: Box<Connection>, reason: CloseReason) {
+pub(crate) async fn finish(mut connection: Connection, reason: CloseReason) {
     let worker = connection.worker.clone();
     worker.timers.disarm(&mut connection.timer);
     if connection.output.release_on_close(&worker) {
@@ -27,10 +27,10 @@ pub(crate) async fn finish(mut connection: Box<Connection>, reason: CloseReason)
     // Unsent output is written without waiting for the client, because a newer connection may be waiting for the
     // session.
     poll_fn(|context| {
-        let Connection { output, socket, .. } = &mut *connection;
+        let Connection { output, socket, .. } = &mut connection;
         if !is_moving {
             // A write error can be ignored here: it will occur again when the socket is closed.
-            let _ = output.send_final(&mut socket.stream, context);
+            let _ = output.sender.send_final(&mut socket.stream, context);
         }
         connection
             .publisher
@@ -43,7 +43,7 @@ pub(crate) async fn finish(mut connection: Box<Connection>, reason: CloseReason)
     poll_fn(|context| {
         let Connection {
             client, publisher, ..
-        } = &mut *connection;
+        } = &mut connection;
         publisher.back_pressure.poll_closed(client, context)
     })
     .await;
@@ -57,7 +57,7 @@ pub(crate) async fn finish(mut connection: Box<Connection>, reason: CloseReason)
         output,
         admission: _admission,
         ..
-    } = *connection;
+    } = connection;
     let will = publisher.take_due_will(&mut client, &worker, &reason);
     remove_probe(&mut client);
     let request = DetachRequest {
@@ -81,7 +81,7 @@ pub(crate) async fn finish(mut connection: Box<Connection>, reason: CloseReason)
         (CloseReason::Closed | CloseReason::Io(_), _) => {}
         // The client has sent DISCONNECT and all output was sent, so the socket can be dropped.
         (CloseReason::Disconnected(_), Stream::Tcp(..) | Stream::Unix(..))
-            if output.unsent().is_empty() => {}
+            if output.unsent().next().is_none() => {}
         _ => close(socket.stream, client.protocol, output.unsent()).await,
     }
 }

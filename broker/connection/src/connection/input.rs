@@ -2,6 +2,7 @@
 
 use std::task::{Context, Poll, Waker};
 
+use bytes::Bytes;
 use dunlin_codec::{
     AckKind, Decoded, Packet, PacketId, Publish, ReasonCode, decode, decode_publish,
     decode_short_ack,
@@ -72,7 +73,7 @@ impl Connection {
 
     /// Handles packets that were read from the socket together with CONNECT. The runtime won't report this data again.
     pub fn handle_early_packets(&mut self) -> Result<(), CloseReason> {
-        let bytes = std::mem::take(&mut self.partial_packet);
+        let bytes = self.partial_packet.take();
         let worker = self.worker.clone();
         let mut out = Vec::new();
         // No waker is needed, because the connection is polled right after this.
@@ -106,7 +107,11 @@ impl Connection {
 
     /// Returns whether the broker doesn't read from the client at the moment, because of limits or back-pressure.
     pub fn is_reading_paused(&mut self, turn: &Turn<'_, '_>) -> bool {
-        self.publisher.back_pressure.is_full()
+        let back_pressure = &self.publisher.back_pressure;
+        // A large packet isn't completed while packets wait, because delaying it would copy it.
+        let would_copy = back_pressure.is_blocked() && self.partial_packet.is_large();
+        would_copy
+            || back_pressure.is_full()
             || self.output.pauses_reading() && !self.draining.is_active()
             || self.is_rate_limited(turn) && !self.draining.is_first_read()
     }
@@ -123,17 +128,33 @@ impl Connection {
     fn handle_input(&mut self, turn: &mut Turn<'_, '_>, bytes: &[u8]) -> Result<(), CloseReason> {
         if self.partial_packet.is_empty() {
             let used = self.handle_packets(turn, bytes)?;
-            self.partial_packet.extend_from_slice(&bytes[used..]);
-        } else {
-            let mut partial = std::mem::take(&mut self.partial_packet);
-            partial.extend_from_slice(bytes);
-            let used = self.handle_packets(turn, &partial)?;
-            if used < partial.len() {
-                partial.drain(..used);
-                self.partial_packet = partial;
+            if used < bytes.len() {
+                self.partial_packet = bytes[used..].to_vec().into();
             }
+        } else {
+            self.partial_packet.push(bytes, &turn.worker.counters)?;
+            self.handle_partial_packet(turn)?;
         }
         Ok(turn.worker.check_memory(self.partial_packet.len())?)
+    }
+
+    /// Handles the packets in the connection's own buffer, and leaves the start of an incomplete one there.
+    fn handle_partial_packet(&mut self, turn: &mut Turn<'_, '_>) -> Result<(), CloseReason> {
+        if self.partial_packet.is_large() && self.partial_packet.is_complete() {
+            let bytes = Bytes::from(self.partial_packet.take());
+            turn.large_packet = Some(bytes.clone());
+            let used = self.handle_packets(turn, &bytes);
+            turn.large_packet = None;
+            self.partial_packet = bytes[used?..].to_vec().into();
+            return Ok(());
+        }
+        let mut bytes = self.partial_packet.take();
+        let used = self.handle_packets(turn, &bytes)?;
+        if used < bytes.len() {
+            bytes.drain(..used);
+            self.partial_packet = bytes.into();
+        }
+        Ok(())
     }
 
     /// Handles the packets delayed by back-pressure if the reason for the delay is gone. Otherwise the connection is
@@ -152,6 +173,10 @@ impl Connection {
             // All delayed packets are complete, so the returned length isn't needed. Some of them may have to wait
             // again.
             self.handle_packets(turn, &packets)?;
+            if self.partial_packet.is_large() {
+                // Reading was paused, so the socket has no waker.
+                turn.schedule_next();
+            }
         }
         Ok(())
     }
@@ -177,6 +202,9 @@ impl Connection {
         // Position before which no burst is searched, because its messages must be handled one by one.
         let mut bursts_from = if is_traced { usize::MAX } else { 0 };
         let outcome = loop {
+            if used == bytes.len() {
+                break Ok(used);
+            }
             // Each packet is traced before the next one is handled, so that it gets its own notes.
             if is_traced {
                 self.client.trace_input(turn, &bytes[traced..used]);
@@ -212,6 +240,16 @@ impl Connection {
                 Err(error) => break Err(Failure::from(error).into()),
             }
             if let Some((kind, packet_id)) = decode_short_ack(&bytes[used..]) {
+                if !is_traced
+                    && let count @ 1.. = self
+                        .client
+                        .mqtt
+                        .receive_plain_pubacks(turn.now, &bytes[used..])
+                {
+                    packets += count as u64;
+                    used += count * AckKind::SHORT_BYTES;
+                    continue;
+                }
                 packets += 1;
                 used += AckKind::SHORT_BYTES;
                 if let Err(failure) = self.handle_short_ack(turn, kind, packet_id) {
@@ -283,6 +321,7 @@ impl Connection {
         Ok(())
     }
 
+    #[inline(never)]
     fn handle_packet(
         &mut self,
         turn: &mut Turn<'_, '_>,

@@ -1,5 +1,6 @@
 //! Turn of a connection: one poll of its task, which reads, handles packets, delivers messages and writes.
 
+use std::rc::Weak;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -17,6 +18,7 @@ use crate::connection::Connection;
 use crate::connection::migration::follow_address;
 use crate::subscriber::DeliverOutcome;
 use crate::worker::turn::Turn;
+use crate::worker::write_batch::BatchWriter;
 
 /// Maximum length of input that probably consists of MQTT acknowledgements only. After such input, the kernel is told
 /// to send its TCP ACK immediately, because many clients send the next acknowledgement only after that.
@@ -30,8 +32,12 @@ const MAX_TIMER_DELAY: Duration = Duration::from_secs(1);
 
 impl Connection {
     /// Handles everything that has happened since the connection was last polled, then writes once. Returns the reason
-    /// when the connection must end.
-    pub fn turn(&mut self, context: &mut Context<'_>) -> Poll<CloseReason> {
+    /// when the connection must end. With a `writer`, the write may be left to the worker's batch.
+    pub fn turn(
+        &mut self,
+        context: &mut Context<'_>,
+        writer: Option<Weak<dyn BatchWriter>>,
+    ) -> Poll<CloseReason> {
         let worker = self.worker.clone();
         let mut out = worker.output.borrow_mut();
         out.clear();
@@ -44,6 +50,7 @@ impl Connection {
                 .run_steps(turn)
                 .or_else(|reason| self.begin_close(turn, reason)),
             ServiceState::Paused => {
+                self.output.sender.leave_batch(&worker.write_batch);
                 let next_check = turn.now.monotonic + PAUSE_CHECK_INTERVAL;
                 timers.arm(&mut self.timer, Some(next_check), turn.context.waker());
                 return Poll::Pending;
@@ -60,7 +67,12 @@ impl Connection {
         self.count_messages(turn);
         turn.finish();
         self.client.trace_output(turn);
-        let flushed = self.flush(turn);
+        let is_closing = outcome.is_err() || self.draining.is_active();
+        let Client { mqtt, listener, .. } = &self.client;
+        let (socket, writer) = (&mut self.socket, writer.filter(|_| !is_closing));
+        let flushed = self
+            .output
+            .flush(turn, socket, mqtt.version(), listener, writer);
         let flushed = flushed.or_else(|reason| self.begin_close(turn, reason).map(drop));
         if let Err(reason) = outcome.map(drop).and(flushed) {
             return Poll::Ready(reason);
@@ -161,6 +173,7 @@ impl Connection {
         Ok(())
     }
 
+    #[cold]
     fn handle_controls(&mut self) -> Result<(), CloseReason> {
         let session = &self.client.session;
         while let Some(control) = session.next_control() {
@@ -201,12 +214,6 @@ impl Connection {
         }
     }
 
-    fn flush(&mut self, turn: &mut Turn<'_, '_>) -> Result<(), CloseReason> {
-        let Client { mqtt, listener, .. } = &self.client;
-        self.output
-            .flush(turn, &mut self.socket, mqtt.version(), listener)
-    }
-
     /// Returns the next time at which the connection must be polled even if there is no I/O and no delivery.
     fn deadline(&self) -> Option<Monotonic> {
         [
@@ -224,6 +231,7 @@ impl Connection {
 
     /// Ends the connection: immediately if the client sent DISCONNECT or the broker closes the connection, otherwise
     /// after handling the packets that the client has already sent.
+    #[cold]
     fn begin_close(
         &mut self,
         turn: &mut Turn<'_, '_>,
@@ -244,6 +252,7 @@ impl Connection {
     }
 
     /// Handles some of the packets that the client sent before the connection ended, then yields to other connections.
+    #[cold]
     fn drain(&mut self, turn: &mut Turn<'_, '_>) -> Result<usize, CloseReason> {
         self.client.refresh(turn.now.monotonic);
         follow_address(self, turn.context)?;

@@ -134,14 +134,20 @@ pub(crate) fn write(
 
 /// Sends the last bytes and closes the socket. Reads remaining input for a limited time: closing a socket with unread
 /// data would reset the connection, and the client might not receive the last bytes.
-pub(crate) async fn close(mut stream: Stream, protocol: Protocol, last_bytes: &[u8]) {
+pub(crate) async fn close(
+    mut stream: Stream,
+    protocol: Protocol,
+    last_bytes: impl IntoIterator<Item = &[u8]>,
+) {
     let started = Instant::now();
     let send_timeout = match protocol {
         Protocol::Quic => QUIC_CLOSE_TIMEOUT,
         _ => CLOSE_TIMEOUT,
     };
     let send = async {
-        stream.write_all(last_bytes).await?;
+        for bytes in last_bytes {
+            stream.write_all(bytes).await?;
+        }
         stream.shutdown().await
     };
     let Ok(Ok(())) = timeout_at(started + send_timeout, send).await else {

@@ -1,11 +1,13 @@
-//! Publishing of a [`Burst`]: QoS 0 messages with the same topic that were received together.
+//! Publishing of a [`Burst`]: messages with the same topic and QoS that were received together.
 
-use dunlin_codec::{Burst, BurstLimits, Qos};
+use dunlin_codec::{Burst, BurstLimits, Qos, ReasonCode};
 use dunlin_router::Publication;
+use dunlin_session::Acknowledgement;
 use dunlin_topic::TopicName;
 
-use super::Publisher;
+use super::{Publisher, QUEUES_FULL};
 use crate::client::Client;
+use crate::worker::release_conditions::AckedMessages;
 use crate::worker::turn::Turn;
 
 /// Returns the burst for `topic` at the start of a client's input. No packet in it exceeds a limit of the listener.
@@ -30,6 +32,7 @@ pub(crate) fn find<'p>(
 impl Publisher {
     /// Publishes all messages of a burst, on a topic to which the client may publish without a check. Returns `false`,
     /// and publishes nothing, if they must be handled one by one.
+    #[inline(never)]
     pub fn publish_burst(
         &mut self,
         client: &mut Client,
@@ -37,13 +40,17 @@ impl Publisher {
         topic: TopicName<'_>,
         burst: Burst<'_>,
     ) -> bool {
-        if client.is_node() || !client.permissions.access.filters().is_empty() {
+        if client.is_node()
+            || !client.permissions.access.filters().is_empty()
+            || turn.is_storage_low && burst.qos != Qos::AtMostOnce
+            || !client.mqtt.may_receive_burst(burst)
+        {
             return false;
         }
         let payload = burst.payloads().next().unwrap_or_default();
         let publication = Publication {
             publisher: client.session.id,
-            ..Publication::from_server(topic, Qos::AtMostOnce, false, payload)
+            ..Publication::from_server(topic, burst.qos, false, payload)
         };
         let mut dispatch = turn.worker.dispatch.borrow_mut();
         let Some(published) = dispatch.publish_burst(publication, burst) else {
@@ -69,10 +76,36 @@ impl Publisher {
                 }
             }
         }
-        self.finish_publish(client, turn, published, None);
+        if let Some(session) = published.slow_consumer {
+            self.back_pressure
+                .wait_for_consumer(&client.session, session, now);
+        }
+        if burst.qos != Qos::AtMostOnce {
+            acknowledge(client, turn, burst, &published.refused);
+        }
         if has_done_much {
             self.back_pressure.yield_to_others();
         }
         true
+    }
+}
+
+/// Sends PUBACK for all messages of a burst. `refused` has the positions of those that no subscriber has accepted.
+fn acknowledge(client: &mut Client, turn: &mut Turn<'_, '_>, burst: Burst<'_>, refused: &[usize]) {
+    turn.conditions.acked.merge(AckedMessages {
+        count: burst.count as u32,
+        since_us: turn.worker.counters.turn_start_us(),
+    });
+    let mqtt = &mut client.mqtt;
+    for (position, puback) in burst
+        .packet_ids()
+        .map(Acknowledgement::in_burst)
+        .enumerate()
+    {
+        if refused.binary_search(&position).is_ok() {
+            mqtt.refuse_publish(puback, ReasonCode::QuotaExceeded, QUEUES_FULL, turn.out);
+        } else {
+            mqtt.acknowledge(puback, ReasonCode::Success, turn.out);
+        }
     }
 }

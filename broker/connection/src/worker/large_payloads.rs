@@ -7,6 +7,9 @@ use dunlin_session::Message;
 /// Size from which a separate part of a vectored write is cheaper than a copy.
 pub(crate) const MIN_LARGE_PAYLOAD_BYTES: usize = 4096;
 
+/// Size from which a payload isn't copied for TLS and WebSocket either, which take it in portions.
+pub(crate) const MIN_LAYERED_PAYLOAD_BYTES: usize = 256 * 1024;
+
 /// Payloads that are missing in the output buffer of a turn.
 #[derive(Default)]
 pub(crate) struct LargePayloads {
@@ -41,6 +44,11 @@ impl LargePayloads {
         }
         slices.push(IoSlice::new(&out[start..]));
         slices
+    }
+
+    /// Removes and returns the messages, each with the position in the buffer at which its payload belongs.
+    pub fn take(&mut self) -> Vec<(usize, Message)> {
+        std::mem::take(self).messages
     }
 
     /// Copies the payloads into `out`, for code that needs complete packets.

@@ -4,6 +4,7 @@ use std::future::Future;
 use std::pin::pin;
 use std::task::Context;
 
+use bytes::Bytes;
 use dunlin_journal::Change;
 use dunlin_metrics::Counter;
 use dunlin_router::ports::Urgency;
@@ -30,6 +31,8 @@ pub(crate) struct Turn<'t, 'c> {
     pub now: Now,
     /// Whether the disk is low on space.
     pub is_storage_low: bool,
+    /// Received bytes that are being handled, if they are too large to be copied.
+    pub large_packet: Option<Bytes>,
     /// Encoded packets for the client.
     pub out: &'t mut Vec<u8>,
     /// Payloads that belong into `out`, but aren't copied there.
@@ -61,6 +64,7 @@ impl<'t, 'c> Turn<'t, 'c> {
             context,
             now: worker.now(),
             is_storage_low: worker.router.is_storage_low(),
+            large_packet: None,
             out,
             large_payloads: LargePayloads::default(),
             conditions: ReleaseConditions::default(),

@@ -1,6 +1,10 @@
-//! QoS 0 messages with the same topic that arrive together, and large payloads: both take shortcuts through the broker.
+//! Messages with the same topic that arrive together, and take a shortcut through the broker.
 
+use std::ops::RangeInclusive;
+
+use dunlin_codec::Qos;
 use dunlin_metrics::Counter;
+use dunlin_session::ServerOptions;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::task::{LocalSet, yield_now};
@@ -11,7 +15,7 @@ use crate::turns::{SUBACK, SUBSCRIBE, connect};
 
 const COUNT: u8 = 20;
 
-async fn subscriber(broker: &Broker, id: u8) -> TcpStream {
+pub async fn subscriber(broker: &Broker, id: u8) -> TcpStream {
     let mut stream = broker.client(&connect(id)).await;
     stream.write_all(&SUBSCRIBE).await.unwrap();
     assert_eq!(read(&mut stream, 5).await, SUBACK);
@@ -104,28 +108,92 @@ async fn queue_limits_count_each_message() {
     LocalSet::new().run_until(run).await;
 }
 
+/// Returns one packet for each number, which is its packet ID and follows `head`.
+fn with_ids(ids: RangeInclusive<u8>, head: &[u8], tail: &[u8]) -> Vec<u8> {
+    ids.flat_map(|id| [head, &[0, id], tail].concat()).collect()
+}
+
+fn broker_with_window() -> Broker {
+    let broker = Broker::start();
+    let options = ServerOptions::default();
+    broker.context.options.store(options.into());
+    broker
+}
+
 #[tokio::test]
-async fn large_payloads_arrive_intact_at_a_subscriber_whose_socket_fills_up() {
+async fn mqtt_4_6_0_2_messages_with_qos_1_are_acknowledged_and_delivered_in_order() {
+    let run = async {
+        let broker = broker_with_window();
+        let mut with_qos_1 = [
+            subscriber(&broker, b'a').await,
+            subscriber(&broker, b'b').await,
+        ];
+        let mut with_qos_0 = subscriber_5(&broker, b'c', &[], &[0x0B, 9]).await;
+        let mut publisher = broker.client(&connect(b'p')).await;
+        let sent: Vec<u8> = (1..=COUNT)
+            .flat_map(|id| [0x32, 6, 0, 1, b't', 0, id, id - 1])
+            .collect();
+        let pubacks = with_ids(1..=COUNT, &[0x40, 2], &[]);
+        publisher.write_all(&sent).await.unwrap();
+        assert_eq!(read(&mut publisher, pubacks.len()).await, pubacks);
+        for subscriber in &mut with_qos_1 {
+            assert_eq!(read(subscriber, sent.len()).await, sent);
+        }
+        let expected = numbered(&[0x30, 7, 0, 1, b't', 2, 0x0B, 9]);
+        assert_eq!(read(&mut with_qos_0, expected.len()).await, expected);
+        let total = |counter| broker.metrics.total(counter);
+        assert_eq!(total(Counter::PublishesReceived), u64::from(COUNT));
+        assert_eq!(total(Counter::PublishesSent), 3 * u64::from(COUNT));
+    };
+    LocalSet::new().run_until(run).await;
+}
+
+#[tokio::test]
+async fn only_messages_that_no_queue_takes_are_refused() {
     let run = async {
         let broker = Broker::start();
-        let mut subscriber = subscriber(&broker, b'a').await;
-        let mut publisher = broker.client(&connect(b'p')).await;
-        let mut sent = Vec::new();
-        for number in 0..COUNT {
-            // The Remaining Length is 393,216.
-            sent.extend([0x30, 0x80, 0x80, 24, 0, 1, b't']);
-            sent.extend((0..393_213u32).map(|it| number ^ (it % 251) as u8));
-            sent.extend([0x30, 4, 0, 1, b't', number]);
-        }
-        let publish = async { publisher.write_all(&sent).await.unwrap() };
-        let receive = async {
-            while broker.metrics.total(Counter::PublishesReceived) < 16 {
-                yield_now().await;
-            }
-            read(&mut subscriber, sent.len()).await
+        // The client publishes to itself, so it gets no back-pressure. Its window is used up by the first message.
+        let mut client = subscriber_5(&broker, b'a', &[0x17, 0], &[]).await;
+        client
+            .write_all(&[0x82, 7, 0, 2, 0, 0, 1, b'q', 1])
+            .await
+            .unwrap();
+        read(&mut client, 6).await;
+        let publish = |ids| with_ids(ids, &[0x32, 6, 0, 1, b'q'], &[0]);
+        client.write_all(&publish(1..=1)).await.unwrap();
+        read(&mut client, 4 + 8).await;
+        client.write_all(&publish(2..=111)).await.unwrap();
+        let expected = [
+            with_ids(2..=101, &[0x40, 2], &[]),
+            with_ids(102..=111, &[0x40, 3], &[0x97]),
+        ]
+        .concat();
+        assert_eq!(read(&mut client, expected.len()).await, expected);
+        assert_eq!(broker.router.session("a").unwrap().queue_len(), 100);
+        assert_eq!(broker.metrics.total(Counter::DroppedQueueFull), 10);
+    };
+    LocalSet::new().run_until(run).await;
+}
+
+#[tokio::test]
+async fn mqtt_3_2_2_11_a_burst_above_the_maximum_qos_is_refused() {
+    let run = async {
+        let broker = Broker::start();
+        let options = ServerOptions {
+            maximum_qos: Qos::AtMostOnce,
+            ..ServerOptions::default()
         };
-        let ((), received) = tokio::join!(publish, receive);
-        assert!(received == sent);
+        broker.context.options.store(options.into());
+        let mut client = subscriber_5(&broker, b'a', &[], &[]).await;
+        let allowed = [0x30, 4, 0, 1, b'q', 0];
+        let packets = [
+            &allowed[..],
+            &with_ids(1..=COUNT, &[0x32, 6, 0, 1, b'q'], &[0]),
+        ]
+        .concat();
+        client.write_all(&packets).await.unwrap();
+        let disconnect = read(&mut client, 3).await;
+        assert_eq!([disconnect[0], disconnect[2]], [0xE0, 0x9B]);
     };
     LocalSet::new().run_until(run).await;
 }

@@ -15,3 +15,4 @@ mod permission;
 mod reauthentication;
 mod turns;
 mod unread_input;
+mod writes;

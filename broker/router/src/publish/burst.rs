@@ -1,18 +1,21 @@
-//! Routing of a [`Burst`] as one message, with one lookup and one entry in each subscriber's queue.
+//! Routing of a [`Burst`] with one lookup, and one lock for each subscriber's queue.
 //!
-//! This shortcut only covers the common case: ordinary clients on this node that get the messages with QoS 0 and need no
-//! permission check. A queue splits a burst as soon as it matters that there are several messages.
+//! This shortcut only covers the common case: ordinary clients on this node that need no permission check and for which
+//! nothing is stored. A burst with QoS 0 is one entry in a queue, which is split as soon as it matters that there are
+//! several messages. With QoS 1, each message has its own entry, because it is acknowledged by itself.
+
+use std::sync::Arc;
 
 use dunlin_codec::{Burst, BurstLimits, Qos};
 use dunlin_metrics::Counter;
-use dunlin_session::{Arrival, Message};
+use dunlin_session::{Arrival, Message, MessageParts};
 
 use super::fan_out::FanOut;
 use super::plan::{LocalDelivery, Plan};
-use crate::publication::Published;
 use crate::router::Router;
 use crate::sessions::access;
-use crate::sessions::session::QueueOwner;
+use crate::sessions::queue::PushOutcome;
+use crate::sessions::session::{QueueOwner, Session};
 use crate::settings::QueueLimits;
 use crate::subscriptions::target::Target;
 
@@ -22,13 +25,24 @@ const MAX_BURST: BurstLimits = BurstLimits {
     bytes: 16 * 1024,
     packet_bytes: 2048,
 };
+/// Maximum number of matching subscriptions for a burst with QoS 1, which is queued without yielding to other clients.
+const MAX_QOS_1_SUBSCRIPTIONS: usize = 32;
 /// Upper bound of the memory that a queued message needs in addition to its packet.
 const MESSAGE_OVERHEAD_BYTES: usize = 64;
+
+/// Result of publishing a burst.
+#[derive(Default)]
+pub struct PublishedBurst {
+    /// Positions of the QoS 1 messages that no subscriber has accepted, in ascending order.
+    pub refused: Vec<usize>,
+    /// Subscriber whose queue is more than half full; see [`Published::slow_consumer`](crate::Published::slow_consumer).
+    pub slow_consumer: Option<Arc<Session>>,
+}
 
 /// Returns the limits for bursts. A burst takes at most a quarter of a queue, so that it still fits when the queue is half
 /// full and its publisher is told to wait.
 pub(super) fn limits(queue: &QueueLimits) -> BurstLimits {
-    // Offline sessions store each message by itself.
+    // With `keep_qos_0`, offline sessions store each message by itself, so there are no bursts with any QoS.
     let messages = if queue.keep_qos_0 { 0 } else { queue.messages };
     let bytes = queue.bytes / 8;
     BurstLimits {
@@ -43,10 +57,12 @@ pub(super) fn limits(queue: &QueueLimits) -> BurstLimits {
 
 /// Returns whether all recipients in the plan for the first message of a burst can get the burst as a whole.
 pub(super) fn is_possible(router: &Router, plan: &Plan<'_>) -> bool {
+    let qos = plan.message.qos;
     let is_ordinary = |target: &Target| match target {
         Target::Session(target) => {
             target.session.owner() == QueueOwner::Client
-                && target.flags.delivery_qos(Qos::AtMostOnce) == Qos::AtMostOnce
+                && target.flags.delivery_qos(qos) <= qos
+                && (qos == Qos::AtMostOnce || !target.session.is_stored())
                 && !access::needs_check(&target.session, target.flags.needs_access_check())
         }
         Target::Group(_) | Target::Observer(_) => false,
@@ -55,6 +71,7 @@ pub(super) fn is_possible(router: &Router, plan: &Plan<'_>) -> bool {
         && plan.remote.is_none()
         && !plan.matches.is_empty()
         && !router.queues.capacity.pressure.is_over()
+        && (qos == Qos::AtMostOnce || plan.matches.len() <= MAX_QOS_1_SUBSCRIPTIONS)
         && plan.matches.iter().all(is_ordinary)
 }
 
@@ -65,29 +82,118 @@ pub(super) fn queue(
     plan: &Plan<'_>,
     burst: Burst<'_>,
     scratch: &mut Vec<u8>,
-) -> Published {
-    let (topic, outbox) = (plan.message.topic, &mut fan_out.outbox);
-    let message = Message::from_burst(plan.message.publisher, topic, burst, scratch);
+) -> PublishedBurst {
+    if burst.qos == Qos::AtMostOnce {
+        let message =
+            Message::from_burst(plan.message.publisher, plan.message.topic, burst, scratch);
+        return queue_as_one(fan_out, router, plan, &message);
+    }
+    let mut messages = std::mem::take(&mut fan_out.burst_messages);
+    messages.extend(burst.payloads().map(|payload| {
+        let message = Message::new(
+            MessageParts {
+                payload,
+                ..*plan.message
+            },
+            scratch,
+        );
+        fan_out.record_arrival(&message);
+        message
+    }));
+    let published = queue_separately(fan_out, router, plan, &mut messages);
+    messages.clear();
+    fan_out.burst_messages = messages;
+    published
+}
+
+/// Queues a value that stands for all messages of a burst.
+fn queue_as_one(
+    fan_out: &mut FanOut,
+    router: &Router,
+    plan: &Plan<'_>,
+    message: &Message,
+) -> PublishedBurst {
+    let outbox = &mut fan_out.outbox;
     message.set_arrival(Arrival {
         at_us: outbox.counters.turn_start_us(),
         from_node: false,
     });
     fan_out.scanned += plan.matches.len();
-    let mut published = Published::default();
+    let mut published = PublishedBurst::default();
     plan.for_each_local(|local| {
         let LocalDelivery::Session(session, Some(options)) = local else {
             return;
         };
-        published.matched += 1;
         let delivery = options.into_delivery(message.clone(), None);
         let slow_consumer = &mut published.slow_consumer;
         if !outbox.offer(&router.queues, session, delivery, false, slow_consumer) {
-            published.full += 1;
             let capacity = &router.queues.capacity;
-            capacity.report_dropped(session, topic, &outbox.counters);
-            let others = burst.count as u64 - 1;
+            capacity.report_dropped(session, plan.message.topic, &outbox.counters);
+            let others = message.count() as u64 - 1;
             outbox.counters.add(Counter::DroppedQueueFull, others);
+            if capacity.pressure.is_over() {
+                outbox.counters.add(Counter::DroppedMemory, others);
+            }
         }
     });
+    published
+}
+
+/// Queues the messages of a burst: all at once for a session of this thread that has enough space, otherwise one by one.
+fn queue_separately(
+    fan_out: &mut FanOut,
+    router: &Router,
+    plan: &Plan<'_>,
+    messages: &mut Vec<Message>,
+) -> PublishedBurst {
+    let (count, is_for_one) = (messages.len(), plan.matches.len() == 1);
+    let (outbox, capacity) = (&mut fan_out.outbox, &router.queues.capacity);
+    fan_out.scanned += plan.matches.len() * count;
+    let mut published = PublishedBurst::default();
+    let mut recipients = 0;
+    // Number of recipients that have refused each message. Empty until the first refusal.
+    let mut refusals = Vec::new();
+    plan.for_each_local(|local| {
+        let LocalDelivery::Session(session, options) = local else {
+            return;
+        };
+        recipients += 1;
+        let Some(options) = options else { return };
+        let delivery = |message| options.clone().into_delivery(message, None);
+        if session.worker() == outbox.thread
+            && options.qos != Qos::AtMostOnce
+            && let Some(space) =
+                session.lock_space_for(messages, &options.identifiers, &capacity.limits)
+        {
+            let pushed = if is_for_one {
+                space.fill(messages.drain(..).map(delivery))
+            } else {
+                space.fill(messages.iter().cloned().map(delivery))
+            };
+            if pushed == PushOutcome::AboveHighWater {
+                published
+                    .slow_consumer
+                    .get_or_insert_with(|| session.clone());
+            }
+            return;
+        }
+        for (position, delivery) in messages.iter().cloned().map(delivery).enumerate() {
+            if !outbox.offer(
+                &router.queues,
+                session,
+                delivery,
+                false,
+                &mut published.slow_consumer,
+            ) {
+                capacity.report_dropped(session, plan.message.topic, &outbox.counters);
+                refusals.resize(count, 0);
+                refusals[position] += 1;
+            }
+        }
+    });
+    let positions = 0..refusals.len();
+    published.refused = positions
+        .filter(|position| refusals[*position] == recipients)
+        .collect();
     published
 }

@@ -8,6 +8,7 @@ use dunlin_session::{Delivery, Identifiers, Message, MessageParts, SessionId};
 use crate::subscriptions::subscriber::SessionTarget;
 
 /// Properties of a delivery that depend on the subscriptions through which a session gets the message.
+#[derive(Clone)]
 pub(crate) struct DeliveryOptions {
     pub identifiers: Identifiers,
     pub qos: Qos,

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use bytes::Bytes;
 use dunlin_codec::{Burst, BurstLimits};
 use dunlin_metrics::WorkerCounters;
 use dunlin_session::{Delivery, Message, SessionId};
 use dunlin_time::WallTime;
 use dunlin_topic::{CacheLimits, ListLimit, MatchCache, TopicName};
 
-use super::burst;
+use super::burst::{self, PublishedBurst};
 use super::fan_out::FanOut;
 use super::plan::Plan;
 use super::routing_plan::RoutingPlan;
@@ -138,6 +139,18 @@ impl Dispatch {
     /// Returns the message if it must be stored and the store is busy. No subscriber has received it yet. Pass it to
     /// [`Dispatch::retry`] later.
     pub fn publish(&mut self, publication: Publication<'_>) -> Result<Published, Message> {
+        self.publish_from_packet(&publication, None)
+    }
+
+    /// Like [`Dispatch::publish`]. If the payload is in a `large_packet`, it isn't copied.
+    ///
+    /// # Errors
+    /// See [`Dispatch::publish`].
+    pub fn publish_from_packet(
+        &mut self,
+        publication: &Publication<'_>,
+        large_packet: Option<&Bytes>,
+    ) -> Result<Published, Message> {
         let Dispatch {
             router,
             cache,
@@ -158,7 +171,10 @@ impl Dispatch {
         if !plan.needs_message() {
             return Ok(fan_out.execute_remotely(router, &plan, publication.origin));
         }
-        let message = Message::new(*plan.message, scratch);
+        let message = match large_packet {
+            None => Message::new(*plan.message, scratch),
+            Some(packet) => Message::from_packet(*plan.message, packet, scratch),
+        };
         fan_out.record_arrival(&message);
         if scratch.capacity() > MAX_SCRATCH_BYTES {
             *scratch = Vec::new();
@@ -176,7 +192,11 @@ impl Dispatch {
 
     /// Queues all messages of a burst. `first` describes the first of them. Returns `None`, and has no effect, if they must
     /// be published one by one.
-    pub fn publish_burst(&mut self, first: Publication<'_>, burst: Burst<'_>) -> Option<Published> {
+    pub fn publish_burst(
+        &mut self,
+        first: Publication<'_>,
+        burst: Burst<'_>,
+    ) -> Option<PublishedBurst> {
         let Dispatch {
             router,
             cache,

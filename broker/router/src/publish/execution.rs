@@ -15,7 +15,7 @@ use crate::router::Router;
 
 impl FanOut {
     /// Decides which other nodes get a message. `is_preview` is set if the message won't be published.
-    #[inline]
+    #[inline(always)]
     pub fn plan_remote(&mut self, plan: &mut Plan<'_>, origin: Origin, is_preview: bool) {
         if let Some(forwarder) = &mut self.forwarder {
             plan.add_remote(&mut **forwarder, origin, is_preview);
@@ -140,7 +140,7 @@ impl FanOut {
 
     /// Sends a message to the other nodes that get it now, after it was queued on this node. `message` is `None` if it
     /// was not copied out of its packet, because nothing had to be queued.
-    #[inline]
+    #[inline(always)]
     fn send(
         &mut self,
         router: &Router,
@@ -160,6 +160,7 @@ impl FanOut {
         }
     }
 
+    #[inline(never)]
     fn send_to_nodes(
         &mut self,
         router: &Router,

@@ -35,6 +35,8 @@ pub(crate) struct FanOut {
     pub(super) to_reassign: Vec<Delivery>,
     /// Messages of shared subscriptions that no local member accepts. They go to members on other nodes.
     pub(super) for_remote_members: Vec<(Arc<Group>, Message)>,
+    /// Buffer for the messages of a burst with QoS 1. Empty between bursts.
+    pub(super) burst_messages: Vec<Message>,
     /// Number of QoS 0 messages in the current sampling interval. The latency of the first one is measured.
     unsampled: u8,
 }
@@ -57,6 +59,7 @@ impl FanOut {
             plugin_time,
             to_reassign: Vec::new(),
             for_remote_members: Vec::new(),
+            burst_messages: Vec::new(),
             unsampled: 0,
         }
     }

@@ -42,19 +42,26 @@ impl MemberChoice<'_> {
     pub fn offer(&mut self, may_wait: impl Fn() -> bool) -> Choice {
         let group = self.group;
         let first = group.next_member();
-        let others = std::iter::once_with(|| group.fallback_members(may_wait())).flatten();
-        for member in first.into_iter().chain(others) {
-            let Some((decision, delivery)) = self.check(&member) else {
-                continue;
-            };
-            if matches!(decision, ReadDecision::Denied | ReadDecision::Undecided) {
-                return self.search(may_wait(), None);
-            }
-            if self.queue(&member, delivery) {
-                return Choice::Accepted;
-            }
+        if let Some(choice) = first.and_then(|member| self.offer_to(&member, &may_wait)) {
+            return choice;
         }
-        Choice::Full
+        std::hint::cold_path();
+        let others = group.fallback_members(may_wait());
+        let choice = others
+            .iter()
+            .find_map(|member| self.offer_to(member, &may_wait));
+        choice.unwrap_or(Choice::Full)
+    }
+
+    /// Queues the message for a member, or searches for another one if this member may not read it. Returns `None` if the
+    /// next member should be tried.
+    #[inline(always)]
+    fn offer_to(&mut self, member: &SessionTarget, may_wait: impl Fn() -> bool) -> Option<Choice> {
+        let (decision, delivery) = self.check(member)?;
+        if matches!(decision, ReadDecision::Denied | ReadDecision::Undecided) {
+            return Some(self.search(may_wait(), None));
+        }
+        self.queue(member, delivery).then_some(Choice::Accepted)
     }
 
     /// Searches all members for one that may read the message: connected members first, then offline ones if the
@@ -112,7 +119,7 @@ impl MemberChoice<'_> {
     }
 
     /// Returns the delivery to a member and whether the member may read it, or `None` if its options exclude it.
-    #[inline]
+    #[inline(always)]
     fn check(&mut self, member: &SessionTarget) -> Option<(ReadDecision, Delivery)> {
         let options = DeliveryOptions::new(member, self.message.into())?;
         let mut delivery = options.into_delivery(self.message.clone(), Some(self.group.number()));

@@ -124,6 +124,7 @@ impl<'m> Plan<'m> {
 
     /// Decides which other nodes get the message, unless it must stay on this node. `is_preview` is set if the message
     /// won't be sent.
+    #[inline(never)]
     pub fn add_remote(&mut self, forwarder: &mut dyn Forwarder, origin: Origin, is_preview: bool) {
         let group = match origin {
             // The message was meant for a member on this node, but the last one has left.
@@ -182,7 +183,7 @@ impl<'m> Plan<'m> {
 
     /// Returns whether the message must wait, because it has to be stored and the store has a backlog of uncommitted
     /// changes.
-    #[inline]
+    #[inline(always)]
     pub fn must_wait_for(&self, store: &StoreLog, origin: Origin) -> bool {
         let message = self.message;
         (message.qos != Qos::AtMostOnce || message.retain)
@@ -192,6 +193,7 @@ impl<'m> Plan<'m> {
 
     /// Returns whether any of the matching subscribers has a session that is stored on disk. Assumes so if not
     /// all are listed.
+    #[cold]
     fn is_for_stored(&self) -> bool {
         self.matches.unlisted > 0
             || self.matches.iter().any(|target| match target {
@@ -253,6 +255,7 @@ impl<'m> Plan<'m> {
         }
     }
 
+    #[cold]
     fn for_each_merged(
         &self,
         exact: &'m [Target],

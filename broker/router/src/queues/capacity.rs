@@ -52,7 +52,7 @@ impl Capacity {
     }
 
     /// Returns the queue limits of a session.
-    #[inline]
+    #[inline(always)]
     pub fn limits_of(&self, session: &Session) -> QueueLimits {
         let queue = self.limits;
         match session.owner() {

@@ -93,6 +93,12 @@ impl Inbox {
         self.may_have_qos_0 |= delivery.qos == Qos::AtMostOnce;
         self.count_burst(&delivery);
         self.queue.push_back(delivery);
+        self.take_delivery_waker()
+    }
+
+    /// Returns the waker of the session's connection if it waits for deliveries.
+    #[inline]
+    pub(super) fn take_delivery_waker(&mut self) -> Option<Waker> {
         if self.wants_deliveries {
             self.waker.take()
         } else {

@@ -5,7 +5,8 @@ use std::sync::atomic::Ordering;
 use std::task::Waker;
 
 use dunlin_codec::Qos;
-use dunlin_session::Delivery;
+use dunlin_session::{Delivery, Identifiers, Message};
+use parking_lot::MutexGuard;
 
 use super::access;
 use super::inbox::Inbox;
@@ -43,7 +44,63 @@ pub struct TakeOutcome {
     pub has_deliveries: bool,
 }
 
+/// Locked queue of a session that has space for some deliveries; see [`Session::lock_space_for`].
+pub(crate) struct QueueSpace<'s> {
+    session: &'s Session,
+    inbox: MutexGuard<'s, Inbox>,
+    limits: &'s QueueLimits,
+    bytes: usize,
+}
+
+impl QueueSpace<'_> {
+    /// Adds the deliveries for which the space was requested, and wakes the connection if it waits for deliveries.
+    #[inline]
+    pub fn fill(self, deliveries: impl Iterator<Item = Delivery>) -> PushOutcome {
+        let QueueSpace {
+            session,
+            mut inbox,
+            limits,
+            bytes,
+        } = self;
+        inbox.bytes += bytes;
+        inbox.queue.extend(deliveries);
+        let waker = inbox.take_delivery_waker();
+        let pushed = session.pushed(&inbox, limits);
+        drop(inbox);
+        if let Some(waker) = waker {
+            waker.wake();
+        }
+        pushed
+    }
+}
+
 impl Session {
+    /// Locks the queue if it can take deliveries above QoS 0 for all `messages`, which must not expire. Returns `None`
+    /// if they must be [pushed](Session::push) one by one.
+    #[inline]
+    pub(crate) fn lock_space_for<'s>(
+        &'s self,
+        messages: &[Message],
+        identifiers: &Identifiers,
+        limits: &'s QueueLimits,
+    ) -> Option<QueueSpace<'s>> {
+        debug_assert!(
+            !self.is_stored() && messages.iter().all(|it| it.expires().is_none()),
+            "messages that are stored or expire are pushed one by one"
+        );
+        let bytes = messages.iter().map(Message::memory_bytes).sum::<usize>()
+            + messages.len() * identifiers.memory_bytes();
+        let inbox = self.inbox.lock();
+        let has_space = inbox.len() + inbox.reserved as usize + messages.len() <= limits.messages
+            && inbox.bytes + bytes <= limits.bytes;
+        (has_space && !inbox.ended).then_some(QueueSpace {
+            session: self,
+            inbox,
+            limits,
+            bytes,
+        })
+    }
+
     /// Adds a delivery to the session's queue, and wakes the connection if it waits for deliveries.
     ///
     /// # Errors
@@ -209,7 +266,7 @@ impl Session {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn check_capacity(
         &self,
         inbox: &mut Inbox,

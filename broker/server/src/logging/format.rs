@@ -11,7 +11,7 @@ use tracing::field::{Field, Visit};
 
 use crate::cluster::{name_of_node, with_node_names};
 use crate::config::LogFormat;
-use crate::text::printable::push_printable;
+use crate::text::printable::{all_bytes, printable};
 use crate::text::timestamps::date;
 
 /// Format of log lines.
@@ -29,7 +29,7 @@ impl LineFormat {
         match self.format {
             LogFormat::Text => {
                 if self.timestamps {
-                    line.extend(timestamp(now).map(char::from));
+                    push_timestamp(&mut line, now);
                     line.push(' ');
                 }
                 line.push_str(&"     "[level.len()..]);
@@ -40,7 +40,7 @@ impl LineFormat {
                 line.push('{');
                 if self.timestamps {
                     line.push_str(r#""timestamp":""#);
-                    line.extend(timestamp(now).map(char::from));
+                    push_timestamp(&mut line, now);
                     line.push_str(r#"","#);
                 }
                 line.push_str(r#""level":""#);
@@ -106,8 +106,8 @@ fn truncated(text: &str, max_bytes: usize) -> Cow<'_, str> {
     }
 }
 
-/// Formats a time in UTC according to RFC 3339.
-fn timestamp(now: SystemTime) -> [u8; 27] {
+/// Appends a time in UTC according to RFC 3339.
+fn push_timestamp(line: &mut String, now: SystemTime) {
     let since_1970 = now.duration_since(UNIX_EPOCH).unwrap_or_default();
     let seconds = since_1970.as_secs();
     let (year, month, day) = date(seconds / 86_400);
@@ -126,7 +126,7 @@ fn timestamp(now: SystemTime) -> [u8; 27] {
             number /= 10;
         }
     }
-    text
+    line.push_str(str::from_utf8(&text).unwrap_or_default());
 }
 
 /// Writes the log message, then ` key=value` for each field. Strings are quoted.
@@ -147,13 +147,18 @@ impl Visit for TextVisitor<'_> {
         self.name(field);
         let value = &*truncated(value, max_bytes(field));
         let is_plain = |byte| matches!(byte, b' '..=b'~') && !matches!(byte, b'"' | b'\\');
-        if value.bytes().all(is_plain) {
+        if all_bytes(value, is_plain) {
             self.0.push('"');
             self.0.push_str(value);
             self.0.push('"');
         } else {
             let _ = write!(self.0, "{value:?}");
         }
+    }
+
+    fn record_bool(&mut self, field: &Field, value: bool) {
+        self.name(field);
+        self.0.push_str(if value { "true" } else { "false" });
     }
 
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
@@ -163,38 +168,45 @@ impl Visit for TextVisitor<'_> {
             return;
         }
         self.name(field);
-        let mut out = PrintableWriter {
-            line: self.0,
-            remaining: Some(max_bytes(field)),
+        let line = &mut *self.0;
+        let start = line.len();
+        let mut out = BoundedWriter {
+            line,
+            end: start + max_bytes(field),
         };
-        // `write!` returns an error if the value was truncated.
-        let _ = if ERROR_FIELDS.contains(&field.name()) {
+        let written = if ERROR_FIELDS.contains(&field.name()) {
             out.write_str(&with_node_names(&format!("{value:?}")))
         } else {
             write!(out, "{value:?}")
         };
+        // The value has no quotes, so characters that could end the line or control a terminal must be escaped.
+        if let Cow::Owned(escaped) = printable(&line[start..]) {
+            line.replace_range(start.., &escaped);
+        }
+        if written.is_err() {
+            line.push_str("...");
+        }
     }
 }
 
-/// Writes a logged value without quotes, and escapes characters that could end the line or control a terminal.
-struct PrintableWriter<'a> {
+/// Appends to a line up to a maximum length, and fails if more is written.
+struct BoundedWriter<'a> {
     line: &'a mut String,
-    /// Remaining space for the value in bytes. `None` after the value was truncated.
-    remaining: Option<usize>,
+    /// Maximum length of the line in bytes.
+    end: usize,
 }
 
-impl Write for PrintableWriter<'_> {
+impl Write for BoundedWriter<'_> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
-        let remaining = self.remaining.ok_or(fmt::Error)?;
-        let fits = &text[..text.floor_char_boundary(remaining)];
-        push_printable(self.line, fits);
-        if fits.len() < text.len() {
-            self.line.push_str("...");
-            self.remaining = None;
-            return Err(fmt::Error);
+        let remaining = self.end - self.line.len();
+        if text.len() <= remaining {
+            self.line.push_str(text);
+            return Ok(());
         }
-        self.remaining = Some(remaining - fits.len());
-        Ok(())
+        self.line
+            .push_str(&text[..text.floor_char_boundary(remaining)]);
+        self.end = self.line.len();
+        Err(fmt::Error)
     }
 }
 

@@ -23,6 +23,10 @@ use crate::topic_history::SampleSender;
 /// Maximum number of new connections queued for a worker thread.
 const MAX_QUEUED_CONNECTIONS: usize = 1024;
 
+/// Maximum number of new connections that a worker thread starts between two polls of its sockets. When thousands of
+/// clients connect at once, they wait instead of the clients that are connected.
+const CONNECTIONS_PER_POLL: usize = 32;
+
 /// Number of task polls between two polls of the sockets. With a high value, more data arrives in between, which makes
 /// batches larger and saves system calls.
 const POLLS_BETWEEN_EVENTS: u32 = 1024;
@@ -203,8 +207,20 @@ async fn clean_up(
 
 async fn receive(worker: Rc<Worker>, mut new_connections: mpsc::Receiver<NewConnection>) {
     tokio::task::spawn_local(worker.clone().run());
-    while let Some(connection) = new_connections.recv().await {
-        tokio::task::spawn_local(serve(worker.clone(), connection));
+    let mut batch = Vec::new();
+    while new_connections
+        .recv_many(&mut batch, CONNECTIONS_PER_POLL)
+        .await
+        > 0
+    {
+        let may_have_more = batch.len() == CONNECTIONS_PER_POLL;
+        for connection in batch.drain(..) {
+            tokio::task::spawn_local(serve(worker.clone(), connection));
+        }
+        if may_have_more {
+            // The runtime polls the sockets before it continues a task that yields.
+            tokio::task::yield_now().await;
+        }
     }
     wait_until_idle(&worker).await;
 }

@@ -13,9 +13,16 @@ fn is_unsafe(c: char) -> bool {
     c.is_control() || is_bidirectional || is_separator
 }
 
+/// Returns whether all bytes of a text pass a test. Doesn't stop at the first that fails, so that the compiler can test
+/// many bytes at once.
+#[inline]
+pub fn all_bytes(text: &str, test: impl Fn(u8) -> bool) -> bool {
+    text.bytes().fold(true, |all, byte| all & test(byte))
+}
+
 /// Escapes control characters, line separators and bidirectional controls like in a Rust string literal.
 pub fn printable(text: &str) -> Cow<'_, str> {
-    if !text.contains(is_unsafe) {
+    if all_bytes(text, |byte| matches!(byte, b' '..=b'~')) || !text.contains(is_unsafe) {
         return text.into();
     }
     let mut escaped = String::with_capacity(text.len() + 16);
@@ -25,9 +32,6 @@ pub fn printable(text: &str) -> Cow<'_, str> {
 
 /// Appends text, escaped as by [`printable`].
 pub fn push_printable(out: &mut String, mut text: &str) {
-    if text.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
-        return out.push_str(text);
-    }
     while let Some(at) = text.find(is_unsafe) {
         out.push_str(&text[..at]);
         let mut rest = text[at..].chars();

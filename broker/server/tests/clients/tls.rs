@@ -172,6 +172,33 @@ fn pub_and_sub_with_dunlin() {
 }
 
 #[test]
+fn a_payload_of_several_megabytes_passes_tls_and_websocket_intact() {
+    let directory = temp_dir();
+    write_certificates(&directory);
+    let path = directory.path().to_owned();
+    let payload: String = (0..500_000).map(|number| format!("{number},")).collect();
+    std::fs::write(path.join("payload"), &payload).expect("a file");
+    let limits = "[limits]\npacket_size = \"4 MiB\"\n";
+    let toml = [
+        limits,
+        &listener(""),
+        &listener("protocol = \"websockets\""),
+    ]
+    .concat();
+    let broker = Broker::with_config(directory, &toml, 2);
+    let urls = [
+        ("tls", format!("mqtts://localhost:{}", broker.port(0))),
+        ("wss", format!("wss://localhost:{}/mqtt", broker.port(1))),
+    ];
+    for (topic, url) in &urls {
+        let common = ["-L", url, "-t", topic, "-q", "1", "--cafile", "ca.pem"];
+        let run = |command: &[&str]| dunlin_tool(&path, &[command, &common].concat()).succeed();
+        run(&["pub", "-r", "-f", "payload"]);
+        assert!(run(&["sub", "-C", "1"]) == [payload.as_str()], "{url}");
+    }
+}
+
+#[test]
 fn pub_and_sub_with_mosquitto() {
     let directory = temp_dir();
     write_certificates(&directory);

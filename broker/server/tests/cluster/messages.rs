@@ -7,7 +7,7 @@ use dunlin_codec::{
 };
 use rustix::process::Signal;
 
-use crate::nodes::{three_nodes, three_nodes_with};
+use crate::nodes::{connect_persistent, three_nodes, three_nodes_with};
 use crate::support::Client;
 
 #[test]
@@ -74,6 +74,47 @@ fn large_and_small_messages_of_a_publisher_arrive_once_and_in_order() {
         for payload in &payloads {
             subscriber.expect_message("t", payload);
         }
+    }
+}
+
+#[test]
+fn a_large_fan_out_at_another_node_delivers_each_message_once_and_in_order() {
+    const TOPIC: &str = "a/a/a/a/a/a/a/a";
+    let nodes = three_nodes();
+    // 33 clients with 256 matching filters each exceed the 8,192 subscriptions above which a node delivers in slices.
+    let filter = |bits: u32| {
+        (0..8)
+            .map(|at| ["a", "+"][(bits >> at & 1) as usize])
+            .collect::<Vec<_>>()
+            .join("/")
+    };
+    let filters: Vec<_> = (0..256).map(filter).collect();
+    let options = SubscriptionOptions {
+        qos: Qos::ExactlyOnce,
+        ..SubscriptionOptions::default()
+    };
+    let filters: Vec<_> = filters.iter().map(|it| (it.as_str(), options)).collect();
+    let subscribe = |number| {
+        let (mut client, _) = connect_persistent(&nodes[1], &format!("subscriber {number}"));
+        client.subscribe_all(&filters, Properties::EMPTY);
+        client
+    };
+    let mut subscribers: Vec<_> = (0..33).map(subscribe).collect();
+    let mut publisher = nodes[0].client("publisher");
+    for qos in [Qos::AtMostOnce, Qos::AtLeastOnce, Qos::ExactlyOnce] {
+        publisher.publish(TOPIC, &[qos as u8], qos);
+        subscribers
+            .iter_mut()
+            .for_each(|it| drop(it.expect_message(TOPIC, &[qos as u8])));
+    }
+    for payload in [b"1", b"2", b"3"] {
+        publisher.publish(TOPIC, payload, Qos::AtMostOnce);
+    }
+    for subscriber in &mut subscribers {
+        for payload in [b"1", b"2", b"3"] {
+            subscriber.expect_message(TOPIC, payload);
+        }
+        subscriber.ping();
     }
 }
 

@@ -49,6 +49,7 @@ impl InflightMessages {
     }
 
     /// Assigns the next packet ID.
+    #[inline]
     pub fn reserve_packet_id(&mut self) -> PacketId {
         self.sequence = self.free_sequence();
         packet_id(self.sequence)
@@ -64,6 +65,7 @@ impl InflightMessages {
     }
 
     /// Adds a message with the packet ID that was assigned last.
+    #[inline(always)]
     pub fn push(&mut self, delivery: Option<Delivery>) {
         debug_assert!(
             self.find(self.last_packet_id()).is_none(),
@@ -126,6 +128,7 @@ impl InflightMessages {
 
     /// Returns the next sequence number whose packet ID is free. Call it only if fewer messages are in flight than
     /// there are IDs.
+    #[inline]
     fn free_sequence(&self) -> u64 {
         let oldest = self
             .messages
@@ -140,6 +143,7 @@ impl InflightMessages {
         sequence
     }
 
+    #[cold]
     fn find_other(&self, sequence: u64) -> Option<usize> {
         self.messages
             .iter()

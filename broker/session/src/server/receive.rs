@@ -3,8 +3,8 @@
 use std::iter::repeat_n;
 
 use dunlin_codec::{
-    Ack, AckKind, Auth, Disconnect, Packet, PacketId, Properties, Publish, Qos, ReasonCode,
-    ReasonCodesBuf, Sender, Suback, Subscribe, Unsubscribe, encoded_len,
+    Ack, AckKind, Auth, Burst, Disconnect, Packet, PacketId, Properties, Publish, Qos, ReasonCode,
+    ReasonCodesBuf, Sender, Suback, Subscribe, Unsubscribe, decode_short_ack, encoded_len,
 };
 use dunlin_time::Now;
 use dunlin_topic::TopicName;
@@ -139,6 +139,34 @@ impl Server {
                 acknowledgement,
             }),
         })
+    }
+
+    /// Returns whether the messages of a burst are valid and can be acknowledged at once. Otherwise they must be passed to
+    /// [`Server::receive_publish`] one by one.
+    #[inline]
+    pub fn may_receive_burst(&self, burst: Burst<'_>) -> bool {
+        burst.qos == Qos::AtMostOnce
+            || self.options.check_flags(burst.qos, false).is_ok()
+                && self.inbound.deferred_len() == 0
+                && self.inbound.inflight_len() < self.receive_maximum().into()
+    }
+
+    /// Processes the PUBACK packets at the start of `bytes` for which the caller has nothing to do: those that arrive
+    /// in order, for messages that aren't stored. Returns their number. Each has [`AckKind::SHORT_BYTES`].
+    #[inline]
+    pub fn receive_plain_pubacks(&mut self, now: Now, bytes: &[u8]) -> usize {
+        let packets = bytes
+            .chunks_exact(AckKind::SHORT_BYTES)
+            .map_while(decode_short_ack);
+        let count = packets
+            .take_while(|(kind, packet_id)| {
+                *kind == AckKind::Puback && self.outbound.try_puback_oldest(*packet_id)
+            })
+            .count();
+        if count > 0 {
+            self.last_packet_at = now.monotonic;
+        }
+        count
     }
 
     /// Processes an acknowledgement like [`Server::receive`], but faster.

@@ -1,0 +1,65 @@
+//! Connection between CONNACK and its end, which its task shares with the worker's batch of writes.
+
+use std::cell::RefCell;
+use std::rc::{Rc, Weak};
+use std::task::{Context, Poll, Waker};
+
+use crate::close_reason::CloseReason;
+use crate::connection::Connection;
+use crate::worker::write_batch::BatchWriter;
+
+/// Connection that its task polls in turns.
+pub(crate) struct RunningConnection(Rc<Shared>);
+
+struct Shared {
+    connection: RefCell<Connection>,
+    /// Waker of the connection's task. `None` if its writes aren't system calls, so that a batch would gain nothing.
+    waker: Option<Waker>,
+}
+
+impl RunningConnection {
+    /// Starts a connection. Only the task of `waker` may poll it.
+    pub fn new(mut connection: Connection, waker: &Waker) -> Self {
+        let running = RunningConnection(Rc::new(Shared {
+            waker: connection.socket.stream.is_socket().then(|| waker.clone()),
+            connection: RefCell::new(connection),
+        }));
+        if let Some(writer) = running.writer() {
+            let Connection { output, worker, .. } = &mut *running.0.connection.borrow_mut();
+            output.sender.join_batch(&worker.write_batch, writer);
+        }
+        running
+    }
+
+    /// Runs a [turn](Connection::turn). Returns the reason when the connection must end.
+    pub fn poll(&self, context: &mut Context<'_>) -> Poll<CloseReason> {
+        self.0.connection.borrow_mut().turn(context, self.writer())
+    }
+
+    /// Returns the connection, so that it can be finished.
+    pub fn into_inner(self) -> Connection {
+        let shared = Rc::into_inner(self.0).expect("the batch has only weak references");
+        shared.connection.into_inner()
+    }
+
+    fn writer(&self) -> Option<Weak<dyn BatchWriter>> {
+        self.0.waker.as_ref()?;
+        Some(Rc::<Shared>::downgrade(&self.0))
+    }
+}
+
+impl BatchWriter for Shared {
+    fn write(&self, bytes: &[u8]) {
+        let Some(waker) = &self.waker else { return };
+        let Connection {
+            output,
+            socket,
+            worker,
+            ..
+        } = &mut *self.connection.borrow_mut();
+        let context = &mut Context::from_waker(waker);
+        output
+            .sender
+            .write_batched(socket, context, &worker.counters, bytes);
+    }
+}

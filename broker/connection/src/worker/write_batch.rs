@@ -1,0 +1,164 @@
+//! Small writes of a worker's connections, which are made together after all ready connections had their turn.
+//!
+//! A write runs through so much kernel code that it evicts the broker's code from the CPU's caches, and vice versa.
+//! Turns and writes are both cheaper in a row than alternately. A connection with two turns also writes only once.
+
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::ops::Range;
+use std::rc::Weak;
+use std::task::{Poll, Waker};
+
+use tokio::task::unconstrained;
+
+/// Maximum bytes of one connection in a batch. Larger output isn't worth the copy.
+const MAX_WRITE_BYTES: usize = 4096;
+/// Maximum bytes of all connections in a batch. Further connections write at once.
+const MAX_BATCH_BYTES: usize = 256 * 1024;
+
+/// Connection that can have output in a [`WriteBatch`].
+pub(crate) trait BatchWriter {
+    /// Writes the connection's bytes from the batch, and forgets its [`BatchEntry`]. Must not use the batch, which is
+    /// borrowed during the call.
+    fn write(&self, bytes: &[u8]);
+}
+
+/// Position of a connection's output in the batch.
+#[derive(Debug)]
+pub(crate) struct BatchEntry(u32);
+
+/// Output that the worker writes after the connections that are ready now.
+#[derive(Default)]
+pub(crate) struct WriteBatch(RefCell<Batch>);
+
+#[derive(Default)]
+struct Batch {
+    bytes: Vec<u8>,
+    /// Connections with the position of their output in `bytes`. The range is empty if the output was taken back.
+    writes: Vec<(Weak<dyn BatchWriter>, Range<usize>)>,
+    /// Waker of [`WriteBatch::run`], while the batch is empty.
+    waker: Option<Waker>,
+}
+
+impl WriteBatch {
+    /// Adds output of a connection, after the output of its existing `entry`. Returns `false`, and has no effect, if the
+    /// connection must write by itself.
+    pub fn try_add(
+        &self,
+        entry: &mut Option<BatchEntry>,
+        writer: Weak<dyn BatchWriter>,
+        output: &[u8],
+    ) -> bool {
+        if output.is_empty() {
+            return entry.is_some();
+        }
+        let Batch {
+            bytes,
+            writes,
+            waker,
+        } = &mut *self.0.borrow_mut();
+        let position = entry
+            .as_ref()
+            .map_or(writes.len(), |entry| entry.0 as usize);
+        let earlier = writes
+            .get(position)
+            .map_or(0..0, |(_, range)| range.clone());
+        let (start, length) = (bytes.len(), earlier.len() + output.len());
+        if length > MAX_WRITE_BYTES || start + length > MAX_BATCH_BYTES {
+            return false;
+        }
+        if entry.is_some() {
+            bytes.extend_from_within(earlier);
+            writes[position].1 = start..start + length;
+        } else {
+            writes.push((writer, start..start + length));
+            *entry = Some(BatchEntry(position as u32));
+        }
+        bytes.extend_from_slice(output);
+        if let Some(waker) = waker.take() {
+            waker.wake();
+        }
+        true
+    }
+
+    /// Removes the output of a connection that must write by itself, and passes it to `keep`.
+    pub fn take_back(&self, entry: BatchEntry, keep: impl FnOnce(&[u8])) {
+        let Batch { bytes, writes, .. } = &mut *self.0.borrow_mut();
+        keep(&bytes[std::mem::take(&mut writes[entry.0 as usize].1)]);
+    }
+
+    /// Writes each batch. Never returns.
+    pub async fn run(&self) {
+        let write_all = poll_fn(|context| {
+            let batch = &mut *self.0.borrow_mut();
+            for (writer, range) in batch.writes.drain(..) {
+                if let Some(writer) = writer.upgrade().filter(|_| !range.is_empty()) {
+                    writer.write(&batch.bytes[range]);
+                }
+            }
+            batch.bytes.clear();
+            batch.waker = Some(context.waker().clone());
+            Poll::Pending
+        });
+        // The runtime would report sockets as busy after 128 writes of one task.
+        unconstrained(write_all).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::rc::Rc;
+    use std::task::Context;
+
+    use super::*;
+
+    #[derive(Default)]
+    struct Writes(RefCell<Vec<Vec<u8>>>);
+
+    impl BatchWriter for Writes {
+        fn write(&self, bytes: &[u8]) {
+            self.0.borrow_mut().push(bytes.into());
+        }
+    }
+
+    fn add(
+        batch: &WriteBatch,
+        entry: &mut Option<BatchEntry>,
+        to: &Rc<Writes>,
+        bytes: &[u8],
+    ) -> bool {
+        batch.try_add(entry, Rc::<Writes>::downgrade(to), bytes)
+    }
+
+    fn write(batch: &WriteBatch) {
+        let context = &mut Context::from_waker(Waker::noop());
+        assert!(pin!(batch.run()).poll(context).is_pending());
+    }
+
+    #[test]
+    fn each_connection_writes_once_unless_it_takes_its_output_back() {
+        let (batch, writes) = (WriteBatch::default(), Rc::default());
+        let mut entries = [None, None, None];
+        for (connection, bytes) in [(0, b"a"), (1, b"b"), (2, b"c"), (0, b"d"), (1, b"e")] {
+            assert!(add(&batch, &mut entries[connection], &writes, bytes));
+        }
+        let mut kept = Vec::<u8>::new();
+        batch.take_back(entries[1].take().unwrap(), |bytes| kept.extend(bytes));
+        write(&batch);
+        assert_eq!(kept, b"be");
+        assert_eq!(writes.0.take(), [&b"ad"[..], b"c"]);
+    }
+
+    #[test]
+    fn a_batch_is_bounded() {
+        let (batch, writes) = (WriteBatch::default(), Rc::default());
+        let (mut entry, largest) = (None, [0; MAX_WRITE_BYTES]);
+        assert!(add(&batch, &mut entry, &writes, &largest));
+        assert!(!add(&batch, &mut entry, &writes, b"a"));
+        while add(&batch, &mut None, &writes, &largest) {}
+        write(&batch);
+        assert_eq!(writes.0.take().concat().len(), MAX_BATCH_BYTES);
+        assert!(add(&batch, &mut None, &writes, &largest));
+    }
+}

@@ -1,0 +1,130 @@
+//! Output of any size reaches the client complete and in order, also if its socket fills up.
+
+use dunlin_metrics::Counter;
+use dunlin_session::ServerOptions;
+use tokio::io::AsyncWriteExt;
+use tokio::task::{LocalSet, yield_now};
+use tokio::time::timeout;
+
+use crate::broker::{Broker, RESPONSE_TIMEOUT, read};
+use crate::bursts::subscriber;
+use crate::turns::{SUBACK, SUBSCRIBE, connect};
+
+const PINGREQ: [u8; 2] = [0xC0, 0];
+const PINGRESP: [u8; 2] = [0xD0, 0];
+
+#[tokio::test]
+async fn large_payloads_arrive_intact_at_a_subscriber_whose_socket_fills_up() {
+    let run = async {
+        let broker = Broker::start();
+        let mut subscriber = subscriber(&broker, b'a').await;
+        let mut publisher = broker.client(&connect(b'p')).await;
+        let mut sent = Vec::new();
+        for number in 0..20 {
+            // The Remaining Length is 393,216.
+            sent.extend([0x30, 0x80, 0x80, 24, 0, 1, b't']);
+            sent.extend((0..393_213u32).map(|it| number ^ (it % 251) as u8));
+            sent.extend([0x30, 4, 0, 1, b't', number]);
+        }
+        let publish = async { publisher.write_all(&sent).await.unwrap() };
+        let receive = async {
+            while broker.metrics.total(Counter::PublishesReceived) < 16 {
+                yield_now().await;
+            }
+            read(&mut subscriber, sent.len()).await
+        };
+        let ((), received) = tokio::join!(publish, receive);
+        assert!(received == sent);
+    };
+    LocalSet::new().run_until(run).await;
+}
+
+#[tokio::test]
+async fn payloads_that_are_not_copied_arrive_intact_between_other_messages() {
+    let run = async {
+        let broker = Broker::start();
+        let options = ServerOptions {
+            maximum_packet_size: u32::MAX,
+            maximum_payload_bytes: usize::MAX,
+            ..ServerOptions::default()
+        };
+        broker.context.options.store(options.into());
+        let (mut one, mut other) = (
+            subscriber(&broker, b'a').await,
+            subscriber(&broker, b'b').await,
+        );
+        let mut publisher = broker.client(&connect(b'p')).await;
+        let mut sent = Vec::new();
+        for number in 0..2 {
+            sent.extend([0x30, 4, 0, 1, b't', number]);
+            // The Remaining Length is 3 MiB.
+            sent.extend([0x30, 0x80, 0x80, 0xC0, 1, 0, 1, b't']);
+            sent.extend((3..3 << 20).map(|it: u32| number ^ (it % 251) as u8));
+        }
+        sent.extend([0x30, 4, 0, 1, b't', 2]);
+        let publish = async { publisher.write_all(&sent).await.unwrap() };
+        let ((), first, second) = tokio::join!(
+            publish,
+            read(&mut one, sent.len()),
+            read(&mut other, sent.len())
+        );
+        assert!(first == sent && second == sent);
+    };
+    LocalSet::new().run_until(run).await;
+}
+
+#[tokio::test]
+async fn small_messages_keep_their_order_when_a_batched_write_finds_the_socket_full() {
+    let run = async {
+        let broker = Broker::start();
+        let mut subscriber = broker.connect_unix();
+        subscriber
+            .write_all(&[&connect(b'a')[..], &SUBSCRIBE].concat())
+            .await
+            .unwrap();
+        assert_eq!(read(&mut subscriber, 9).await[4..], SUBACK);
+        let mut publisher = broker.client(&connect(b'p')).await;
+        let session = broker.router.session("a").unwrap();
+        let mut sent = Vec::new();
+        // Messages stay in the queue once the socket is full. PINGREQ gives each message a turn of its own.
+        let fill = async {
+            for number in (0..=u8::MAX)
+                .cycle()
+                .take_while(|_| session.queue_len() < 3)
+            {
+                // The Remaining Length is 3,072.
+                let message = [&[0x30, 0x80, 24, 0, 1, b't'][..], &[number; 3069]].concat();
+                publisher
+                    .write_all(&[&message[..], &PINGREQ].concat())
+                    .await
+                    .unwrap();
+                assert_eq!(read(&mut publisher, 2).await, PINGRESP);
+                sent.extend(message);
+            }
+        };
+        timeout(RESPONSE_TIMEOUT, fill).await.unwrap();
+        assert!(read(&mut subscriber, sent.len()).await == sent);
+    };
+    LocalSet::new().run_until(run).await;
+}
+
+#[tokio::test]
+async fn a_batched_write_that_fails_ends_the_connection() {
+    let run = async {
+        let broker = Broker::start();
+        let mut client = broker.connect_unix();
+        client.write_all(&connect(b'a')).await.unwrap();
+        read(&mut client, 4).await;
+        // The broker can still read from the socket, so only a write reveals the problem.
+        let mut client = client.into_std().unwrap();
+        client.shutdown(std::net::Shutdown::Read).unwrap();
+        std::io::Write::write_all(&mut client, &PINGREQ).unwrap();
+        let closed = async {
+            while broker.router.session("a").is_some() {
+                yield_now().await;
+            }
+        };
+        timeout(RESPONSE_TIMEOUT, closed).await.unwrap();
+    };
+    LocalSet::new().run_until(run).await;
+}
