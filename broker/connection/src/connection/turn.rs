@@ -61,7 +61,8 @@ impl Connection {
                 return Poll::Ready(failure.into());
             }
         };
-        if matches!(outcome, Ok(1..=MAX_ACK_BYTES)) && turn.out.is_empty() {
+        let has_output = !turn.out.is_empty() || self.output.sender.is_batched();
+        if matches!(outcome, Ok(1..=MAX_ACK_BYTES)) && !has_output {
             self.socket.stream.acknowledge_now();
         }
         self.count_messages(turn);

@@ -25,6 +25,11 @@ pub(crate) struct Sender {
 }
 
 impl Sender {
+    /// Returns whether the worker's batch has output of the connection.
+    pub fn is_batched(&self) -> bool {
+        self.batched.is_some()
+    }
+
     /// Sends the output of a turn after all earlier output. With a `writer`, small output is left to the worker's batch.
     pub fn send(
         &mut self,
