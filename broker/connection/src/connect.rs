@@ -6,7 +6,7 @@ mod authenticate;
 mod connecting;
 mod relay;
 
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -109,6 +109,8 @@ impl Stage {
     }
 }
 
+/// Returns the connection of a client that was accepted. The futures of rare steps are boxed, because this future is
+/// allocated and copied for each client.
 async fn establish(worker: Rc<Worker>, connection: NewConnection) -> Option<Connection> {
     let NewConnection {
         listener,
@@ -178,17 +180,20 @@ async fn establish(worker: Rc<Worker>, connection: NewConnection) -> Option<Conn
     };
     // The timeout ends with the authentication, because attaching the client to its session must not be cancelled.
     let worker = connecting.worker.clone();
-    let authenticated = tokio::select! {
-        biased;
-        authenticated = timeout_at(deadline, connecting.authenticate(&limits, deadline)) => authenticated,
-        () = worker.router.wait_for_shutdown() => return None,
+    let authenticated = {
+        let authenticate = pin!(connecting.authenticate(&limits, deadline));
+        tokio::select! {
+            biased;
+            authenticated = timeout_at(deadline, authenticate) => authenticated,
+            () = worker.router.wait_for_shutdown() => return None,
+        }
     };
     let refusal = match authenticated {
         Ok(Ok(ConnectOutcome::Local(authenticated))) => {
             return connecting.attach(*authenticated, &limits).await;
         }
         Ok(Ok(ConnectOutcome::Remote(relay))) => {
-            connecting.relay(relay).await;
+            Box::pin(connecting.relay(relay)).await;
             return None;
         }
         Ok(Err(refusal)) => refusal,
@@ -200,6 +205,6 @@ async fn establish(worker: Rc<Worker>, connection: NewConnection) -> Option<Conn
             )
         }
     };
-    connecting.refuse(refusal).await;
+    Box::pin(connecting.refuse(refusal)).await;
     None
 }

@@ -56,7 +56,7 @@ impl ConnectingClient {
         // Without a lease, the claim of the client ID may be outdated. Bridges and other nodes have no claim.
         if !limits.is_bridge && !worker.router.may_serve(worker.router.now().monotonic) {
             let failure = Failure::new(ReasonCode::ServerUnavailable, NODE_ISOLATED);
-            self.refuse(Refusal::new(&negotiated, failure)).await;
+            Box::pin(self.refuse(Refusal::new(&negotiated, failure))).await;
             return None;
         }
         let number = self.number;
@@ -83,7 +83,7 @@ impl ConnectingClient {
                     _ => {}
                 }
                 let refusal = Refusal::new(&negotiated, attach_failure(&error));
-                self.refuse(refusal).await;
+                Box::pin(self.refuse(refusal)).await;
                 return None;
             }
         };

@@ -83,7 +83,7 @@ impl ConnectingClient {
         let to_relay = (!self.is_relayed).then_some(&connect_packet[..]);
         let margin = REFUSAL_MARGIN.min(deadline.saturating_duration_since(connect_at) / 4);
         let reached = timeout_at(deadline - margin, reach(&*sessions, request, to_relay));
-        let reached = self.unless_abandoned(connect_at, reached).await?;
+        let reached = Box::pin(self.unless_abandoned(connect_at, reached)).await?;
         let too_late = "the client's session was not available within limits.connect_timeout";
         let mut reached = reached.unwrap_or_else(|_| Err(too_late.into()));
         if let Ok(ReachedSession::Remote(relay)) = &mut reached {

@@ -72,17 +72,20 @@ pub(crate) async fn finish(mut connection: Connection, reason: CloseReason) {
     if is_moving {
         worker.router.wait_until_moved().await;
     }
-    match (reason, &socket.stream) {
+    let needs_orderly_close = match (reason, &socket.stream) {
         // The client may still read after it has finished its stream, and dropping a QUIC connection discards the
         // output that is on its way.
-        (CloseReason::Closed, _) if client.protocol == Protocol::Quic => {
-            close(socket.stream, client.protocol, output.unsent()).await;
+        (CloseReason::Closed, _) if client.protocol == Protocol::Quic => true,
+        (CloseReason::Closed | CloseReason::Io(_), _) => false,
+        // The client has sent DISCONNECT, so the socket can be dropped if all output was sent.
+        (CloseReason::Disconnected(_), Stream::Tcp(..) | Stream::Unix(..)) => {
+            output.unsent().next().is_some()
         }
-        (CloseReason::Closed | CloseReason::Io(_), _) => {}
-        // The client has sent DISCONNECT and all output was sent, so the socket can be dropped.
-        (CloseReason::Disconnected(_), Stream::Tcp(..) | Stream::Unix(..))
-            if output.unsent().next().is_none() => {}
-        _ => close(socket.stream, client.protocol, output.unsent()).await,
+        _ => true,
+    };
+    if needs_orderly_close {
+        // Boxed, because the future contains a buffer that most connections don't need.
+        Box::pin(close(socket.stream, client.protocol, output.unsent())).await;
     }
 }
 
