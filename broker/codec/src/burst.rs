@@ -69,7 +69,7 @@ impl<'a> Burst<'a> {
         self.split().map(|packet| packet.payload)
     }
 
-    /// Returns the packet IDs in the order of their packets. A burst with QoS 0 has none.
+    /// Returns the packet IDs in the order of their packets. QoS 0 packets have no packet IDs.
     pub fn packet_ids(self) -> impl Iterator<Item = PacketId> {
         self.split().map_while(|packet| packet.packet_id)
     }

@@ -125,7 +125,8 @@ impl Output {
     }
 
     /// Encodes a message. It gets no topic alias if it may reach the client before packets that were written earlier.
-    /// `is_plain` is set if the client's socket has no TLS or WebSocket layer, so that smaller payloads aren't worth a copy.
+    /// `is_plain` is set if the client's socket has no TLS or WebSocket layer. Such a socket takes payloads without a
+    /// copy from a smaller size.
     #[inline(always)]
     pub fn write_message(
         &self,

@@ -371,6 +371,7 @@ impl Message {
         HEADER_BYTES + self.0.slice.len()
     }
 
+    /// Returns the memory use of any message, including bursts and those with an expiry or a shared payload.
     #[inline(never)]
     fn memory_bytes_of_any(&self) -> usize {
         match self.burst() {

@@ -212,6 +212,7 @@ impl Outbound {
         SendOutcome::Sent
     }
 
+    /// Sends a message for which [`plain_publish`] isn't enough.
     #[inline(never)]
     fn send_any(
         &mut self,

@@ -7,7 +7,7 @@ use dunlin_session::Message;
 /// Size from which a separate part of a vectored write is cheaper than a copy.
 pub(crate) const MIN_LARGE_PAYLOAD_BYTES: usize = 4096;
 
-/// Size from which a payload isn't copied for TLS and WebSocket either, which take it in portions.
+/// Size from which a payload for TLS, WebSocket or QUIC isn't copied into the output buffer.
 pub(crate) const MIN_LAYERED_PAYLOAD_BYTES: usize = 256 * 1024;
 
 /// Payloads that are missing in the output buffer of a turn.

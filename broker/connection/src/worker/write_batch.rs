@@ -1,7 +1,7 @@
 //! Small writes of a worker's connections, which are made together after all ready connections had their turn.
 //!
-//! A write runs through so much kernel code that it evicts the broker's code from the CPU's caches, and vice versa.
-//! Turns and writes are both cheaper in a row than alternately. A connection with two turns also writes only once.
+//! Turns and writes are cheaper in a row than alternately, probably because they evict each other's code from the CPU's
+//! caches. A connection with two turns also writes only once.
 
 use std::cell::RefCell;
 use std::future::poll_fn;

@@ -165,6 +165,7 @@ fn queue_separately(
             && let Some(space) =
                 session.lock_space_for(messages, &options.identifiers, &capacity.limits)
         {
+            // Moving the messages to their only recipient saves two atomic operations for each.
             let pushed = if is_for_one {
                 space.fill(messages.drain(..).map(delivery))
             } else {

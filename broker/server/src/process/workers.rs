@@ -23,8 +23,7 @@ use crate::topic_history::SampleSender;
 /// Maximum number of new connections queued for a worker thread.
 const MAX_QUEUED_CONNECTIONS: usize = 1024;
 
-/// Maximum number of new connections that a worker thread starts between two polls of its sockets. When thousands of
-/// clients connect at once, they wait instead of the clients that are connected.
+/// Maximum number of new connections that a worker thread starts between two polls of its sockets.
 const CONNECTIONS_PER_POLL: usize = 32;
 
 /// Number of task polls between two polls of the sockets. With a high value, more data arrives in between, which makes
