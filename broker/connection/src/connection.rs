@@ -44,17 +44,3 @@ pub(crate) struct Connection {
     pub number: u64,
     pub admission: Admission,
 }
-
-#[cfg(test)]
-mod tests {
-    use dunlin_net::Stream;
-
-    use super::*;
-
-    #[test]
-    fn an_idle_connection_is_small() {
-        // Debug builds of the socket are larger, so its size isn't included.
-        let bytes = size_of::<Connection>() - size_of::<Stream>();
-        assert!(bytes <= 480, "{bytes}");
-    }
-}

@@ -17,13 +17,20 @@ use crate::Failure;
 /// don't count (section 4.9); there are at most 65,535 of them.
 #[derive(Debug, Default)]
 pub struct Inbound {
-    /// QoS 2 packet IDs between PUBLISH and PUBREL, and whether they are from an earlier connection. A tree, because a
-    /// client may use all 65,535 IDs in any order.
-    received: BTreeMap<PacketId, bool>,
-    /// Number of packet IDs in `received` that are from an earlier connection.
-    resumed: u16,
+    /// Allocated with the first QoS 2 message.
+    received: Option<Box<ReceivedIds>>,
     /// Acknowledgements that the application has postponed; allocated only while there are some.
     deferred: Option<Box<DeferredAcks>>,
+}
+
+/// QoS 2 packet IDs between PUBLISH and PUBREL.
+#[derive(Debug, Default)]
+struct ReceivedIds {
+    /// Packet IDs, and whether they are from an earlier connection. A tree, because a client may use all 65,535 IDs in
+    /// any order.
+    ids: BTreeMap<PacketId, bool>,
+    /// Number of packet IDs that are from an earlier connection.
+    resumed: usize,
 }
 
 #[derive(Debug, Default)]
@@ -87,7 +94,10 @@ impl Inbound {
         version: Version,
         out: &mut Vec<u8>,
     ) -> Result<ReceivedPublish, Failure> {
-        if kind == AckKind::Pubrec && self.received.contains_key(&packet_id) {
+        if kind == AckKind::Pubrec
+            && let Some(received) = &self.received
+            && received.ids.contains_key(&packet_id)
+        {
             if !self.is_pubrec_deferred(packet_id) {
                 encode_ack(kind, packet_id, ReasonCode::Success, version, out);
             }
@@ -100,7 +110,8 @@ impl Inbound {
             ));
         }
         if kind == AckKind::Pubrec {
-            let previous = self.received.insert(packet_id, false);
+            let received = self.received.get_or_insert_default();
+            let previous = received.ids.insert(packet_id, false);
             debug_assert!(
                 previous.is_none(),
                 "a QoS 2 message must not be handled twice"
@@ -189,11 +200,9 @@ impl Inbound {
 
     /// Returns the number of PUBLISH packets received on this connection that aren't fully acknowledged yet.
     pub fn inflight_len(&self) -> usize {
-        self.received.len() - usize::from(self.resumed)
-            + self
-                .deferred
-                .as_ref()
-                .map_or(0, |deferred| deferred.pubacks.len())
+        let (received, deferred) = (self.received.as_ref(), self.deferred.as_ref());
+        received.map_or(0, |received| received.ids.len() - received.resumed)
+            + deferred.map_or(0, |deferred| deferred.pubacks.len())
     }
 
     /// Returns the number of acknowledgements that the application has postponed.
@@ -213,15 +222,19 @@ impl Inbound {
                 }
             }
         }
-        self.received.into_keys().collect()
+        let received = self.received.into_iter();
+        received.flat_map(|it| it.ids.into_keys()).collect()
     }
 
     /// Continues a session on a new connection. `received` contains the QoS 2 packet IDs from earlier connections for
     /// which PUBREL is still missing.
     pub fn resume(received: BTreeSet<PacketId>) -> Self {
+        let received = ReceivedIds {
+            resumed: received.len(),
+            ids: received.into_iter().map(|id| (id, true)).collect(),
+        };
         Inbound {
-            resumed: u16::try_from(received.len()).unwrap_or(u16::MAX),
-            received: received.into_iter().map(|id| (id, true)).collect(),
+            received: (!received.ids.is_empty()).then(|| Box::new(received)),
             deferred: None,
         }
     }
@@ -258,8 +271,11 @@ impl Inbound {
 
     /// Frees a packet ID. Returns whether it was in use.
     fn free_packet_id(&mut self, packet_id: PacketId) -> bool {
-        let is_resumed = self.received.remove(&packet_id);
-        self.resumed -= u16::from(is_resumed == Some(true));
+        let Some(received) = &mut self.received else {
+            return false;
+        };
+        let is_resumed = received.ids.remove(&packet_id);
+        received.resumed -= usize::from(is_resumed == Some(true));
         is_resumed.is_some()
     }
 }

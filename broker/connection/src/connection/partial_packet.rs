@@ -10,28 +10,33 @@ use crate::worker::READ_BUFFER_BYTES;
 /// its final size after its first MiB, and becomes the payload of its message.
 const LARGE_PACKET_BYTES: usize = 2 * 1024 * 1024;
 
-/// Buffer for an incomplete packet. It uses no memory while there is none.
+/// Buffer for an incomplete packet.
 #[derive(Default)]
-pub(crate) struct PartialPacket(Vec<u8>);
+#[expect(clippy::box_collection, reason = "keeps idle connections small")]
+pub(crate) struct PartialPacket(Option<Box<Vec<u8>>>);
 
 impl PartialPacket {
+    fn bytes(&self) -> &[u8] {
+        self.0.as_deref().map_or(&[], Vec::as_slice)
+    }
+
     /// Returns the number of received bytes.
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.bytes().len()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.bytes().is_empty()
     }
 
     /// Returns whether the received bytes are too large to be copied.
     pub fn is_large(&self) -> bool {
-        self.0.len() >= LARGE_PACKET_BYTES
+        self.len() >= LARGE_PACKET_BYTES
     }
 
     /// Returns whether all bytes of the first packet have arrived.
     pub fn is_complete(&self) -> bool {
-        packet_length(&self.0).is_some_and(|length| length <= self.0.len())
+        packet_length(self.bytes()).is_some_and(|length| length <= self.len())
     }
 
     /// Adds the bytes of one read. The length of an earlier part must have been checked against the maximum packet size.
@@ -39,12 +44,13 @@ impl PartialPacket {
     /// # Errors
     /// The system has no memory for a large packet.
     pub fn push(&mut self, bytes: &[u8], counters: &WorkerCounters) -> Result<(), Failure> {
-        if self.0.len() >= LARGE_PACKET_BYTES / 2
-            && let Some(length) = packet_length(&self.0)
+        let buffer = self.0.get_or_insert_default();
+        if buffer.len() >= LARGE_PACKET_BYTES / 2
+            && let Some(length) = packet_length(buffer)
         {
             // The last read may also return the start of further packets.
-            let missing = (length + READ_BUFFER_BYTES).saturating_sub(self.0.len());
-            self.0.try_reserve_exact(missing).map_err(|_| {
+            let missing = (length + READ_BUFFER_BYTES).saturating_sub(buffer.len());
+            buffer.try_reserve_exact(missing).map_err(|_| {
                 counters.add(Counter::ConnectionsShortOfMemory, 1);
                 let message = format!(
                     "the server has no memory for a packet of {length} bytes (limits.packet_size)"
@@ -52,18 +58,18 @@ impl PartialPacket {
                 Failure::new(ReasonCode::ServerBusy, message)
             })?;
         }
-        self.0.extend_from_slice(bytes);
+        buffer.extend_from_slice(bytes);
         Ok(())
     }
 
     /// Removes and returns all bytes.
     pub fn take(&mut self) -> Vec<u8> {
-        std::mem::take(&mut self.0)
+        self.0.take().map(|buffer| *buffer).unwrap_or_default()
     }
 }
 
 impl From<Vec<u8>> for PartialPacket {
     fn from(bytes: Vec<u8>) -> Self {
-        PartialPacket(bytes)
+        PartialPacket((!bytes.is_empty()).then(|| Box::new(bytes)))
     }
 }

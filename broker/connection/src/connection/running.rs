@@ -9,9 +9,10 @@ use crate::connection::Connection;
 use crate::worker::write_batch::BatchWriter;
 
 /// Connection that its task polls in turns.
-pub(crate) struct RunningConnection(Rc<Shared>);
+pub(crate) struct RunningConnection(Rc<ConnectionCell>);
 
-struct Shared {
+/// Connection that either its task or the batch uses at a time.
+struct ConnectionCell {
     connection: RefCell<Connection>,
     /// Waker of the connection's task. `None` if its writes aren't system calls, so that a batch would gain nothing.
     waker: Option<Waker>,
@@ -20,7 +21,7 @@ struct Shared {
 impl RunningConnection {
     /// Starts a connection. Only the task of `waker` may poll it.
     pub fn new(mut connection: Connection, waker: &Waker) -> Self {
-        let running = RunningConnection(Rc::new(Shared {
+        let running = RunningConnection(Rc::new(ConnectionCell {
             waker: connection.socket.stream.is_socket().then(|| waker.clone()),
             connection: RefCell::new(connection),
         }));
@@ -38,17 +39,17 @@ impl RunningConnection {
 
     /// Returns the connection, so that it can be finished.
     pub fn into_inner(self) -> Connection {
-        let shared = Rc::into_inner(self.0).expect("the batch has only weak references");
-        shared.connection.into_inner()
+        let cell = Rc::into_inner(self.0).expect("the batch has only weak references");
+        cell.connection.into_inner()
     }
 
     fn writer(&self) -> Option<Weak<dyn BatchWriter>> {
         self.0.waker.as_ref()?;
-        Some(Rc::<Shared>::downgrade(&self.0))
+        Some(Rc::<ConnectionCell>::downgrade(&self.0))
     }
 }
 
-impl BatchWriter for Shared {
+impl BatchWriter for ConnectionCell {
     fn write(&self, bytes: &[u8]) {
         let Some(waker) = &self.waker else { return };
         let Connection {
@@ -61,5 +62,23 @@ impl BatchWriter for Shared {
         output
             .sender
             .write_batched(socket, context, &worker.counters, bytes);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dunlin_net::Stream;
+
+    use super::*;
+
+    #[test]
+    fn an_idle_connection_fits_into_512_bytes() {
+        // Size of the stream in release builds. It is larger in debug builds.
+        const STREAM_BYTES: usize = 32;
+        let reference_counts = 2 * size_of::<usize>();
+        let bytes =
+            reference_counts + size_of::<ConnectionCell>() - size_of::<Stream>() + STREAM_BYTES;
+        // The allocator's next size class has 640 bytes.
+        assert!(bytes <= 512, "{bytes}");
     }
 }
