@@ -4,6 +4,7 @@ pub(crate) mod budget;
 pub(crate) mod large_payloads;
 pub(crate) mod release_conditions;
 pub(crate) mod samples;
+mod scheduling;
 mod slices;
 pub(crate) mod timer;
 pub(crate) mod trace;
@@ -65,6 +66,8 @@ pub struct Worker {
     pub(crate) burst_limits: BurstLimits,
     pub(crate) timers: Timers,
     pub(crate) budget: WorkBudget,
+    /// Budget for ending connections. It is separate, so that a will never waits behind the topic filters of other clients.
+    pub(crate) close_budget: WorkBudget,
     pub(crate) write_batch: WriteBatch,
     /// Buffer for reading from sockets.
     pub(crate) input: RefCell<Box<[u8]>>,
@@ -105,6 +108,7 @@ impl Worker {
             spans,
             timers: Timers::new(clock),
             budget: WorkBudget::default(),
+            close_budget: WorkBudget::default(),
             write_batch: WriteBatch::default(),
             input: RefCell::new(vec![0; READ_BUFFER_BYTES].into()),
             output: RefCell::default(),
@@ -115,12 +119,14 @@ impl Worker {
     }
 
     /// Delivers messages from other workers to this worker's clients, writes batched output, runs the timers and
-    /// renews the work budget. Never returns.
+    /// renews the work budgets. Never returns.
     pub async fn run(self: Rc<Self>) {
         let worker = self.clone();
         tokio::task::spawn_local(async move { worker.timers.run().await });
         let worker = self.clone();
         tokio::task::spawn_local(async move { worker.budget.run().await });
+        let worker = self.clone();
+        tokio::task::spawn_local(async move { worker.close_budget.run().await });
         let worker = self.clone();
         tokio::task::spawn_local(async move { worker.write_batch.run().await });
         let worker = self.clone();

@@ -21,6 +21,8 @@ use dunlin_session::{Message, SessionId, SessionState, Will};
 use dunlin_time::{Clock, Now, WallTime};
 use dunlin_topic::{SubscriptionBuf, TopicName};
 
+#[path = "sessions/bursts.rs"]
+mod bursts;
 #[path = "sessions/large_fan_outs.rs"]
 mod large_fan_outs;
 #[path = "sessions/limits.rs"]

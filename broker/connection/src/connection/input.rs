@@ -257,12 +257,24 @@ impl Connection {
                 }
                 continue;
             }
+            let back_pressure = &mut self.publisher.back_pressure;
+            if let Some(length) = back_pressure.delay_undecoded(&bytes[used..], maximum) {
+                self.client.mqtt.reset_keep_alive(turn.now);
+                used += length;
+                traced = used;
+                continue;
+            }
             match decode(&bytes[used..], version, maximum) {
                 Ok(Decoded::Packet { packet, length }) => {
-                    packets += 1;
                     let raw = &bytes[used..used + length];
                     used += length;
-                    if let Err(reason) = self.handle_packet(turn, packet, raw) {
+                    if self.delay(turn, &packet, raw) {
+                        // The packet is counted and traced when it is handled.
+                        traced = used;
+                        continue;
+                    }
+                    packets += 1;
+                    if let Err(reason) = self.handle_packet(turn, packet) {
                         break Err(reason);
                     }
                 }
@@ -321,12 +333,42 @@ impl Connection {
         Ok(())
     }
 
+    /// Delays a packet if it must wait for earlier packets, the store or the worker's budget. `raw` contains its encoded
+    /// bytes. Returns `false` if the packet may be handled now.
+    #[inline(never)]
+    fn delay(&mut self, turn: &Turn<'_, '_>, packet: &Packet<'_>, raw: &[u8]) -> bool {
+        let (client, back_pressure) = (&mut self.client, &mut self.publisher.back_pressure);
+        let changes_subscriptions = matches!(packet, Packet::Subscribe(_) | Packet::Unsubscribe(_));
+        if changes_subscriptions
+            && !back_pressure.is_blocked()
+            && client.session.is_stored()
+            && turn.worker.router.is_store_busy()
+        {
+            if self.draining.is_active() {
+                // A closing connection doesn't wait for the store, so the packet is dropped without an acknowledgement.
+                return true;
+            }
+            back_pressure.wait_for_store(&turn.worker.counters, None);
+        }
+        if changes_subscriptions
+            && !back_pressure.is_blocked()
+            && !turn.may_work(filter_work(packet))
+        {
+            back_pressure.wait_for_budget();
+        }
+        let is_delayed = back_pressure.delay(packet, raw);
+        if is_delayed {
+            // For Keep Alive, the packet counts when it arrives, although it is handled later [MQTT-3.1.2-22].
+            client.mqtt.reset_keep_alive(turn.now);
+        }
+        is_delayed
+    }
+
     #[inline(never)]
     fn handle_packet(
         &mut self,
         turn: &mut Turn<'_, '_>,
         packet: Packet<'_>,
-        raw: &[u8],
     ) -> Result<(), CloseReason> {
         let Connection {
             client,
@@ -338,28 +380,6 @@ impl Connection {
             return Ok(());
         }
         let back_pressure = &mut publisher.back_pressure;
-        let changes_subscriptions = matches!(packet, Packet::Subscribe(_) | Packet::Unsubscribe(_));
-        if changes_subscriptions
-            && !back_pressure.is_blocked()
-            && client.session.is_stored()
-            && turn.worker.router.is_store_busy()
-        {
-            if self.draining.is_active() {
-                return Ok(());
-            }
-            back_pressure.wait_for_store(&turn.worker.counters, None);
-        }
-        if changes_subscriptions
-            && !back_pressure.is_blocked()
-            && !turn.may_work(filter_work(&packet))
-        {
-            back_pressure.wait_for_budget();
-        }
-        if back_pressure.delay(&packet, raw) {
-            // For Keep Alive, the packet counts when it arrives, although it is handled later [MQTT-3.1.2-22].
-            client.mqtt.reset_keep_alive(turn.now);
-            return Ok(());
-        }
         match client.mqtt.receive(turn.now, packet, turn.out)? {
             ClientRequest::Nothing => {}
             ClientRequest::Acknowledged(outcome) => client.record_ack(turn, &outcome),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use dunlin_codec::{Packet, Publish, Qos};
+use dunlin_codec::{Packet, PacketType, Publish, Qos, packet_length};
 use dunlin_metrics::{Counter, WorkerCounters};
 use dunlin_router::ports::Commit;
 use dunlin_router::{Origin, Session};
@@ -116,6 +116,20 @@ impl BackPressure {
             }
             _ => false,
         }
+    }
+
+    /// Delays the first packet of `input` if it is a complete SUBSCRIBE or UNSUBSCRIBE of at most `maximum` bytes, and must
+    /// wait. It isn't decoded yet, because checking its topic filters is expensive. Returns its length if it waits.
+    #[inline]
+    pub fn delay_undecoded(&mut self, input: &[u8], maximum: u32) -> Option<usize> {
+        let blocked = self.blocked.as_mut()?;
+        let packet_type = PacketType::from_first_byte(*input.first()?)?;
+        if !matches!(packet_type, PacketType::Subscribe | PacketType::Unsubscribe) {
+            return None;
+        }
+        let length = packet_length(input).filter(|length| *length <= maximum as usize)?;
+        blocked.packets.extend_from_slice(input.get(..length)?);
+        Some(length)
     }
 
     /// Delays the next packets of the client with the session `own` until a slow subscriber has caught up. Does nothing

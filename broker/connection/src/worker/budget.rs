@@ -2,22 +2,23 @@
 //! messages.
 //!
 //! A limit per connection isn't enough: 500 connections that each work for 2 ms would keep the worker from its sockets
-//! for a second. All connections of a worker therefore share one budget, which is renewed after each poll of the
-//! sockets. When it is spent, connections with more such work wait for it, first in, first out. Ordinary messages don't
-//! use the budget and never wait for it.
+//! for a second. All connections of a worker therefore share one budget, which is renewed after the next poll of the
+//! sockets when it is spent. Meanwhile, connections with more such work wait for it, first in, first out. Ordinary
+//! messages don't use the budget and never wait for it.
 //!
 //! Work is estimated, not measured: one unit takes about a microsecond.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{HashSet, VecDeque};
-use std::future::poll_fn;
-use std::task::{Poll, Waker};
+use std::task::Waker;
 
 use tokio::sync::Notify;
 use tokio::task::yield_now;
 
+use super::scheduling::run_ready_tasks;
+
 /// Units of work between two polls of the sockets.
-const UNITS_PER_POLL: usize = 1024;
+const UNITS_PER_POLL: usize = 512;
 
 /// Work that the connections of a worker may still do before it polls its sockets again.
 #[derive(Default)]
@@ -30,8 +31,8 @@ pub(crate) struct WorkBudget {
     waiting: RefCell<HashSet<TaskId>>,
     /// Task that has just left the queue. No other task may use the budget until this one was polled.
     granted: Cell<Option<TaskId>>,
-    /// Notified when the first unit is spent.
-    in_use: Notify,
+    /// Notified when the budget is spent.
+    exhausted: Notify,
 }
 
 /// Address of a task, which is unique as long as one of its wakers exists.
@@ -51,7 +52,7 @@ impl WorkBudget {
             .granted
             .get()
             .map_or(queue.is_empty(), |granted| granted == id);
-        if is_first && self.spent.get() < UNITS_PER_POLL {
+        if is_first && !self.is_spent() {
             return true;
         }
         if id != task_id(Waker::noop()) && self.waiting.borrow_mut().insert(id) {
@@ -67,25 +68,30 @@ impl WorkBudget {
 
     /// Charges work to the budget. The last step before a poll of the sockets may exceed it.
     pub fn spend(&self, units: usize) {
-        if self.spent.replace(self.spent.get() + units) == 0 {
-            self.in_use.notify_one();
+        let before = self.spent.replace(self.spent.get() + units);
+        if before < UNITS_PER_POLL && self.is_spent() {
+            self.exhausted.notify_one();
         }
     }
 
-    /// Renews the budget after each poll of the sockets, and passes it to the waiting tasks. Never returns.
+    /// Renews a spent budget after a poll of the sockets, and passes it to the waiting tasks. Never returns.
     pub async fn run(&self) {
         loop {
-            while self.spent.get() == 0 && self.queue.borrow().is_empty() {
-                self.in_use.notified().await;
+            while !self.is_spent() && self.queue.borrow().is_empty() {
+                self.exhausted.notified().await;
             }
             // The runtime polls the sockets before it continues a task that yields.
             yield_now().await;
             self.spent.set(0);
-            while self.spent.get() < UNITS_PER_POLL && self.grant_next() {
+            while !self.is_spent() && self.grant_next() {
                 run_ready_tasks().await;
                 self.granted.set(None);
             }
         }
+    }
+
+    fn is_spent(&self) -> bool {
+        self.spent.get() >= UNITS_PER_POLL
     }
 
     /// Wakes the task that has waited longest. Returns `false` if no task waits.
@@ -100,22 +106,11 @@ impl WorkBudget {
     }
 }
 
-/// Continues after the tasks that are ready now, without waiting for a poll of the sockets.
-async fn run_ready_tasks() {
-    let mut has_yielded = false;
-    poll_fn(|context| {
-        if std::mem::replace(&mut has_yielded, true) {
-            return Poll::Ready(());
-        }
-        context.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
-}
-
 #[cfg(test)]
 mod tests {
+    use std::future::poll_fn;
     use std::rc::Rc;
+    use std::task::Poll;
 
     use tokio::task::{LocalSet, spawn_local};
 

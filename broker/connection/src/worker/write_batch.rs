@@ -7,14 +7,19 @@ use std::cell::RefCell;
 use std::future::poll_fn;
 use std::ops::Range;
 use std::rc::Weak;
-use std::task::{Poll, Waker};
+use std::task::{Context, Poll, Waker};
 
 use tokio::task::unconstrained;
+
+use super::scheduling::run_ready_tasks;
 
 /// Maximum bytes of one connection in a batch. Larger output isn't worth the copy.
 const MAX_WRITE_BYTES: usize = 4096;
 /// Maximum bytes of all connections in a batch. Further connections write at once.
 const MAX_BATCH_BYTES: usize = 256 * 1024;
+/// Number of writes from which a batch also waits for the subscribers that its publishers have woken. Otherwise, only some
+/// subscribers would get their messages before the batch, and clients would respond with more and smaller TCP segments.
+const MIN_LONG_BATCH_WRITES: usize = 16;
 
 /// Connection that can have output in a [`WriteBatch`].
 pub(crate) trait BatchWriter {
@@ -89,19 +94,37 @@ impl WriteBatch {
 
     /// Writes each batch. Never returns.
     pub async fn run(&self) {
-        let write_all = poll_fn(|context| {
-            let batch = &mut *self.0.borrow_mut();
-            for (writer, range) in batch.writes.drain(..) {
-                if let Some(writer) = writer.upgrade().filter(|_| !range.is_empty()) {
-                    writer.write(&batch.bytes[range]);
-                }
-            }
-            batch.bytes.clear();
-            batch.waker = Some(context.waker().clone());
-            Poll::Pending
-        });
         // The runtime would report sockets as busy after 128 writes of one task.
-        unconstrained(write_all).await
+        unconstrained(async {
+            loop {
+                let writes = poll_fn(|context| self.poll_writes(context)).await;
+                if writes >= MIN_LONG_BATCH_WRITES {
+                    run_ready_tasks().await;
+                }
+                self.write_all();
+            }
+        })
+        .await;
+    }
+
+    /// Returns the number of writes as soon as there are some.
+    fn poll_writes(&self, context: &Context<'_>) -> Poll<usize> {
+        let batch = &mut *self.0.borrow_mut();
+        if batch.writes.is_empty() {
+            batch.waker = Some(context.waker().clone());
+            return Poll::Pending;
+        }
+        Poll::Ready(batch.writes.len())
+    }
+
+    fn write_all(&self) {
+        let batch = &mut *self.0.borrow_mut();
+        for (writer, range) in batch.writes.drain(..) {
+            if let Some(writer) = writer.upgrade().filter(|_| !range.is_empty()) {
+                writer.write(&batch.bytes[range]);
+            }
+        }
+        batch.bytes.clear();
     }
 }
 
@@ -109,7 +132,6 @@ impl WriteBatch {
 mod tests {
     use std::pin::pin;
     use std::rc::Rc;
-    use std::task::Context;
 
     use super::*;
 
@@ -131,11 +153,6 @@ mod tests {
         batch.try_add(entry, Rc::<Writes>::downgrade(to), bytes)
     }
 
-    fn write(batch: &WriteBatch) {
-        let context = &mut Context::from_waker(Waker::noop());
-        assert!(pin!(batch.run()).poll(context).is_pending());
-    }
-
     #[test]
     fn each_connection_writes_once_unless_it_takes_its_output_back() {
         let (batch, writes) = (WriteBatch::default(), Rc::default());
@@ -145,9 +162,28 @@ mod tests {
         }
         let mut kept = Vec::<u8>::new();
         batch.take_back(entries[1].take().unwrap(), |bytes| kept.extend(bytes));
-        write(&batch);
+        batch.write_all();
         assert_eq!(kept, b"be");
         assert_eq!(writes.0.take(), [&b"ad"[..], b"c"]);
+    }
+
+    #[test]
+    fn only_a_long_batch_waits_for_further_turns() {
+        let (batch, writes) = (WriteBatch::default(), Rc::<Writes>::default());
+        let mut run = pin!(batch.run());
+        let mut count_writes_of_poll = || {
+            let context = &mut Context::from_waker(Waker::noop());
+            assert!(run.as_mut().poll(context).is_pending());
+            writes.0.take().len()
+        };
+        assert!(add(&batch, &mut None, &writes, b"a"));
+        assert_eq!(count_writes_of_poll(), 1);
+        for _ in 0..MIN_LONG_BATCH_WRITES {
+            assert!(add(&batch, &mut None, &writes, b"a"));
+        }
+        assert_eq!(count_writes_of_poll(), 0);
+        assert!(add(&batch, &mut None, &writes, b"a"));
+        assert_eq!(count_writes_of_poll(), MIN_LONG_BATCH_WRITES + 1);
     }
 
     #[test]
@@ -157,7 +193,7 @@ mod tests {
         assert!(add(&batch, &mut entry, &writes, &largest));
         assert!(!add(&batch, &mut entry, &writes, b"a"));
         while add(&batch, &mut None, &writes, &largest) {}
-        write(&batch);
+        batch.write_all();
         assert_eq!(writes.0.take().concat().len(), MAX_BATCH_BYTES);
         assert!(add(&batch, &mut None, &writes, &largest));
     }

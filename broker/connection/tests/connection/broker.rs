@@ -18,7 +18,7 @@ use dunlin_router::ports::{Commit, Durability, Store, Urgency};
 use dunlin_router::{QueueLimits, Router, Settings};
 use dunlin_session::{MessageId, ServerOptions};
 use dunlin_time::{Clock, ManualClock, WallTime};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::task::spawn_local;
 use tokio::time::timeout;
@@ -207,6 +207,14 @@ impl Broker {
         let accepted = AcceptedConnection::try_from(near).unwrap();
         serve_here(&self.worker, &self.context, &self.admissions, accepted);
         UnixStream::from_std(far).unwrap()
+    }
+
+    /// Connects without a socket and returns the client's stream.
+    pub fn connect_in_memory(&self) -> DuplexStream {
+        let (near, far) = duplex(1024);
+        let accepted = AcceptedConnection::from_stream(near);
+        serve_here(&self.worker, &self.context, &self.admissions, accepted);
+        far
     }
 
     /// Connects a client and waits for CONNACK.

@@ -1,13 +1,15 @@
 //! Expensive work proceeds in steps, between which other clients are served.
 
 use dunlin_auth::AccessPolicy;
+use dunlin_metrics::Counter;
 use dunlin_router::Settings;
 use dunlin_time::Clock;
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::LocalSet;
+use tokio::time::timeout;
 
-use crate::broker::{Broker, read};
+use crate::broker::{Broker, RESPONSE_TIMEOUT, read};
 use crate::turns::{SUBACK, SUBSCRIBE, connect, yield_until};
 
 fn start() -> Broker {
@@ -85,6 +87,25 @@ async fn packets_keep_their_order_behind_many_filters() {
         let expected = [&suback[..], &message, &[0xb0, 2, 0, 1]].concat();
         assert_eq!(read(&mut client, expected.len()).await, expected);
         assert_eq!(broker.router.total_subscriptions(), 0);
+        // Each packet counts once, although it has waited. The first one was CONNECT.
+        assert_eq!(broker.metrics.total(Counter::PacketsReceived), 5);
+    };
+    LocalSet::new().run_until(run).await;
+}
+
+#[tokio::test]
+async fn mqtt_3_8_1_1_a_waiting_subscribe_with_wrong_flags_closes_the_connection() {
+    let run = async {
+        let broker = start();
+        let mut client = broker.client(&connect(b's')).await;
+        let all = [filters(0x82, 3000, &[0]), filters(0x80, 1, &[0])].concat();
+        client.write_all(&all).await.unwrap();
+        let mut received = Vec::new();
+        let closed = timeout(RESPONSE_TIMEOUT, client.read_to_end(&mut received));
+        closed.await.unwrap().unwrap();
+        let suback = packet(0x90, &[&[0, 1][..], &[0; 3000]].concat());
+        assert_eq!(received, suback);
+        assert_eq!(broker.metrics.total(Counter::ProtocolErrors), 1);
     };
     LocalSet::new().run_until(run).await;
 }

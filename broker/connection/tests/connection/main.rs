@@ -7,6 +7,7 @@ mod bans;
 mod broker;
 mod budget;
 mod bursts;
+mod closing;
 mod durable;
 mod large_fan_outs;
 mod mount_points;

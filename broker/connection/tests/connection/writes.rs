@@ -1,17 +1,30 @@
 //! Output of any size reaches the client complete and in order, also if its socket fills up.
 
+use dunlin_connection::ConnectionLimits;
 use dunlin_metrics::Counter;
 use dunlin_session::ServerOptions;
 use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
 use tokio::task::{LocalSet, yield_now};
 use tokio::time::timeout;
 
-use crate::broker::{Broker, RESPONSE_TIMEOUT, read};
+use crate::broker::{Broker, RESPONSE_TIMEOUT, assert_nothing_received, read};
 use crate::bursts::subscriber;
-use crate::turns::{SUBACK, SUBSCRIBE, connect};
+use crate::turns::{SUBACK, SUBSCRIBE, connect, yield_until};
 
 const PINGREQ: [u8; 2] = [0xC0, 0];
 const PINGRESP: [u8; 2] = [0xD0, 0];
+
+fn broker_without_size_limit() -> Broker {
+    let broker = Broker::start();
+    let options = ServerOptions {
+        maximum_packet_size: u32::MAX,
+        maximum_payload_bytes: usize::MAX,
+        ..ServerOptions::default()
+    };
+    broker.context.options.store(options.into());
+    broker
+}
 
 #[tokio::test]
 async fn large_payloads_arrive_intact_at_a_subscriber_whose_socket_fills_up() {
@@ -42,13 +55,7 @@ async fn large_payloads_arrive_intact_at_a_subscriber_whose_socket_fills_up() {
 #[tokio::test]
 async fn payloads_that_are_not_copied_arrive_intact_between_other_messages() {
     let run = async {
-        let broker = Broker::start();
-        let options = ServerOptions {
-            maximum_packet_size: u32::MAX,
-            maximum_payload_bytes: usize::MAX,
-            ..ServerOptions::default()
-        };
-        broker.context.options.store(options.into());
+        let broker = broker_without_size_limit();
         let (mut one, mut other) = (
             subscriber(&broker, b'a').await,
             subscriber(&broker, b'b').await,
@@ -125,6 +132,50 @@ async fn a_batched_write_that_fails_ends_the_connection() {
             }
         };
         timeout(RESPONSE_TIMEOUT, closed).await.unwrap();
+    };
+    LocalSet::new().run_until(run).await;
+}
+
+#[tokio::test]
+async fn a_large_packet_behind_waiting_packets_is_read_to_its_end() {
+    let run = async {
+        let broker = broker_without_size_limit();
+        let mut subscriber = subscriber(&broker, b'a').await;
+        let mut publisher = broker.client(&connect(b'p')).await;
+        broker.store.set_busy(true);
+        // The retained message waits for the store. The Remaining Length of the next one is 3 MiB.
+        let mut large = vec![0x30, 0x80, 0x80, 0xC0, 1, 0, 1, b't'];
+        large.resize(5 + (3 << 20), 7);
+        let sent = [&[0x31, 4, 0, 1, b'r', 0][..], &large].concat();
+        let publish = async { publisher.write_all(&sent).await.unwrap() };
+        let receive = async {
+            yield_until(|| broker.metrics.total(Counter::BytesReceived) > 2 << 20).await;
+            assert_nothing_received(&mut subscriber).await;
+            broker.store.set_busy(false);
+            read(&mut subscriber, large.len()).await
+        };
+        let ((), received) = tokio::join!(publish, receive);
+        assert!(received == large);
+    };
+    LocalSet::new().run_until(run).await;
+}
+
+#[tokio::test]
+async fn a_paused_node_holds_back_a_batched_connack() {
+    let run = async {
+        let broker = Broker::start();
+        // Only a bridge gets its session while the node is paused.
+        let limits = ConnectionLimits {
+            is_bridge: true,
+            ..ConnectionLimits::default()
+        };
+        broker.context.limits.store(limits.into());
+        broker.router.pause_at(0);
+        let mut client = TcpStream::connect(broker.address).await.unwrap();
+        client.write_all(&connect(b'a')).await.unwrap();
+        assert_nothing_received(&mut client).await;
+        broker.router.pause_at(u64::MAX);
+        assert_eq!(read(&mut client, 4).await, [0x20, 2, 0, 0]);
     };
     LocalSet::new().run_until(run).await;
 }

@@ -1,0 +1,40 @@
+//! Bursts for subscribers on other workers.
+
+use std::sync::Arc;
+use std::task::{Context, Waker};
+
+use dunlin_codec::{Burst, Version};
+use dunlin_router::{QueueLimits, Settings};
+
+use crate::{Broker, publication, queued};
+
+#[tokio::test]
+async fn a_qos_1_burst_reaches_another_worker_in_order_until_the_queue_is_full() {
+    let broker = Broker::new(Settings {
+        workers: 2,
+        queue: QueueLimits {
+            messages: 20,
+            ..Settings::default().queue
+        },
+        ..Settings::default()
+    });
+    let session = broker.attach("a", false).await.unwrap().session;
+    broker.subscribe(&session, "t");
+    for _ in 0..17 {
+        broker.publish(&broker.dispatch, "t", b"earlier");
+    }
+    let mut other_worker = broker.router.dispatch(Some(1), Arc::default());
+    let packet = |id| [0x32, 6, 0, 1, b't', 0, id, b'0' + id];
+    let packets: Vec<u8> = (1..=5).flat_map(packet).collect();
+    let burst = Burst::find(&packets, "t", Version::Mqtt311, other_worker.burst_limits()).unwrap();
+    let accepted = other_worker.publish_burst(publication("t", b"1"), burst);
+    assert!(accepted.unwrap().refused.is_empty());
+    other_worker.flush();
+    let context = &mut Context::from_waker(Waker::noop());
+    let polled = broker.dispatch.borrow_mut().poll_mailboxes(context);
+    assert!(polled.is_ready());
+    // Other workers refuse messages once the session's worker has found the queue full.
+    let published = other_worker.publish_burst(publication("t", b"1"), burst);
+    assert_eq!(published.unwrap().refused, [0, 1, 2, 3, 4]);
+    assert_eq!(queued(&session)[17..], [b"1", b"2", b"3"]);
+}
