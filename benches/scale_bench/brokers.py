@@ -35,6 +35,7 @@ DUNLIN_TRANSPORTS = {
 MOSQUITTO_CONF = """\
 user root
 log_type error
+set_tcp_nodelay true
 allow_anonymous {anonymous}
 {password_file}
 listener {port} {host}

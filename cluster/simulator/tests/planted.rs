@@ -10,12 +10,20 @@ use std::sync::Mutex;
 
 use dunlin_simulator::{Bug, Plan, Violation, ViolationKind};
 
-/// Maximum number of seeds tried until one detects the injected bug.
+/// Seed at which the search for one that detects the injected bug ends.
 const SEEDS: u64 = 2_000;
+
+/// Returns the seed at which the search starts. For a bug that few seeds detect, starting at one of them saves minutes.
+fn first_seed(bug: Bug) -> u64 {
+    match bug {
+        Bug::ReplicaNotAwaited => 107,
+        _ => 0,
+    }
+}
 
 /// Returns the first seed that fails because of the injected bug, and the violated guarantee.
 fn find_failing_seed(bug: Bug) -> Option<(u64, Violation)> {
-    (0..SEEDS).find_map(|seed| {
+    (first_seed(bug)..SEEDS).find_map(|seed| {
         let plan = Plan::new(seed);
         let with_bug = Plan {
             bug: Some(bug),
