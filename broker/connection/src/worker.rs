@@ -66,7 +66,7 @@ pub struct Worker {
     pub(crate) burst_limits: BurstLimits,
     pub(crate) timers: Timers,
     pub(crate) budget: WorkBudget,
-    /// Budget for ending connections. It is separate, so that a will never waits behind the topic filters of other clients.
+    /// Budget for closing sockets. It is separate, so that sockets don't stay open while other clients subscribe.
     pub(crate) close_budget: WorkBudget,
     pub(crate) write_batch: WriteBatch,
     /// Buffer for reading from sockets.

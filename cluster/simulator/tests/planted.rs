@@ -10,7 +10,7 @@ use std::sync::Mutex;
 
 use dunlin_simulator::{Bug, Plan, Violation, ViolationKind};
 
-/// Seed at which the search for one that detects the injected bug ends.
+/// Upper bound of the seeds that are tried to detect an injected bug.
 const SEEDS: u64 = 2_000;
 
 /// Returns the seed at which the search starts. For a bug that few seeds detect, starting at one of them saves minutes.

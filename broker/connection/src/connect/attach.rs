@@ -1,5 +1,6 @@
 //! Assignment of a session to an authenticated client, and retransmission of the session's unacknowledged messages.
 
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::task::{Context, Poll, Waker};
 
@@ -237,8 +238,12 @@ async fn wait_for_earlier_connections(router: &Router, session: &Session) {
         return;
     };
     poll_fn(|context| {
-        let waker = context.waker();
-        if earlier.wake_on_complete(waker) && !session.has_control(waker) {
+        let has_control = || {
+            session
+                .take(0, 0, &mut VecDeque::new(), context.waker())
+                .has_control
+        };
+        if earlier.wake_on_complete(context.waker()) && !has_control() {
             Poll::Pending
         } else {
             Poll::Ready(())

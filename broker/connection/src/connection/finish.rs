@@ -16,8 +16,7 @@ use crate::output::socket::close;
 use crate::subscriber::node_refusals::remove_probe;
 use crate::worker::Worker;
 
-/// Units of [work](crate::worker::budget) for the end of a connection, mostly for closing its socket. A worker must
-/// be able to end more connections between two polls of its sockets than it starts.
+/// Units of [work](crate::worker::budget) for closing a socket.
 const CLOSE_WORK: usize = 8;
 
 /// Sends DISCONNECT, releases the session, publishes the will and closes the socket.
@@ -43,7 +42,6 @@ pub(crate) async fn finish(mut connection: Connection, reason: CloseReason) {
         Poll::Ready(())
     })
     .await;
-    wait_for_budget(&worker, &connection.client.session).await;
     // The will and the client's next connection must not overtake its last message.
     poll_fn(|context| {
         let Connection {
@@ -91,23 +89,11 @@ pub(crate) async fn finish(mut connection: Connection, reason: CloseReason) {
     if needs_orderly_close {
         // Boxed, because the future contains a buffer that most connections don't need.
         Box::pin(close(socket.stream, client.protocol, output.unsent())).await;
+    } else {
+        // Closing the socket is the most expensive step, and other clients shouldn't wait for it if thousands of
+        // connections break at once. The steps above aren't delayed, so that a returning client can't overtake its will.
+        worker.close_budget.acquire(CLOSE_WORK).await;
     }
-}
-
-/// Lets the worker serve its other clients if thousands of connections end at once, for example when a load balancer
-/// restarts. A control message ends the wait, because the client's next connection may need the session.
-async fn wait_for_budget(worker: &Worker, session: &Session) {
-    poll_fn(|context| {
-        if session.has_control(context.waker()) {
-            return Poll::Ready(());
-        }
-        if !worker.close_budget.admit(context.waker()) {
-            return Poll::Pending;
-        }
-        worker.close_budget.spend(CLOSE_WORK);
-        Poll::Ready(())
-    })
-    .await;
 }
 
 fn detach(worker: &Worker, session: &Arc<Session>, request: DetachRequest) {

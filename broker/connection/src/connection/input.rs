@@ -269,7 +269,7 @@ impl Connection {
                     let raw = &bytes[used..used + length];
                     used += length;
                     if self.delay(turn, &packet, raw) {
-                        // The packet is counted and traced when it is handled.
+                        // A delayed packet is counted and traced when it is handled.
                         traced = used;
                         continue;
                     }
@@ -334,7 +334,7 @@ impl Connection {
     }
 
     /// Delays a packet if it must wait for earlier packets, the store or the worker's budget. `raw` contains its encoded
-    /// bytes. Returns `false` if the packet may be handled now.
+    /// bytes. Returns `false` if the packet may be handled now, and `true` if it was delayed or dropped.
     #[inline(never)]
     fn delay(&mut self, turn: &Turn<'_, '_>, packet: &Packet<'_>, raw: &[u8]) -> bool {
         let (client, back_pressure) = (&mut self.client, &mut self.publisher.back_pressure);
@@ -346,6 +346,7 @@ impl Connection {
         {
             if self.draining.is_active() {
                 // A closing connection doesn't wait for the store, so the packet is dropped without an acknowledgement.
+                turn.worker.counters.add(Counter::PacketsReceived, 1);
                 return true;
             }
             back_pressure.wait_for_store(&turn.worker.counters, None);

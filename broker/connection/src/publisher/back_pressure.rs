@@ -118,13 +118,16 @@ impl BackPressure {
         }
     }
 
-    /// Delays the first packet of `input` if it is a complete SUBSCRIBE or UNSUBSCRIBE of at most `maximum` bytes, and must
-    /// wait. It isn't decoded yet, because checking its topic filters is expensive. Returns its length if it waits.
+    /// If the client waits for the worker's budget, delays a complete SUBSCRIBE or UNSUBSCRIBE at the start of `input`
+    /// without checking its topic filters, which is expensive. Returns the length of the delayed packet. `maximum` is the
+    /// maximum packet size.
     #[inline]
     pub fn delay_undecoded(&mut self, input: &[u8], maximum: u32) -> Option<usize> {
         let blocked = self.blocked.as_mut()?;
         let packet_type = PacketType::from_first_byte(*input.first()?)?;
-        if !matches!(packet_type, PacketType::Subscribe | PacketType::Unsubscribe) {
+        if !matches!(blocked.reason, WaitReason::Budget | WaitReason::Filters(_))
+            || !matches!(packet_type, PacketType::Subscribe | PacketType::Unsubscribe)
+        {
             return None;
         }
         let length = packet_length(input).filter(|length| *length <= maximum as usize)?;

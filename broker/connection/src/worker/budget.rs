@@ -2,15 +2,16 @@
 //! messages.
 //!
 //! A limit per connection isn't enough: 500 connections that each work for 2 ms would keep the worker from its sockets
-//! for a second. All connections of a worker therefore share one budget, which is renewed after the next poll of the
-//! sockets when it is spent. Meanwhile, connections with more such work wait for it, first in, first out. Ordinary
-//! messages don't use the budget and never wait for it.
+//! for a second. All connections of a worker therefore share one budget. When it is spent, connections with more such
+//! work wait, first in, first out, until the next poll of the sockets renews it. Ordinary messages don't use the budget
+//! and never wait for it. A second budget limits how many sockets are closed between two polls.
 //!
 //! Work is estimated, not measured: one unit takes about a microsecond.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{HashSet, VecDeque};
-use std::task::Waker;
+use std::future::poll_fn;
+use std::task::{Poll, Waker};
 
 use tokio::sync::Notify;
 use tokio::task::yield_now;
@@ -61,6 +62,19 @@ impl WorkBudget {
         false
     }
 
+    /// Waits until the current task may do a step of `units`, and charges them to the budget.
+    pub async fn acquire(&self, units: usize) {
+        poll_fn(|context| {
+            if self.admit(context.waker()) {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
+            }
+        })
+        .await;
+        self.spend(units);
+    }
+
     /// Returns whether a task is in the queue for the budget.
     pub fn is_waiting(&self, waker: &Waker) -> bool {
         self.waiting.borrow().contains(&task_id(waker))
@@ -108,24 +122,11 @@ impl WorkBudget {
 
 #[cfg(test)]
 mod tests {
-    use std::future::poll_fn;
     use std::rc::Rc;
-    use std::task::Poll;
 
     use tokio::task::{LocalSet, spawn_local};
 
     use super::*;
-
-    async fn admitted(budget: &WorkBudget) {
-        poll_fn(|context| {
-            if budget.admit(context.waker()) {
-                Poll::Ready(())
-            } else {
-                Poll::Pending
-            }
-        })
-        .await;
-    }
 
     /// Runs a task for each name, with three steps of `units` each. Returns the names in the order of the steps.
     async fn order_of_steps(budget: &Rc<WorkBudget>, names: &str, units: usize) -> String {
@@ -134,8 +135,7 @@ mod tests {
             let (budget, order) = (budget.clone(), order.clone());
             spawn_local(async move {
                 for _ in 0..3 {
-                    admitted(&budget).await;
-                    budget.spend(units);
+                    budget.acquire(units).await;
                     order.borrow_mut().push(name);
                 }
             })

@@ -17,8 +17,9 @@ use super::scheduling::run_ready_tasks;
 const MAX_WRITE_BYTES: usize = 4096;
 /// Maximum bytes of all connections in a batch. Further connections write at once.
 const MAX_BATCH_BYTES: usize = 256 * 1024;
-/// Number of writes from which a batch also waits for the subscribers that its publishers have woken. Otherwise, only some
-/// subscribers would get their messages before the batch, and clients would respond with more and smaller TCP segments.
+/// Minimum number of writes for which a batch also waits for the subscribers that its publishers have woken. Otherwise,
+/// only some subscribers would get their messages before the batch, and clients would respond with more and smaller
+/// TCP segments.
 const MIN_LONG_BATCH_WRITES: usize = 16;
 
 /// Connection that can have output in a [`WriteBatch`].
@@ -32,7 +33,7 @@ pub(crate) trait BatchWriter {
 #[derive(Debug)]
 pub(crate) struct BatchEntry(u32);
 
-/// Output that the worker writes after the connections that are ready now.
+/// Output that the worker writes after the current round of turns, or after the next one if the batch is long.
 #[derive(Default)]
 pub(crate) struct WriteBatch(RefCell<Batch>);
 

@@ -6,7 +6,7 @@ use tokio::runtime::{Builder, LocalOptions};
 use tokio::task::spawn_local;
 
 use crate::broker::{Broker, read};
-use crate::turns::{connect_with_will, yield_until};
+use crate::turns::yield_until;
 
 const CLIENTS: u64 = 500;
 
@@ -29,49 +29,19 @@ async fn client_with_will(broker: &Broker) -> DuplexStream {
     client
 }
 
-async fn many_clients(broker: &Broker) -> Vec<DuplexStream> {
-    let mut clients = Vec::new();
-    for _ in 0..CLIENTS {
-        clients.push(client_with_will(broker).await);
-    }
-    clients
-}
-
 #[test]
-fn sockets_are_polled_while_many_connections_end() {
+fn broken_connections_publish_their_wills_at_once_but_are_closed_in_batches() {
     run_like_worker(async {
         let broker = Broker::start();
-        drop(many_clients(&broker).await);
-        let (mut published, mut largest_step) = (0, 0);
-        yield_until(|| {
-            let total = broker.metrics.total(Counter::WillsPublished);
-            largest_step = largest_step.max(total - published);
-            published = total;
-            published == CLIENTS
-        })
-        .await;
-        assert!(largest_step <= 128, "{largest_step}");
-    });
-}
-
-#[test]
-fn a_client_that_returns_does_not_wait_until_other_connections_have_ended() {
-    run_like_worker(async {
-        let broker = Broker::start();
-        let others = many_clients(&broker).await;
-        let mut old = broker.connect_in_memory();
-        old.write_all(&connect_with_will(b'c')).await.unwrap();
-        read(&mut old, 4).await;
-        let (old_session, mut new) = (
-            broker.router.session("c").unwrap(),
-            broker.connect_in_memory(),
-        );
-        drop((others, old));
-        let closed = || broker.metrics.total(Counter::ConnectionsClosed);
-        yield_until(|| closed() > 0).await;
-        new.write_all(&connect_with_will(b'c')).await.unwrap();
-        yield_until(|| !old_session.is_connected()).await;
-        assert!(closed() < CLIENTS, "{}", closed());
-        assert_eq!(read(&mut new, 4).await, [0x20, 2, 0, 0]);
+        let mut clients = Vec::new();
+        for _ in 0..CLIENTS {
+            clients.push(client_with_will(&broker).await);
+        }
+        drop(clients);
+        let wills = || broker.metrics.total(Counter::WillsPublished);
+        yield_until(|| wills() == CLIENTS).await;
+        let open = broker.admissions.connections();
+        assert!(open > 200, "{open}");
+        yield_until(|| broker.admissions.connections() == 0).await;
     });
 }

@@ -224,12 +224,6 @@ impl Session {
         taken
     }
 
-    /// Returns whether the session has [`Control`](crate::Control) messages. Otherwise, wakes `waker` at the next one, and
-    /// no longer at deliveries.
-    pub fn has_control(&self, waker: &Waker) -> bool {
-        self.take(0, 0, &mut VecDeque::new(), waker).has_control
-    }
-
     /// Puts deliveries back at the front of the queue, for example because the client has reached its Receive Maximum.
     pub fn put_back(&self, deliveries: impl DoubleEndedIterator<Item = Delivery>) {
         let mut inbox = self.inbox.lock();
