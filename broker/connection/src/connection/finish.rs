@@ -91,7 +91,7 @@ pub(crate) async fn finish(mut connection: Connection, reason: CloseReason) {
         Box::pin(close(socket.stream, client.protocol, output.unsent())).await;
     } else {
         // Closing the socket is the most expensive step, and other clients shouldn't wait for it if thousands of
-        // connections break at once. The steps above aren't delayed, so that a returning client can't overtake its will.
+        // connections break at once. The steps above don't wait, because a returning client could overtake a delayed will.
         worker.close_budget.acquire(CLOSE_WORK).await;
     }
 }
