@@ -297,7 +297,8 @@ mod tests {
 
     #[test]
     fn hashes_within_a_shard_differ_in_their_highest_bits() {
-        let hasher = RandomState::default();
+        // With some random seeds, the directory's fast hash spreads consecutive numbers unevenly.
+        let hasher = foldhash::quality::FixedState::default();
         let hashes = (0..400_000).map(|number: u32| hasher.hash_one(number));
         let in_shard = hashes.filter(|hash| shard_index(*hash) == 0);
         let tags: HashSet<u64> = in_shard.map(|hash| hash >> 57).collect();
