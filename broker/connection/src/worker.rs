@@ -66,7 +66,7 @@ pub struct Worker {
     pub(crate) burst_limits: BurstLimits,
     pub(crate) timers: Timers,
     pub(crate) budget: WorkBudget,
-    /// Budget for closing sockets. It is separate, so that sockets don't stay open while other clients subscribe.
+    /// Budget for closing sockets. It is separate, so that closing doesn't wait behind large SUBSCRIBE packets.
     pub(crate) close_budget: WorkBudget,
     pub(crate) write_batch: WriteBatch,
     /// Buffer for reading from sockets.

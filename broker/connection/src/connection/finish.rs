@@ -90,8 +90,9 @@ pub(crate) async fn finish(mut connection: Connection, reason: CloseReason) {
         // Boxed, because the future contains a buffer that most connections don't need.
         Box::pin(close(socket.stream, client.protocol, output.unsent())).await;
     } else {
-        // Closing the socket is the most expensive step, and other clients shouldn't wait for it if thousands of
-        // connections break at once. The steps above don't wait, because a returning client could overtake a delayed will.
+        // The socket is closed when this function returns. That is expensive, and other clients shouldn't wait for it if
+        // thousands of connections break at once. The steps above don't wait, because a returning client could overtake a
+        // delayed will.
         worker.close_budget.acquire(CLOSE_WORK).await;
     }
 }

@@ -11,7 +11,7 @@ use crate::worker::write_batch::BatchWriter;
 /// Connection that its task polls in turns.
 pub(crate) struct RunningConnection(Rc<ConnectionCell>);
 
-/// Connection that either its task or the batch uses at a time.
+/// Connection that its task and the batch of writes borrow in turn.
 struct ConnectionCell {
     connection: RefCell<Connection>,
     /// Waker of the connection's task. `None` if its writes aren't system calls, so that a batch would gain nothing.

@@ -33,7 +33,7 @@ async fn a_qos_1_burst_reaches_another_worker_in_order_until_the_queue_is_full()
     let context = &mut Context::from_waker(Waker::noop());
     let polled = broker.dispatch.borrow_mut().poll_mailboxes(context);
     assert!(polled.is_ready());
-    // Other workers refuse messages once the session's worker has found the queue full.
+    // The session's worker has dropped the last two messages. Only now do other workers know that the queue is full.
     let published = other_worker.publish_burst(publication("t", b"1"), burst);
     assert_eq!(published.unwrap().refused, [0, 1, 2, 3, 4]);
     assert_eq!(queued(&session)[17..], [b"1", b"2", b"3"]);
