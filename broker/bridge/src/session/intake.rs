@@ -146,6 +146,9 @@ impl Intake {
                 let stored = timestamp::decode(publish.properties.subscription_identifiers());
                 stored.unwrap_or_else(|| clock.system_ms())
             }),
+            id: None,
+            client_id: None,
+            user_name: None,
             origin,
             source_topic,
         };

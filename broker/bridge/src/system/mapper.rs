@@ -80,6 +80,13 @@ pub struct TransitMessage {
     /// Time at which the local broker queued the message, in milliseconds since 1970. It is stored with the message. 0
     /// for MQTT bridges.
     pub timestamp: u64,
+    /// ID of the message, as 32 lower-case hexadecimal digits. It is unique in the cluster, and the same for every
+    /// retransmission and after failovers. `None` for messages that Dunlin 0.2.0 has stored.
+    pub id: Option<Box<str>>,
+    /// Client ID of the publisher. `None` for the broker's own messages and those that Dunlin 0.2.0 has stored.
+    pub client_id: Option<Box<str>>,
+    /// User name of the publisher. `None` if the publisher is anonymous, or if `client_id` is `None`.
+    pub user_name: Option<Box<str>>,
     pub(crate) origin: MessageOrigin,
     /// Topic at the source broker. Only kept if the remote system has a dead-letter topic.
     pub(crate) source_topic: Option<Box<str>>,
@@ -110,6 +117,9 @@ impl TransitMessage {
             properties: PropertiesBuf::new(),
             expiry: None,
             timestamp: 0,
+            id: None,
+            client_id: None,
+            user_name: None,
             origin: MessageOrigin::default(),
             source_topic: None,
         }
@@ -123,6 +133,9 @@ impl TransitMessage {
             properties: self.properties.clone(),
             expiry: self.expiry,
             timestamp: self.timestamp,
+            id: self.id.clone(),
+            client_id: self.client_id.clone(),
+            user_name: self.user_name.clone(),
             ..TransitMessage::new(self.topic.clone(), self.payload.clone())
         }
     }
