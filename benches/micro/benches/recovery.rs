@@ -103,6 +103,7 @@ fn queue(disk: &DiskStore, session: u64, n: u64) {
         expires: None,
         topic: &format!("site/{}/device/{session}/command", session % 1_000),
         forwarded: &[],
+        provenance: &[],
         payload: PAYLOAD,
     };
     let message = Message::new(parts, &mut Vec::new());

@@ -61,6 +61,7 @@ impl Broker {
             retain: false,
             expires: None,
             forwarded: &[],
+            provenance: &[],
             payload: &[b'x'; 64],
             origin: Origin::Untracked,
         };
@@ -93,6 +94,7 @@ fn subscribe(
         will: None,
         worker: 0,
         connection_number: u64::MAX,
+        mount_points: None,
     };
     let attached = ready(router.attach(request, dispatch));
     let session = attached.expect("a new session").session;

@@ -82,6 +82,7 @@ impl Pair {
             expires: None,
             topic: incoming.topic.as_str(),
             forwarded: &[],
+            provenance: &[],
             payload: publish.payload,
         };
         let delivery = Delivery {

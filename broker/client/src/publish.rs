@@ -150,6 +150,7 @@ impl MessageTemplate {
             expires: expires.map(|seconds| MessageParts::expires_at(seconds, now.wall)),
             topic: &self.topic,
             forwarded: &forwarded,
+            provenance: &[],
             payload,
         };
         Message::new(parts, &mut Vec::new())

@@ -267,6 +267,7 @@ fn clear_retained(topic: &str) -> Message {
         expires: None,
         topic,
         forwarded: &[],
+        provenance: &[],
         payload: &[],
     };
     Message::new(parts, &mut Vec::new())

@@ -5,8 +5,8 @@ use arc_swap::ArcSwap;
 use dunlin_auth::AccessPolicy;
 use dunlin_net::Transport;
 pub use dunlin_router::BRIDGE_CLIENT_ID_PREFIX;
-use dunlin_router::NODE_CLIENT_ID_PREFIX;
 use dunlin_router::ports::Durability;
+use dunlin_router::{MountPoints, NODE_CLIENT_ID_PREFIX};
 use dunlin_session::ServerOptions;
 
 use crate::RateLimit;
@@ -51,6 +51,8 @@ pub struct ConnectionLimits {
     /// Whether all clients get an assigned client ID, even if they sent one. Clients can't take over each other's
     /// sessions then.
     pub always_assign_client_id: bool,
+    /// Mount points of this listener and the others. Clients can't take over sessions across them.
+    pub mount_points: MountPoints,
     /// Whether the client is a bridge of this broker. It may publish its status to `$SYS/broker/connection/+/state`,
     /// and its client ID begins with [`BRIDGE_CLIENT_ID_PREFIX`], which other clients may not use.
     pub is_bridge: bool,
@@ -100,6 +102,7 @@ impl Default for ConnectionLimits {
             client_id_prefix: "dunlin-".into(),
             client_id_from_username: false,
             always_assign_client_id: false,
+            mount_points: MountPoints::default(),
             is_bridge: false,
             is_node: false,
         }

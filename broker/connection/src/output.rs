@@ -221,6 +221,21 @@ impl Output {
         self.sender.unsent.deadline()
     }
 
+    /// Returns when to check whether a full socket accepts bytes again.
+    pub fn next_probe(&self) -> Option<Monotonic> {
+        self.sender.unsent.next_probe()
+    }
+
+    /// Returns whether the time of [`Output::next_probe`] has come. If so, schedules the next check.
+    pub fn take_due_probe(&mut self, now: Monotonic) -> bool {
+        self.sender.unsent.take_due_probe(now)
+    }
+
+    /// Returns the number of bytes that the socket hasn't accepted yet.
+    pub fn unsent_bytes(&self) -> usize {
+        self.sender.unsent.len()
+    }
+
     /// Returns the bytes that the socket hasn't accepted yet, in consecutive parts.
     pub fn unsent(&self) -> impl Iterator<Item = &[u8]> {
         self.sender.unsent.slices()

@@ -2,14 +2,16 @@
 
 pub(crate) mod back_pressure;
 pub(crate) mod burst;
+mod delayed;
 mod large_fan_out;
 mod sampler;
 mod will;
 
 use dunlin_codec::{PropertiesBuf, Publish, Qos, ReasonCode};
-use dunlin_router::{Origin, Publication, Published, Recipients};
+use dunlin_router::{Origin, Publication, Published, Recipients, Sender};
 use dunlin_session::{
-    Acknowledgement, Failure, IncomingPublish, MessageParts, ResolvedTopic, Will,
+    Acknowledgement, Failure, IncomingPublish, MessageParts, ProvenanceProperties, ResolvedTopic,
+    Will,
 };
 use dunlin_topic::TopicName;
 
@@ -21,7 +23,8 @@ use crate::close_reason::CloseReason;
 use crate::listener::ClientKind;
 use crate::worker::samples::TopicSample;
 use crate::worker::turn::Turn;
-use back_pressure::{BackPressure, PendingPublish};
+use back_pressure::BackPressure;
+use delayed::DelayedPublish;
 use large_fan_out::UnfinishedPublish;
 use sampler::Sampler;
 
@@ -106,12 +109,16 @@ impl Publisher {
                 return refuse(client, turn, refusal, topic, publish, acknowledgement);
             }
         };
+        if client.is_node() && client.mqtt.shares_provenance() {
+            self.dispatch_from_node(client, turn, topic, publish, acknowledgement)?;
+            return Ok(is_cacheable);
+        }
         let changed = match client.permissions.access.filters() {
             [] => Ok(None),
             _ => client.apply_filters(turn, topic, publish),
         };
         let dispatched = match changed {
-            Ok(None) => self.dispatch(client, turn, topic, publish, acknowledgement),
+            Ok(None) => self.dispatch(client, turn, topic, publish, &[], acknowledgement),
             Ok(Some(changed)) => {
                 self.dispatch_changed(client, turn, topic, publish, &changed, acknowledgement)
             }
@@ -122,6 +129,38 @@ impl Publisher {
         }
         client.check_plugin_time(turn)?;
         Ok(is_cacheable)
+    }
+
+    /// Publishes a message from another node's queue with the provenance in its properties.
+    #[inline(never)]
+    fn dispatch_from_node(
+        &mut self,
+        client: &mut Client,
+        turn: &mut Turn<'_, '_>,
+        topic: TopicName<'_>,
+        publish: &Publish<'_>,
+        acknowledgement: Option<Acknowledgement>,
+    ) -> Result<(), CloseReason> {
+        let Some((own, others)) = ProvenanceProperties::split(publish.properties) else {
+            let failure = Failure::new(
+                ReasonCode::ProtocolError,
+                "a message of another node has no provenance",
+            );
+            return Err(close_without_ack(client, acknowledgement, failure));
+        };
+        let mut provenance = Vec::new();
+        own.provenance.inspect(|it| it.encode(&mut provenance));
+        let properties = others.as_properties();
+        let publish = &Publish {
+            properties,
+            ..*publish
+        };
+        match self.dispatch(client, turn, topic, publish, &provenance, acknowledgement) {
+            Ok(()) => Ok(()),
+            Err(refusal) => {
+                refuse(client, turn, refusal, topic, publish, acknowledgement).map(drop)
+            }
+        }
     }
 
     #[cold]
@@ -147,11 +186,12 @@ impl Publisher {
             turn,
             name.unwrap_or(topic),
             &publish,
+            &[],
             acknowledgement,
         )
     }
 
-    /// Passes a permitted message to the router.
+    /// Passes a permitted message to the router. `provenance` is empty unless another node has accepted the message.
     #[inline(always)]
     fn dispatch(
         &mut self,
@@ -159,6 +199,7 @@ impl Publisher {
         turn: &mut Turn<'_, '_>,
         topic: TopicName<'_>,
         publish: &Publish<'_>,
+        provenance: &[u8],
         acknowledgement: Option<Acknowledgement>,
     ) -> Result<(), PublishRefusal> {
         let worker = turn.worker;
@@ -170,6 +211,7 @@ impl Publisher {
             retain: publish.retain,
             expires: None,
             forwarded: &[],
+            provenance,
             payload: publish.payload,
             origin: origin(client, publish, acknowledgement),
         };
@@ -200,13 +242,20 @@ impl Publisher {
             self.sample(client, turn, &publication);
         }
         let origin = publication.origin;
-        let published = dispatch.publish_from_packet(&publication, turn.large_packet.as_ref());
+        let principal = &client.permissions.principal;
+        let sender = Sender {
+            client_id: principal.client_id(),
+            user_name: principal.username().unwrap_or_default(),
+            large_packet: turn.large_packet.as_ref(),
+            waits_at: self.back_pressure.wait_level(client),
+        };
+        let published = dispatch.publish_for(&publication, &sender);
         let has_done_much = dispatch.should_yield();
         drop(dispatch);
         if !properties.is_empty() && worker.spans.is_some() {
             let result = published
                 .as_ref()
-                .map_or(PublishResult::WaitsForDisk, PublishResult::Routed);
+                .map_or(PublishResult::Delayed, PublishResult::Routed);
             spans::record_processed(worker, client, topic.as_str(), publish, result);
         }
         match published {
@@ -215,15 +264,11 @@ impl Publisher {
                 self.back_pressure.wait_for_fan_out(message);
             }
             Ok(published) => self.finish_publish(client, turn, published, acknowledgement),
-            Err(message) => {
+            Err(delayed) => {
                 let deferred_ack = acknowledgement.map(|one| client.mqtt.defer(one));
-                let waiting = PendingPublish {
-                    message,
-                    origin,
-                    deferred_ack,
-                };
+                let delayed = DelayedPublish::new(delayed, origin, deferred_ack);
                 self.back_pressure
-                    .wait_for_store(&worker.counters, Some(waiting));
+                    .wait_to_publish(&worker.counters, delayed);
             }
         }
         if has_done_much {
@@ -266,9 +311,8 @@ impl Publisher {
             trace_undelivered(turn, &published);
         }
         if let Some(session) = published.slow_consumer.take() {
-            let now = turn.now.monotonic;
             self.back_pressure
-                .wait_for_consumer(&client.session, session, now);
+                .wait_for_consumer(&client.session, session, turn);
         }
         let Some(acknowledgement) = acknowledgement else {
             return;

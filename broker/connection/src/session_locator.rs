@@ -79,6 +79,9 @@ pub struct SessionRequest<'a> {
     pub is_persistent: bool,
     /// Whether another node has relayed the client to this one.
     pub is_relayed: bool,
+    /// Whether an existing session may belong to a client behind another mount point. Only the node that has the session
+    /// can tell, so the client must be relayed there.
+    pub may_be_foreign: bool,
     pub client: &'a PreAuthenticated,
 }
 

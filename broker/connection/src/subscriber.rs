@@ -324,7 +324,7 @@ impl Subscriber {
             // The next retained messages are queued after the client has received some messages.
             ScanOutcome::NoRoom => {}
             ScanOutcome::StoreBusy if !back_pressure.is_blocked() => {
-                back_pressure.wait_for_store(&worker.counters, None);
+                back_pressure.wait_for_store(&worker.counters);
                 turn.context.waker().wake_by_ref();
             }
             ScanOutcome::StoreBusy => {}

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use dunlin_session::{MessageId, SessionId};
 
-use crate::{Change, FormatVersion, StoreState};
+use crate::{Change, StoreState};
 
 /// The item that [`StoreState::rewrite_next`] has encoded, so that it can be written to the log again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,12 +22,8 @@ impl StoreState {
     /// Takes the next item written to `segment`: the recorded time, a message or a session. If this is still its newest
     /// copy, encodes it into `out`, so that the caller can append it to the log again. The caller must then call
     /// [`StoreState::record_move`].
-    pub fn rewrite_next(
-        &mut self,
-        segment: u64,
-        format: FormatVersion,
-        out: &mut Vec<u8>,
-    ) -> CompactionItem {
+    pub fn rewrite_next(&mut self, segment: u64, out: &mut Vec<u8>) -> CompactionItem {
+        let format = self.format;
         if let Some((reading, _)) = self.clock.filter(|(_, its)| *its == segment) {
             Change::Clock(reading).write(format, out);
             return CompactionItem::Clock;

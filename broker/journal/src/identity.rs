@@ -1,16 +1,16 @@
 //! Identity of a session's client, which access rules need while the client is offline.
 //!
-//! The log contains an identity as a subscription whose topic filter is invalid. Releases that don't know identities
-//! keep such a subscription in the store, but never add it to the session. Identities thus need no new
-//! [`FormatVersion`](crate::FormatVersion).
+//! An encoded identity is a list of fields. A field is a letter, the length of its value in bytes, a colon, and the value.
+//! Readers skip fields with unknown letters.
 //!
-//! The text is [`PREFIX`] and a list of fields. A field is a letter, the length of its value in bytes, a colon, and the
-//! value. Readers skip fields with unknown letters.
+//! Format versions before 4 have no kind of change for identities. They contain a subscription whose topic filter is
+//! [`FILTER_PREFIX`] and the encoded identity.
 
 use std::net::SocketAddr;
 
-/// Start of an encoded identity. It is invalid in a topic filter, and sorts before all valid filters.
-const PREFIX: &str = "\0#";
+/// Start of an identity that is stored as a subscription. It is invalid in a topic filter, and sorts before all valid
+/// filters.
+const FILTER_PREFIX: &str = "\0#";
 
 /// Maximum length of an encoded identity with [`IdentityDetails`].
 const MAX_DETAILED_BYTES: usize = 8 * 1024;
@@ -42,7 +42,7 @@ pub struct IdentityDetails {
 impl ClientIdentity {
     /// Encodes the identity for [`Change::Identified`](crate::Change::Identified). Omits details above 8 KiB.
     pub fn encode(&self) -> String {
-        let mut text = PREFIX.to_owned();
+        let mut text = String::new();
         put(&mut text, 'l', &self.listener);
         put(&mut text, 'k', &self.listener_key);
         if let Some(user) = &self.user {
@@ -60,7 +60,7 @@ impl ClientIdentity {
 
     /// Decodes the result of [`ClientIdentity::encode`]. Returns `None` if the text is invalid.
     pub fn decode(text: &str) -> Option<Self> {
-        let mut rest = text.strip_prefix(PREFIX)?;
+        let mut rest = text;
         let mut identity = ClientIdentity::default();
         while !rest.is_empty() {
             let (letter, field) = split_letter(rest)?;
@@ -112,9 +112,14 @@ impl IdentityDetails {
     }
 }
 
-/// Returns whether the topic filter of a subscription in the log is an encoded identity.
-pub(crate) fn is_identity(filter: &str) -> bool {
-    filter.starts_with(PREFIX)
+/// Returns the encoded identity in the topic filter of a subscription, if it contains one.
+pub(crate) fn from_filter(filter: &str) -> Option<&str> {
+    filter.strip_prefix(FILTER_PREFIX)
+}
+
+/// Returns the topic filter that contains an encoded identity.
+pub(crate) fn to_filter(identity: &str) -> String {
+    format!("{FILTER_PREFIX}{identity}")
 }
 
 fn put(text: &mut String, letter: char, value: &str) {
@@ -133,7 +138,7 @@ fn split_letter(text: &str) -> Option<(char, &str)> {
 mod tests {
     use super::*;
 
-    const ENCODED: &str = "\0#l5:plantk2:#0u4:zoëd0:a11:192.0.2.7:9n4:sitev3:1:\0g0:r4:ra/#";
+    const ENCODED: &str = "l5:plantk2:#0u4:zoëd0:a11:192.0.2.7:9n4:sitev3:1:\0g0:r4:ra/#";
 
     fn identity() -> ClientIdentity {
         ClientIdentity {
@@ -177,7 +182,7 @@ mod tests {
         #[test]
         fn random_fields_are_decoded_safely(fields in "([lkudanvgrë][0-3]:[rë:]{0,3}){0,8}") {
             // The result is ignored, because the fields may happen to be valid. Decoding must only not panic.
-            let _ = ClientIdentity::decode(&format!("{PREFIX}{fields}"));
+            let _ = ClientIdentity::decode(&fields);
         }
     }
 }

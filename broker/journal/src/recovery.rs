@@ -7,7 +7,7 @@ use std::fmt;
 use dunlin_session::MessageId;
 
 use crate::state::message_bytes;
-use crate::{Change, RecordError, RecordReader, StoreState};
+use crate::{Change, FormatVersion, RecordError, RecordReader, StoreState};
 
 /// A queue refers to a message that is not in the log, so a part of the log is missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +33,8 @@ impl StoreState {
         scratch: &mut Vec<u8>,
     ) -> Result<(), RecordError> {
         let mut reader = RecordReader(record);
-        while !reader.is_empty() {
+        while let Some(&kind) = reader.0.first() {
+            self.format = self.format.max(FormatVersion::of_kind(kind));
             let mut change = Change::read(&mut reader, scratch)?;
             sort_recipients(&mut change);
             self.apply_one(change, segment);

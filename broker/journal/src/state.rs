@@ -8,7 +8,9 @@ use dunlin_time::ClockReading;
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 
-use crate::{Change, QueueEntry, QueuedDelivery, RetainedChange, SessionRecord};
+use crate::{
+    Change, FormatVersion, QueueEntry, QueuedDelivery, RetainedChange, SessionRecord, identity,
+};
 
 /// Maximum capacity of the list `StoreState::touched` that is kept after a record was applied.
 const MAX_TOUCHED_CAPACITY: usize = 1024;
@@ -26,6 +28,8 @@ pub struct StoreState {
     last_message: u64,
     /// The last recorded time, and the log segment that contains it.
     pub(crate) clock: Option<(ClockReading, u64)>,
+    /// Format version of new records. After a log was read, it is the oldest version that has all kinds of change in it.
+    pub format: FormatVersion,
     /// Approximate size of all live data in the log.
     pub live_bytes: u64,
     /// Sessions and messages written to each log segment. May still list some that were deleted or written to another
@@ -89,8 +93,9 @@ impl StoreState {
         let Change::Identified { session, .. } = *change else {
             return None;
         };
-        let previous = self.sessions.get(&session)?.identity.as_deref()?;
-        let filter = previous.to_owned().into();
+        let previous = self.sessions.get(&session)?.identity.as_deref();
+        let previous = previous.filter(|_| !self.format.has_identities())?;
+        let filter = identity::to_filter(previous).into();
         Some(Change::Unsubscribed { session, filter })
     }
 

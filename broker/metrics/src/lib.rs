@@ -74,6 +74,7 @@ counters! {
     SubscriptionsOverLimit "subscriptions_over_limit_total" "Topic filters refused because limits.subscriptions was reached."
     PublishesTooLarge "publishes_too_large_total" "PUBLISH packets refused because of a payload above limits.payload_size."
     PublishesStorageFull "publishes_storage_full_total" "PUBLISH packets refused because the disk is full."
+    QueueWaits "queue_waits_total" "Messages that waited with their publisher because the queue of a subscriber was full."
     StoreWaits "disk_waits_total" "Clients that waited because the disk could not keep up with writes."
     KeepAliveTimeouts "keep_alive_timeouts_total" "Connections closed because the client was silent for one and a half keep-alive intervals."
     ProtocolErrors "protocol_errors_total" "Connections closed because of a protocol error."

@@ -27,6 +27,7 @@
 //! | `lifecycle` | Start, handover, expiry and end of sessions |
 //! | `publish` | Plan for each message, and its execution |
 //! | `router` | [`Router`], which combines the components below |
+//! | `acceptance` | Time, ID and publisher that each new message gets |
 //! | `large_fan_outs` | Messages with very many recipients, which are queued in slices |
 //! | `publication` | Input and result of publishing |
 //! | `retained` | Retained messages, their limits, and their delivery to new subscribers |
@@ -38,6 +39,7 @@
 //! Start reading at [`Dispatch::publish`], then `publish/plan.rs` and `publish/execution.rs`.
 #![forbid(unsafe_code)]
 
+mod acceptance;
 mod availability;
 mod large_fan_outs;
 mod lifecycle;
@@ -61,8 +63,9 @@ pub use lifecycle::detach::DetachRequest;
 pub use listing::Listing;
 pub use memory::{MemoryBudget, MemoryPressure};
 pub use ports::recipients::Recipients;
-pub use publication::{Origin, Publication, Published};
+pub use publication::{Origin, Publication, Published, Sender};
 pub use publish::burst::PublishedBurst;
+pub use publish::delay::{Delayed, Obstacle};
 pub use publish::dispatch::Dispatch;
 pub use publish::fan_out::LATENCY_SAMPLE_INTERVAL;
 pub use publish::plan::RetainedPlan;
@@ -72,17 +75,20 @@ pub use publish::routing_plan::{
 };
 pub use publish::slices::SliceOutcome;
 pub use queues::dropped::report_expired;
+pub use queues::overflow::WaitLevel;
 pub use restore::RestoredSession;
 pub use retained::limits::RetainedLimit;
 pub use retained::scan::{RETAINED_TOPICS_PER_STEP, ScanOutcome};
 pub use retained::withholding::WithholdCheck;
 pub use router::Router;
+pub use router::waiting::FullQueue;
 pub use sessions::access::{CheckScope, SessionAccess};
 pub use sessions::claim::{AttachError, AttachRequest};
 pub use sessions::client_info::{ClientInfo, ConnectionDetails};
 pub use sessions::control::{ANY_CONNECTION, Control};
 pub use sessions::detached::DetachedSession;
 pub use sessions::disconnects::DisconnectRecord;
+pub use sessions::mount_points::MountPoints;
 pub use sessions::queue::{PushOutcome, TakeOutcome};
 pub use sessions::session::{BRIDGE_CLIENT_ID_PREFIX, NODE_CLIENT_ID_PREFIX, Session};
 pub use sessions::traffic::{Traffic, TrafficRates};

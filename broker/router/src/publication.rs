@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use bytes::Bytes;
 use dunlin_codec::{PacketId, Qos, ReasonCode};
 use dunlin_journal::Change;
 use dunlin_session::{MessageParts, SessionId};
@@ -14,6 +15,7 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use crate::ports::Commit;
 use crate::ports::recipients::Recipients;
+use crate::queues::overflow::WaitLevel;
 use crate::sessions::session::Session;
 
 /// Message to publish, borrowed from its packet.
@@ -30,6 +32,8 @@ pub struct Publication<'a> {
     /// Encoded PUBLISH properties for subscribers. May begin with properties of the broker, which ordinary clients
     /// don't get.
     pub forwarded: &'a [u8],
+    /// Encoded [`Provenance`](dunlin_session::Provenance) from another node. The router creates that of other messages.
+    pub provenance: &'a [u8],
     pub payload: &'a [u8],
     pub origin: Origin,
 }
@@ -44,6 +48,7 @@ impl<'a> Publication<'a> {
             retain,
             expires: None,
             forwarded: &[],
+            provenance: &[],
             payload,
             origin: Origin::Untracked,
         }
@@ -58,9 +63,23 @@ impl<'a> Publication<'a> {
             expires: self.expires,
             topic: self.topic.as_str(),
             forwarded: self.forwarded,
+            provenance: self.provenance,
             payload: self.payload,
         }
     }
+}
+
+/// Client that publishes a message.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Sender<'a> {
+    /// Client ID; empty for the server itself.
+    pub client_id: &'a str,
+    /// User name; empty if there is none.
+    pub user_name: &'a str,
+    /// Packet that contains the payload, if it is too large to be copied.
+    pub large_packet: Option<&'a Bytes>,
+    /// Fill level of a subscriber's queue from which the message waits, or `None` if it can't wait for queues.
+    pub waits_at: Option<WaitLevel>,
 }
 
 /// Source of a message. Determines which change is recorded together with it.
@@ -155,8 +174,8 @@ pub struct Published {
     pub full: usize,
     /// Whether the message has set or cleared the retained message of its topic.
     pub is_retained: bool,
-    /// Subscriber whose queue is more than half full. If it is connected, the publisher should wait until the queue has
-    /// space; see [`Session::wait_for_room`].
+    /// Subscriber whose queue is more than half full, preferably one whose queue is full. The publisher should pause; see
+    /// [`Session::wait_until_drained`].
     pub slow_consumer: Option<Arc<Session>>,
     /// Position in the store's log that must be committed before the message is acknowledged.
     pub commit: Commit,

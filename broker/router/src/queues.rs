@@ -5,5 +5,7 @@ pub mod capacity;
 pub mod dropped;
 pub mod mailbox;
 pub mod outbox;
+pub mod overflow;
 pub mod pacing;
+pub mod paused;
 pub mod timestamp;

@@ -1,18 +1,20 @@
 //! The router: sessions, subscriptions, retained messages and queues of this node, shared by all threads.
 
 mod storage;
+pub(crate) mod waiting;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::task::Waker;
 
 use dunlin_codec::ReasonCode;
-use dunlin_journal::SubscriptionFlags;
+use dunlin_journal::{FormatVersion, SubscriptionFlags};
 use dunlin_metrics::{Counter, Registry, WorkerCounters};
 use dunlin_session::SessionId;
 use dunlin_time::{Clock, Monotonic, Now};
 use dunlin_topic::SubscriptionBuf;
 
+use crate::acceptance::SerialRanges;
 use crate::availability::{Availability, ServiceState};
 use crate::large_fan_outs::LargeFanOuts;
 use crate::memory::MemoryPressure;
@@ -24,7 +26,7 @@ use crate::retained::store::Retained;
 use crate::sessions::control::{ANY_CONNECTION, Control};
 use crate::sessions::disconnects::{DisconnectRecord, DisconnectRecords};
 use crate::sessions::memory_limit::SessionMemory;
-use crate::sessions::session::{NODE_CLIENT_ID_PREFIX, Session};
+use crate::sessions::session::{NODE_CLIENT_ID_PREFIX, QueueOwner, Session};
 use crate::sessions::table::SessionTable;
 use crate::settings::{QueueLimits, Settings};
 use crate::store_log::StoreLog;
@@ -38,14 +40,15 @@ pub struct Router {
     metrics: Arc<Registry>,
     availability: Availability,
     disconnects: DisconnectRecords,
-    /// Whether the disk is low on space. Clients' messages above QoS 0 and retained messages are then refused.
-    is_storage_low: AtomicBool,
+    /// Argument of the last call of [`Router::set_cluster_version`].
+    cluster_version: AtomicU16,
     pub(crate) store: StoreLog,
     pub(crate) sessions: SessionTable,
     pub(crate) subscriptions: Arc<Subscriptions>,
     pub(crate) queues: Queues,
     pub(crate) retained: Retained,
     pub(crate) large_fan_outs: LargeFanOuts,
+    pub(crate) serials: SerialRanges,
 }
 
 impl Router {
@@ -65,8 +68,9 @@ impl Router {
             queues: Queues::new(settings.workers, capacity),
             retained: Retained::new(settings.retained, clock, store.clone()),
             large_fan_outs: LargeFanOuts::default(),
+            serials: SerialRanges::new(settings.first_serial),
             store,
-            is_storage_low: AtomicBool::new(false),
+            cluster_version: AtomicU16::new(u16::MAX),
             disconnects: DisconnectRecords::default(),
             availability: Availability::new(),
             metrics,
@@ -80,6 +84,23 @@ impl Router {
         if self.subscriptions.join_cluster(cluster) {
             self.retained.lock().join_cluster();
         }
+    }
+
+    /// Sets the cluster version. The store may then write all formats that this version includes.
+    pub fn set_cluster_version(&self, version: u16) {
+        let format = FormatVersion::for_cluster_version(version);
+        if self.cluster_version.swap(version, Ordering::Relaxed) == version {
+            return;
+        }
+        self.store.allow_format(format);
+        self.queues
+            .capacity
+            .set_keeps_provenance(format.has_provenance());
+    }
+
+    /// Returns whether all nodes of the cluster, if there is one, can read the provenance of messages.
+    pub fn keeps_provenance(&self) -> bool {
+        self.queues.capacity.keeps_provenance()
     }
 
     /// Returns the interface to the other nodes, or `None` outside a cluster.
@@ -195,7 +216,13 @@ impl Router {
         request: SubscribeRequest,
         counters: &WorkerCounters,
     ) -> SubscribeOutcome {
-        self.subscriptions.subscribe(session, request, counters)
+        let own_limits = || self.queues.capacity.bridge_limits.get(&session.client_id);
+        // Only deliveries above QoS 0 stay in the queue until the remote system has accepted them.
+        let upgrades_qos = self.settings.upgrade_qos
+            || session.owner() == QueueOwner::Bridge
+                && own_limits().is_some_and(|it| it.keep_qos_0);
+        self.subscriptions
+            .subscribe(session, request, upgrades_qos, counters)
     }
 
     /// Removes a subscription. Returns whether it existed.

@@ -12,6 +12,7 @@ pub mod disconnects;
 mod filter_index;
 pub mod inbox;
 pub mod memory_limit;
+pub mod mount_points;
 pub mod owner;
 pub mod page;
 pub mod queue;

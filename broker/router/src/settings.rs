@@ -1,5 +1,7 @@
 //! Configuration of the router, and its limits.
 
+use std::time::Duration;
+
 /// Limits of one session's queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QueueLimits {
@@ -29,6 +31,9 @@ pub struct Settings {
     pub workers: u16,
     /// Limits of each session's queue.
     pub queue: QueueLimits,
+    /// Time without progress of a connected client after which its full queue drops messages above QoS 0. Until then,
+    /// their publishers wait.
+    pub back_pressure_timeout: Duration,
     /// Maximum bytes of the messages that this node queues for all sessions on one other cluster node. If `queue.bytes`
     /// is greater, it applies instead.
     pub node_queue_bytes: usize,
@@ -45,6 +50,8 @@ pub struct Settings {
     /// Number of matching subscriptions above which a message is queued in slices, so that other clients don't wait.
     /// Below it, subscribers get several messages with one write.
     pub large_fan_out: usize,
+    /// First serial number in the IDs of messages. It must be random, so that no two processes create the same ID.
+    pub first_serial: u64,
 }
 
 impl Default for Settings {
@@ -56,6 +63,7 @@ impl Default for Settings {
                 bytes: 8 * 1024 * 1024,
                 keep_qos_0: false,
             },
+            back_pressure_timeout: Duration::from_secs(3),
             node_queue_bytes: 128 * 1024 * 1024,
             retained: RetainedLimits {
                 messages: 1_000_000,
@@ -66,6 +74,7 @@ impl Default for Settings {
             maximum_sessions: 1_000_000,
             session_bytes: 128 * 1024 * 1024,
             large_fan_out: 8192,
+            first_serial: 0,
         }
     }
 }

@@ -91,6 +91,7 @@ async fn subscribe(
         will: None,
         worker: 0,
         connection_number: u64::MAX,
+        mount_points: None,
     };
     let session = router.attach(request, dispatch).await.unwrap().session;
     let request = SubscribeRequest {
@@ -116,6 +117,7 @@ fn publish(dispatch: &RefCell<Dispatch>, qos: Qos) {
         retain: false,
         expires: None,
         forwarded: &[],
+        provenance: &[],
         payload: &[b'x'; 64],
         origin: Origin::Untracked,
     };

@@ -71,6 +71,7 @@ impl Broker {
             will: None,
             worker: 0,
             connection_number: u64::MAX,
+            mount_points: None,
         };
         self.router.attach(request, &self.dispatch).await.unwrap()
     }
@@ -159,6 +160,7 @@ fn delivery(topic: &str, payload: &[u8]) -> Delivery {
         expires: None,
         topic,
         forwarded: &[],
+        provenance: &[],
         payload,
     };
     Delivery {
@@ -291,6 +293,7 @@ async fn mqtt_4_8_2_restored_messages_keep_their_shared_subscription() {
         will: None,
         worker: 0,
         connection_number: u64::MAX,
+        mount_points: None,
     };
     broker.router.attach(clean, &broker.dispatch).await.unwrap();
     assert_eq!(payloads(&remaining), [&b"sent"[..], b"waits"]);

@@ -54,6 +54,7 @@ impl Broker {
             will: None,
             worker: 0,
             connection_number: u64::MAX,
+            mount_points: None,
         };
         self.router.attach(request, &self.dispatch).await
     }
@@ -143,6 +144,7 @@ fn publication<'a>(topic: &'a str, payload: &'a [u8]) -> Publication<'a> {
         retain: false,
         expires: None,
         forwarded: &[],
+        provenance: &[],
         payload,
         origin: Origin::Untracked,
     }
@@ -475,18 +477,29 @@ async fn publishers_wait_for_a_slow_subscriber_until_one_times_out() {
     broker.subscribe(&slow, "t");
     let other_worker = RefCell::new(broker.router.dispatch(Some(1), Arc::default()));
     let is_slow = |dispatch| broker.publish(dispatch, "t", b"").slow_consumer.is_some();
+    let now = broker.router.now().monotonic;
+    // The first message counts, although it is still in a mailbox.
     assert!(!is_slow(&other_worker));
     assert_eq!(
-        [(); 6].map(|()| is_slow(&broker.dispatch)),
-        [false, false, false, false, false, true]
+        [(); 5].map(|()| is_slow(&broker.dispatch)),
+        [false, false, false, false, true]
     );
     // Publishers on other threads must also wait for the slow subscriber.
     assert!(is_slow(&other_worker));
-    assert!(slow.wait_for_room(&limits, Waker::noop()));
-    slow.suspend_back_pressure();
+    assert!(slow.wait_until_drained(&limits, now, Waker::noop()));
+    slow.set_lagging();
     assert!(!is_slow(&broker.dispatch) && !is_slow(&other_worker));
-    assert!(!slow.wait_for_room(&limits, Waker::noop()));
+    assert!(!slow.wait_until_drained(&limits, now, Waker::noop()));
     // An emptied queue enables back-pressure again.
+    other_worker.borrow_mut().flush();
+    let context = &mut std::task::Context::from_waker(Waker::noop());
+    assert!(
+        broker
+            .dispatch
+            .borrow_mut()
+            .poll_mailboxes(context)
+            .is_ready()
+    );
     queued(&slow);
     assert_eq!(
         [(); 6].map(|()| is_slow(&broker.dispatch)).last(),
@@ -494,18 +507,18 @@ async fn publishers_wait_for_a_slow_subscriber_until_one_times_out() {
     );
     // Dropping the queue to save memory also resets back-pressure and wakes waiting publishers.
     let woken = Arc::new(WakeFlag::default());
-    assert!(slow.wait_for_room(&limits, &woken.clone().into()));
+    assert!(slow.wait_until_drained(&limits, now, &woken.clone().into()));
     broker
         .router
         .shed_largest_queues(broker.dispatch.borrow().counters());
     assert!(woken.0.load(Ordering::Relaxed));
-    assert!(!slow.wait_for_room(&limits, Waker::noop()));
+    assert!(!slow.wait_until_drained(&limits, now, Waker::noop()));
     // Removing expired messages also resets back-pressure and wakes waiting publishers.
     for _ in 0..10 {
         broker.publish_expired("t", b"old");
     }
     let woken = Arc::new(WakeFlag::default());
-    assert!(slow.wait_for_room(&limits, &woken.clone().into()));
+    assert!(slow.wait_until_drained(&limits, now, &woken.clone().into()));
     assert_eq!(broker.publish(&broker.dispatch, "t", b"new").full, 0);
     assert!(woken.0.load(Ordering::Relaxed));
 }
@@ -530,6 +543,7 @@ async fn a_delayed_connection_does_not_replace_a_newer_one() {
             will: None,
             worker: 0,
             connection_number: number,
+            mount_points: None,
         };
         broker.router.attach(request, &broker.dispatch).await
     };
@@ -666,6 +680,7 @@ async fn the_memory_of_client_ids_filters_and_wills_is_limited() {
             will: Some(&will),
             worker: 0,
             connection_number: u64::MAX,
+            mount_points: None,
         };
         let attached = broker.router.attach(request, &broker.dispatch).await;
         attached.map(|attached| attached.session)

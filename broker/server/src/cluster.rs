@@ -27,7 +27,6 @@ mod exit_notifier;
 mod failback;
 mod failover;
 mod failover_port;
-mod formats;
 mod handover;
 mod identity;
 mod instance;

@@ -11,6 +11,7 @@ use dunlin_connection::{
     Admissions, ConnectionLimits, ListenerAdmissions, ListenerContext, NewConnection,
 };
 use dunlin_net::{AcceptedConnection, Transport};
+use dunlin_router::MountPoints;
 use dunlin_session::ServerOptions;
 
 use crate::config::{Config, ListenerConfig};
@@ -43,6 +44,7 @@ pub struct ConnectionTerms {
 impl ConnectionTerms {
     fn server_options(&self, config: &Config) -> ServerOptions {
         let mut options = wiring::server_options(config, &ListenerConfig::default());
+        options.allow_provenance = true;
         if let Some(bytes) = self.inflight_bytes {
             options.maximum_inflight = u16::MAX;
             options.maximum_inflight_bytes = options.maximum_inflight_bytes.max(bytes);
@@ -84,6 +86,7 @@ impl ConnectorFactory {
             maximum_topic_bytes: usize::MAX,
             maximum_payload_bytes: usize::MAX,
             allow_subscription_identifiers: true,
+            allow_provenance: true,
             ..ServerOptions::default()
         };
         let limits = ConnectionLimits {
@@ -176,6 +179,7 @@ fn limits(config: &Config) -> ConnectionLimits {
     ConnectionLimits {
         messages: None,
         bytes: None,
+        mount_points: MountPoints::default(),
         is_bridge: true,
         ..wiring::connection_limits(config, &ListenerConfig::default())
     }

@@ -107,10 +107,18 @@ impl Storage {
         Ok(Storage::Disk(Arc::new(disk)))
     }
 
-    /// Allows the store to write this data format. Before the first call, the store writes the oldest supported format.
+    /// Allows the store to write this data format. Before the first call, it writes the format of the stored data.
     pub fn allow_format(&self, format: FormatVersion) {
         if let Storage::Disk(disk) = self {
-            disk.raise_format(format);
+            disk.allow_format(format);
+        }
+    }
+
+    /// Returns the oldest format version that can read the stored data.
+    pub fn format(&self) -> FormatVersion {
+        match self {
+            Storage::Memory => FormatVersion::OLDEST,
+            Storage::Disk(disk) => disk.format(),
         }
     }
 

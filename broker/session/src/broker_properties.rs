@@ -106,6 +106,7 @@ mod tests {
                 expires: None,
                 topic: "t",
                 forwarded: &[&source[..], &claimed].concat(),
+                provenance: &[],
                 payload: b"",
             };
             let message = Message::new(parts, &mut Vec::new());

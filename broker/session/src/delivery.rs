@@ -53,6 +53,7 @@ impl Delivery {
                 expires: None,
                 topic: self.message.topic(),
                 forwarded: &[],
+                provenance: &[],
                 payload,
             };
             Delivery {

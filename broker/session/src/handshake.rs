@@ -12,7 +12,7 @@ use crate::broker_properties::BRIDGE_PROPERTY;
 use crate::encode::{push_property, write_auth_within, write_packet, write_with_reason_string};
 use crate::server::AuthStep;
 use crate::will::parse_will;
-use crate::{Failure, Inbound, Server, ServerOptions, SessionState, Will};
+use crate::{Failure, Inbound, PROVENANCE_PROPERTY, Server, ServerOptions, SessionState, Will};
 
 /// Server side of a connection before CONNECT.
 ///
@@ -47,6 +47,7 @@ pub struct Negotiated {
     /// Method of enhanced authentication (section 4.12).
     pub authentication_method: Option<Box<str>>,
     client_id_assigned: bool,
+    shares_provenance: bool,
     requested_keep_alive: u16,
     requested_session_expiry: u32,
     receive_maximum: u16,
@@ -100,7 +101,9 @@ impl Handshake {
             session_expiry: requested_session_expiry.min(options.maximum_session_expiry),
             keep_alive: keep_alive(connect, &options)?,
             will,
-            is_bridge: connect.bridge || declares_bridge(properties),
+            is_bridge: connect.bridge || has_user_property(properties, BRIDGE_PROPERTY),
+            shares_provenance: options.allow_provenance
+                && has_user_property(properties, PROVENANCE_PROPERTY),
             authentication_method: method.map(Into::into),
             client_id_assigned: false,
             requested_keep_alive: connect.keep_alive,
@@ -272,6 +275,7 @@ impl Negotiated {
             last_packet_at: now.monotonic,
             session_expiry: self.session_expiry,
             is_bridge: self.is_bridge,
+            shares_provenance: self.shares_provenance,
             wants_problem_information: self.wants_problem_information,
             requested_persistence: self.requested_session_expiry > 0,
             authentication_method: self.authentication_method.map(Box::new),
@@ -321,12 +325,14 @@ impl Negotiated {
         if self.keep_alive != self.requested_keep_alive {
             push_property(properties, Property::ServerKeepAlive(self.keep_alive));
         }
+        if self.shares_provenance {
+            push_property(properties, Property::UserProperty(PROVENANCE_PROPERTY, ""));
+        }
     }
 }
 
-fn declares_bridge(properties: Properties<'_>) -> bool {
-    let mut names = properties.user_properties().map(|(name, _)| name);
-    names.any(|name| name == BRIDGE_PROPERTY)
+fn has_user_property(properties: Properties<'_>, name: &str) -> bool {
+    properties.user_properties().any(|(other, _)| other == name)
 }
 
 fn check_client_id(connect: &Connect<'_>, options: &ServerOptions) -> Result<(), Failure> {

@@ -33,10 +33,13 @@ struct Header {
     publisher: SessionId,
     /// Payload that is too large to be copied; see [`Message::from_packet`].
     shared_payload: Option<Box<Bytes>>,
-    forwarded_length: u32,
+    /// Position of the payload. It follows the topic, the properties if there are any, the time of expiry if there is one,
+    /// and the provenance.
+    payload_start: u32,
     topic_length: u16,
     qos: Qos,
-    /// Bit set of the flags [`RETAIN`], [`HELD`], [`BURST`], [`BURST_HAS_PROPERTIES`] and [`EXPIRES`].
+    /// Bit set of the flags [`RETAIN`], [`HELD`], [`BURST`], [`BURST_HAS_PROPERTIES`], [`EXPIRES`] and
+    /// [`HAS_PROPERTIES`].
     flags: AtomicU8,
 }
 
@@ -51,6 +54,8 @@ const BURST: u8 = 4;
 const BURST_HAS_PROPERTIES: u8 = 8;
 /// The time of expiry follows the properties. It isn't in the header, because most messages have none.
 const EXPIRES: u8 = 16;
+/// Properties follow the topic, preceded by their length in four bytes.
+const HAS_PROPERTIES: u8 = 32;
 
 /// Time and source of a message's arrival in this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,6 +81,8 @@ pub struct MessageParts<'a> {
     pub topic: &'a str,
     /// Encoded properties that are forwarded to subscribers unchanged (`Properties::copy_forwarded`).
     pub forwarded: &'a [u8],
+    /// Result of [`Provenance::encode`](crate::Provenance::encode), or empty if the provenance is unknown.
+    pub provenance: &'a [u8],
     /// Application payload.
     pub payload: &'a [u8],
 }
@@ -89,7 +96,11 @@ impl MessageParts<'_> {
 
     /// Returns the memory use of a [`Message`] with these parts, in bytes.
     pub fn memory_bytes(&self) -> usize {
-        HEADER_BYTES + self.topic.len() + self.forwarded.len() + self.payload.len()
+        HEADER_BYTES
+            + self.topic.len()
+            + self.forwarded.len()
+            + self.provenance.len()
+            + self.payload.len()
     }
 
     /// Replaces `content` by the bytes of a [`Message`] that precede its payload. Returns the flags for its header.
@@ -97,17 +108,20 @@ impl MessageParts<'_> {
     fn write_without_payload(&self, content: &mut Vec<u8>) -> u8 {
         content.clear();
         content.extend_from_slice(self.topic.as_bytes());
+        let mut flags = if self.retain { RETAIN } else { 0 };
         if !self.forwarded.is_empty() {
+            content.extend_from_slice(&(self.forwarded.len() as u32).to_le_bytes());
             content.extend_from_slice(self.forwarded);
+            flags |= HAS_PROPERTIES;
         }
-        let flags = if self.retain { RETAIN } else { 0 };
-        match self.expires {
-            Some(WallTime(at)) if at != u64::MAX => {
-                content.extend_from_slice(&at.to_le_bytes());
-                flags | EXPIRES
-            }
-            _ => flags,
+        if let Some(WallTime(at)) = self.expires.filter(|at| at.0 != u64::MAX) {
+            content.extend_from_slice(&at.to_le_bytes());
+            flags |= EXPIRES;
         }
+        if !self.provenance.is_empty() {
+            content.extend_from_slice(self.provenance);
+        }
+        flags
     }
 }
 
@@ -115,8 +129,9 @@ impl Message {
     /// Creates a message. `scratch` is a temporary buffer that the caller can reuse.
     pub fn new(parts: MessageParts<'_>, scratch: &mut Vec<u8>) -> Self {
         let flags = parts.write_without_payload(scratch);
+        let payload_start = scratch.len();
         scratch.extend_from_slice(parts.payload);
-        Message::with_content(parts, flags, scratch, None)
+        Message::with_content(parts, flags, scratch, payload_start, None)
     }
 
     /// Creates a message from a large packet. If the payload is a part of `packet` and takes most of it, the message
@@ -129,7 +144,7 @@ impl Message {
         }
         let flags = parts.write_without_payload(scratch);
         let payload = Box::new(packet.slice_ref(parts.payload));
-        Message::with_content(parts, flags, scratch, Some(payload))
+        Message::with_content(parts, flags, scratch, scratch.len(), Some(payload))
     }
 
     /// Creates one value for all messages of a QoS 0 burst, whose packets take less than 64 KiB.
@@ -157,6 +172,7 @@ impl Message {
             expires: None,
             topic,
             forwarded: &[],
+            provenance: &[],
             payload: &[],
         };
         let format = if burst.has_properties {
@@ -164,7 +180,7 @@ impl Message {
         } else {
             0
         };
-        Message::with_content(parts, BURST | format, scratch, None)
+        Message::with_content(parts, BURST | format, scratch, topic.len(), None)
     }
 
     #[inline]
@@ -172,6 +188,7 @@ impl Message {
         parts: MessageParts<'_>,
         flags: u8,
         content: &[u8],
+        payload_start: usize,
         shared_payload: Option<Box<Bytes>>,
     ) -> Self {
         let head = Header {
@@ -180,7 +197,7 @@ impl Message {
             arrival: AtomicU64::new(0),
             publisher: parts.publisher,
             shared_payload,
-            forwarded_length: parts.forwarded.len() as u32,
+            payload_start: payload_start as u32,
             topic_length: parts.topic.len() as u16,
             qos: parts.qos,
             flags: AtomicU8::new(flags),
@@ -219,6 +236,7 @@ impl Message {
             expires: self.expires(),
             topic: self.topic(),
             forwarded: self.forwarded(),
+            provenance: self.provenance(),
             payload: self.payload(),
         }
     }
@@ -318,7 +336,18 @@ impl Message {
 
     /// Returns the encoded properties that are forwarded to subscribers unchanged.
     pub fn forwarded(&self) -> &[u8] {
-        &self.0.slice[self.topic_length()..self.forwarded_end()]
+        if !self.has(HAS_PROPERTIES) {
+            return &[];
+        }
+        let parts = self.0.slice[self.topic_length()..].split_first_chunk();
+        parts.map_or(&[], |(length, rest)| {
+            &rest[..u32::from_le_bytes(*length) as usize]
+        })
+    }
+
+    /// Returns the encoded [`Provenance`](crate::Provenance), which is empty if it is unknown.
+    pub fn provenance(&self) -> &[u8] {
+        &self.0.slice[self.forwarded_end() + self.expiry_length()..self.payload_start()]
     }
 
     /// Returns the properties that are forwarded to subscribers. Empty if they are malformed, which callers of
@@ -336,7 +365,7 @@ impl Message {
     pub fn payload(&self) -> &[u8] {
         debug_assert!(!self.has(BURST), "a burst has no single payload");
         match &self.0.header.header.shared_payload {
-            None => &self.0.slice[self.forwarded_end() + self.expiry_length()..],
+            None => &self.0.slice[self.payload_start()..],
             Some(payload) => payload,
         }
     }
@@ -346,36 +375,37 @@ impl Message {
     #[inline(always)]
     pub(crate) fn as_plain(&self) -> Option<(&[u8], &[u8])> {
         let header = &self.0.header.header;
-        if header.forwarded_length > 0
-            || header.shared_payload.is_some()
-            || self.has(EXPIRES | BURST)
-        {
+        if header.shared_payload.is_some() || self.has(HAS_PROPERTIES | EXPIRES | BURST) {
             return None;
         }
-        self.0.slice.split_at_checked(header.topic_length.into())
+        let (head, payload) = self.0.slice.split_at_checked(self.payload_start())?;
+        Some((head.get(..self.topic_length())?, payload))
     }
 
     /// Returns the total bytes of topic name, properties and payload.
     #[inline]
     pub fn content_bytes(&self) -> usize {
         let shared_payload = self.0.header.header.shared_payload.as_deref();
-        self.0.slice.len() - self.expiry_length() + shared_payload.map_or(0, Bytes::len)
+        let payload = shared_payload.map_or(self.0.slice.len() - self.payload_start(), Bytes::len);
+        self.topic_length() + self.forwarded().len() + payload
     }
 
     /// Returns the memory use of the message, in bytes. A burst counts like its separate messages.
     #[inline(always)]
     pub fn memory_bytes(&self) -> usize {
-        if self.has(EXPIRES | BURST) || self.0.header.header.shared_payload.is_some() {
+        if self.has(HAS_PROPERTIES | EXPIRES | BURST)
+            || self.0.header.header.shared_payload.is_some()
+        {
             return self.memory_bytes_of_any();
         }
         HEADER_BYTES + self.0.slice.len()
     }
 
-    /// Returns the memory use of any message, including bursts and those with an expiry or a shared payload.
+    /// Returns the memory use of any message, including bursts and those with properties, an expiry or a shared payload.
     #[inline(never)]
     fn memory_bytes_of_any(&self) -> usize {
         match self.burst() {
-            None => HEADER_BYTES + self.content_bytes(),
+            None => HEADER_BYTES + self.content_bytes() + self.provenance().len(),
             Some(burst) => burst.count * (HEADER_BYTES + self.topic_length()) + burst.payload_bytes,
         }
     }
@@ -393,7 +423,15 @@ impl Message {
     }
 
     fn forwarded_end(&self) -> usize {
-        self.topic_length() + self.0.header.header.forwarded_length as usize
+        match self.forwarded().len() {
+            0 => self.topic_length(),
+            length => self.topic_length() + size_of::<u32>() + length,
+        }
+    }
+
+    #[inline]
+    fn payload_start(&self) -> usize {
+        self.0.header.header.payload_start as usize
     }
 }
 

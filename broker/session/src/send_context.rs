@@ -1,3 +1,4 @@
+use std::borrow::Cow;
 use std::time::Duration;
 
 use dunlin_codec::{MAX_PACKET_SIZE, PacketId, PublishParts, Qos, Version};
@@ -5,7 +6,8 @@ use dunlin_time::WallTime;
 
 use crate::alias::OutgoingAliases;
 use crate::broker_properties::visible_properties;
-use crate::{Delivery, Identifiers};
+use crate::provenance::MAX_PROPERTIES_BYTES;
+use crate::{Delivery, Identifiers, Provenance, ProvenanceProperties};
 
 /// Upper bound of the bytes of a PUBLISH for its fixed header, packet ID, property length, expiry and topic alias.
 const MAX_OTHER_BYTES: usize = 32;
@@ -21,6 +23,8 @@ pub struct SendContext<'a> {
     pub mount_point_bytes: usize,
     /// Whether the peer is a bridge, which may see the bridges that a message has passed.
     pub is_bridge: bool,
+    /// Whether the peer gets the provenance of messages.
+    pub shares_provenance: bool,
     /// Whether the caller sends the payload itself, after the encoded bytes.
     pub omits_payload: bool,
 }
@@ -40,14 +44,18 @@ impl PacketFit {
     pub fn of(delivery: &Delivery, context: &SendContext<'_>) -> Self {
         let maximum = largest_packet(context.maximum_packet_size);
         let identifiers = delivery.identifiers.as_slice();
-        let maximum_length =
-            delivery.message.content_bytes() + MAX_OTHER_BYTES + 5 * identifiers.len();
+        let maximum_length = delivery.message.content_bytes()
+            + MAX_OTHER_BYTES
+            + 5 * identifiers.len()
+            + usize::from(context.shares_provenance) * MAX_PROPERTIES_BYTES;
         if maximum_length <= maximum {
             return PacketFit::WithAlias;
         }
         let packet_id = Some(PacketId::MIN).filter(|_| delivery.qos != Qos::AtMostOnce);
+        let forwarded = forwarded(delivery, context);
         let length = parts(
             delivery,
+            &forwarded,
             delivery.message.payload(),
             packet_id,
             false,
@@ -72,6 +80,7 @@ fn largest_packet(maximum_packet_size: u32) -> usize {
 #[inline(always)]
 fn parts<'d>(
     delivery: &'d Delivery,
+    forwarded: &'d [u8],
     payload: &'d [u8],
     packet_id: Option<PacketId>,
     dup: bool,
@@ -84,12 +93,26 @@ fn parts<'d>(
         retain: delivery.retain,
         topic: topic(delivery, context),
         packet_id,
-        forwarded: visible_properties(delivery.message.forwarded(), context.is_bridge),
+        forwarded,
         message_expiry_interval: expires.map(|at| seconds_left(at - context.wall)),
         topic_alias: None,
         subscription_identifiers: delivery.identifiers.as_slice(),
         payload,
     }
+}
+
+/// Returns the encoded properties of the message that the peer gets.
+#[inline(always)]
+fn forwarded<'d>(delivery: &'d Delivery, context: &SendContext<'_>) -> Cow<'d, [u8]> {
+    let message = &delivery.message;
+    let visible = visible_properties(message.forwarded(), context.is_bridge);
+    if !context.shares_provenance {
+        return visible.into();
+    }
+    let (qos, provenance) = (message.qos(), Provenance::decode(message.provenance()));
+    ProvenanceProperties { qos, provenance }
+        .prepend_to(visible)
+        .into()
 }
 
 /// Returns the topic without the mount point of the client's listener.
@@ -110,6 +133,7 @@ pub(crate) fn plain_publish<'d>(
         && context.aliases.is_none()
         && context.mount_point_bytes == 0
         && !context.omits_payload
+        && !context.shares_provenance
         && topic.len() + payload.len() + MAX_OTHER_BYTES
             <= largest_packet(context.maximum_packet_size);
     is_plain.then_some(PublishParts {
@@ -155,7 +179,8 @@ pub(crate) fn write_publish_head(
         .as_mut()
         .filter(|_| size == PacketFit::WithAlias);
     let alias = aliases.and_then(|aliases| aliases.for_topic(delivery.message.topic_bytes()));
-    let mut parts = parts(delivery, payload, packet_id, dup, context);
+    let forwarded = forwarded(delivery, context);
+    let mut parts = parts(delivery, &forwarded, payload, packet_id, dup, context);
     if let Some(alias) = alias {
         parts.topic_alias = Some(alias.alias);
         if alias.known {

@@ -49,6 +49,8 @@ pub struct Server {
     pub(crate) session_expiry: u32,
     /// Whether the client declares that it is a bridge.
     pub(crate) is_bridge: bool,
+    /// Whether messages start with the properties [`PROVENANCE_PROPERTY`](crate::PROVENANCE_PROPERTY).
+    pub(crate) shares_provenance: bool,
     /// Whether acknowledgements may have a Reason String [MQTT-3.1.2-29].
     pub(crate) wants_problem_information: bool,
     /// Whether CONNECT requested a session that outlives its connection.
@@ -72,6 +74,11 @@ impl Server {
     /// and, unless they are shared, No Local, because MQTT 3 doesn't have these options.
     pub fn is_bridge(&self) -> bool {
         self.is_bridge
+    }
+
+    /// Returns whether the client has asked for the provenance of messages, and may get it.
+    pub fn shares_provenance(&self) -> bool {
+        self.shares_provenance
     }
 
     /// Returns the client's MQTT version.
@@ -386,6 +393,7 @@ impl Server {
             wall,
             mount_point_bytes: self.options.mount_point.len(),
             is_bridge: self.is_bridge,
+            shares_provenance: self.shares_provenance,
             omits_payload: false,
         };
         (&mut self.outbound, context)

@@ -43,6 +43,9 @@ pub struct ServerOptions {
     pub maximum_payload_bytes: usize,
     /// Whether PUBLISH packets from clients may contain a Subscription Identifier. Only other cluster nodes use this.
     pub allow_subscription_identifiers: bool,
+    /// Whether clients may ask for the [provenance](crate::PROVENANCE_PROPERTY) of messages. Only other cluster nodes and
+    /// the remote systems of this broker may, because it names other clients.
+    pub allow_provenance: bool,
     /// Whether clients without a client ID get one from the server.
     pub assign_client_ids: bool,
     /// Prefix that is added to all topics from clients and removed from topics sent to them.
@@ -73,6 +76,7 @@ impl Default for ServerOptions {
             maximum_topic_bytes: MAX_TOPIC_BYTES,
             maximum_payload_bytes: usize::MAX,
             allow_subscription_identifiers: false,
+            allow_provenance: false,
             assign_client_ids: true,
             mount_point: MountPoint::default(),
             server_reference: None,

@@ -1,8 +1,7 @@
-//! Time at which a message was queued, encoded as two Subscription Identifiers of its delivery.
+//! Time of a message in the form of releases before 0.3.0: two Subscription Identifiers of its delivery.
 //!
-//! Identifiers are stored and replicated with each queued message, and sent with each transmission. So the time survives
-//! restarts and failovers in a format that earlier versions can read (`.github/decisions/053`). Only the broker's own
-//! remote systems can request it.
+//! Stores of these releases contain this form. A cluster also writes it until all its nodes know the
+//! [`Provenance`](crate::Provenance) of messages. Only the broker's own remote systems can request it.
 
 use std::num::NonZeroU32;
 

@@ -49,6 +49,7 @@ impl Will {
                 .map(|interval| MessageParts::expires_at(interval, wall)),
             topic,
             forwarded: &self.forwarded,
+            provenance: &[],
             payload: &self.payload,
         };
         Message::new(parts, &mut Vec::new())

@@ -64,16 +64,11 @@ impl DiskStore {
     }
 
     fn rewrite_live_data(&self, journal: &mut Journal, segment: u64) -> Step {
-        let Journal {
-            state,
-            scratch,
-            format,
-            ..
-        } = journal;
+        let Journal { state, scratch, .. } = journal;
         let mut bytes = 0;
         for _ in 0..MAX_STEP_ITEMS {
             scratch.clear();
-            match state.rewrite_next(segment, *format, scratch) {
+            match state.rewrite_next(segment, scratch) {
                 CompactionItem::SegmentDone => return Step::Done,
                 CompactionItem::Obsolete => {}
                 next => {
@@ -128,6 +123,7 @@ mod tests {
             expires: None,
             topic,
             forwarded: &[],
+            provenance: &[],
             payload,
         };
         let message = Message::new(parts, &mut Vec::new());

@@ -32,8 +32,6 @@ pub(crate) struct Journal {
     /// Set when the oldest log segment contains no live data. The segment can be removed once the log is committed up
     /// to this position.
     pub obsolete_at: Option<Position>,
-    /// Format version of new records.
-    pub format: FormatVersion,
     /// Position in the log at which the time was last recorded since the store was opened.
     clock_at: Position,
     pub scratch: Vec<u8>,
@@ -108,7 +106,6 @@ impl DiskStore {
             journal: Mutex::new(Journal {
                 state,
                 obsolete_at: None,
-                format: FormatVersion::OLDEST,
                 clock_at: Position::default(),
                 scratch: Vec::new(),
             }),
@@ -142,11 +139,9 @@ impl DiskStore {
         self.log.close();
     }
 
-    /// Writes new records in the format version `format` from now on. The store starts with the oldest version, which
-    /// every release can read, and never returns to an older one.
-    pub fn raise_format(&self, format: FormatVersion) {
-        let mut journal = self.journal.lock();
-        journal.format = journal.format.max(format);
+    /// Returns the format version of new records. It starts as the oldest one that can read the store.
+    pub fn format(&self) -> FormatVersion {
+        self.journal.lock().state.format
     }
 
     /// Returns the time that this process or an earlier one has recorded last.
@@ -166,7 +161,7 @@ impl DiskStore {
         }
         let mut record = Vec::new();
         let change = Change::Clock(reading);
-        change.write(journal.format, &mut record);
+        change.write(journal.state.format, &mut record);
         let appended = self.log.append(&record, dunlin_log::Urgency::Later);
         journal.state.apply([change], appended.segment);
         journal.clock_at = appended.position;
@@ -228,18 +223,13 @@ impl DiskStore {
         urgency: Urgency,
     ) -> Commit {
         let mut guard = self.journal.lock();
-        let Journal {
-            state,
-            scratch,
-            format,
-            ..
-        } = &mut *guard;
+        let Journal { state, scratch, .. } = &mut *guard;
         scratch.clear();
         let changes = state.assign_message_ids(changes);
         for (index, change) in changes.iter().enumerate() {
             match large {
-                Some(queued) if index == 0 => queued.write(change, *format, scratch),
-                _ => change.write(*format, scratch),
+                Some(queued) if index == 0 => queued.write(change, state.format, scratch),
+                _ => change.write(state.format, scratch),
             }
         }
         let appended = self.log.append(scratch, log_urgency(urgency));
@@ -291,6 +281,11 @@ impl Store for DiskStore {
 
     fn commit_now(&self) {
         self.log.commit_now();
+    }
+
+    fn allow_format(&self, format: FormatVersion) {
+        let state = &mut self.journal.lock().state;
+        state.format = state.format.max(format);
     }
 
     fn last_recorded(&self) -> Commit {

@@ -45,6 +45,7 @@ fn message(topic: &str, payload: &[u8], expires: Option<WallTime>) -> Message {
         topic,
         // Encoded MQTT 5 property: Payload Format Indicator 1.
         forwarded: &[1, 1],
+        provenance: &[],
         payload,
     };
     Message::new(parts, &mut Vec::new())

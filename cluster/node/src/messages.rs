@@ -9,6 +9,7 @@ pub(crate) mod interests;
 mod lane;
 pub(crate) mod link;
 pub(crate) mod links;
+pub(crate) mod pauses;
 pub(crate) mod peers;
 mod planning;
 mod reconnects;

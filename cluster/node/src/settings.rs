@@ -25,6 +25,9 @@ pub struct Settings {
     pub secret: Option<Vec<u8>>,
     /// Version of the software, shown by other nodes.
     pub software: String,
+    /// Oldest cluster version in which all nodes can read this node's store, and can thus serve its replica. It is above 1
+    /// if the node has run as a single broker, or in a newer cluster.
+    pub oldest_version: u16,
 }
 
 impl Settings {
@@ -35,7 +38,10 @@ impl Settings {
             name: self.name.clone(),
             addresses: self.addresses.clone(),
             zone: self.zone.clone(),
-            versions: Versions::SUPPORTED,
+            versions: Versions {
+                oldest: self.oldest_version,
+                ..Versions::SUPPORTED
+            },
         }
     }
 }

@@ -38,18 +38,30 @@ struct Broker {
     directory: TempDir,
 }
 
+fn settings(name: &str, directory: &TempDir, address: SocketAddr) -> Settings {
+    Settings {
+        directory: directory.path().into(),
+        listen: address,
+        name: name.into(),
+        zone: String::new(),
+        addresses: vec![address.to_string()],
+        threads: 1,
+        secret: None,
+        software: "0.2.0".into(),
+        oldest_version: 1,
+    }
+}
+
 impl Broker {
     async fn start(name: &str, join: Option<(&Broker, &JoinToken)>) -> (Self, Option<JoinToken>) {
         let directory = TempDir::new().unwrap();
         let address = free_address();
-        let addresses = [address.to_string()];
         let token = match join {
             None => Some(dunlin_node::bootstrap(directory.path(), 2).unwrap()),
             Some((broker, token)) => {
                 let seeds = [broker.address.to_string()];
-                let joined =
-                    dunlin_node::join(directory.path(), &seeds, token, name, "", &addresses);
-                joined.await.unwrap();
+                let settings = settings(name, &directory, address);
+                dunlin_node::join(&settings, &seeds, token).await.unwrap();
                 None
             }
         };
@@ -62,16 +74,7 @@ impl Broker {
         let clock = Clock::start();
         let store = Arc::new(NoStore);
         let router = Router::new(Default::default(), clock, store, metrics.clone());
-        let settings = Settings {
-            directory: directory.path().into(),
-            listen: address,
-            name: name.into(),
-            zone: String::new(),
-            addresses: vec![address.to_string()],
-            threads: 1,
-            secret: None,
-            software: "0.2.0".into(),
-        };
+        let settings = settings(name, &directory, address);
         let node = Node::start(settings, &router, clock).unwrap();
         // Drives the connections of the only worker to other nodes, as its thread does.
         tokio::spawn(router.cluster().unwrap().attach_worker(0).unwrap());
@@ -96,6 +99,7 @@ impl Broker {
             will: None,
             worker: 0,
             connection_number: u64::MAX,
+            mount_points: None,
         };
         self.router
             .attach(request, &self.dispatch)
@@ -149,6 +153,7 @@ impl Broker {
                 retain: false,
                 expires: None,
                 forwarded: &[],
+                provenance: &[],
                 payload,
                 origin: Origin::Untracked,
             });
@@ -252,7 +257,8 @@ async fn three_nodes_exchange_messages() {
 /// Fails if `seed` is empty.
 async fn join(directory: &TempDir, seed: &str, token: &JoinToken) -> std::io::Result<NodeId> {
     let seeds = [seed.to_owned()];
-    let joined = dunlin_node::join(directory.path(), &seeds, token, "late", "", &[]);
+    let settings = settings("late", directory, free_address());
+    let joined = dunlin_node::join(&settings, &seeds, token);
     timeout(TIMEOUT, joined).await.unwrap()?;
     Ok(Identity::load(directory.path())?.unwrap().node())
 }
@@ -346,7 +352,12 @@ async fn restarts_do_not_extend_the_first_token() {
     let proposals = async || one.node.view().await.unwrap().proposal_count;
     let (before, seeds) = (proposals().await, [one.address.to_string()]);
     let directory = TempDir::new().unwrap();
-    let joined = dunlin_node::join(directory.path(), &seeds, &token, "late", "", &[]).await;
+    let joined = dunlin_node::join(
+        &settings("late", &directory, free_address()),
+        &seeds,
+        &token,
+    )
+    .await;
     let refusal = joined.unwrap_err().to_string();
     assert!(refusal.contains("revoked"), "{refusal}");
     assert_eq!(proposals().await, before);

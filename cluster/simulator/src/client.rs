@@ -179,6 +179,7 @@ impl Client {
             expires: None,
             topic,
             forwarded: &[],
+            provenance: &[],
             payload,
         };
         let message = Message::new(parts, &mut Vec::new());

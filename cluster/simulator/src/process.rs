@@ -538,6 +538,7 @@ fn nodes_listener() -> Arc<ListenerContext> {
         receive_maximum: PEER_RECEIVE_MAXIMUM.get(),
         maximum_inflight: PEER_RECEIVE_MAXIMUM.get(),
         allow_subscription_identifiers: true,
+        allow_provenance: true,
         ..ServerOptions::default()
     };
     let limits = ConnectionLimits {

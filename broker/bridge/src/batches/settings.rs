@@ -3,7 +3,8 @@
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use dunlin_codec::Qos;
+use dunlin_codec::{PropertiesBuf, Property, Qos};
+use dunlin_session::PROVENANCE_PROPERTY;
 use dunlin_session::client::Options;
 
 use crate::backoff::RestartDelay;
@@ -139,7 +140,11 @@ impl BatchSettings {
     /// Returns the MQTT handshake parameters for the local broker.
     pub(crate) fn handshake(&self, id: &SystemId) -> Handshake {
         let configured = self.local_client_id.clone();
+        let mut properties = PropertiesBuf::new();
+        // Can't fail: the property is valid and short.
+        let _ = properties.push(Property::UserProperty(PROVENANCE_PROPERTY, ""));
         let options = Options {
+            properties,
             client_id: configured.unwrap_or_else(|| format!("{}.{}", id.kind().name, self.name)),
             clean_start: false,
             session_expiry: self.session_expiry,

@@ -1,8 +1,8 @@
 //! Takes batches of messages from the session of a remote system on the local broker.
 //!
 //! The source always reads from the local broker. The Receive Maximum limits the number of QoS 1 and 2 messages in
-//! memory, and QoS 0 messages are dropped above a limit. Further QoS 1 and 2 messages remain in the session's queue on
-//! the local broker.
+//! memory. Further ones remain in the session's queue on the local broker, which usually treats QoS 0 messages in the same
+//! way. Those that it sends with QoS 0 are dropped above a limit.
 
 use std::time::Duration;
 
@@ -178,7 +178,9 @@ impl BatchSource {
     pub fn update_broker(&mut self, is_failing: bool) {
         let unacknowledged = self.intake.acknowledgements().unacknowledged();
         let is_stuck = is_failing && unacknowledged >= self.settings.window().into();
-        self.local.update_broker(!is_stuck);
+        let refused = self.local.update_broker(!is_stuck);
+        self.intake
+            .log_dropped_qos_0(self.context.clock.now().monotonic, refused);
     }
 
     /// Whether dead letters wait for a local broker that can still accept them.

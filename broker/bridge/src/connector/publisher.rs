@@ -167,6 +167,7 @@ impl Publisher {
             expires: message.expiry.map(expires_at),
             topic: &message.topic,
             forwarded: message.properties.as_properties().as_bytes(),
+            provenance: &[],
             payload: &message.payload,
         };
         Message::new(parts, &mut self.scratch)

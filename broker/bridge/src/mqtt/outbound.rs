@@ -42,6 +42,7 @@ impl OutboundMessage {
             expires: mapped.expiry.map(lives),
             topic: &mapped.topic,
             forwarded: properties.as_properties().as_bytes(),
+            provenance: &[],
             payload: &mapped.payload,
         };
         OutboundMessage {
@@ -66,6 +67,7 @@ impl OutboundMessage {
             expires: None,
             topic,
             forwarded: &[],
+            provenance: &[],
             payload,
         };
         OutboundMessage {

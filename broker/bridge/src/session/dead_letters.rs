@@ -314,6 +314,7 @@ fn encode(topic: &str, name: &str, skipped: Skipped<'_>, reason: &str) -> Messag
         expires: None,
         topic,
         forwarded: properties.as_properties().as_bytes(),
+        provenance: &[],
         payload: skipped.payload,
     };
     Message::new(parts, &mut Vec::new())

@@ -15,8 +15,8 @@ mod mapping;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use dunlin_codec::ReasonCode;
-use dunlin_session::{Client, IncomingPublish, ResolvedTopic, timestamp};
+use dunlin_codec::{PropertiesBuf, Publish, ReasonCode};
+use dunlin_session::{Client, IncomingPublish, ProvenanceProperties, ResolvedTopic, timestamp};
 use dunlin_time::{Clock, Monotonic, Now};
 use dunlin_topic::{LEVELS_CEILING, TopicName};
 
@@ -24,6 +24,7 @@ use super::acknowledgements::Acknowledgements;
 use super::dead_letters::{DeadLetters, Skipped, is_dead_letter};
 use super::mapper_failures::MapperFailures;
 use super::policy::IntakePolicy;
+use super::qos_0::Qos0DropLog;
 use super::retained::RecentRetained;
 use crate::client::connection::Connection;
 use crate::system::kind::SystemId;
@@ -42,12 +43,14 @@ pub(crate) struct Intake {
     bytes: usize,
     mapper_failures: MapperFailures,
     dead_letters: DeadLetters,
+    dropped_qos_0: Qos0DropLog,
     acknowledgements: Acknowledgements,
     /// `None` if the source is the remote broker, from which retained messages aren't requested again.
     retained: Option<RecentRetained>,
     traffic: Arc<TrafficCounters>,
     last_number: u64,
-    /// Clock for messages that were queued without a timestamp. `None` if the destination needs no timestamps.
+    /// Clock for messages that were queued without a timestamp. `None` if the destination needs no timestamps, and
+    /// the source therefore sends no provenance.
     clock: Option<Clock>,
 }
 
@@ -65,6 +68,7 @@ impl Intake {
             bytes: 0,
             mapper_failures: MapperFailures::default(),
             dead_letters: DeadLetters::new(context, traffic.clone()),
+            dropped_qos_0: Qos0DropLog::default(),
             acknowledgements: Acknowledgements::default(),
             retained: (source == BrokerSide::Local).then(RecentRetained::default),
             traffic,
@@ -93,7 +97,21 @@ impl Intake {
             ResolvedTopic::Packet(topic) => Ok(*topic),
             ResolvedTopic::Alias(topic) => TopicName::new_bounded(topic, LEVELS_CEILING),
         };
-        let publish = &incoming.publish;
+        let (own, other_properties) = self
+            .clock
+            .and_then(|_| ProvenanceProperties::split(incoming.publish.properties))
+            .unzip();
+        let provenance = own.and_then(|own| own.provenance);
+        let publish = &Publish {
+            // The local broker raises QoS 0, so that it keeps these messages until they are acknowledged.
+            qos: own.map_or(incoming.publish.qos, |own| {
+                own.qos.min(incoming.publish.qos)
+            }),
+            properties: other_properties
+                .as_ref()
+                .map_or(incoming.publish.properties, PropertiesBuf::as_properties),
+            ..incoming.publish
+        };
         let renamed = topic
             .ok()
             .and_then(|topic| policy.topics.rename(self.source, topic));
@@ -122,10 +140,13 @@ impl Intake {
             let deferred_ack = client.defer(acknowledgement);
             let topic = incoming.topic.as_str();
             let acknowledgements = &mut self.acknowledgements;
-            if !acknowledgements.add(id, origin.number, topic, publish, deferred_ack) {
+            if !acknowledgements.add(id, origin.number, topic, &incoming.publish, deferred_ack) {
                 return;
             }
-        } else if !policy.queue_qos_0 || ahead + self.bytes > policy.pending_bytes {
+        } else if !policy.queue_qos_0 {
+            return self.traffic.count_dropped();
+        } else if ahead + self.bytes > policy.pending_bytes {
+            self.log_dropped_qos_0(policy.now, 1);
             return self.traffic.count_dropped();
         }
         self.last_number = origin.number;
@@ -135,6 +156,7 @@ impl Intake {
         if let Some(retained) = &mut self.retained {
             retained.add(incoming.topic.as_str(), publish, origin.number);
         }
+        let name = |name: &str| (!name.is_empty()).then(|| name.into());
         let mapped = TransitMessage {
             topic: renamed.into_owned(),
             payload: publish.payload.to_vec(),
@@ -143,17 +165,23 @@ impl Intake {
             properties: policy.properties(publish),
             expiry: publish.properties.message_expiry_interval(),
             timestamp: self.clock.as_ref().map_or(0, |clock| {
-                let stored = timestamp::decode(publish.properties.subscription_identifiers());
-                stored.unwrap_or_else(|| clock.system_ms())
+                let old_form = || timestamp::decode(publish.properties.subscription_identifiers());
+                let accepted_ms = provenance.map(|it| it.accepted_ms).or_else(old_form);
+                accepted_ms.unwrap_or_else(|| clock.system_ms())
             }),
-            id: None,
-            client_id: None,
-            user_name: None,
+            id: provenance.map(|it| it.id().into()),
+            client_id: provenance.and_then(|it| name(it.client_id)),
+            user_name: provenance.and_then(|it| name(it.user_name)),
             origin,
             source_topic,
         };
         self.bytes += mapped.memory_bytes();
         self.queue.push_back(mapped);
+    }
+
+    /// Logs QoS 0 messages that were dropped for lack of space.
+    pub fn log_dropped_qos_0(&mut self, now: Monotonic, messages: u32) {
+        self.dropped_qos_0.add(&self.id, now, messages);
     }
 
     /// Queues a message whose source is no MQTT broker, and which therefore needs no acknowledgement.

@@ -45,7 +45,7 @@ pub(crate) struct LocalSession {
     qos_0: Qos0Admission,
     /// Whether the local broker was told that it has answered all SUBSCRIBE packets.
     is_subscribed: bool,
-    /// Whether the subscriptions request the time at which each message was queued.
+    /// Whether the subscriptions request [timestamps](dunlin_session::timestamp), which clusters with older nodes need.
     has_timestamps: bool,
 }
 
@@ -150,14 +150,15 @@ impl LocalSession {
         self.link.receive(now, handle_event)
     }
 
-    /// Tells the local broker when all subscriptions are complete, and whether to queue QoS 0 messages.
-    pub fn update_broker(&mut self, accepts_qos_0: bool) {
-        self.qos_0
-            .accept_qos_0(accepts_qos_0, self.status.outgoing());
+    /// Tells the local broker when all subscriptions are complete, and whether to queue QoS 0 messages. Returns the
+    /// number of QoS 0 messages that it has refused since the last call.
+    pub fn update_broker(&mut self, accepts_qos_0: bool) -> u32 {
         if !self.is_subscribed && self.link.is_subscribed() {
             self.is_subscribed = true;
             self.broker.on_subscribed();
         }
+        self.qos_0
+            .accept_qos_0(accepts_qos_0, self.status.outgoing())
     }
 
     pub fn is_up(&self) -> bool {

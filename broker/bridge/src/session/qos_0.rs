@@ -1,8 +1,12 @@
-//! Controls whether the local broker queues QoS 0 messages for a remote system.
+//! QoS 0 messages that are not stored: whether the local broker queues them for a remote system, and the log of those that
+//! are dropped.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use dunlin_time::Monotonic;
+
+use crate::system::kind::{LogEvent, SystemId};
 use crate::system::local_broker::LocalBroker;
 use crate::system::status::TrafficCounters;
 
@@ -33,14 +37,37 @@ impl Qos0Admission {
         }
     }
 
-    /// Sets whether the local broker queues QoS 0 messages, and counts those that it has refused. Call this repeatedly,
-    /// because the broker may create a new queue when the remote system reconnects.
-    pub fn accept_qos_0(&mut self, accepts: bool, traffic: &TrafficCounters) {
+    /// Sets whether the local broker queues QoS 0 messages, and counts and returns those that it has refused. Call this
+    /// repeatedly, because the broker may create a new queue when the remote system reconnects.
+    pub fn accept_qos_0(&mut self, accepts: bool, traffic: &TrafficCounters) -> u32 {
         if accepts && self.accepts {
-            return;
+            return 0;
         }
         self.accepts = accepts;
-        traffic.count_refused(self.broker.accept_qos_0(accepts));
+        let refused = self.broker.accept_qos_0(accepts);
+        traffic.count_refused(refused);
+        refused
+    }
+}
+
+/// Minimum interval between log lines about dropped QoS 0 messages.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Log for dropped QoS 0 messages, which adds up those that follow a line too closely.
+#[derive(Default)]
+pub(super) struct Qos0DropLog {
+    unlogged: u64,
+    next_line_at: Monotonic,
+}
+
+impl Qos0DropLog {
+    pub fn add(&mut self, id: &SystemId, now: Monotonic, messages: u32) {
+        self.unlogged += u64::from(messages);
+        if self.unlogged > 0 && self.next_line_at <= now {
+            let messages = std::mem::take(&mut self.unlogged);
+            id.log(&LogEvent::Qos0Dropped { messages });
+            self.next_line_at = now + LOG_INTERVAL;
+        }
     }
 }
 

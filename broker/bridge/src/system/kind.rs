@@ -66,6 +66,11 @@ pub enum LogEvent<'e> {
         /// Reason for the log.
         reason: &'e str,
     },
+    /// QoS 0 messages were dropped, because they are only kept in memory and too many are waiting.
+    Qos0Dropped {
+        /// Number of messages since the last such event.
+        messages: u64,
+    },
     /// Log lines about skipped messages were left out, because there were too many.
     LinesSuppressed {
         /// Number of lines.
@@ -116,6 +121,11 @@ macro_rules! kind {
                     LogEvent::DeadLetterDropped { topic, reason } => {
                         warn!($kind = name, topic, reason, "{KIND} cannot publish a dead letter, dropping it");
                     }
+                    LogEvent::Qos0Dropped { messages } => warn!(
+                        $kind = name,
+                        messages,
+                        "{KIND} dropped QoS 0 messages that were not stored on disk, because too many are waiting"
+                    ),
                     LogEvent::LinesSuppressed { lines } => {
                         warn!($kind = name, lines, "{KIND} skipped more messages, too many to log individually");
                     }

@@ -77,7 +77,7 @@ pub struct TransitMessage {
     pub properties: PropertiesBuf,
     /// Remaining lifetime in seconds, if the message expires.
     pub expiry: Option<u32>,
-    /// Time at which the local broker queued the message, in milliseconds since 1970. It is stored with the message. 0
+    /// Time at which the first node accepted the message, in milliseconds since 1970. It is stored with the message. 0
     /// for MQTT bridges.
     pub timestamp: u64,
     /// ID of the message, as 32 lower-case hexadecimal digits. It is unique in the cluster, and the same for every

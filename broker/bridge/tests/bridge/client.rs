@@ -128,6 +128,7 @@ impl TestClient {
             expires: None,
             topic,
             forwarded: properties.as_properties().as_bytes(),
+            provenance: &[],
             payload,
         };
         let message = Message::new(parts, &mut Vec::new());

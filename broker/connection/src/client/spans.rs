@@ -13,7 +13,8 @@ use crate::worker::Worker;
 /// Outcome of a client's message.
 pub(crate) enum PublishResult<'p> {
     Routed(&'p Published),
-    WaitsForDisk,
+    /// The message waits for the store or a full queue.
+    Delayed,
     Refused(PublishRefusal),
 }
 
@@ -38,7 +39,7 @@ pub(crate) fn record_processed(
             let error = format!("the queues of {full} of {matched} recipients are full");
             (Some(*matched), Some(error.into()))
         }
-        PublishResult::WaitsForDisk => (None, None),
+        PublishResult::Delayed => (None, None),
         PublishResult::Refused(refusal) => (
             None,
             Some(

@@ -67,6 +67,7 @@ impl ConnectingClient {
             will: negotiated.will.as_ref(),
             worker: worker.number,
             connection_number: number,
+            mount_points: Some(&limits.mount_points),
         };
         let previous = worker.router.session(&negotiated.client_id);
         let previous = previous.map(|session| session.client_info());
@@ -284,6 +285,7 @@ fn attach_failure(error: &AttachError) -> Failure {
         AttachError::TooManySessions
         | AttachError::SessionBytesExceeded
         | AttachError::ShortOfMemory => ReasonCode::QuotaExceeded,
+        AttachError::OtherMountPoint => ReasonCode::ClientIdentifierNotValid,
         AttachError::Store(_) => ReasonCode::ServerUnavailable,
     };
     Failure::new(reason, error.to_string())

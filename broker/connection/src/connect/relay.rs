@@ -77,6 +77,7 @@ impl ConnectingClient {
             clean_start: negotiated.clean_start,
             is_persistent: negotiated.session_expiry > 0,
             is_relayed: self.is_relayed,
+            may_be_foreign: self.listener.limits.load().mount_points.has_others(),
             client: &pre_authenticated,
         };
         let connect_packet = std::mem::take(&mut self.connect_packet);

@@ -349,7 +349,7 @@ impl Connection {
                 turn.worker.counters.add(Counter::PacketsReceived, 1);
                 return true;
             }
-            back_pressure.wait_for_store(&turn.worker.counters, None);
+            back_pressure.wait_for_store(&turn.worker.counters);
         }
         if changes_subscriptions
             && !back_pressure.is_blocked()

@@ -44,6 +44,7 @@ impl Connection {
         let turn = &mut Turn::new(&worker, context, &mut out);
         let timers = &worker.timers;
         timers.clear_expired(&mut self.timer, turn.now.monotonic);
+        let (unsent, unacknowledged) = self.outstanding();
         let outcome = match worker.router.service_state(turn.now.monotonic) {
             ServiceState::Serving if self.draining.is_active() => self.drain(turn),
             ServiceState::Serving => self
@@ -78,9 +79,23 @@ impl Connection {
         if let Err(reason) = outcome.map(drop).and(flushed) {
             return Poll::Ready(reason);
         }
-        let deadline = self.deadline();
+        if self.client.session.is_congested() {
+            let after = self.outstanding();
+            if turn.messages.sent > 0 || after.0 < unsent || after.1 < unacknowledged {
+                self.client.session.note_progress();
+            }
+        }
+        let deadline = self.deadline(turn.now.monotonic);
         timers.arm(&mut self.timer, deadline, turn.context.waker());
         Poll::Pending
+    }
+
+    /// Returns the bytes that the client's socket hasn't accepted, and the messages that the client hasn't acknowledged.
+    fn outstanding(&self) -> (usize, usize) {
+        (
+            self.output.unsent_bytes(),
+            self.client.mqtt.unacknowledged(),
+        )
     }
 
     /// Reads and handles packets, then sends queued messages. Returns the number of bytes read from the client.
@@ -106,7 +121,9 @@ impl Connection {
     fn check_deadlines(&mut self, turn: &mut Turn<'_, '_>) -> Result<(), CloseReason> {
         let now = turn.now.monotonic;
         let is_stalled = |it: &Connection| it.output.deadline().is_some_and(|at| at <= now);
-        if is_stalled(self) {
+        // Publishers wait for a full queue only while they see that its client reads.
+        let must_probe = self.output.take_due_probe(now) && self.client.session.is_congested();
+        if must_probe || is_stalled(self) {
             self.output
                 .flush_ignoring_readiness(turn, &mut self.socket, &self.client.listener)?;
         }
@@ -216,12 +233,13 @@ impl Connection {
     }
 
     /// Returns the next time at which the connection must be polled even if there is no I/O and no delivery.
-    fn deadline(&self) -> Option<Monotonic> {
+    fn deadline(&self, now: Monotonic) -> Option<Monotonic> {
         [
             self.client.mqtt.deadline(),
             self.client.rates.blocked_until(),
             self.output.deadline(),
-            self.publisher.back_pressure.deadline(),
+            self.output.next_probe(),
+            self.publisher.back_pressure.deadline(now),
             self.subscriber.deadline(),
             self.reauthentication.expires_at(),
         ]

@@ -11,6 +11,9 @@ use crate::worker::large_payloads::LargePayloads;
 
 /// Number of unsent bytes above which the client's packets are no longer read, because responses would only add more.
 const MAX_UNSENT_BYTES: usize = 64 * 1024;
+/// Interval between checks whether a full socket accepts bytes. The kernel reports this only after a third of its buffer
+/// is free, which takes a slow client many seconds.
+const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Bytes that the socket hasn't accepted yet. Boxed to save memory while there are none.
 #[derive(Default)]
@@ -25,6 +28,8 @@ struct Backlog {
     len: usize,
     /// Time at which the connection is closed because the client doesn't read.
     deadline: Option<Monotonic>,
+    /// Time of the next check whether the socket accepts bytes.
+    next_probe: Option<Monotonic>,
     /// Error of a write outside the connection's turn, which the next turn reports.
     failure: Option<CloseReason>,
 }
@@ -62,6 +67,16 @@ impl Unsent {
     /// Returns the time at which the connection is closed because the client doesn't read.
     pub fn deadline(&self) -> Option<Monotonic> {
         self.0.as_ref()?.deadline
+    }
+
+    pub fn next_probe(&self) -> Option<Monotonic> {
+        self.0.as_ref()?.next_probe
+    }
+
+    pub fn take_due_probe(&mut self, now: Monotonic) -> bool {
+        let next_probe = self.0.as_mut().and_then(|it| it.next_probe.as_mut());
+        let due = next_probe.filter(|at| **at <= now);
+        due.map(|at| *at = now + PROBE_INTERVAL).is_some()
     }
 
     /// Returns the unsent bytes in consecutive parts, none of which is empty.
@@ -135,6 +150,7 @@ impl Unsent {
             && (has_progress || backlog.deadline.is_none())
         {
             backlog.deadline = Some(now + timeout);
+            backlog.next_probe = Some(now + PROBE_INTERVAL);
         }
     }
 }

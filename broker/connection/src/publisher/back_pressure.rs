@@ -7,21 +7,22 @@ use std::time::Duration;
 
 use dunlin_codec::{Packet, PacketType, Publish, Qos, packet_length};
 use dunlin_metrics::{Counter, WorkerCounters};
-use dunlin_router::ports::Commit;
-use dunlin_router::{Origin, Session};
-use dunlin_session::{DeferredAck, Message};
+use dunlin_router::{FullQueue, Obstacle, Published, Session, WaitLevel};
 use dunlin_time::Monotonic;
 
 use crate::client::Client;
 use crate::client::filter_changes::FilterChanges;
+use crate::publisher::delayed::DelayedPublish;
 use crate::publisher::large_fan_out::UnfinishedPublish;
 use crate::worker::turn::Turn;
 
-/// Maximum time for which a publisher's packets wait for a slow subscriber. Each timeout halves this time for the
+/// Maximum time for which a publisher pauses until a subscriber's queue has drained. Each timeout halves this time for the
 /// publisher, so that many slow subscribers delay it little more than one. Each subscriber that catches up in time
-/// doubles it again.
-const CONSUMER_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum value of a publisher's timeout counter. With this value, its packets no longer wait for slow subscribers.
+/// doubles it again. Messages above QoS 0 also [wait for full queues](DelayedPublish), regardless of this time.
+const MAX_PAUSE: Duration = Duration::from_secs(1);
+/// Interval at which a client that isn't read because of a full queue is checked for unacknowledged messages of its own.
+const FULL_INPUT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// Maximum value of a publisher's timeout counter. With this value, it no longer pauses for slow subscribers.
 const MAX_TIMEOUTS: u8 = 31;
 /// Number of bytes of received packets waiting to be handled above which the client's socket is no longer read.
 const MAX_WAITING_BYTES: usize = 64 * 1024;
@@ -53,13 +54,8 @@ enum WaitReason {
         session: Arc<Session>,
         until: Monotonic,
     },
-    /// The store is still writing earlier changes.
-    Store {
-        /// Message to publish when the store is no longer busy.
-        message: Option<Box<PendingPublish>>,
-        /// Commit for which the connection's waker is registered, or the default value if there is none.
-        requested: Commit,
-    },
+    /// The store is still writing earlier changes, or the queue of a subscriber is full.
+    Delayed(Box<DelayedPublish>),
     /// The client's last message has very many recipients, and is not in all their queues yet.
     FanOut(Box<UnfinishedPublish>),
     /// Other connections are polled first, because this one has done much work, for example for messages with many
@@ -77,14 +73,6 @@ enum WaitReason {
 /// Reason of packets that may be handled at once.
 const READY: WaitReason = WaitReason::Yield { requested: true };
 
-/// Message to publish when the store is no longer busy.
-pub(crate) struct PendingPublish {
-    pub message: Message,
-    pub origin: Origin,
-    /// PUBACK or PUBREC to send when the message is published; `None` for QoS 0.
-    pub deferred_ack: Option<DeferredAck>,
-}
-
 impl BackPressure {
     /// Returns whether packets are waiting, or must wait when they arrive.
     #[inline]
@@ -99,10 +87,15 @@ impl BackPressure {
             .is_some_and(|blocked| blocked.is_full())
     }
 
-    /// Returns the time at which packets that wait for a slow subscriber are handled even if it hasn't caught up.
-    pub fn deadline(&self) -> Option<Monotonic> {
-        match self.blocked.as_ref()?.reason {
-            WaitReason::SlowConsumer { until, .. } => Some(until),
+    /// Returns the time at which packets that wait for a subscriber are checked again even if it hasn't caught up.
+    pub fn deadline(&self, now: Monotonic) -> Option<Monotonic> {
+        let blocked = self.blocked.as_ref()?;
+        match &blocked.reason {
+            WaitReason::SlowConsumer { until, .. } => Some(*until),
+            WaitReason::Delayed(delayed) if blocked.is_full() => {
+                Some(delayed.deadline()?.min(now + FULL_INPUT_CHECK_INTERVAL))
+            }
+            WaitReason::Delayed(delayed) => delayed.deadline(),
             _ => None,
         }
     }
@@ -137,9 +130,9 @@ impl BackPressure {
 
     /// Delays the next packets of the client with the session `own` until a slow subscriber has caught up. Does nothing
     /// if the packets already wait, if the client itself is the slow subscriber, or if it has waited in vain too often.
-    pub fn wait_for_consumer(&mut self, own: &Session, session: Arc<Session>, now: Monotonic) {
+    pub fn wait_for_consumer(&mut self, own: &Session, session: Arc<Session>, turn: &Turn<'_, '_>) {
         if !self.is_blocked()
-            && let Some(reason) = self.slow_consumer(own, session, now)
+            && let Some(reason) = self.slow_consumer(own, session, turn)
         {
             self.block(reason, false);
         }
@@ -149,31 +142,46 @@ impl BackPressure {
         &self,
         own: &Session,
         session: Arc<Session>,
-        now: Monotonic,
+        turn: &Turn<'_, '_>,
     ) -> Option<WaitReason> {
-        let timeout = CONSUMER_TIMEOUT / (1 << self.timeouts);
-        let until = now + timeout;
-        (session.id != own.id && !timeout.is_zero())
+        let maximum = MAX_PAUSE.min(turn.worker.router.settings().back_pressure_timeout);
+        let timeout = maximum / (1 << self.timeouts);
+        let until = turn.now.monotonic + timeout;
+        (session.id != own.id && !timeout.is_zero() && session.has_back_pressure())
             .then_some(WaitReason::SlowConsumer { session, until })
     }
 
-    /// Delays the client's next packets until the store is no longer busy, and then publishes `message`. If the
-    /// connection is closing, `message` is dropped. It wasn't acknowledged, so the client can send it again if it is
-    /// above QoS 0.
-    pub fn wait_for_store(&mut self, counters: &WorkerCounters, message: Option<PendingPublish>) {
-        if self.is_disabled {
-            counters.add(Counter::PublishesStorageFull, 1);
-            return;
-        }
-        counters.add(Counter::StoreWaits, 1);
-        let has_qos_0 = message
-            .as_ref()
-            .is_some_and(|message| message.deferred_ack.is_none());
-        let reason = WaitReason::Store {
-            message: message.map(Box::new),
-            requested: Commit::default(),
+    /// Delays the client's next packets until the store is no longer busy.
+    pub fn wait_for_store(&mut self, counters: &WorkerCounters) {
+        self.wait_to_publish(counters, DelayedPublish::without_message(Obstacle::Store));
+    }
+
+    /// Delays the client's next packets until a message that must wait is published.
+    pub fn wait_to_publish(&mut self, counters: &WorkerCounters, delayed: DelayedPublish) {
+        let counter = if !delayed.waits_for_store() {
+            Counter::QueueWaits
+        } else if self.is_disabled {
+            return counters.add(Counter::PublishesStorageFull, 1);
+        } else {
+            Counter::StoreWaits
         };
-        self.block(reason, has_qos_0);
+        counters.add(counter, 1);
+        let has_qos_0 = delayed.has_qos_0();
+        self.block(WaitReason::Delayed(Box::new(delayed)), has_qos_0);
+    }
+
+    /// Returns the fill level of a subscriber's queue from which the client's messages wait, or `None` if they don't.
+    #[inline]
+    pub fn wait_level(&self, client: &Client) -> Option<WaitLevel> {
+        // While a client isn't read, its acknowledgements aren't either. If it sends messages to itself, or two clients
+        // send messages to each other, no queue could drain.
+        let delays_acks = self.is_full() && client.mqtt.unacknowledged() > 0;
+        let level = if delays_acks || client.is_node() {
+            WaitLevel::Overflowing
+        } else {
+            WaitLevel::Full
+        };
+        (!self.is_disabled).then_some(level)
     }
 
     /// Delays the client's next packets until a message with very many recipients is in all their queues.
@@ -253,25 +261,17 @@ impl BackPressure {
     /// Returns the waiting packets if the reason for the delay is gone. They are complete, and some of them may have to
     /// wait again. Otherwise the connection is polled again when the reason is gone.
     pub fn take_ready(&mut self, client: &mut Client, turn: &mut Turn<'_, '_>) -> Option<Vec<u8>> {
+        self.blocked.as_ref()?;
+        let level = self.wait_level(client);
         let mut blocked = self.blocked.take()?;
-        if let WaitReason::Store { message, requested } = &mut blocked.reason
-            && let Some(next) = poll_store(client, turn, message, requested)
-        {
+        while let Some(next) = self.poll_message(&mut blocked.reason, client, turn, level) {
             blocked.reason = next;
-        }
-        if let WaitReason::FanOut(message) = &mut blocked.reason
-            && let Poll::Ready(published) = message.poll_acknowledge(client, turn)
-        {
-            let now = turn.now.monotonic;
-            let slow_consumer = published.slow_consumer;
-            let next = slow_consumer.and_then(|it| self.slow_consumer(&client.session, it, now));
-            blocked.reason = next.unwrap_or(READY);
         }
         let is_ready = match &mut blocked.reason {
             WaitReason::SlowConsumer { session, until } => {
                 self.has_consumer_caught_up(turn, session, *until)
             }
-            WaitReason::Store { .. } | WaitReason::FanOut(_) => false,
+            WaitReason::Delayed(_) | WaitReason::FanOut(_) => false,
             WaitReason::Yield { requested } => {
                 if !*requested {
                     turn.schedule_next();
@@ -293,6 +293,57 @@ impl BackPressure {
         Some(blocked.packets)
     }
 
+    /// Continues with the client's last message if that is the `reason` for the delay. Returns what the client's packets
+    /// wait for next, or `None` if the reason remains.
+    fn poll_message(
+        &self,
+        reason: &mut WaitReason,
+        client: &mut Client,
+        turn: &mut Turn<'_, '_>,
+        level: Option<WaitLevel>,
+    ) -> Option<WaitReason> {
+        match reason {
+            WaitReason::Delayed(delayed) => match delayed.poll(client, turn, level) {
+                Poll::Ready(rest) => {
+                    Some(rest.map_or(READY, |it| WaitReason::FanOut(Box::new(it))))
+                }
+                Poll::Pending => None,
+            },
+            WaitReason::FanOut(message) => {
+                let is_acknowledged = message.is_acknowledged();
+                let Poll::Ready(published) = message.poll_acknowledge(client, turn) else {
+                    return None;
+                };
+                let next = self.after_fan_out(client, turn, published, is_acknowledged);
+                Some(next.unwrap_or(READY))
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns what a client waits for after a message with very many recipients. Their queues are not checked before
+    /// such a message is published, so its publisher waits for a full one afterwards.
+    fn after_fan_out(
+        &self,
+        client: &Client,
+        turn: &Turn<'_, '_>,
+        published: Published,
+        is_acknowledged: bool,
+    ) -> Option<WaitReason> {
+        let session = published.slow_consumer?;
+        let queue = FullQueue::Local(session.clone());
+        let router = &turn.worker.router;
+        if is_acknowledged
+            && router
+                .wait_for_queue(&queue, WaitLevel::Full, None)
+                .is_some()
+        {
+            let delayed = DelayedPublish::without_message(Obstacle::Queue(queue));
+            return Some(WaitReason::Delayed(Box::new(delayed)));
+        }
+        self.slow_consumer(&client.session, session, turn)
+    }
+
     /// Returns whether a slow subscriber has caught up, or the maximum time to wait for it has passed.
     fn has_consumer_caught_up(
         &mut self,
@@ -301,24 +352,24 @@ impl BackPressure {
         until: Monotonic,
     ) -> bool {
         let limits = turn.worker.router.queue_limits(session);
-        if !session.wait_for_room(&limits, turn.context.waker()) {
+        if !session.wait_until_drained(&limits, turn.now.monotonic, turn.context.waker()) {
             self.timeouts = self.timeouts.saturating_sub(1);
             return true;
         }
         if until > turn.now.monotonic {
             return false;
         }
-        session.suspend_back_pressure();
+        session.set_lagging();
         self.timeouts = MAX_TIMEOUTS.min(self.timeouts + 1);
         true
     }
 
     /// Unregisters the connection's waker from the slow subscriber that its packets wait for.
     pub fn cancel_wait_for_consumer(&self, context: &Context<'_>) {
-        if let Some(blocked) = &self.blocked
-            && let WaitReason::SlowConsumer { session, .. } = &blocked.reason
-        {
-            session.cancel_wait_for_room(context.waker());
+        match self.blocked.as_ref().map(|blocked| &blocked.reason) {
+            Some(WaitReason::SlowConsumer { session, .. }) => session.cancel_wait(context.waker()),
+            Some(WaitReason::Delayed(delayed)) => delayed.cancel(context.waker()),
+            _ => {}
         }
     }
 
@@ -329,67 +380,17 @@ impl BackPressure {
         self.cancel_wait_for_consumer(turn.context);
         self.timeouts = MAX_TIMEOUTS;
         self.is_disabled = true;
-        let Some(blocked) = &mut self.blocked else {
-            return;
-        };
-        if matches!(
-            blocked.reason,
-            WaitReason::Budget | WaitReason::Filters(_) | WaitReason::FanOut(_)
-        ) {
-            return;
-        }
-        let reason = std::mem::replace(&mut blocked.reason, WaitReason::Yield { requested: false });
-        if let WaitReason::Store {
-            message: Some(_), ..
-        } = reason
+        if let Some(blocked) = &mut self.blocked
+            && !matches!(
+                blocked.reason,
+                WaitReason::Budget
+                    | WaitReason::Filters(_)
+                    | WaitReason::FanOut(_)
+                    | WaitReason::Delayed(_)
+            )
         {
-            let counters = &turn.worker.counters;
-            counters.add(Counter::PublishesStorageFull, 1);
+            blocked.reason = WaitReason::Yield { requested: false };
         }
-    }
-}
-
-/// Returns `None` if the store is still busy. Otherwise, publishes the message that has waited for it, and returns what
-/// the client's packets wait for next.
-fn poll_store(
-    client: &mut Client,
-    turn: &mut Turn<'_, '_>,
-    message: &Option<Box<PendingPublish>>,
-    requested: &mut Commit,
-) -> Option<WaitReason> {
-    let worker = turn.worker;
-    loop {
-        if worker.router.is_store_busy() {
-            let next = worker.router.next_commit();
-            if *requested == next || worker.router.wake_on_commit(next, turn.context.waker()) {
-                *requested = next;
-                return None;
-            }
-            continue;
-        }
-        let Some(waiting) = message else {
-            return Some(READY);
-        };
-        let mut dispatch = worker.dispatch.borrow_mut();
-        let Some(published) = dispatch.retry(&waiting.message, waiting.origin) else {
-            continue;
-        };
-        drop(dispatch);
-        if !published.is_complete() {
-            let message =
-                UnfinishedPublish::with_deferred_ack(turn, published, waiting.deferred_ack);
-            return Some(WaitReason::FanOut(Box::new(message)));
-        }
-        if let Some(deferred_ack) = waiting.deferred_ack {
-            turn.conditions.hold_for_commit(published.commit);
-            if let Some(arrival) = waiting.message.arrival() {
-                turn.conditions.acked.add(arrival.at_us);
-            }
-            client
-                .mqtt
-                .acknowledge_deferred(deferred_ack, published.reason(), turn.out);
-        }
-        return Some(READY);
     }
 }
 
@@ -405,7 +406,7 @@ impl BlockedInput {
             // QoS 0 messages that aren't retained don't need the store. A message with a topic alias must wait, because
             // a waiting packet may define this alias.
             Packet::Publish(publish) => {
-                matches!(self.reason, WaitReason::Store { .. })
+                matches!(&self.reason, WaitReason::Delayed(it) if it.waits_for_store())
                     && publish.qos == Qos::AtMostOnce
                     && !publish.retain
                     && !self.has_qos_0

@@ -78,7 +78,7 @@ impl Publisher {
         }
         if let Some(session) = published.slow_consumer {
             self.back_pressure
-                .wait_for_consumer(&client.session, session, now);
+                .wait_for_consumer(&client.session, session, turn);
         }
         if burst.qos != Qos::AtMostOnce {
             acknowledge(client, turn, burst, &published.refused);

@@ -52,6 +52,11 @@ impl UnfinishedPublish {
         }
     }
 
+    /// Returns whether the client gets an acknowledgement for the message.
+    pub fn is_acknowledged(&self) -> bool {
+        self.deferred_ack.is_some()
+    }
+
     /// Acknowledges the message once it is in all its queues and other nodes have confirmed it. Returns the complete
     /// result.
     pub fn poll_acknowledge(

@@ -63,6 +63,9 @@ impl Listeners<'_> {
             )
         } else if let Some(restored) = access.restored.take() {
             let listener = self.find(&name, Some(&restored.listener_key));
+            if let Some(listener) = &listener {
+                listener.limits.load().mount_points.assign(session);
+            }
             let mount_point = listener.as_ref().map(|listener| {
                 restricting_mount_point(&listener.options.load().mount_point, filters)
             });

@@ -197,6 +197,7 @@ fn probe() -> Delivery {
         expires: None,
         topic: PROBE_TOPIC,
         forwarded: &[],
+        provenance: &[],
         payload: &[],
     };
     Delivery {

@@ -166,7 +166,11 @@ async fn retained_messages_leave_room_for_publishers() {
         publisher.write_all(&live).await.unwrap();
         yield_until(|| session.queue_len() == queued + 20).await;
         let limits = broker.router.queue_limits(&session);
-        assert!(!session.wait_for_room(&limits, std::task::Waker::noop()));
+        assert!(!session.wait_until_drained(
+            &limits,
+            broker.router.now().monotonic,
+            std::task::Waker::noop()
+        ));
     };
     LocalSet::new().run_until(run).await;
 }

@@ -51,6 +51,7 @@ fn queue(broker: &Broker, payloads: &[u8]) {
             expires: None,
             topic: "t",
             forwarded: &[],
+            provenance: &[],
             payload: &[*payload],
         };
         let destination = OfflineDestination {

@@ -241,6 +241,7 @@ async fn a_new_epoch_stops_a_live_subscription() {
                 retain: false,
                 expires: None,
                 forwarded: &[],
+                provenance: &[],
                 payload,
                 origin: dunlin_router::Origin::Untracked,
             });

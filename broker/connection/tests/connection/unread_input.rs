@@ -27,6 +27,7 @@ async fn take_over(broker: &Broker, client_id: &str) {
         will: None,
         worker: 0,
         connection_number: u64::MAX,
+        mount_points: None,
     };
     let dispatch = RefCell::new(
         broker
@@ -265,6 +266,7 @@ async fn flood(broker: &Broker, bytes: usize) {
         retain: false,
         expires: None,
         forwarded: &[],
+        provenance: &[],
         payload: &vec![0; bytes],
         origin: Origin::Untracked,
     };

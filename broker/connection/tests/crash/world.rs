@@ -176,6 +176,7 @@ impl World {
                 .map(|seconds| now.wall + Duration::from_secs(seconds.into())),
             topic: &published.topic,
             forwarded: &[],
+            provenance: &[],
             payload: &payload,
         };
         let message = Message::new(parts, &mut Vec::new());

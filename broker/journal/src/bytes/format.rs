@@ -19,11 +19,17 @@ use super::kind;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FormatVersion(u16);
 
+impl Default for FormatVersion {
+    fn default() -> Self {
+        FormatVersion::OLDEST
+    }
+}
+
 impl FormatVersion {
     /// The record format that every release can read.
     pub const OLDEST: FormatVersion = FormatVersion(1);
     /// The newest record format that this release can read and write.
-    pub const NEWEST: FormatVersion = FormatVersion(3);
+    pub const NEWEST: FormatVersion = FormatVersion(4);
 
     /// Returns the newest record format that all nodes can read. `version` is the cluster version, which every node
     /// supports.
@@ -36,6 +42,22 @@ impl FormatVersion {
     #[must_use]
     pub const fn number(self) -> u16 {
         self.0
+    }
+
+    /// Returns whether records of this format version contain the provenance of messages.
+    #[must_use]
+    pub fn has_provenance(self) -> bool {
+        self.supports(kind::PROVENANCE)
+    }
+
+    /// Returns whether this format version has a kind of change for the identity of a client.
+    pub(crate) fn has_identities(self) -> bool {
+        self.supports(kind::IDENTIFIED)
+    }
+
+    /// Returns the oldest format version with the given kind of change.
+    pub(crate) fn of_kind(kind: u8) -> Self {
+        kind::since(kind).map_or(FormatVersion::OLDEST, FormatVersion)
     }
 
     /// Whether records of this format version may contain the given kind of change.

@@ -40,6 +40,11 @@ kinds! {
         /// a cluster.
         STAMP = 20
     }
+    since 4 {
+        /// Provenance of the message in the next change, which may also have a stamp.
+        PROVENANCE = 21
+        IDENTIFIED = 22
+    }
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use dunlin_time::WallTime;
 use super::number::{RecordError, RecordReader, put_bytes, put_number};
 use crate::{
     DeliveryState, EntryKey, QueueEntry, QueuedDelivery, SubscriptionFlags, SubscriptionState,
+    identity,
 };
 
 pub(super) fn put_terms(out: &mut Vec<u8>, expiry: u32, will: Option<&Will>) {
@@ -59,13 +60,14 @@ pub(super) fn put_subscription(out: &mut Vec<u8>, filter: &str, subscription: &S
     put_number(out, identifier.into());
 }
 
-/// Writes an encoded [`ClientIdentity`](crate::ClientIdentity) in the form of a subscription.
+/// Writes an encoded [`ClientIdentity`](crate::ClientIdentity) in the form of a subscription, for format versions
+/// before 4.
 pub(super) fn put_identity(out: &mut Vec<u8>, identity: &str) {
     let subscription = SubscriptionState {
         flags: SubscriptionFlags::from_byte(0),
         identifier: None,
     };
-    put_subscription(out, identity, &subscription);
+    put_subscription(out, &identity::to_filter(identity), &subscription);
 }
 
 pub(super) fn read_subscription<'a>(
@@ -106,6 +108,7 @@ pub(super) fn put_message(out: &mut Vec<u8>, message: &Message) {
 /// Reads a message, starting with its ID.
 pub(super) fn read_message(
     reader: &mut RecordReader<'_>,
+    provenance: &[u8],
     scratch: &mut Vec<u8>,
 ) -> Result<Message, RecordError> {
     let id = read_message_id(reader)?;
@@ -123,6 +126,7 @@ pub(super) fn read_message(
         expires,
         topic,
         forwarded: reader.bytes()?,
+        provenance,
         payload: reader.bytes()?,
     };
     let message = Message::new(parts, scratch);

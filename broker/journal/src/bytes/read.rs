@@ -2,14 +2,13 @@
 
 use std::borrow::Cow;
 
-use dunlin_session::{MessageId, SessionId};
+use dunlin_session::{MessageId, Provenance, SessionId};
 use dunlin_time::{ClockReading, WallTime};
 
 use super::kind;
 use super::number::{RecordError, RecordReader};
 use super::parts::*;
-use crate::identity::is_identity;
-use crate::{Change, DeliveryState, RetainedChange, SessionRecord};
+use crate::{Change, DeliveryState, RetainedChange, SessionRecord, identity};
 
 impl<'a> Change<'a> {
     /// Reads the next change of a record. `scratch` is a buffer that callers can reuse.
@@ -18,27 +17,12 @@ impl<'a> Change<'a> {
     /// The bytes are invalid, or a newer version has written a kind of change that this version doesn't know.
     pub fn read(reader: &mut RecordReader<'a>, scratch: &mut Vec<u8>) -> Result<Self, RecordError> {
         match reader.byte()? {
-            kind::PUBLISHED => {
-                let message = Cow::Owned(read_message(reader, scratch)?);
-                let retained = match reader.byte()? {
-                    0 => RetainedChange::Untouched,
-                    1 => RetainedChange::Set,
-                    2 => RetainedChange::Cleared,
-                    _ => return Err(RecordError("invalid retained flag")),
-                };
-                Ok(Change::Published {
-                    message,
-                    retained,
-                    queued: read_queued(reader)?.into(),
-                })
+            kind @ (kind::PROVENANCE | kind::STAMP | kind::PUBLISHED | kind::MESSAGE_SNAPSHOT) => {
+                Change::read_with_message(kind, reader, scratch)
             }
             kind::ENQUEUED => Ok(Change::Enqueued {
                 message: read_message_id(reader)?,
                 queued: read_queued(reader)?.into(),
-            }),
-            kind::MESSAGE_SNAPSHOT => Ok(Change::MessageSnapshot {
-                message: Cow::Owned(read_message(reader, scratch)?),
-                retained: reader.byte()? != 0,
             }),
             kind::CLOCK => Ok(Change::Clock(ClockReading {
                 wall: WallTime(reader.number()?),
@@ -47,7 +31,6 @@ impl<'a> Change<'a> {
             kind::RETAINED_CLEARED => Ok(Change::RetainedCleared {
                 topic: reader.text()?.into(),
             }),
-            kind::STAMP => Change::read_stamped(reader, scratch),
             kind => {
                 let session = SessionId::from_u64(reader.number()?);
                 Change::read_of_session(kind, session, reader)
@@ -55,22 +38,44 @@ impl<'a> Change<'a> {
         }
     }
 
-    fn read_stamped(
+    /// Reads a change that contains a message, and the provenance and the stamp that may precede it.
+    fn read_with_message(
+        mut kind: u8,
         reader: &mut RecordReader<'a>,
         scratch: &mut Vec<u8>,
     ) -> Result<Self, RecordError> {
-        let stamp = reader.number()?;
-        let has_message = matches!(reader.0, [kind::PUBLISHED | kind::MESSAGE_SNAPSHOT, ..]);
-        let change = if has_message {
-            Change::read(reader, scratch)?
-        } else {
-            return Err(RecordError("publication stamp without a message"));
-        };
-        if let Change::Published { message, .. } | Change::MessageSnapshot { message, .. } = &change
-        {
-            message.set_stamp(stamp);
+        let (mut provenance, mut stamp) = (&[][..], 0);
+        if kind == kind::PROVENANCE {
+            (provenance, kind) = (reader.bytes()?, reader.byte()?);
+            if provenance.len() > Provenance::MAX_BYTES {
+                return Err(RecordError("provenance is too long"));
+            }
         }
-        Ok(change)
+        if kind == kind::STAMP {
+            (stamp, kind) = (reader.number()?, reader.byte()?);
+        }
+        if !matches!(kind, kind::PUBLISHED | kind::MESSAGE_SNAPSHOT) {
+            return Err(RecordError("provenance or stamp without a message"));
+        }
+        let message = read_message(reader, provenance, scratch)?;
+        message.set_stamp(stamp);
+        let message = Cow::Owned(message);
+        if kind == kind::MESSAGE_SNAPSHOT {
+            let retained = reader.byte()? != 0;
+            return Ok(Change::MessageSnapshot { message, retained });
+        }
+        let retained = match reader.byte()? {
+            0 => RetainedChange::Untouched,
+            1 => RetainedChange::Set,
+            2 => RetainedChange::Cleared,
+            _ => return Err(RecordError("invalid retained flag")),
+        };
+        let queued = read_queued(reader)?.into();
+        Ok(Change::Published {
+            message,
+            retained,
+            queued,
+        })
     }
 
     fn read_of_session(
@@ -106,8 +111,8 @@ impl<'a> Change<'a> {
             kind::SESSION_ENDED => Change::SessionEnded { session },
             kind::SUBSCRIBED => {
                 let (filter, subscription) = read_subscription(reader)?;
-                if is_identity(filter) {
-                    let identity = filter.into();
+                if let Some(identity) = identity::from_filter(filter) {
+                    let identity = identity.into();
                     return Ok(Change::Identified { session, identity });
                 }
                 Change::Subscribed {
@@ -116,6 +121,10 @@ impl<'a> Change<'a> {
                     subscription,
                 }
             }
+            kind::IDENTIFIED => Change::Identified {
+                session,
+                identity: reader.text()?.into(),
+            },
             kind::UNSUBSCRIBED => Change::Unsubscribed {
                 session,
                 filter: reader.text()?.into(),
@@ -164,8 +173,8 @@ fn read_record(reader: &mut RecordReader<'_>) -> Result<SessionRecord, RecordErr
     record.disconnected_at = reader.number()?.checked_sub(1).map(WallTime);
     for _ in 0..reader.number()? {
         let (filter, subscription) = read_subscription(reader)?;
-        if is_identity(filter) {
-            record.identity = Some(filter.into());
+        if let Some(identity) = identity::from_filter(filter) {
+            record.identity = Some(identity.into());
         } else {
             record.subscriptions.push((filter.into(), subscription));
         }

@@ -17,6 +17,10 @@ use crate::{
 const ID: PacketId = NonZeroU16::new(300).unwrap();
 
 fn message(id: u64) -> Message {
+    message_with(id, &[])
+}
+
+fn message_with(id: u64, provenance: &[u8]) -> Message {
     let parts = MessageParts {
         publisher: SessionId::new(0, 3),
         qos: Qos::ExactlyOnce,
@@ -24,6 +28,7 @@ fn message(id: u64) -> Message {
         expires: Some(WallTime(1000)),
         topic: "t/1",
         forwarded: &[1, 1],
+        provenance,
         payload: b"on",
     };
     let message = Message::new(parts, &mut Vec::new());
@@ -94,13 +99,13 @@ fn changes() -> Vec<(Change<'static>, &'static str)> {
         shared: true,
     };
     let mut identified = SessionRecord::new("c".into(), 60, None);
-    identified.identity = Some("\0#u1:a".into());
+    identified.identity = Some("u1:a".into());
     identified.subscriptions.push(("t".into(), subscription()));
     vec![
         (
             Change::Identified {
                 session,
-                identity: "\0#u1:a".into(),
+                identity: "u1:a".into(),
             },
             "05c80106002375313a610000",
         ),
@@ -227,6 +232,60 @@ fn changes() -> Vec<(Change<'static>, &'static str)> {
     ]
 }
 
+/// Returns changes whose encoding differs in format version 4, with that encoding and the one in earlier versions.
+fn changes_of_version_4() -> Vec<(Change<'static>, &'static str, &'static str)> {
+    let stamped = message_with(6, b"abc");
+    stamped.set_stamp(300);
+    let [(identified, old_identified), (snapshot, old_snapshot), ..] = &changes()[..] else {
+        unreachable!("there are many changes");
+    };
+    vec![
+        (identified.clone(), "16c8010475313a61", *old_identified),
+        (
+            snapshot.clone(),
+            "12c80101633c0000010174050500 00 16c8010475313a61",
+            *old_snapshot,
+        ),
+        (
+            Change::Published {
+                message: Cow::Owned(message_with(6, b"abc")),
+                retained: RetainedChange::Set,
+                queued: queued(),
+            },
+            "1503616263 07060306e90703742f31020101026f6e0101c801060107",
+            "07060306e90703742f31020101026f6e0101c801060107",
+        ),
+        (
+            Change::MessageSnapshot {
+                message: Cow::Owned(stamped),
+                retained: true,
+            },
+            "1503616263 14ac02 11060306e90703742f31020101026f6e01",
+            "14ac0211060306e90703742f31020101026f6e01",
+        ),
+    ]
+}
+
+#[test]
+fn provenance_and_identity_have_their_own_kinds_from_version_4() {
+    for (change, new, old) in changes_of_version_4() {
+        for (version, expected, is_new) in [(4, new, true), (3, old, false)] {
+            let mut bytes = Vec::new();
+            change.write(FormatVersion::for_cluster_version(version), &mut bytes);
+            assert_eq!(hex(&bytes), expected.replace(' ', ""), "{change:?}");
+            let mut state = StoreState::recovering();
+            state.read(&bytes, 1, &mut Vec::new()).unwrap();
+            assert_eq!(state.format.has_provenance(), is_new);
+            for message in state.messages.values().flat_map(|it| &it.message) {
+                assert_eq!(message.provenance() == b"abc", is_new);
+            }
+            for session in state.sessions.values() {
+                assert_eq!(session.identity.as_deref(), Some("u1:a"));
+            }
+        }
+    }
+}
+
 fn stamp(change: &Change<'_>) -> u64 {
     match change {
         Change::Published { message, .. } | Change::MessageSnapshot { message, .. } => {
@@ -251,8 +310,9 @@ fn changes_are_written_in_version_1() {
 
 #[test]
 fn each_kind_of_change_has_expected_bytes() {
-    let first = |(_, hex): &(_, &str)| u8::from_str_radix(&hex[..2], 16).unwrap();
-    let expected: Vec<_> = changes().iter().map(first).collect();
+    let first = |hex: &str| u8::from_str_radix(&hex[..2], 16).unwrap();
+    let mut expected: Vec<_> = changes().iter().map(|it| first(it.1)).collect();
+    expected.extend(changes_of_version_4().iter().map(|it| first(it.1)));
     for kind in 0..=u8::MAX {
         let is_declared = kind::since(kind).is_some();
         assert_eq!(is_declared, expected.contains(&kind), "kind {kind}");
@@ -290,12 +350,12 @@ fn a_new_identity_removes_the_previous_one_for_older_releases() {
         will: None,
     };
     let mut state = StoreState::default();
-    state.apply([created, identified("\0#u1:b")], 1);
-    let changes = state.assign_message_ids(&[identified("\0#u1:a")]);
+    state.apply([created, identified("u1:b")], 1);
+    let changes = state.assign_message_ids(&[identified("u1:a")]);
     assert!(matches!(&changes[0], Change::Unsubscribed { filter, .. } if filter == "\0#u1:b"));
     state.apply(changes, 1);
     let record = &state.sessions[&session];
-    assert_eq!(record.identity.as_deref(), Some("\0#u1:a"));
+    assert_eq!(record.identity.as_deref(), Some("u1:a"));
     assert!(record.subscriptions.is_empty());
 }
 

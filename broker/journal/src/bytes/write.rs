@@ -42,7 +42,7 @@ impl Change<'_> {
                 retained,
                 queued,
             } => {
-                put_stamp(out, format, message);
+                put_prefixes(out, format, message);
                 put_kind(out, format, kind::PUBLISHED);
                 put_number(out, message.id().map_or(0, MessageId::get));
                 put_message(out, message);
@@ -55,7 +55,7 @@ impl Change<'_> {
                 put_queued(out, queued);
             }
             Change::MessageSnapshot { message, retained } => {
-                put_stamp(out, format, message);
+                put_prefixes(out, format, message);
                 put_kind(out, format, kind::MESSAGE_SNAPSHOT);
                 put_number(out, message.id().map_or(0, MessageId::get));
                 put_message(out, message);
@@ -116,6 +116,9 @@ impl Change<'_> {
                 put_session_change(out, format, kind::SUBSCRIBED, *session, None);
                 put_subscription(out, filter, subscription);
             }
+            Change::Identified { session, identity } if format.supports(kind::IDENTIFIED) => {
+                put_identified(out, format, *session, identity);
+            }
             Change::Identified { session, identity } => {
                 put_session_change(out, format, kind::SUBSCRIBED, *session, None);
                 put_identity(out, identity);
@@ -129,7 +132,14 @@ impl Change<'_> {
             }
             Change::SessionSnapshot { session, record } => {
                 put_session_change(out, format, kind::SESSION_SNAPSHOT, *session, None);
-                put_record(out, record);
+                let (old_form, own_kind) = match record.identity.as_deref() {
+                    identity if format.supports(kind::IDENTIFIED) => (None, identity),
+                    identity => (identity, None),
+                };
+                put_record(out, record, old_form);
+                if let Some(identity) = own_kind {
+                    put_identified(out, format, *session, identity);
+                }
             }
             change => change.write_of_flow(format, out),
         }
@@ -164,14 +174,25 @@ impl Change<'_> {
     }
 }
 
-fn put_stamp(out: &mut Vec<u8>, format: FormatVersion, message: &Message) {
+fn put_identified(out: &mut Vec<u8>, format: FormatVersion, session: SessionId, identity: &str) {
+    put_session_change(out, format, kind::IDENTIFIED, session, None);
+    put_bytes(out, identity.as_bytes());
+}
+
+/// Writes the values of a message that precede the change with its content.
+fn put_prefixes(out: &mut Vec<u8>, format: FormatVersion, message: &Message) {
+    if format.has_provenance() && !message.provenance().is_empty() {
+        put_kind(out, format, kind::PROVENANCE);
+        put_bytes(out, message.provenance());
+    }
     if message.stamp() > 0 {
         put_kind(out, format, kind::STAMP);
         put_number(out, message.stamp());
     }
 }
 
-fn put_record(out: &mut Vec<u8>, record: &SessionRecord) {
+/// Writes the state of a session. `identity` is written in the form of a subscription.
+fn put_record(out: &mut Vec<u8>, record: &SessionRecord, identity: Option<&str>) {
     put_bytes(out, record.client_id.as_bytes());
     put_terms(out, record.expiry, record.will.as_deref());
     put_number(
@@ -180,10 +201,10 @@ fn put_record(out: &mut Vec<u8>, record: &SessionRecord) {
             .disconnected_at
             .map_or(0, |at| at.0.saturating_add(1)),
     );
-    let identities = u64::from(record.identity.is_some());
+    let identities = u64::from(identity.is_some());
     put_number(out, identities + record.subscriptions.len() as u64);
     // The identity comes first, because subscriptions are sorted.
-    if let Some(identity) = &record.identity {
+    if let Some(identity) = identity {
         put_identity(out, identity);
     }
     for (filter, subscription) in &record.subscriptions {

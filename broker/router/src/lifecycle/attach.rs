@@ -118,7 +118,7 @@ impl Router {
         };
         if !request.clean_start && !detached.is_expired(self.now().monotonic) {
             drop(shard);
-            return Ok(self.resume(session, detached.state, request, dispatch));
+            return Ok(self.resume(session, detached.state, request));
         }
         let new = self.sessions.new_session(request);
         if let Some(entry) = shard.entry() {
@@ -157,12 +157,11 @@ impl Router {
         session: Arc<Session>,
         state: SessionState,
         request: &AttachRequest<'_>,
-        dispatch: &Dispatch,
     ) -> Attached {
         let worker = session.worker();
         if worker != request.worker {
             session.set_worker(request.worker);
-            self.queues.deliver_to(worker, dispatch.counters());
+            self.queues.deliver_to(worker);
         }
         let change = Change::SessionResumed {
             session: session.id,

@@ -149,6 +149,7 @@ impl Router {
             will: None,
             worker: 0,
             connection_number: number,
+            mount_points: None,
         };
         let attached = self.attach(request, dispatch).await?;
         let request = DetachRequest {
@@ -193,6 +194,7 @@ impl Router {
     /// have ended. Returns whether more may be due: the caller should then let other tasks run and call again. One thread
     /// calls this periodically.
     pub fn run_due_timers(&self, now: Now, dispatch: &mut Dispatch) -> bool {
+        self.queues.paused.sweep(now.monotonic);
         let has_leftovers = clean_up_step(self, now);
         if !self.may_serve(now.monotonic) {
             // Another node may have taken over the sessions.

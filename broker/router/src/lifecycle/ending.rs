@@ -40,7 +40,9 @@ impl Dispatch {
         } else {
             Origin::Untracked
         };
-        let mut published = self.publish_will_message(will, session.id, origin);
+        let user = session.client_info().user;
+        let names = (&*session.client_id, user.as_deref().unwrap_or_default());
+        let mut published = self.publish_will_message(will, session.id, names, origin);
         if session.is_stored() {
             // The caller's next record deletes the will from the store.
             self.complete_now(&mut published);
@@ -51,8 +53,15 @@ impl Dispatch {
 
     /// Publishes a will that was passed to [`Cluster::publish_will`](crate::ports::Cluster::publish_will). Returns the
     /// position in the store's log that must be committed before the will is safe.
-    pub fn publish_cluster_will(&mut self, will: &Will, publisher: SessionId) -> Commit {
-        let mut published = self.publish_will_message(will, publisher, Origin::Untracked);
+    pub fn publish_cluster_will(
+        &mut self,
+        will: &Will,
+        publisher: SessionId,
+        client_id: &str,
+    ) -> Commit {
+        // The backup of a will has no user name.
+        let mut published =
+            self.publish_will_message(will, publisher, (client_id, ""), Origin::Untracked);
         self.complete_now(&mut published);
         // Subscribers must get the will before the messages of the client's next connection.
         self.flush_mailboxes();
@@ -63,9 +72,11 @@ impl Dispatch {
         &mut self,
         will: &Will,
         publisher: SessionId,
+        (client_id, user_name): (&str, &str),
         origin: Origin,
     ) -> Published {
         let message = will.to_message(publisher, &will.topic, self.router().now().wall);
+        let message = self.accept(message.parts(), client_id, user_name);
         self.counters().add(Counter::WillsPublished, 1);
         self.publish_message(&message, origin)
     }
@@ -97,7 +108,7 @@ impl Dispatch {
         // Messages for the session that are still in mailboxes between threads are moved to its queue, so that they are
         // redistributed, too.
         session.refuse_deliveries();
-        router.queues.deliver_to(session.worker(), self.counters());
+        router.queues.deliver_to(session.worker());
         let unacknowledged = state.outbound.take_shared();
         let ended = session.is_stored().then_some(session.id);
         let mut queue = session.end();

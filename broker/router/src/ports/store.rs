@@ -3,7 +3,7 @@
 use std::fmt;
 use std::task::Waker;
 
-use dunlin_journal::{Change, EncodedDeliveries, QueuedDelivery};
+use dunlin_journal::{Change, EncodedDeliveries, FormatVersion, QueuedDelivery};
 
 /// Durable storage of sessions and messages, on disk or replicated to another node.
 ///
@@ -52,6 +52,9 @@ pub trait Store: Send + Sync + 'static {
 
     /// Commits all recorded changes as soon as possible, as if they had [`Urgency::Now`].
     fn commit_now(&self) {}
+
+    /// Writes new records in the format version `format` from now on. A store never returns to an older version.
+    fn allow_format(&self, _format: FormatVersion) {}
 
     /// Returns the position of the newest change in the log.
     fn last_recorded(&self) -> Commit;

@@ -12,9 +12,9 @@ use dunlin_session::{Arrival, Message, MessageParts};
 
 use super::fan_out::FanOut;
 use super::plan::{LocalDelivery, Plan};
+use crate::queues::outbox::note_outcome;
 use crate::router::Router;
 use crate::sessions::access;
-use crate::sessions::queue::PushOutcome;
 use crate::sessions::session::{QueueOwner, Session};
 use crate::settings::QueueLimits;
 use crate::subscriptions::target::Target;
@@ -171,11 +171,7 @@ fn queue_separately(
             } else {
                 space.fill(messages.iter().cloned().map(delivery))
             };
-            if pushed == PushOutcome::AboveHighWater {
-                published
-                    .slow_consumer
-                    .get_or_insert_with(|| session.clone());
-            }
+            note_outcome(session, pushed, &mut published.slow_consumer);
             return;
         }
         for (position, delivery) in messages.iter().cloned().map(delivery).enumerate() {

@@ -3,20 +3,22 @@
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use bytes::Bytes;
 use dunlin_codec::{Burst, BurstLimits};
 use dunlin_metrics::WorkerCounters;
-use dunlin_session::{Delivery, Message, SessionId};
+use dunlin_session::{Delivery, Message, MessageParts, SessionId};
 use dunlin_time::WallTime;
 use dunlin_topic::{CacheLimits, ListLimit, MatchCache, TopicName};
 
 use super::burst::{self, PublishedBurst};
+use super::delay::{Delayed, Obstacle};
 use super::fan_out::FanOut;
 use super::plan::Plan;
 use super::routing_plan::RoutingPlan;
 use super::slices::SliceOutcome;
+use crate::acceptance::Acceptor;
 use crate::ports::{Commit, OfflineDestination, PendingAcks, WorkerLinks};
-use crate::publication::{Origin, Publication, Published};
+use crate::publication::{Origin, Publication, Published, Sender};
+use crate::queues::overflow::WaitLevel;
 use crate::retained::scan::{ScanOutcome, ScanTurn};
 use crate::router::Router;
 use crate::sessions::session::Session;
@@ -29,6 +31,7 @@ pub struct Dispatch {
     cache: MatchCache<Target>,
     scratch: Vec<u8>,
     fan_out: FanOut,
+    acceptor: Acceptor,
 }
 
 /// Capacity above which the buffer for encoding messages is freed after use.
@@ -89,6 +92,7 @@ impl Dispatch {
         };
         Dispatch {
             fan_out,
+            acceptor: Acceptor::new(&router.serials, router.queues.capacity.clock),
             router: router.clone(),
             cache: MatchCache::with_list_limit(CacheLimits::default(), list_limit),
             scratch: Vec::new(),
@@ -139,25 +143,32 @@ impl Dispatch {
     /// Returns the message if it must be stored and the store is busy. No subscriber has received it yet. Pass it to
     /// [`Dispatch::retry`] later.
     pub fn publish(&mut self, publication: Publication<'_>) -> Result<Published, Message> {
-        self.publish_from_packet(&publication, None)
+        // Callers that aren't connections may not flush for a long time.
+        self.acceptor.forget_time();
+        let published = self.publish_for(&publication, &Sender::default());
+        published.map_err(|delayed| delayed.message)
     }
 
-    /// Like [`Dispatch::publish`]. If the payload is in a `large_packet`, it isn't copied.
+    /// Publishes a client's message like [`Dispatch::publish`].
     ///
     /// # Errors
-    /// See [`Dispatch::publish`].
-    pub fn publish_from_packet(
+    /// Returns the message if it must wait for the store or a full queue.
+    pub fn publish_for(
         &mut self,
         publication: &Publication<'_>,
-        large_packet: Option<&Bytes>,
-    ) -> Result<Published, Message> {
+        sender: &Sender<'_>,
+    ) -> Result<Published, Delayed> {
         let Dispatch {
             router,
             cache,
             scratch,
             fan_out,
+            acceptor,
         } = self;
         let mut parts = publication.parts();
+        if !publication.origin.is_node() {
+            parts.provenance = acceptor.accept(sender.client_id, sender.user_name);
+        }
         let mut plan = Plan::new(
             router,
             cache,
@@ -168,10 +179,11 @@ impl Dispatch {
         );
         fan_out.plan_remote(&mut plan, publication.origin, false);
         fan_out.refuse_retained(router, &plan);
-        if !plan.needs_message() {
+        let obstacle = fan_out.find_obstacle(router, &plan, publication.origin, sender.waits_at);
+        if !plan.needs_message() && !matches!(obstacle, Some(Obstacle::Queue(_))) {
             return Ok(fan_out.execute_remotely(router, &plan, publication.origin));
         }
-        let message = match large_packet {
+        let message = match sender.large_packet {
             None => Message::new(*plan.message, scratch),
             Some(packet) => Message::from_packet(*plan.message, packet, scratch),
         };
@@ -179,8 +191,8 @@ impl Dispatch {
         if scratch.capacity() > MAX_SCRATCH_BYTES {
             *scratch = Vec::new();
         }
-        if plan.must_wait_for(&router.store, publication.origin) {
-            return Err(message);
+        if let Some(obstacle) = obstacle {
+            return Err(Delayed { message, obstacle });
         }
         Ok(fan_out.execute(router, &message, plan, publication.origin))
     }
@@ -202,12 +214,17 @@ impl Dispatch {
             cache,
             scratch,
             fan_out,
+            ..
         } = self;
+        // The recipients of bursts are ordinary clients, for which nothing is stored, so a burst needs no provenance.
         let mut parts = first.parts();
         let mut plan = Plan::new(router, cache, first.topic, &mut parts, first.origin, false);
         fan_out.plan_remote(&mut plan, first.origin, true);
-        burst::is_possible(router, &plan)
-            .then(|| burst::queue(fan_out, router, &plan, burst, scratch))
+        let is_possible = burst::is_possible(router, &plan)
+            && fan_out
+                .find_full_queue(router, &plan, burst.count, WaitLevel::Full)
+                .is_none();
+        is_possible.then(|| burst::queue(fan_out, router, &plan, burst, scratch))
     }
 
     /// Queues the oldest message with very many recipients for some more of them.
@@ -235,7 +252,7 @@ impl Dispatch {
         let fan_out = &mut self.fan_out;
         let mut turn = ScanTurn {
             wall,
-            clock: &self.router.queues.capacity.clock,
+            capacity: &self.router.queues.capacity,
             scanned: &mut fan_out.scanned,
             plugin_time: &mut fan_out.plugin_time,
             counters: &fan_out.outbox.counters,
@@ -265,26 +282,55 @@ impl Dispatch {
         published.commit
     }
 
-    /// Publishes a message that [`Dispatch::publish`] returned because the store was busy. Returns `None` if the store
-    /// is still busy.
-    pub fn retry(&mut self, message: &Message, origin: Origin) -> Option<Published> {
-        self.publish_existing(message, origin, true)
+    /// Publishes a message that had to wait. `waits_at` is as in [`Sender::waits_at`].
+    ///
+    /// # Errors
+    /// The message must wait longer.
+    pub fn retry(
+        &mut self,
+        message: &Message,
+        origin: Origin,
+        waits_at: Option<WaitLevel>,
+    ) -> Result<Published, Obstacle> {
+        self.publish_existing(message, origin, |fan_out, router, plan| {
+            fan_out.find_obstacle(router, plan, origin, waits_at)
+        })
+    }
+
+    /// Returns a copy of a message with the provenance of one that this node accepts now.
+    pub(crate) fn accept(
+        &mut self,
+        message: MessageParts<'_>,
+        client_id: &str,
+        user_name: &str,
+    ) -> Message {
+        self.acceptor.forget_time();
+        let provenance = self.acceptor.accept(client_id, user_name);
+        Message::new(
+            MessageParts {
+                provenance,
+                ..message
+            },
+            &mut Vec::new(),
+        )
     }
 
     /// Publishes an existing message, such as a will or a message of the server, even if the store is busy.
     pub fn publish_message(&mut self, message: &Message, origin: Origin) -> Published {
-        let published = self.publish_existing(message, origin, false);
+        let published = self.publish_existing(message, origin, |_, _, _| None);
         published.unwrap_or_default()
     }
 
-    /// Publishes a message, unless it `may_wait` and the store is busy.
+    /// Publishes a message, unless `find_obstacle` returns a reason to wait.
     fn publish_existing(
         &mut self,
         message: &Message,
         origin: Origin,
-        may_wait: bool,
-    ) -> Option<Published> {
-        let topic = TopicName::new_bounded(message.topic(), usize::MAX).ok()?;
+        find_obstacle: impl FnOnce(&mut FanOut, &Router, &Plan<'_>) -> Option<Obstacle>,
+    ) -> Result<Published, Obstacle> {
+        let Ok(topic) = TopicName::new_bounded(message.topic(), usize::MAX) else {
+            return Ok(Published::default());
+        };
         let Dispatch {
             router,
             cache,
@@ -300,16 +346,16 @@ impl Dispatch {
             origin,
             fan_out.is_for_peers,
         );
-        if may_wait && plan.must_wait_for(&router.store, origin) {
-            return None;
-        }
         fan_out.plan_remote(&mut plan, origin, false);
+        if let Some(obstacle) = find_obstacle(fan_out, router, &plan) {
+            return Err(obstacle);
+        }
         fan_out.refuse_retained(router, &plan);
         if plan.message.retain == message.retain() {
-            return Some(fan_out.execute(router, message, plan, origin));
+            return Ok(fan_out.execute(router, message, plan, origin));
         }
         let not_retained = Message::new(*plan.message, &mut Vec::new());
-        Some(fan_out.execute(router, &not_retained, plan, origin))
+        Ok(fan_out.execute(router, &not_retained, plan, origin))
     }
 
     /// Delivers a message from another node to one member of the shared subscription `$share/name/filter`. Returns
@@ -319,11 +365,13 @@ impl Dispatch {
         self.fan_out.route_to_group(&self.router, &group, message)
     }
 
-    /// Counts a message that is dropped because no node has a member of the shared subscription `$share/name/filter`
-    /// that accepts it. It counts as denied if no member on this node may read it.
-    pub fn report_unaccepted(&mut self, message: &Message, subscription: &str) {
+    /// Handles a message for the shared subscription `$share/name/filter` that no member on any node has accepted. A
+    /// member on this node that makes progress gets it beyond its limits. Otherwise the message is counted as dropped, or
+    /// as denied if no member on this node may read it. Returns the position in the store's log that must be committed.
+    pub fn queue_unaccepted(&mut self, message: &Message, subscription: &str) -> Commit {
         let group = self.router.subscriptions.groups.find(subscription);
-        self.fan_out.report_unaccepted(group.as_deref(), message);
+        self.fan_out
+            .queue_unaccepted(&self.router, group.as_deref(), message)
     }
 
     /// Requests acknowledgements from other nodes for all messages published so far, and returns the counter of those
@@ -362,10 +410,7 @@ impl Dispatch {
     /// Moves messages that this thread has put into mailboxes of other threads into the sessions' queues immediately,
     /// and sends messages to other nodes.
     pub(crate) fn flush_mailboxes(&mut self) {
-        let outbox = &self.fan_out.outbox;
-        self.router
-            .queues
-            .deliver_from(outbox.thread, &outbox.counters);
+        self.router.queues.deliver_from(self.fan_out.outbox.thread);
         if let Some(forwarder) = &mut self.fan_out.forwarder {
             forwarder.flush();
         }
@@ -376,6 +421,7 @@ impl Dispatch {
     /// the messages of all these connections are sent together. Other threads send them immediately.
     pub fn flush(&mut self) {
         let queues = &self.router.queues;
+        self.acceptor.forget_time();
         self.fan_out.scanned = 0;
         self.fan_out.plugin_time.reset();
         self.fan_out.outbox.wake_workers(queues);
@@ -393,7 +439,7 @@ impl Dispatch {
         let (queues, outbox) = (&self.router.queues, &self.fan_out.outbox);
         let woken = queues.poll_woken(outbox.thread, context.waker());
         if woken.is_ready() {
-            queues.deliver_to(outbox.thread, &outbox.counters);
+            queues.deliver_to(outbox.thread);
             if let Some(forwarder) = &mut self.fan_out.forwarder {
                 forwarder.flush();
             }

@@ -203,6 +203,7 @@ impl FanOut {
             expires: None,
             topic,
             forwarded: &[],
+            provenance: &[],
             payload: &[],
         };
         let clear = Message::new(parts, &mut Vec::new());

@@ -24,6 +24,8 @@ pub(super) struct MemberChoice<'a> {
     pub slow_consumer: &'a mut Option<Arc<Session>>,
     /// Counter of the thread's work, which increases with each member whose permissions are checked.
     pub scanned: &'a mut usize,
+    /// Whether a member whose queue is full may get the message beyond its limits.
+    pub may_overflow: bool,
 }
 
 /// Result of offering a message to members of a shared subscription.
@@ -134,12 +136,31 @@ impl MemberChoice<'_> {
     #[inline]
     fn queue(&mut self, member: &SessionTarget, delivery: Delivery) -> bool {
         let (session, is_from_node) = (&member.session, self.is_from_node);
-        self.outbox.offer(
+        if session.is_congested() && !self.may_overflow && !self.has_space(session, &delivery) {
+            return false;
+        }
+        let is_queued = self.outbox.offer(
             self.queues,
             session,
             delivery,
             is_from_node,
             self.slow_consumer,
-        )
+        );
+        if session.is_congested() {
+            self.group.set_may_be_full(true);
+        }
+        is_queued
+    }
+
+    #[cold]
+    fn has_space(&self, session: &Session, delivery: &Delivery) -> bool {
+        let (capacity, counters) = (&self.queues.capacity, &self.outbox.counters);
+        !session.lacks_space(1, &capacity.limits_of(session), None)
+            || capacity.make_room(
+                session,
+                self.message.qos(),
+                delivery.memory_bytes(),
+                counters,
+            )
     }
 }

@@ -9,7 +9,7 @@ use dunlin_session::{Delivery, Message, SessionId};
 
 use super::fan_out::FanOut;
 use super::member_choice::{Choice, MemberChoice};
-use crate::ports::{ReadDecision, ReadRequest, RemoteMembers, ShareOutcome, Urgency};
+use crate::ports::{Commit, ReadDecision, ReadRequest, RemoteMembers, ShareOutcome, Urgency};
 use crate::publication::{Origin, Published};
 use crate::queues::dropped;
 use crate::router::Router;
@@ -43,7 +43,11 @@ impl FanOut {
         // can, unless another node has chosen this node.
         let may_wait = || is_from_node || !has_available_remote_member(router, group);
         let mut members = self.members(router, group, message, is_from_node, published);
-        let choice = members.offer(may_wait);
+        let mut choice = members.offer(may_wait);
+        if matches!(choice, Choice::Full) && !has_remote_member(router, group) {
+            members.may_overflow = true;
+            choice = members.offer(may_wait);
+        }
         self.finish_choice(router, group, message, choice, published)
     }
 
@@ -78,8 +82,31 @@ impl FanOut {
         self.reassign_returned(router);
     }
 
-    /// Reports a message that no member on any node has accepted. `group` contains the members on this node.
-    pub fn report_unaccepted(&mut self, group: Option<&Group>, message: &Message) {
+    /// Queues a message that no member on any node had space for beyond the limits of a member on this node, or else
+    /// reports it as dropped. `group` contains the members on this node.
+    pub fn queue_unaccepted(
+        &mut self,
+        router: &Router,
+        group: Option<&Group>,
+        message: &Message,
+    ) -> Commit {
+        let mut published = Published::default();
+        let choice = group.map(|group| {
+            let mut members = self.members(router, group, message, true, &mut published);
+            members.may_overflow = true;
+            members.offer(|| false)
+        });
+        if matches!(choice, Some(Choice::Accepted)) {
+            let (retained, origin) = (RetainedChange::Untouched, Origin::Untracked);
+            self.record(router, message, retained, origin, &mut published);
+            self.reassign_returned(router);
+        } else {
+            self.report_unaccepted(group, message);
+        }
+        published.commit
+    }
+
+    fn report_unaccepted(&mut self, group: Option<&Group>, message: &Message) {
         let (time, counters) = (&mut self.plugin_time, &self.outbox.counters);
         let members = group
             .map(Group::members_in_turn)
@@ -119,6 +146,7 @@ impl FanOut {
             plugin_time: &mut self.plugin_time,
             slow_consumer: &mut published.slow_consumer,
             scanned: &mut self.scanned,
+            may_overflow: false,
         }
     }
 
@@ -132,7 +160,7 @@ impl FanOut {
         choice: Choice,
         published: &mut Published,
     ) -> GroupOutcome {
-        let has_remote = || router.subscriptions.remote_members(group) != RemoteMembers::None;
+        let has_remote = || has_remote_member(router, group);
         let counters = &self.outbox.counters;
         match choice {
             Choice::Full if has_remote() => return GroupOutcome::Full,
@@ -269,6 +297,10 @@ impl FanOut {
         }
         self.push_recorded(router);
     }
+}
+
+pub(super) fn has_remote_member(router: &Router, group: &Group) -> bool {
+    router.subscriptions.remote_members(group) != RemoteMembers::None
 }
 
 fn has_available_remote_member(router: &Router, group: &Group) -> bool {

@@ -60,8 +60,7 @@ impl FanOut {
         }
         self.record(router, message, retained, Origin::Untracked, published);
         // The publisher's earlier messages must reach their queues first, whichever thread runs the slices.
-        let outbox = &self.outbox;
-        router.queues.deliver_from(outbox.thread, &outbox.counters);
+        router.queues.deliver_from(self.outbox.thread);
         let mut encoded = EncodedDeliveries::default();
         encoded.extend(&stored);
         let (result, remaining) = oneshot::channel();
@@ -128,8 +127,7 @@ impl FanOut {
     /// Runs a slice without relying on other workers to empty their mailboxes.
     fn advance_alone(&mut self, router: &Router, oldest: &mut Option<LargeFanOut>) {
         self.advance(router, oldest);
-        let outbox = &self.outbox;
-        router.queues.deliver_from(outbox.thread, &outbox.counters);
+        router.queues.deliver_from(self.outbox.thread);
     }
 
     fn advance(&mut self, router: &Router, oldest: &mut Option<LargeFanOut>) {
@@ -151,7 +149,7 @@ impl FanOut {
         } else if let Some(finished) = oldest.take() {
             // Later messages may come from any thread, so the message must leave all mailboxes first.
             for worker in 0..router.settings().workers {
-                router.queues.deliver_to(worker, &self.outbox.counters);
+                router.queues.deliver_to(worker);
             }
             router.large_fan_outs.finish(finished);
         }

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use dunlin_codec::Qos;
 use dunlin_journal::{Change, EntryKey};
@@ -11,6 +12,7 @@ use dunlin_time::Clock;
 
 use super::bridge_limits::BridgeLimits;
 use super::dropped::{self, BridgeDrops};
+use super::overflow::Overflow;
 use crate::memory::{CurrentPressure, MemoryPressure};
 use crate::ports::{PluginTime, ReadDecision, Urgency};
 use crate::sessions::access::{self, SessionAccess};
@@ -29,9 +31,14 @@ pub(crate) struct Capacity {
     pub pressure: CurrentPressure,
     pub bridge_drops: BridgeDrops,
     pub bridge_limits: BridgeLimits,
+    pub overflow: Overflow,
+    /// Whether the disk is low on space. Clients' messages above QoS 0 and retained messages are then refused.
+    pub is_storage_low: AtomicBool,
     node_queue_bytes: usize,
     pub clock: Clock,
     store: StoreLog,
+    /// Whether the store and the other nodes keep the provenance of messages.
+    keeps_provenance: AtomicBool,
 }
 
 impl Capacity {
@@ -41,14 +48,30 @@ impl Capacity {
             pressure: CurrentPressure::default(),
             bridge_drops: BridgeDrops::default(),
             bridge_limits: BridgeLimits::default(),
+            overflow: Overflow::new(settings, clock),
+            is_storage_low: AtomicBool::new(false),
             node_queue_bytes: settings.node_queue_bytes,
             clock,
             store,
+            keeps_provenance: AtomicBool::new(true),
         }
+    }
+
+    pub fn keeps_provenance(&self) -> bool {
+        self.keeps_provenance.load(Ordering::Relaxed)
+    }
+
+    pub fn set_keeps_provenance(&self, keeps: bool) {
+        self.keeps_provenance.store(keeps, Ordering::Relaxed);
     }
 
     pub fn is_store_busy(&self) -> bool {
         self.store.is_busy()
+    }
+
+    /// Returns whether the store can take messages whose publishers neither wait for it nor can be refused.
+    pub fn may_store_qos_0(&self) -> bool {
+        !self.is_storage_low.load(Ordering::Relaxed) && !self.store.is_overloaded()
     }
 
     /// Returns the queue limits of a session.
@@ -66,27 +89,62 @@ impl Capacity {
         }
     }
 
-    /// Adds a delivery to a session's queue. If the queue is full, tries to drop less important messages first. See
-    /// [`Session::push`].
-    ///
-    /// # Errors
-    /// Returns the delivery if the queue is full or the session has ended.
+    /// Adds a delivery to a session's queue. If the queue is full, tries to drop less important messages first, and then
+    /// to use its [`Overflow`]. See [`Session::push`].
     #[inline(always)]
     pub fn push(
         &self,
         session: &Session,
         delivery: Delivery,
         counters: &WorkerCounters,
-    ) -> Result<PushOutcome, Delivery> {
+    ) -> PushOutcome {
         let limits = &self.limits_of(session);
-        match session.push(delivery, limits) {
-            Err(delivery) if delivery.message.burst().is_some() => {
-                Ok(self.push_separately(session, delivery, counters))
+        session
+            .push(delivery, limits)
+            .unwrap_or_else(|delivery| self.push_to_full(session, delivery, limits, counters))
+    }
+
+    #[cold]
+    fn push_to_full(
+        &self,
+        session: &Session,
+        delivery: Delivery,
+        limits: &QueueLimits,
+        counters: &WorkerCounters,
+    ) -> PushOutcome {
+        if delivery.message.burst().is_some() {
+            return self.push_separately(session, delivery, counters);
+        }
+        self.offer_to_full(session, &delivery, limits, counters, |limits| {
+            session
+                .push(delivery.clone(), limits)
+                .unwrap_or(PushOutcome::Full)
+        })
+    }
+
+    /// Calls `add` with the limits that apply to a delivery for which a session's queue had no space.
+    fn offer_to_full(
+        &self,
+        session: &Session,
+        delivery: &Delivery,
+        limits: &QueueLimits,
+        counters: &WorkerCounters,
+        add: impl Fn(&QueueLimits) -> PushOutcome,
+    ) -> PushOutcome {
+        let message = &delivery.message;
+        if self.make_room(session, message.qos(), delivery.memory_bytes(), counters) {
+            match add(limits) {
+                PushOutcome::Full => {}
+                outcome => return outcome,
             }
-            Err(delivery) if self.make_room(session, &delivery, counters) => {
-                session.push(delivery, limits)
-            }
-            pushed => pushed,
+        }
+        match self
+            .overflow
+            .limits_for(session, delivery, limits)
+            .map(|it| add(&it))
+        {
+            Some(outcome) if outcome.is_queued() => PushOutcome::Filled,
+            outcome => outcome.unwrap_or(PushOutcome::Full),
         }
     }
 
@@ -98,18 +156,18 @@ impl Capacity {
         burst: Delivery,
         counters: &WorkerCounters,
     ) -> PushOutcome {
-        let mut outcome = PushOutcome::Queued;
+        let (mut outcome, message) = (PushOutcome::Queued, burst.message.clone());
         for delivery in burst.split() {
             match self.push(session, delivery, counters) {
-                Ok(pushed) => outcome = pushed,
-                Err(dropped) => self.report_dropped(session, dropped.message.topic(), counters),
+                PushOutcome::Full => self.report_dropped(session, message.topic(), counters),
+                pushed => outcome = pushed,
             }
         }
         outcome
     }
 
-    /// Reserves space for a delivery in a session's queue. If the queue is full, tries to drop less important messages
-    /// first. See [`Session::reserve`].
+    /// Reserves space for a delivery in a session's queue. A full queue is handled as in [`Capacity::push`]. See
+    /// [`Session::reserve`].
     pub fn reserve(
         &self,
         session: &Session,
@@ -117,27 +175,26 @@ impl Capacity {
         counters: &WorkerCounters,
     ) -> PushOutcome {
         let limits = &self.limits_of(session);
-        match session.reserve(delivery, limits) {
-            PushOutcome::Full if self.make_room(session, delivery, counters) => {
-                session.reserve(delivery, limits)
-            }
+        let reserve = |limits: &QueueLimits| session.reserve(delivery, limits);
+        match reserve(limits) {
+            PushOutcome::Full => self.offer_to_full(session, delivery, limits, counters, reserve),
             pushed => pushed,
         }
     }
 
-    /// Frees space for a new delivery in a session's full queue. Drops denied or expired messages, or else some QoS 0
-    /// messages if the new delivery is above QoS 0. Returns whether messages were dropped.
+    /// Frees space for a new message in a session's full queue. Drops denied or expired messages, or else some QoS 0
+    /// messages if the new message is above QoS 0. Returns whether messages were dropped.
     #[cold]
     pub fn make_room(
         &self,
         session: &Session,
-        delivery: &Delivery,
+        qos: Qos,
+        bytes: usize,
         counters: &WorkerCounters,
     ) -> bool {
         self.drop_denied(session, counters)
             || self.drop_expired(session, counters)
-            || delivery.qos != Qos::AtMostOnce
-                && self.drop_qos_0(session, delivery.memory_bytes(), counters)
+            || qos != Qos::AtMostOnce && self.drop_qos_0(session, bytes, counters)
     }
 
     /// Drops messages that were queued before the client lost the permission to read them. Searches the queue once per

@@ -1,22 +1,27 @@
 //! Mailboxes for messages from one thread to sessions of another. Each pair of workers has its own mailbox for each
 //! direction. The threads without connections share one mailbox per receiving worker. A receiving thread is woken at
 //! most once until it polls its mailboxes.
+//!
+//! Each delivery in a mailbox has reserved space in its session's queue. Limits and back-pressure are therefore the same
+//! for publishers on all threads, and a mailbox never drops a message.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Poll, Waker};
 
-use dunlin_metrics::WorkerCounters;
 use dunlin_session::Delivery;
 use parking_lot::Mutex;
 
 use super::capacity::Capacity;
+use super::paused::PausedPublishers;
+use crate::sessions::queue::PushOutcome;
 use crate::sessions::session::Session;
 
 /// Queues of all sessions, as seen by any thread: the space in them, and mailboxes to the workers that own the
 /// sessions.
 pub(crate) struct Queues {
     pub capacity: Capacity,
+    pub paused: PausedPublishers,
     receivers: Vec<Receiver>,
 }
 
@@ -31,18 +36,8 @@ struct Receiver {
     waker: Mutex<Option<Waker>>,
 }
 
-/// Maximum number of deliveries in one mailbox. Only reached if the receiving worker doesn't empty it for a long time.
+/// Maximum number of deliveries in one mailbox. If the receiving worker lets it fill up, the sender empties it.
 const MAX_DELIVERIES: usize = 65_536;
-
-/// Result of sending a delivery to another thread.
-pub(crate) enum MailboxOutcome {
-    /// The session belongs to the sending thread, which must add the delivery to the session's queue itself.
-    Local,
-    /// The delivery is in a mailbox of the worker with this number. The sender must wake this worker.
-    Sent(u16),
-    /// The session's queue or the mailbox is full, so that the delivery was not accepted.
-    Full,
-}
 
 type Mailbox = Vec<(Arc<Session>, Delivery)>;
 
@@ -56,17 +51,29 @@ impl Queues {
             waker: Mutex::default(),
         };
         Queues {
+            paused: PausedPublishers::new(capacity.clock),
             capacity,
             receivers: (0..workers).map(receiver).collect(),
         }
     }
 
-    /// Puts a delivery into the mailbox from thread `from` to the worker of the session.
-    pub fn send(&self, from: u16, session: &Arc<Session>, delivery: &Delivery) -> MailboxOutcome {
+    /// Puts a delivery into the mailbox from thread `from` to the worker of the session. Returns the worker, which the
+    /// caller must wake, and the state of the session's queue.
+    ///
+    /// # Errors
+    /// Returns the delivery if the caller must add it to the queue itself: the session belongs to the calling thread, or
+    /// its queue doesn't simply accept the delivery. No earlier delivery of this thread is left in the mailbox then.
+    pub fn send(
+        &self,
+        from: u16,
+        session: &Arc<Session>,
+        delivery: Delivery,
+    ) -> Result<(u16, PushOutcome), Delivery> {
+        let limits = self.capacity.limits_of(session);
         loop {
             let worker = session.worker();
             if worker == from {
-                return MailboxOutcome::Local;
+                return Err(delivery);
             }
             let mut mailbox = self.receivers[worker as usize].mailboxes[from as usize].lock();
             // If the session has moved to another worker, this mailbox may already have been emptied: use the mailbox
@@ -74,15 +81,20 @@ impl Queues {
             if session.worker() != worker {
                 continue;
             }
-            if session.is_full() || mailbox.len() >= MAX_DELIVERIES {
-                return MailboxOutcome::Full;
+            if mailbox.len() >= MAX_DELIVERIES {
+                deliver_all(&mut mailbox);
             }
-            mailbox.push((session.clone(), delivery.clone()));
-            debug_assert!(
-                mailbox.len() <= MAX_DELIVERIES,
-                "a mailbox must not grow beyond its limit"
-            );
-            return MailboxOutcome::Sent(worker);
+            // The mailbox stays locked, so that a session that ends finds every delivery for which it has given space.
+            let outcome = session.reserve(&delivery, &limits);
+            match outcome {
+                PushOutcome::Full => {
+                    deliver_all(&mut mailbox);
+                    return Err(delivery);
+                }
+                PushOutcome::NotConnected => {}
+                _ => mailbox.push((session.clone(), delivery)),
+            }
+            return Ok((worker, outcome));
         }
     }
 
@@ -116,26 +128,27 @@ impl Queues {
     }
 
     /// Moves all deliveries in the mailboxes of worker `to` into the queues of its sessions.
-    pub fn deliver_to(&self, to: u16, counters: &WorkerCounters) {
+    pub fn deliver_to(&self, to: u16) {
         for mailbox in &self.receivers[to as usize].mailboxes {
-            deliver_all(mailbox, &self.capacity, counters);
+            deliver_all(&mut mailbox.lock());
         }
     }
 
     /// Moves all deliveries that thread `from` has put into mailboxes into the queues of their sessions.
-    pub fn deliver_from(&self, from: u16, counters: &WorkerCounters) {
+    pub fn deliver_from(&self, from: u16) {
         for receiver in &self.receivers {
-            deliver_all(&receiver.mailboxes[from as usize], &self.capacity, counters);
+            deliver_all(&mut receiver.mailboxes[from as usize].lock());
         }
     }
 }
 
-fn deliver_all(mailbox: &Mutex<Mailbox>, capacity: &Capacity, counters: &WorkerCounters) {
-    let mut mailbox = mailbox.lock();
+fn deliver_all(mailbox: &mut Mailbox) {
     for (session, delivery) in mailbox.drain(..) {
-        if let Err(delivery) = capacity.push(&session, delivery, counters) {
-            capacity.report_dropped(&session, delivery.message.topic(), counters);
-        }
+        let refused = session.push_reserved(delivery);
+        debug_assert!(
+            refused.is_none(),
+            "a session empties its mailboxes before it ends"
+        );
     }
     mailbox.shrink_to(1024);
 }

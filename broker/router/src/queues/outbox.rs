@@ -9,10 +9,10 @@ use dunlin_metrics::WorkerCounters;
 use dunlin_session::Delivery;
 
 use super::capacity::Capacity;
-use super::mailbox::{MailboxOutcome, Queues};
+use super::mailbox::Queues;
 use super::{dropped, timestamp};
 use crate::sessions::queue::PushOutcome;
-use crate::sessions::session::Session;
+use crate::sessions::session::{QueueOwner, Session};
 
 /// A thread's deliveries that aren't in the queues of their sessions yet.
 pub(crate) struct Outbox {
@@ -58,39 +58,30 @@ impl Outbox {
                 return false;
             }
         }
-        timestamp::add_if_requested(session, &mut delivery, &capacity.clock);
+        if session.owner() == QueueOwner::Bridge
+            && delivery.message.qos() == Qos::AtMostOnce
+            && !capacity.may_store_qos_0()
+        {
+            delivery.qos = Qos::AtMostOnce;
+        }
+        timestamp::add_if_requested(session, &mut delivery, capacity);
         let is_stored = session.is_stored() && is_stored(capacity, session, &delivery);
         if is_stored || delivery.message.is_held_until_durable() {
             return self.reserve(capacity, session, delivery, is_stored, slow_consumer);
         }
         if session.worker() != self.thread {
-            let send = || queues.send(self.thread, session, &delivery);
-            let mut outcome = send();
-            if matches!(outcome, MailboxOutcome::Full)
-                && capacity.make_room(session, &delivery, &self.counters)
-            {
-                outcome = send();
-            }
-            match outcome {
-                MailboxOutcome::Local => {}
-                MailboxOutcome::Full => return false,
-                MailboxOutcome::Sent(worker) => {
-                    self.wake_later(worker);
-                    if session.has_back_pressure() {
-                        slow_consumer.get_or_insert_with(|| session.clone());
+            match queues.send(self.thread, session, delivery) {
+                Ok((worker, outcome)) => {
+                    if outcome.is_queued() {
+                        self.wake_later(worker);
                     }
-                    return true;
+                    return note_outcome(session, outcome, slow_consumer);
                 }
+                Err(unsent) => delivery = unsent,
             }
         }
-        match capacity.push(session, delivery, &self.counters) {
-            Ok(PushOutcome::AboveHighWater) => {
-                slow_consumer.get_or_insert_with(|| session.clone());
-                true
-            }
-            Ok(pushed) => pushed != PushOutcome::Full,
-            Err(_) => false,
-        }
+        let outcome = capacity.push(session, delivery, &self.counters);
+        note_outcome(session, outcome, slow_consumer)
     }
 
     /// Reserves space in the queue of a session, which may belong to another thread. The delivery is added to the queue
@@ -103,13 +94,10 @@ impl Outbox {
         is_stored: bool,
         slow_consumer: &mut Option<Arc<Session>>,
     ) -> bool {
-        match capacity.reserve(session, &delivery, &self.counters) {
-            PushOutcome::Full => return false,
-            PushOutcome::NotConnected => return true,
-            PushOutcome::Queued => {}
-            PushOutcome::AboveHighWater => {
-                slow_consumer.get_or_insert_with(|| session.clone());
-            }
+        let outcome = capacity.reserve(session, &delivery, &self.counters);
+        let is_accepted = note_outcome(session, outcome, slow_consumer);
+        if !outcome.is_queued() {
+            return is_accepted;
         }
         if is_stored {
             delivery.stored = true;
@@ -127,7 +115,7 @@ impl Outbox {
         if workers.any(|worker| worker != self.thread) {
             // Earlier deliveries, which needed no record, may still be in a mailbox. They must reach the sessions'
             // queues first.
-            queues.deliver_from(self.thread, &self.counters);
+            queues.deliver_from(self.thread);
         }
         for (session, delivery) in self.reserved.drain(..) {
             let refused = session.push_reserved(delivery);
@@ -152,6 +140,25 @@ impl Outbox {
             queues.wake(worker);
         }
     }
+}
+
+/// Makes a session the `slow_consumer` if its queue is filling up. A full queue takes precedence over others. Returns
+/// `false` if the queue has refused the delivery.
+#[inline(always)]
+pub(crate) fn note_outcome(
+    session: &Arc<Session>,
+    outcome: PushOutcome,
+    slow_consumer: &mut Option<Arc<Session>>,
+) -> bool {
+    match outcome {
+        PushOutcome::Queued | PushOutcome::NotConnected => {}
+        PushOutcome::AboveHighWater => {
+            slow_consumer.get_or_insert_with(|| session.clone());
+        }
+        PushOutcome::Filled => *slow_consumer = Some(session.clone()),
+        PushOutcome::Full => return false,
+    }
+    true
 }
 
 /// Returns whether a delivery to a persistent session is stored on disk. QoS 0 deliveries are stored only for offline

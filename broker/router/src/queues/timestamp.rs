@@ -1,23 +1,28 @@
-//! Timestamps of the messages that are queued for connectors and webhooks.
+//! Timestamps for connectors and webhooks while a cluster has nodes that don't know the provenance of messages.
 
-use dunlin_session::{Delivery, timestamp};
-use dunlin_time::Clock;
+use dunlin_session::{Delivery, Identifiers, Provenance, timestamp};
 
+use super::capacity::Capacity;
 use crate::sessions::session::{QueueOwner, Session};
 
-/// Adds the current time to a delivery if its subscription requests it. Call it before the delivery is queued or stored.
+/// Adds the time to a delivery if its subscription requests it, and the store can't keep the provenance of its message.
+/// Call it before the delivery is queued or stored.
 #[inline]
-pub fn add_if_requested(session: &Session, delivery: &mut Delivery, clock: &Clock) {
+pub fn add_if_requested(session: &Session, delivery: &mut Delivery, capacity: &Capacity) {
     if delivery.identifiers.as_slice().first() == Some(&timestamp::REQUEST) {
-        add(session, delivery, clock);
+        add(session, delivery, capacity);
     }
 }
 
 #[cold]
-fn add(session: &Session, delivery: &mut Delivery, clock: &Clock) {
+fn add(session: &Session, delivery: &mut Delivery, capacity: &Capacity) {
     // For other clients, the identifier has no special meaning.
-    if session.owner() == QueueOwner::Bridge {
-        // The broker's wall-clock time ignores corrections of the system clock, so other systems can't use it.
-        delivery.identifiers = timestamp::encode(clock.system_ms());
+    if session.owner() != QueueOwner::Bridge {
+        return;
     }
+    delivery.identifiers = match Provenance::decode(delivery.message.provenance()) {
+        Some(_) if capacity.keeps_provenance() => Identifiers::None,
+        Some(provenance) => timestamp::encode(provenance.accepted_ms),
+        None => timestamp::encode(capacity.clock.system_ms()),
+    };
 }

@@ -10,11 +10,12 @@ use dunlin_codec::Qos;
 use dunlin_journal::{Change, QueuedDelivery, RetainedChange};
 use dunlin_metrics::WorkerCounters;
 use dunlin_session::{Delivery, Identifiers, Message};
-use dunlin_time::{Clock, WallTime};
+use dunlin_time::WallTime;
 use dunlin_topic::{Cursor, TopicName};
 
 use super::store::Retained;
 use crate::ports::{PluginTime, Urgency};
+use crate::queues::capacity::Capacity;
 use crate::queues::timestamp;
 use crate::sessions::access;
 use crate::sessions::session::Session;
@@ -52,7 +53,7 @@ pub enum ScanOutcome {
 /// Turn of the connection for which retained messages are queued.
 pub(crate) struct ScanTurn<'a> {
     pub wall: WallTime,
-    pub clock: &'a Clock,
+    pub capacity: &'a Capacity,
     /// Counter of the thread's work, which increases with each visited topic.
     pub scanned: &'a mut usize,
     pub plugin_time: &'a mut PluginTime,
@@ -143,7 +144,7 @@ impl Retained {
             {
                 continue;
             }
-            timestamp::add_if_requested(session, &mut delivery, turn.clock);
+            timestamp::add_if_requested(session, &mut delivery, turn.capacity);
             if !session.is_stored() || delivery.qos == Qos::AtMostOnce {
                 // This returns no error: there is no limit, and only the calling connection can end the session.
                 let _ = session.push(delivery, &UNLIMITED);

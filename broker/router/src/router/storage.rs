@@ -24,12 +24,15 @@ impl Router {
     /// Sets whether the disk is low on space. While it is, clients' messages above QoS 0 and retained messages are
     /// refused.
     pub fn set_storage_low(&self, is_low: bool) {
-        self.is_storage_low.store(is_low, Ordering::Relaxed);
+        self.queues
+            .capacity
+            .is_storage_low
+            .store(is_low, Ordering::Relaxed);
     }
 
     /// Returns whether the disk is low on space.
     pub fn is_storage_low(&self) -> bool {
-        self.is_storage_low.load(Ordering::Relaxed)
+        self.queues.capacity.is_storage_low.load(Ordering::Relaxed)
     }
 
     /// Appends changes of sessions and messages to the store's log; see [`Store::record`](crate::ports::Store::record).

@@ -1,66 +1,157 @@
-//! Back-pressure: publishers wait while a subscriber's queue is more than half full.
+//! Back-pressure: the publishers that wait for a session's queue, and whether its client makes progress.
+//!
+//! ```text
+//!  INACTIVE ── more than half full ──▶ ACTIVE ── not drained in time ──▶ LAGGING
+//!     ▲                                  │                                  │
+//!     └──────────────────────────────────┴───────────── drained ────────────┘
+//! ```
+//!
+//! While back-pressure is [`ACTIVE`], each publisher pauses after its message until the queue has drained. This lets a
+//! fast subscriber catch up. A slower one is [`LAGGING`]: publishers use the rest of its queue, and only messages above
+//! QoS 0 wait, before they are queued, once the queue is full.
 
+use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::task::Waker;
 
-use super::inbox::Inbox;
-use super::session::{ACTIVE, INACTIVE, SUSPENDED, Session};
+use dunlin_time::Monotonic;
+
+use super::inbox::{Congestion, Inbox};
+use super::session::{ACTIVE, INACTIVE, LAGGING, Session};
 use crate::settings::QueueLimits;
 
+/// Number of messages that must leave a full queue for each further publisher that is woken. A publisher usually has
+/// several messages, and waking all of them would cost more than the messages themselves.
+const MESSAGES_PER_WAKEUP: usize = 8;
+
 impl Session {
-    /// Wakes `waker`, which belongs to a publisher, when the session's queue has space again. Returns `false`, and
-    /// doesn't wake it, if the publisher needn't wait. Call [`Session::cancel_wait_for_room`] if the publisher stops
-    /// waiting earlier.
-    pub fn wait_for_room(&self, limits: &QueueLimits, waker: &Waker) -> bool {
+    /// Wakes `waker`, which belongs to a publisher, when the session's queue has drained. Returns `false`, and doesn't
+    /// wake it, if the publisher needn't pause. Call [`Session::cancel_wait`] if the publisher stops waiting earlier.
+    pub fn wait_until_drained(&self, limits: &QueueLimits, now: Monotonic, waker: &Waker) -> bool {
         let mut inbox = self.inbox.lock();
-        let wait =
+        let must_wait =
             inbox.is_connected && inbox.is_above_high_water(limits) && self.has_back_pressure();
-        if wait {
-            let wakers = &mut inbox.cold_state().waiting_for_room;
-            if !wakers.iter().any(|other| other.will_wake(waker)) {
-                wakers.push(waker.clone());
-            }
+        if must_wait {
+            let congestion = inbox.congestion();
+            congestion.idle_since.get_or_insert(now);
+            add_waiter(&mut congestion.waiting_for_drain, waker);
         } else {
             inbox.remove_waiter(waker);
         }
-        wait
+        must_wait
     }
 
-    /// Disables back-pressure until the queue is emptied or more than half of it is removed at once, and wakes the
-    /// publishers that wait.
-    pub fn suspend_back_pressure(&self) {
+    /// Ends the pause of all publishers, because the queue has not drained in time.
+    pub fn set_lagging(&self) {
         let mut inbox = self.inbox.lock();
-        self.back_pressure.store(SUSPENDED, Ordering::Relaxed);
-        let wakers = inbox.take_waiters();
+        if !self.has_back_pressure() {
+            return;
+        }
+        self.back_pressure.store(LAGGING, Ordering::Relaxed);
+        let wakers = std::mem::take(&mut inbox.congestion().waiting_for_drain);
         drop(inbox);
         wakers.into_iter().for_each(Waker::wake);
     }
 
-    /// Removes a waker that was registered with [`Session::wait_for_room`].
-    pub fn cancel_wait_for_room(&self, waker: &Waker) {
+    /// Removes the waker of a publisher that no longer waits for the session's queue.
+    pub fn cancel_wait(&self, waker: &Waker) {
         self.inbox.lock().remove_waiter(waker);
     }
 
-    /// Returns whether publishers should wait until the session's queue has space. Doesn't lock the queue.
-    pub(crate) fn has_back_pressure(&self) -> bool {
+    /// Records that the client has received or acknowledged something. Only needed while the queue
+    /// [is congested](Session::is_congested).
+    pub fn note_progress(&self) {
+        if let Some(congestion) = self.inbox.lock().existing_congestion() {
+            congestion.idle_since = None;
+        }
+    }
+
+    /// Returns whether the queue was more than half full and has not drained since. Doesn't lock the queue.
+    #[inline]
+    pub fn is_congested(&self) -> bool {
+        self.back_pressure.load(Ordering::Relaxed) != INACTIVE
+    }
+
+    /// Returns whether publishers should pause until the queue has drained. Doesn't lock the queue.
+    pub fn has_back_pressure(&self) -> bool {
         self.back_pressure.load(Ordering::Relaxed) == ACTIVE
     }
 
-    /// Activates back-pressure because the queue is more than half full. Returns whether publishers should wait.
-    #[cold]
-    pub(super) fn activate_back_pressure(&self) -> bool {
-        let is_suspended = self.back_pressure.load(Ordering::Relaxed) == SUSPENDED;
-        if !is_suspended {
-            self.back_pressure.store(ACTIVE, Ordering::Relaxed);
-        }
-        !is_suspended
+    /// Returns since when the client has made no progress, or `None` if it is offline. The time starts with the first call
+    /// after the client's last progress, so that sessions that keep up need no clock.
+    pub(crate) fn idle_since(&self, now: Monotonic) -> Option<Monotonic> {
+        let mut inbox = self.inbox.lock();
+        inbox.is_connected.then(|| {
+            if self.is_congested() {
+                *inbox.congestion().idle_since.get_or_insert(now)
+            } else {
+                now
+            }
+        })
     }
 
-    /// Resets back-pressure and returns the wakers of waiting publishers.
-    pub(super) fn take_room_waiters(&self, inbox: &mut Inbox) -> Vec<Waker> {
-        if self.back_pressure.load(Ordering::Relaxed) != INACTIVE {
-            self.back_pressure.store(INACTIVE, Ordering::Relaxed);
+    /// Returns whether `messages` more messages would exceed `limits`. If so, wakes `waker` when messages have left the
+    /// queue.
+    pub(crate) fn lacks_space(
+        &self,
+        messages: usize,
+        limits: &QueueLimits,
+        waker: Option<&Waker>,
+    ) -> bool {
+        let mut inbox = self.inbox.lock();
+        let lacks_space = inbox.lacks_space(messages, limits);
+        match waker {
+            Some(waker) if lacks_space && inbox.is_connected => {
+                self.activate_back_pressure();
+                add_waiter(&mut inbox.congestion().waiting_for_space, waker);
+            }
+            Some(waker) => inbox.remove_waiter(waker),
+            None => {}
         }
-        inbox.take_waiters()
+        lacks_space
+    }
+
+    /// Activates back-pressure unless the session is lagging. Returns whether publishers should pause.
+    #[cold]
+    pub(super) fn activate_back_pressure(&self) -> bool {
+        if !self.is_congested() {
+            self.back_pressure.store(ACTIVE, Ordering::Relaxed);
+        }
+        self.has_back_pressure()
+    }
+
+    /// Returns the wakers of the publishers that may continue after `removed` messages have left the queue.
+    #[inline]
+    pub(super) fn release_publishers(&self, inbox: &mut Inbox, removed: usize) -> Vec<Waker> {
+        if !self.is_congested() {
+            return Vec::new();
+        }
+        if inbox.len_with_reserved() < removed.max(1) {
+            return self.end_back_pressure(inbox);
+        }
+        let Some(congestion) = inbox.existing_congestion() else {
+            return Vec::new();
+        };
+        let waiting = &mut congestion.waiting_for_space;
+        let count = removed.div_ceil(MESSAGES_PER_WAKEUP).min(waiting.len());
+        waiting.drain(..count).collect()
+    }
+
+    /// Resets back-pressure and returns the wakers of all waiting publishers.
+    pub(super) fn end_back_pressure(&self, inbox: &mut Inbox) -> Vec<Waker> {
+        self.back_pressure.store(INACTIVE, Ordering::Relaxed);
+        let Congestion {
+            waiting_for_drain,
+            waiting_for_space,
+            ..
+        } = inbox.take_congestion();
+        let waiting = waiting_for_space.into_iter().chain(waiting_for_drain);
+        waiting.collect()
+    }
+}
+
+fn add_waiter(waiting: &mut VecDeque<Waker>, waker: &Waker) {
+    if !waiting.iter().any(|other| other.will_wake(waker)) {
+        waiting.push_back(waker.clone());
     }
 }

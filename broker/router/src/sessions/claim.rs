@@ -11,6 +11,7 @@ use super::control::Control;
 use super::detached::DetachedSession;
 use super::directory::{DirectoryEntry, SessionOwner, Shard};
 use super::memory_limit::will_bytes;
+use super::mount_points::MountPoints;
 use super::session::Session;
 use super::table::SessionTable;
 use crate::memory::MemoryPressure;
@@ -37,6 +38,8 @@ pub struct AttachRequest<'a> {
     /// Value of [`Router::next_number`](crate::Router::next_number) when CONNECT was received. Of two connections, the
     /// one with the greater number is newer, in whatever order they request the session.
     pub connection_number: u64,
+    /// Mount points as seen from the client's listener. `None` if the server itself takes the session.
+    pub mount_points: Option<&'a MountPoints>,
 }
 
 /// Reason why a connection did not get its session.
@@ -46,6 +49,8 @@ pub enum AttachError {
     Superseded,
     /// The client's old connection did not hand over the session in time and still owns it (reason code 0x89).
     Busy,
+    /// The session belongs to a client behind another mount point (reason code 0x85).
+    OtherMountPoint,
     /// The maximum number of sessions is reached (reason code 0x97).
     TooManySessions,
     /// Client IDs, topic filters and wills of all sessions have reached their memory limit (reason code 0x97).
@@ -62,6 +67,9 @@ impl fmt::Display for AttachError {
         match self {
             AttachError::Superseded => f.write_str("a newer connection uses the same client ID"),
             AttachError::Busy => f.write_str("the old connection has not released the session in time"),
+            AttachError::OtherMountPoint => f.write_str(
+                "a client on a listener with another mount_point has a session with this client ID: use another ID",
+            ),
             AttachError::TooManySessions => {
                 f.write_str("limits.sessions is reached")
             }
@@ -97,6 +105,12 @@ impl SessionTable {
                 .create(&mut shard, request, pressure)
                 .map(ClaimResult::New);
         };
+        if request
+            .mount_points
+            .is_some_and(|it| !it.may_take_over(&entry.session))
+        {
+            return Err(AttachError::OtherMountPoint);
+        }
         if entry.connection_number > request.connection_number {
             return Err(AttachError::Superseded);
         }
@@ -107,6 +121,7 @@ impl SessionTable {
         }
         entry.connection_number = request.connection_number;
         let session = entry.session.clone();
+        request.mount_points.inspect(|it| it.assign(&session));
         match std::mem::replace(&mut entry.owner, SessionOwner::Connection) {
             SessionOwner::Connection => {
                 let (sender, receiver) = oneshot::channel();
@@ -150,11 +165,13 @@ impl SessionTable {
     }
 
     pub fn new_session(&self, request: &AttachRequest<'_>) -> Arc<Session> {
-        Arc::new(Session::new(
+        let session = Session::new(
             self.next_session_id(),
             request.client_id.clone(),
             request.worker,
             self.store.is_durable() && request.session_expiry > 0,
-        ))
+        );
+        request.mount_points.inspect(|it| it.assign(&session));
+        Arc::new(session)
     }
 }

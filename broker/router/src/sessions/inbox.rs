@@ -5,6 +5,7 @@ use std::task::Waker;
 
 use dunlin_codec::Qos;
 use dunlin_session::Delivery;
+use dunlin_time::Monotonic;
 
 use super::control::Control;
 use super::traffic::TrafficMeter;
@@ -13,9 +14,9 @@ use crate::settings::QueueLimits;
 #[derive(Default)]
 pub(super) struct Inbox {
     pub(super) queue: VecDeque<Delivery>,
-    /// Bytes of the queued deliveries, and of those that are added once the store has recorded them.
+    /// Bytes of the queued deliveries, and of those that have reserved space.
     pub(super) bytes: usize,
-    /// Number of deliveries that have reserved space in the queue and are added once the store has recorded them.
+    /// Number of messages that have reserved space in the queue: they wait in a mailbox, or for their record in the store.
     pub(super) reserved: u32,
     pub(super) cold_state: Option<Box<ColdState>>,
     /// Waker of the connection while it waits for deliveries or control messages.
@@ -23,18 +24,38 @@ pub(super) struct Inbox {
     /// Whether new deliveries wake the connection. Control messages always wake it.
     pub(super) wants_deliveries: bool,
     pub(super) is_connected: bool,
-    /// Whether the session has ended and accepts no deliveries.
-    pub(super) ended: bool,
-    /// Whether the queue may contain QoS 0 messages, which can be dropped if the queue is full.
+    pub(super) phase: Phase,
+    /// Whether the queue may contain messages that were published with QoS 0, which can be dropped if the queue is full.
     pub(super) may_have_qos_0: bool,
+}
+
+/// Deliveries that a queue accepts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Phase {
+    #[default]
+    Open,
+    /// The session is ending: only deliveries that have reserved space are accepted.
+    Ending,
+    Ended,
+}
+
+/// State of [back-pressure](super::back_pressure) that exists only until the queue has drained.
+#[derive(Default)]
+pub(super) struct Congestion {
+    // Each connection is in at most one of the two lists, and at most once.
+    /// Publishers that pause until the queue has drained.
+    pub(super) waiting_for_drain: VecDeque<Waker>,
+    /// Publishers whose next message doesn't fit into the queue, in the order of their arrival.
+    pub(super) waiting_for_space: VecDeque<Waker>,
+    /// Time at which a publisher first noticed the queue after the client's last progress.
+    pub(super) idle_since: Option<Monotonic>,
 }
 
 /// State that idle sessions don't need, boxed to keep them small.
 #[derive(Default)]
 pub(super) struct ColdState {
     pub(super) control: VecDeque<Control>,
-    /// Wakers of publishers that wait until the queue has space again.
-    pub(super) waiting_for_room: Vec<Waker>,
+    congestion: Option<Box<Congestion>>,
     /// Number of QoS 0 messages refused since the last call of [`Session::accept_qos_0`](crate::Session::accept_qos_0).
     /// Set only while the session's client is a bridge that can't reach its remote broker.
     pub(super) refused_qos_0: Option<u32>,
@@ -49,6 +70,12 @@ impl Inbox {
     #[inline]
     pub(super) fn len(&self) -> usize {
         self.queue.len() + self.in_bursts()
+    }
+
+    /// Returns the number of messages that count towards the limit of the queue.
+    #[inline]
+    pub(super) fn len_with_reserved(&self) -> usize {
+        self.len() + self.reserved as usize
     }
 
     #[inline]
@@ -90,7 +117,7 @@ impl Inbox {
             };
             self.queue = VecDeque::with_capacity(capacity);
         }
-        self.may_have_qos_0 |= delivery.qos == Qos::AtMostOnce;
+        self.may_have_qos_0 |= delivery.message.qos() == Qos::AtMostOnce;
         self.count_burst(&delivery);
         self.queue.push_back(delivery);
         self.take_delivery_waker()
@@ -169,36 +196,49 @@ impl Inbox {
     fn release_cold_state(&mut self) {
         self.cold_state.take_if(|state| {
             state.control.is_empty()
-                && state.waiting_for_room.is_empty()
+                && state.congestion.is_none()
                 && state.in_bursts == 0
                 && state.refused_qos_0.is_none()
                 && state.traffic.is_empty()
         });
     }
 
-    pub(super) fn take_waiters(&mut self) -> Vec<Waker> {
-        let cold_state = self.cold_state.as_mut();
-        cold_state.map_or_else(Vec::new, |cold_state| {
-            std::mem::take(&mut cold_state.waiting_for_room)
-        })
+    pub(super) fn congestion(&mut self) -> &mut Congestion {
+        self.cold_state().congestion.get_or_insert_default()
+    }
+
+    pub(super) fn existing_congestion(&mut self) -> Option<&mut Congestion> {
+        self.cold_state.as_mut()?.congestion.as_deref_mut()
+    }
+
+    pub(super) fn take_congestion(&mut self) -> Congestion {
+        let congestion = self.cold_state.as_mut().and_then(|it| it.congestion.take());
+        congestion.map_or_else(Congestion::default, |congestion| *congestion)
     }
 
     pub(super) fn remove_waiter(&mut self, waker: &Waker) {
-        if let Some(cold_state) = &mut self.cold_state {
-            cold_state
-                .waiting_for_room
-                .retain(|other| !other.will_wake(waker));
+        if let Some(congestion) = self.existing_congestion() {
+            let is_other = |other: &Waker| !other.will_wake(waker);
+            congestion.waiting_for_drain.retain(is_other);
+            congestion.waiting_for_space.retain(is_other);
         }
+    }
+
+    /// Returns whether the queue has reached its limit of bytes, or has no space for `messages` more messages. Their size
+    /// doesn't count, because small messages would otherwise keep taking the space that a large one waits for.
+    pub(super) fn lacks_space(&self, messages: usize, limits: &QueueLimits) -> bool {
+        let queued = self.len_with_reserved();
+        queued > 0 && (queued + messages > limits.messages || self.bytes >= limits.bytes)
     }
 
     /// Returns whether the queue respects its limits, including reserved space. A single message may be larger.
     pub(super) fn is_within(&self, limits: &QueueLimits) -> bool {
-        let messages = self.len() + self.reserved as usize;
+        let messages = self.len_with_reserved();
         messages <= 1 || (messages <= limits.messages && self.bytes <= limits.bytes)
     }
 
     pub(super) fn is_above_high_water(&self, limits: &QueueLimits) -> bool {
-        self.len() * 2 > limits.messages || self.bytes * 2 > limits.bytes
+        self.len_with_reserved() * 2 > limits.messages || self.bytes * 2 > limits.bytes
     }
 }
 

@@ -9,7 +9,7 @@ use dunlin_session::{Delivery, Identifiers, Message};
 use parking_lot::MutexGuard;
 
 use super::access;
-use super::inbox::Inbox;
+use super::inbox::{Inbox, Phase};
 use super::session::{NEVER, Session};
 use crate::settings::QueueLimits;
 
@@ -18,8 +18,10 @@ use crate::settings::QueueLimits;
 pub enum PushOutcome {
     /// The delivery is queued.
     Queued,
-    /// The delivery is queued, but the queue is more than half full: the publisher should wait.
+    /// The delivery is queued, but the queue is more than half full: the publisher should pause.
     AboveHighWater,
+    /// The delivery is queued, and the queue is now full.
+    Filled,
     /// The queue is full or the session has ended. The delivery was not added.
     Full,
     /// A QoS 0 message was dropped because no client is connected, as MQTT permits, or because the client is a bridge
@@ -30,7 +32,7 @@ pub enum PushOutcome {
 impl PushOutcome {
     /// Returns whether the delivery was added to the queue.
     pub fn is_queued(self) -> bool {
-        matches!(self, PushOutcome::Queued | PushOutcome::AboveHighWater)
+        !matches!(self, PushOutcome::Full | PushOutcome::NotConnected)
     }
 }
 
@@ -91,9 +93,9 @@ impl Session {
         let bytes = messages.iter().map(Message::memory_bytes).sum::<usize>()
             + messages.len() * identifiers.memory_bytes();
         let inbox = self.inbox.lock();
-        let has_space = inbox.len() + inbox.reserved as usize + messages.len() <= limits.messages
+        let has_space = inbox.len_with_reserved() + messages.len() <= limits.messages
             && inbox.bytes + bytes <= limits.bytes;
-        (has_space && !inbox.ended).then_some(QueueSpace {
+        (has_space && inbox.phase == Phase::Open).then_some(QueueSpace {
             session: self,
             inbox,
             limits,
@@ -128,15 +130,17 @@ impl Session {
         Ok(pushed)
     }
 
-    /// Reserves space in the queue for a delivery that the store must record first. [`Session::push_reserved`] adds the
-    /// delivery afterwards. This order ensures that the store records a message before its acknowledgement or removal.
+    /// Reserves space in the queue for a delivery that goes through a mailbox, or that the store must record first.
+    /// [`Session::push_reserved`] adds the delivery afterwards. This order ensures that limits apply before a message is
+    /// acknowledged, and that the store records a message before its acknowledgement or removal.
+    #[inline]
     pub(crate) fn reserve(&self, delivery: &Delivery, limits: &QueueLimits) -> PushOutcome {
         let mut inbox = self.inbox.lock();
         if let Some(refused) = self.check_capacity(&mut inbox, delivery, limits) {
             return refused;
         }
         inbox.bytes += delivery.memory_bytes();
-        inbox.reserved += 1;
+        inbox.reserved += delivery.message.count() as u32;
         self.pushed(&inbox, limits)
     }
 
@@ -144,18 +148,19 @@ impl Session {
     /// session has ended.
     pub(crate) fn push_reserved(&self, delivery: Delivery) -> Option<Delivery> {
         let mut inbox = self.inbox.lock();
-        if inbox.ended {
+        if inbox.phase == Phase::Ended {
             return Some(delivery);
         }
+        let messages = delivery.message.count() as u32;
         debug_assert!(
-            inbox.reserved > 0,
-            "each recorded delivery has reserved space"
+            inbox.reserved >= messages,
+            "the delivery has reserved space"
         );
         debug_assert!(
             !delivery.stored || delivery.message.id().is_some(),
             "a message is recorded before it enters a persistent session's queue"
         );
-        inbox.reserved -= 1;
+        inbox.reserved -= messages;
         self.note_expiry(&delivery);
         let waker = inbox.push(delivery);
         drop(inbox);
@@ -172,7 +177,7 @@ impl Session {
         access::set_connected(self, attached);
         if !attached {
             inbox.waker = None;
-            let wakers = self.take_room_waiters(&mut inbox);
+            let wakers = self.end_back_pressure(&mut inbox);
             inbox.clear_traffic();
             drop(inbox);
             wakers.into_iter().for_each(Waker::wake);
@@ -193,9 +198,6 @@ impl Session {
         let before = inbox.len();
         inbox.take(limit, bytes, batch);
         let taken = before - inbox.len();
-        if taken > 0 && self.is_full() {
-            self.full.store(false, Ordering::Relaxed);
-        }
         if inbox.queue.is_empty() && inbox.queue.capacity() > 0 {
             inbox.queue = VecDeque::new();
         }
@@ -210,11 +212,7 @@ impl Session {
                 empty => *empty = Some(waker.clone()),
             }
         }
-        let wakers = if is_empty || inbox.len() < taken {
-            self.take_room_waiters(&mut inbox)
-        } else {
-            Vec::new()
-        };
+        let wakers = self.release_publishers(&mut inbox, taken);
         let taken = TakeOutcome {
             has_control: inbox.has_control(),
             has_deliveries: !is_empty,
@@ -231,7 +229,7 @@ impl Session {
         for delivery in deliveries.rev() {
             inbox.bytes += delivery.memory_bytes();
             self.note_expiry(&delivery);
-            inbox.may_have_qos_0 |= delivery.qos == Qos::AtMostOnce;
+            inbox.may_have_qos_0 |= delivery.message.qos() == Qos::AtMostOnce;
             inbox.count_burst(&delivery);
             inbox.queue.push_front(delivery);
         }
@@ -259,7 +257,13 @@ impl Session {
             inbox.is_within(limits),
             "a session's queue must not grow beyond its limits"
         );
-        if inbox.is_above_high_water(limits) && self.activate_back_pressure() {
+        if !inbox.is_above_high_water(limits) {
+            return PushOutcome::Queued;
+        }
+        let must_pause = self.activate_back_pressure();
+        if inbox.lacks_space(1, limits) {
+            PushOutcome::Filled
+        } else if must_pause {
             PushOutcome::AboveHighWater
         } else {
             PushOutcome::Queued
@@ -285,17 +289,14 @@ impl Session {
                 return Some(PushOutcome::NotConnected);
             }
         }
-        if inbox.ended {
+        if inbox.phase != Phase::Open {
             return Some(PushOutcome::Full);
         }
-        let messages = inbox.len() + inbox.reserved as usize + delivery.message.count();
+        let messages = inbox.len_with_reserved() + delivery.message.count();
         let bytes = inbox.bytes + delivery.memory_bytes();
         // An empty queue accepts a message that is larger than the limit.
         if (messages > limits.messages || bytes > limits.bytes) && messages > 1 {
-            // Some messages of a burst may still fit.
-            if delivery.message.burst().is_none() {
-                self.full.store(true, Ordering::Relaxed);
-            }
+            self.activate_back_pressure();
             return Some(PushOutcome::Full);
         }
         None

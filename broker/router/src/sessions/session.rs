@@ -9,7 +9,7 @@ use dunlin_time::{Monotonic, WallTime};
 use parking_lot::Mutex;
 
 use super::client_info::ClientInfo;
-use super::inbox::Inbox;
+use super::inbox::{Inbox, Phase};
 use super::subscriptions::SessionSubscriptions;
 use super::traffic::{Traffic, TrafficRates};
 
@@ -44,11 +44,10 @@ impl QueueOwner {
 
 /// Value of [`Session::back_pressure`]: the queue has space, so publishers needn't wait.
 pub(super) const INACTIVE: u8 = 0;
-/// Value of [`Session::back_pressure`]: the queue is more than half full, so publishers wait until it has space.
+/// Value of [`Session::back_pressure`]: the queue is more than half full, so publishers pause until it has drained.
 pub(super) const ACTIVE: u8 = 1;
-/// Value of [`Session::back_pressure`]: a publisher has waited too long for the queue. No publisher waits for this
-/// queue again until it has drained.
-pub(super) const SUSPENDED: u8 = 2;
+/// Value of [`Session::back_pressure`]: the queue has not drained in time, so publishers only wait if it is full.
+pub(super) const LAGGING: u8 = 2;
 
 /// Value of [`Session::next_expiry`] if no queued message expires.
 pub(super) const NEVER: u64 = u64::MAX;
@@ -67,18 +66,17 @@ pub struct Session {
     /// their publishers only after they are stored.
     stored: bool,
     owner: QueueOwner,
-    /// Whether the queue has refused a message because it was full, and no message was removed since. Also set when the
-    /// session ends. Read by senders on other threads, which don't lock the queue.
-    pub(super) full: AtomicBool,
     /// Whether the session has ended. Its subscriptions may still be in the topic index.
     has_ended: AtomicBool,
-    /// State of back-pressure on publishers: [`INACTIVE`], [`ACTIVE`] or [`SUSPENDED`].
+    /// State of back-pressure on publishers: [`INACTIVE`], [`ACTIVE`] or [`LAGGING`].
     // Changed only while `inbox` is locked.
     pub(super) back_pressure: AtomicU8,
     /// Messages that need a permission check before they are queued: see [`access`](super::access).
     pub(super) access_flags: AtomicU8,
     /// Memory use of the will, which counts towards [`SessionMemory`](super::memory_limit::SessionMemory).
     pub(super) will_bytes: AtomicU32,
+    /// Mount point of the current or last client: see [`mount_points`](super::mount_points).
+    pub(super) mount_point: AtomicU32,
     /// Earliest expiry of a queued message, in milliseconds of [`dunlin_time::WallTime`], or [`NEVER`]. May be too
     /// early.
     // Changed only while `inbox` is locked.
@@ -101,10 +99,10 @@ impl Session {
             worker: AtomicU16::new(worker),
             persistent: AtomicBool::new(stored),
             stored,
-            full: AtomicBool::new(false),
             back_pressure: AtomicU8::new(INACTIVE),
             access_flags: AtomicU8::new(0),
             will_bytes: AtomicU32::new(0),
+            mount_point: AtomicU32::new(super::mount_points::UNKNOWN),
             has_ended: AtomicBool::new(false),
             next_expiry: AtomicU64::new(NEVER),
             inbox: Mutex::default(),
@@ -137,12 +135,6 @@ impl Session {
         self.owner
     }
 
-    /// Returns whether the queue has refused a message because it was full, and no message was removed since. Doesn't
-    /// lock the queue.
-    pub(crate) fn is_full(&self) -> bool {
-        self.full.load(Ordering::Relaxed)
-    }
-
     /// Sets whether the session survives the end of its connection, as requested in CONNECT.
     pub fn set_persistent(&self, persistent: bool) {
         self.persistent.store(persistent, Ordering::Relaxed);
@@ -153,10 +145,9 @@ impl Session {
         self.inbox.lock().len()
     }
 
-    /// Returns the number of queued messages, including those that are added once the store has recorded them.
+    /// Returns the number of queued messages, including those that wait in a mailbox or for their record in the store.
     pub fn queued_and_reserved(&self) -> usize {
-        let inbox = self.inbox.lock();
-        inbox.len() + inbox.reserved as usize
+        self.inbox.lock().len_with_reserved()
     }
 
     /// Returns the number of queued messages and their bytes.
@@ -234,9 +225,9 @@ impl Session {
         self.has_ended.store(true, Ordering::Relaxed);
     }
 
-    /// Marks the queue as full, so that other threads stop sending to a session that is ending.
+    /// Refuses new deliveries, so that other threads stop sending to a session that is ending.
     pub(crate) fn refuse_deliveries(&self) {
-        self.full.store(true, Ordering::Relaxed);
+        self.inbox.lock().phase = Phase::Ending;
     }
 }
 

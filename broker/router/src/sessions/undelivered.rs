@@ -10,7 +10,7 @@ use dunlin_session::Delivery;
 use dunlin_time::WallTime;
 use parking_lot::MutexGuard;
 
-use super::inbox::Inbox;
+use super::inbox::{Inbox, Phase};
 use super::session::{NEVER, Session};
 
 impl Session {
@@ -40,8 +40,8 @@ impl Session {
         self.remove_matching(self.inbox.lock(), is_denied)
     }
 
-    /// Removes the oldest QoS 0 messages: at least `bytes`, and at least a sixteenth of the queue, so that a full queue
-    /// is rarely searched.
+    /// Removes the oldest messages that were published with QoS 0, and therefore not acknowledged: at least `bytes`, and
+    /// at least a sixteenth of the queue, so that a full queue is rarely searched.
     pub(crate) fn take_qos_0(&self, mut bytes: usize) -> VecDeque<Delivery> {
         let inbox = self.inbox.lock();
         if !inbox.may_have_qos_0 {
@@ -49,7 +49,8 @@ impl Session {
         }
         let mut messages = inbox.len() / 16 + 1;
         self.remove_matching(inbox, |delivery| {
-            let is_removed = delivery.qos == Qos::AtMostOnce && (messages > 0 || bytes > 0);
+            let is_removed =
+                delivery.message.qos() == Qos::AtMostOnce && (messages > 0 || bytes > 0);
             if is_removed {
                 messages = messages.saturating_sub(1);
                 bytes = bytes.saturating_sub(delivery.memory_bytes());
@@ -58,8 +59,7 @@ impl Session {
         })
     }
 
-    /// Removes all matching deliveries from the queue. If more than half of the queue is removed, wakes publishers that
-    /// wait for space.
+    /// Removes all matching deliveries from the queue, and wakes publishers that may continue.
     fn remove_matching(
         &self,
         mut inbox: MutexGuard<'_, Inbox>,
@@ -69,18 +69,13 @@ impl Session {
         let queue = std::mem::take(&mut inbox.queue);
         let (removed, kept): (VecDeque<_>, VecDeque<_>) = queue.into_iter().partition(is_removed);
         inbox.subtract(removed.iter().map(Delivery::memory_bytes).sum());
-        let is_qos_0 = |delivery: &Delivery| delivery.qos == Qos::AtMostOnce;
+        let is_qos_0 = |delivery: &Delivery| delivery.message.qos() == Qos::AtMostOnce;
         inbox.may_have_qos_0 = kept.iter().any(is_qos_0);
         inbox.queue = kept;
         if removed.is_empty() {
             return removed;
         }
-        self.full.store(false, Ordering::Relaxed);
-        let wakers = if inbox.queue.len() < removed.len() {
-            self.take_room_waiters(&mut inbox)
-        } else {
-            Vec::new()
-        };
+        let wakers = self.release_publishers(&mut inbox, removed.len());
         drop(inbox);
         wakers.into_iter().for_each(Waker::wake);
         removed
@@ -89,7 +84,7 @@ impl Session {
     /// Ends the session's queue: returns all queued messages and accepts no more.
     pub(crate) fn end(&self) -> VecDeque<Delivery> {
         let mut inbox = self.inbox.lock();
-        inbox.ended = true;
+        inbox.phase = Phase::Ended;
         inbox.bytes = 0;
         inbox.split_bursts();
         std::mem::take(&mut inbox.queue)

@@ -5,7 +5,7 @@ use std::collections::btree_map::Range;
 use std::num::NonZeroU32;
 use std::ops::Bound;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use dunlin_session::SessionId;
 use foldhash::fast::RandomState;
@@ -24,6 +24,8 @@ pub struct Group {
     subscription: Box<str>,
     // Locked to add, remove and choose members, and when a member connects or disconnects.
     members: Mutex<Members>,
+    /// Whether the queue of a member was congested recently, so that publishers must check for space.
+    may_be_full: AtomicBool,
 }
 
 /// Members of a shared subscription, by availability. Separate sets keep the choice of a member fast.
@@ -79,6 +81,19 @@ impl Group {
             LocalMembers::Offline
         } else {
             LocalMembers::Connected
+        }
+    }
+
+    /// Returns whether the queues of all members may be full. Doesn't lock the members.
+    #[inline]
+    pub(crate) fn may_be_full(&self) -> bool {
+        self.may_be_full.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_may_be_full(&self, may_be_full: bool) {
+        // All workers read the flag, so it is only written if it changes.
+        if self.may_be_full() != may_be_full {
+            self.may_be_full.store(may_be_full, Ordering::Relaxed);
         }
     }
 
@@ -294,6 +309,7 @@ impl Groups {
             number: NonZeroU32::new(number).unwrap_or(NonZeroU32::MIN),
             subscription: subscription.into(),
             members: Mutex::new(members),
+            may_be_full: AtomicBool::new(false),
         })
     }
 }

@@ -87,6 +87,7 @@ mod tests {
                 retain: false,
                 expires: None,
                 forwarded: &[],
+                provenance: &[],
                 payload,
                 origin: Origin::Untracked,
             };

@@ -67,7 +67,6 @@ pub(crate) struct Subscriptions {
     memory: Arc<SessionMemory>,
     store: StoreLog,
     maximum_per_session: usize,
-    upgrade_qos: bool,
 }
 
 impl Subscriptions {
@@ -81,7 +80,6 @@ impl Subscriptions {
             memory,
             store,
             maximum_per_session: settings.maximum_subscriptions,
-            upgrade_qos: settings.upgrade_qos,
         }
     }
 
@@ -108,9 +106,10 @@ impl Subscriptions {
         &self,
         session: &Arc<Session>,
         request: SubscribeRequest,
+        upgrades_qos: bool,
         counters: &WorkerCounters,
     ) -> SubscribeOutcome {
-        let flags = self.flags(&request);
+        let flags = Self::flags(&request, upgrades_qos);
         let SubscribeRequest {
             subscription,
             options,
@@ -193,7 +192,7 @@ impl Subscriptions {
         }
     }
 
-    fn flags(&self, request: &SubscribeRequest) -> SubscriptionFlags {
+    fn flags(request: &SubscribeRequest, upgrades_qos: bool) -> SubscriptionFlags {
         let SubscriptionOptions {
             qos,
             no_local,
@@ -202,7 +201,7 @@ impl Subscriptions {
         } = request.options;
         let unchecked = request.unchecked;
         let flags = SubscriptionFlags::new(qos, no_local, retain_as_published, unchecked);
-        if self.upgrade_qos {
+        if upgrades_qos {
             flags.with_qos_upgrade()
         } else {
             flags

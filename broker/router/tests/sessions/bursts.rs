@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::task::{Context, Waker};
+use std::time::Duration;
 
 use dunlin_codec::{Burst, Version};
 use dunlin_router::{QueueLimits, Settings};
@@ -12,6 +13,7 @@ use crate::{Broker, publication, queued};
 async fn a_qos_1_burst_reaches_another_worker_in_order_until_the_queue_is_full() {
     let broker = Broker::new(Settings {
         workers: 2,
+        back_pressure_timeout: Duration::ZERO,
         queue: QueueLimits {
             messages: 20,
             ..Settings::default().queue
@@ -27,13 +29,13 @@ async fn a_qos_1_burst_reaches_another_worker_in_order_until_the_queue_is_full()
     let packet = |id| [0x32, 6, 0, 1, b't', 0, id, b'0' + id];
     let packets: Vec<u8> = (1..=5).flat_map(packet).collect();
     let burst = Burst::find(&packets, "t", Version::Mqtt311, other_worker.burst_limits()).unwrap();
+    // Messages in the mailbox count, so the last two are refused instead of being dropped after their acknowledgement.
     let accepted = other_worker.publish_burst(publication("t", b"1"), burst);
-    assert!(accepted.unwrap().refused.is_empty());
+    assert_eq!(accepted.unwrap().refused, [3, 4]);
     other_worker.flush();
     let context = &mut Context::from_waker(Waker::noop());
     let polled = broker.dispatch.borrow_mut().poll_mailboxes(context);
     assert!(polled.is_ready());
-    // The session's worker has dropped the last two messages. Only now do other workers know that the queue is full.
     let published = other_worker.publish_burst(publication("t", b"1"), burst);
     assert_eq!(published.unwrap().refused, [0, 1, 2, 3, 4]);
     assert_eq!(queued(&session)[17..], [b"1", b"2", b"3"]);

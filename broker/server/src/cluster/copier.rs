@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_connection::PreAuthenticated;
+use dunlin_journal::FormatVersion;
 use dunlin_node::{
     FailoverRecord, Node, REPLICATION_LISTENER, accept_relayed_clients, remove_stale_replicas,
     replica_truncations,
@@ -101,7 +102,7 @@ async fn copy(
     let record = FailoverRecord::load(&directory(config)).map_err(|error| error.to_string())?;
     let record = record.ok_or("this node has no sessions to copy back")?;
     let empty = restore(loaded, &Arc::default(), &Arc::default(), Preload::default()).await?;
-    let node = start::start(loaded, &empty.router, empty.clock).await?;
+    let node = start::start(loaded, &empty.router, empty.clock, FormatVersion::OLDEST).await?;
     let node = node.ok_or("this broker belongs to no cluster")?;
     accept_replica(&node, config.clone());
     tokio::select! {

@@ -45,7 +45,12 @@ impl Cluster {
     ///
     /// # Errors
     /// The configuration contains a cluster to join.
-    pub async fn start(loaded: &LoadedConfig, _: &Arc<Router>, _: Clock) -> Result<Self, String> {
+    pub async fn start(
+        loaded: &LoadedConfig,
+        _: &Arc<Router>,
+        _: Clock,
+        _: FormatVersion,
+    ) -> Result<Self, String> {
         if loaded.config.cluster.join.is_empty() {
             Ok(Cluster(()))
         } else {

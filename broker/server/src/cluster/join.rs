@@ -30,18 +30,10 @@ pub async fn join(loaded: &LoadedConfig, settings: &Settings) -> Result<(), Stri
              or the variable DUNLIN__CLUSTER__TOKEN"
         );
     }
-    let Settings {
-        directory,
-        name,
-        zone,
-        addresses,
-        ..
-    } = settings;
     tracing::info!(?seeds, "joining a cluster");
     let mut logged = None::<(String, Instant)>;
     // Retry, because the nodes in `cluster.join` may still be starting, or may not know the token yet.
-    while let Err(error) = dunlin_node::join(directory, seeds, &token, name, zone, addresses).await
-    {
+    while let Err(error) = dunlin_node::join(settings, seeds, &token).await {
         let error = error.to_string();
         let is_known =
             |(known, at): &(String, Instant)| *known == error && at.elapsed() < REPEAT_LOG_INTERVAL;

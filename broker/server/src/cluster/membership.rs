@@ -20,8 +20,7 @@ use tokio::task::spawn_local;
 use super::members::{self, Member};
 use super::view::{ClusterNodes, OwnCondition};
 use super::{
-    commands, failback, formats, metrics, nodes, peers, problems, removal, replication, start,
-    status,
+    commands, failback, metrics, nodes, peers, problems, removal, replication, start, status,
 };
 use crate::config::{Config, LoadedConfig};
 use crate::internal_connections::ConnectorFactory;
@@ -43,8 +42,11 @@ impl Cluster {
         loaded: &LoadedConfig,
         router: &Arc<Router>,
         clock: Clock,
+        stored: FormatVersion,
     ) -> Result<Self, String> {
-        start::start(loaded, router, clock).await.map(Cluster)
+        start::start(loaded, router, clock, stored)
+            .await
+            .map(Cluster)
     }
 
     /// Replicates the sessions of this node to another one.
@@ -63,7 +65,6 @@ impl Cluster {
         };
         let config = &loaded.config;
         if let Storage::Disk(disk) = storage {
-            spawn_local(formats::follow_version(node.clone(), disk.clone()));
             replication::replicate_store(node, disk, config)
                 .map_err(|error| format!("cannot start replication: {error}"))?;
         }

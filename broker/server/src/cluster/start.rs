@@ -4,8 +4,9 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dunlin_journal::FormatVersion;
 use dunlin_net::with_ipv4_fallback;
-use dunlin_node::{Node, Settings, record_instance};
+use dunlin_node::{Node, Settings, Versions, record_instance};
 use dunlin_router::Router;
 use dunlin_time::Clock;
 use tokio::task::spawn_local;
@@ -23,8 +24,13 @@ const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// Number of times that a node without a configured address tries another port.
 const PORT_RETRIES: usize = 3;
 
+const _: () = assert!(
+    FormatVersion::NEWEST.number() == Versions::SUPPORTED.newest,
+    "a release that changes a format raises both numbers"
+);
+
 /// Joins the configured cluster, or reconnects to the one that the data directory belongs to. Returns `None` without
-/// either.
+/// either. `stored` is the format version of the data in the store.
 ///
 /// # Errors
 /// The cluster refused this node, or the system refused a resource. The error message names the fix.
@@ -32,6 +38,7 @@ pub async fn start(
     loaded: &LoadedConfig,
     router: &Arc<Router>,
     clock: Clock,
+    stored: FormatVersion,
 ) -> Result<Option<Arc<Node>>, String> {
     let config = &loaded.config;
     let directory = directory(config);
@@ -60,6 +67,7 @@ pub async fn start(
         directory,
         secret: secret(config),
         software: version::TEXT.into(),
+        oldest_version: stored.number(),
     };
     if settings.secret.is_some() {
         // Nodes with a common secret already listen on their port while they join.

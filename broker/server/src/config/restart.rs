@@ -6,6 +6,7 @@ const AT_START: &[&str] = &[
     "store",
     "data_dir",
     "durability",
+    "limits.backpressure_timeout",
     "limits.disk_reserve",
     "pid_file",
     "limits.queued_",

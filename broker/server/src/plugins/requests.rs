@@ -97,10 +97,13 @@ pub async fn execute_requests(
                     Ok(published) => published,
                     // The store is busy, so publish the message again after the next commit.
                     Err(message) => loop {
-                        let retried = dispatch.borrow_mut().retry(&message, Origin::Untracked);
+                        let retried =
+                            dispatch
+                                .borrow_mut()
+                                .retry(&message, Origin::Untracked, None);
                         match retried {
-                            Some(published) => break published,
-                            None => router.wait_for_commit(router.next_commit()).await,
+                            Ok(published) => break published,
+                            Err(_) => router.wait_for_commit(router.next_commit()).await,
                         }
                     },
                 };

@@ -259,7 +259,7 @@ async fn start_core(
     warn_unused_store(loaded, &router);
     let cannot_write = |error| format!("cannot start the threads that write to data_dir: {error}");
     let mut store_threads = storage.start_writer().map_err(cannot_write)?;
-    let cluster = Cluster::start(loaded, &router, clock).await?;
+    let cluster = Cluster::start(loaded, &router, clock, storage.format()).await?;
     cluster.start_replication(&storage, loaded)?;
     store_threads.start_compaction().map_err(cannot_write)?;
     let traces = Arc::default();

@@ -1,5 +1,7 @@
 //! Limits and settings of the whole broker.
 
+use std::hash::{BuildHasher, RandomState};
+
 use dunlin_router::{QueueLimits, RetainedLimits, Settings};
 
 use crate::config::{ByteSize, Config, EffectiveLimits, WorkerCount};
@@ -26,6 +28,7 @@ pub fn router_settings(config: &Config) -> Settings {
             bytes: bytes(limits.queued_bytes),
             keep_qos_0: config.sessions.queue_qos0,
         },
+        back_pressure_timeout: limits.backpressure_timeout,
         node_queue_bytes: quarter,
         retained: RetainedLimits {
             messages: count(share.retained_messages),
@@ -35,6 +38,8 @@ pub fn router_settings(config: &Config) -> Settings {
         maximum_subscriptions: limits.subscriptions as usize,
         maximum_sessions: count(share.sessions),
         session_bytes,
+        // The keys of a hasher come from the operating system's source of random numbers.
+        first_serial: RandomState::new().hash_one(0),
         ..Settings::default()
     }
 }

@@ -4,6 +4,7 @@ use std::num::NonZeroU32;
 
 use dunlin_codec::{Qos, Version};
 use dunlin_connection::{ConnectionLimits, RateLimit};
+use dunlin_router::MountPoints;
 use dunlin_router::ports::Durability;
 use dunlin_session::ServerOptions;
 use dunlin_topic::MountPoint;
@@ -49,6 +50,7 @@ pub fn server_options(config: &Config, listener: &ListenerConfig) -> ServerOptio
         maximum_topic_bytes: limits.topic_length.into(),
         maximum_payload_bytes: bytes(limits.payload_size),
         allow_subscription_identifiers: false,
+        allow_provenance: false,
         assign_client_ids: access.allow_zero_length_clientid,
         mount_point: MountPoint::new(&listener.mount_point),
         server_reference: config.cluster.server_reference.as_deref().map(Into::into),
@@ -86,6 +88,10 @@ pub fn connection_limits(config: &Config, listener: &ListenerConfig) -> Connecti
             .into(),
         client_id_from_username: listener.access.use_username_as_clientid,
         always_assign_client_id: false,
+        mount_points: MountPoints::new(
+            &listener.mount_point,
+            config.listeners.iter().map(|it| &*it.mount_point),
+        ),
         is_bridge: false,
         is_node: false,
     }

@@ -389,6 +389,7 @@ impl Client {
             wall,
             mount_point_bytes: 0,
             is_bridge: true,
+            shares_provenance: false,
             omits_payload: false,
         };
         (&mut self.outbound, context)

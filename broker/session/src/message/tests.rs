@@ -9,6 +9,7 @@ fn a_message_returns_its_parts() {
         expires: Some(WallTime(9)),
         topic: "a/b",
         forwarded: &[1, 1],
+        provenance: &[],
         payload: b"payload",
     };
     let message = Message::new(parts, &mut Vec::new());
@@ -51,6 +52,7 @@ fn a_message_shares_its_packet_only_if_the_payload_takes_most_of_it() {
             expires: Some(WallTime(9)),
             topic: "t",
             forwarded: &[1, 1],
+            provenance: &[],
             payload,
         };
         let message = Message::from_packet(parts, &packet, &mut Vec::new());
@@ -70,6 +72,7 @@ fn memory_use_is_content_plus_constant_overhead() {
             expires: None,
             topic: "t",
             forwarded: &[],
+            provenance: &[],
             payload,
         };
         Message::new(parts, &mut Vec::new()).memory_bytes()

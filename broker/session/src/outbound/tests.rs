@@ -16,6 +16,7 @@ fn delivery(qos: Qos, payload: &[u8]) -> Delivery {
         expires: None,
         topic: "t",
         forwarded: &[],
+        provenance: &[],
         payload,
     };
     Delivery {
@@ -37,6 +38,7 @@ fn context() -> SendContext<'static> {
         wall: WallTime(0),
         mount_point_bytes: 0,
         is_bridge: true,
+        shares_provenance: false,
         omits_payload: false,
     }
 }

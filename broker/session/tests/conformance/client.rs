@@ -75,6 +75,7 @@ fn message(qos: Qos, retain: bool) -> Message {
         expires: None,
         topic: "t",
         forwarded: &[],
+        provenance: &[],
         payload: b"m",
     };
     Message::new(parts, &mut Vec::new())

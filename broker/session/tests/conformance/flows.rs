@@ -186,6 +186,7 @@ fn mqtt5_4_3_3_7_an_expired_message_completes_its_flow() {
         expires: Some(dunlin_time::WallTime(1_000)),
         topic: "t",
         forwarded: &[],
+        provenance: &[],
         payload: b"m",
     };
     delivery.message = dunlin_session::Message::new(parts, &mut Vec::new());

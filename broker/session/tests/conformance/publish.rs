@@ -82,6 +82,7 @@ fn a_client_below_a_mount_point_does_not_see_it() {
         expires: None,
         topic: "below/t",
         forwarded: &[],
+        provenance: &[],
         payload: b"m",
     });
     assert_eq!(server.delivers(delivery).1, b"\x30\x05\x00\x01t\x00m");
@@ -174,6 +175,7 @@ fn mqtt5_3_1_2_26_aliases_do_not_exceed_the_clients_maximum() {
             expires: None,
             topic,
             forwarded: &[],
+            provenance: &[],
             payload: b"",
         };
         server.delivers(delivery_of(parts)).1
@@ -207,6 +209,7 @@ fn expiring(milliseconds: u64) -> dunlin_session::Delivery {
         expires: Some(WallTime(milliseconds)),
         topic: "t",
         forwarded: &[],
+        provenance: &[],
         payload: b"",
     })
 }
@@ -240,6 +243,7 @@ fn mqtt5_3_3_2_17_properties_pass_unaltered_and_in_order() {
         expires: None,
         topic: "t",
         forwarded,
+        provenance: &[],
         payload: b"",
     };
     let (_, bytes) = server.delivers(delivery_of(parts));

@@ -190,6 +190,7 @@ pub fn delivery(qos: Qos) -> Delivery {
         expires: None,
         topic: "t",
         forwarded: &[],
+        provenance: &[],
         payload: b"m",
     })
 }

@@ -188,6 +188,7 @@ fn delivery(qos: Qos) -> Delivery {
         expires: None,
         topic: "t",
         forwarded: &[],
+        provenance: &[],
         payload: b"",
     };
     Delivery {

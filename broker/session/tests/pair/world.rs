@@ -445,6 +445,7 @@ fn message(number: Number, qos: Qos) -> Message {
         expires: None,
         topic: &topic_of(number),
         forwarded: &[],
+        provenance: &[],
         payload: &number.to_be_bytes(),
     };
     Message::new(parts, &mut Vec::new())

@@ -55,6 +55,7 @@ fn retain(messages: &[(&str, Option<WallTime>, u64)]) -> DiskStore {
             expires: *expires,
             topic,
             forwarded: &[],
+            provenance: &[],
             payload: b"1",
         };
         let message = Message::new(parts, &mut Vec::new());

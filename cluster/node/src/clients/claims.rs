@@ -18,7 +18,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -63,8 +63,8 @@ pub(crate) struct Claims {
     requests: Mutex<ClaimRequests>,
     pub attaching: Arc<AttachingClients>,
     pub queued: QueuedClients,
-    /// Whether all nodes support cluster version 2, and therefore know the frames `Contested` and `Kept`.
-    is_version_2: AtomicBool,
+    /// Cluster version. Version 2 has added the frames `Contested` and `Kept`, and version 4 `Follow`.
+    version: AtomicU16,
 }
 
 impl Claims {
@@ -89,17 +89,21 @@ impl Claims {
             requests: Mutex::default(),
             attaching: Arc::new(AttachingClients::new(evictions)),
             queued: QueuedClients::default(),
-            is_version_2: AtomicBool::new(false),
+            version: AtomicU16::new(0),
         }
     }
 
     /// Sets the cluster version, which decides what frames other nodes understand.
     pub fn set_version(&self, version: u16) {
-        self.is_version_2.store(version >= 2, Ordering::Relaxed);
+        self.version.store(version, Ordering::Relaxed);
     }
 
     pub fn is_version_2(&self) -> bool {
-        self.is_version_2.load(Ordering::Relaxed)
+        self.version.load(Ordering::Relaxed) >= 2
+    }
+
+    pub fn is_version_4(&self) -> bool {
+        self.version.load(Ordering::Relaxed) >= 4
     }
 
     /// Keeps a client ID on this node while messages of one of its sessions wait in the queues for other nodes.

@@ -305,6 +305,19 @@ impl ClaimCoordinator {
         }
     }
 
+    /// Sends a node's client to the present or next owner of its client ID. If there is none any more, the node's next
+    /// repetition of its claim succeeds.
+    pub fn handle_follow(&self, from: NodeId, request: u64, client_id: &str) -> Replies {
+        let holder = self.holders.get(client_id);
+        let owner = holder.map(|holder| holder.next.map_or(holder.node, |(next, _)| next));
+        let redirect = |node| (from, ClaimFrame::Redirect { request, node });
+        owner
+            .filter(|node| *node != from)
+            .map(redirect)
+            .into_iter()
+            .collect()
+    }
+
     /// Handles a node's report that its session with a client ID has ended. Does nothing if the
     /// node has claimed the ID again in a request numbered above `last`.
     pub fn handle_released(&mut self, from: NodeId, client_id: &str, last: u64) -> Replies {

@@ -90,11 +90,12 @@ impl SessionPlacer {
     ) -> Result<SessionPlacement, PlacementError> {
         let SessionRequest {
             client_id,
-            clean_start,
             is_persistent: persistent,
             is_relayed,
+            may_be_foreign,
             ..
         } = request;
+        let clean_start = request.clean_start && !may_be_foreign;
         let sessions = &self.directory;
         let Some(client) = sessions.client_hash(client_id) else {
             return Ok(SessionPlacement::Local(None));
@@ -128,6 +129,8 @@ impl SessionPlacer {
             // ID on another node must be newer than the decision to relay the client.
             let contest = if is_relayed && sessions.session(client).is_none() {
                 Contest::GiveUp
+            } else if may_be_foreign && !is_relayed && self.claims.is_version_4() {
+                Contest::Follow
             } else {
                 Contest::Insist
             };

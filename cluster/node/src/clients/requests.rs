@@ -37,6 +37,8 @@ pub(crate) enum Contest {
     Insist,
     /// Fails with [`ClaimError::Superseded`].
     GiveUp,
+    /// Asks for the node of the other connection, so that the client can be relayed there.
+    Follow,
 }
 
 /// Response to a request about a client ID.

@@ -59,6 +59,7 @@ impl Effects {
         if have_members_changed {
             self.update_members(state, proposals.is_up);
         }
+        self.peers.set_version(state.version());
         self.claims.set_version(state.version());
         self.wills.set_version(state.version());
     }

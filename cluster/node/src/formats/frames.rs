@@ -169,6 +169,13 @@ fn frames_about_client_ids_have_the_bytes_of_their_versions() {
             },
             "23 ac 02 02",
         ),
+        (
+            ClaimFrame::Follow {
+                request,
+                client_id: client_id.clone(),
+            },
+            "24 ac 02 'c'",
+        ),
         (ClaimFrame::End { request, client_id }, "16 ac 02 'c'"),
         (ClaimFrame::Refused { request }, "17 ac 02"),
     ]);

@@ -3,15 +3,15 @@ use std::time::Duration;
 use dunlin_codec::Qos;
 use dunlin_meta::wire::Reader;
 use dunlin_meta::{Epoch, StoreId};
-use dunlin_router::Recipients;
+use dunlin_router::{Recipients, WaitLevel};
 use dunlin_session::{MessageParts, SessionId};
 use dunlin_time::WallTime;
-use tokio::io::{AsyncReadExt, duplex};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 
 use super::golden::{expect_numbers, golden};
 use crate::frames::messages::{
-    BatchHeader, Envelope, MessageFrame, encode_busy, encode_confirmed, put_message, read_message,
-    read_message_frame,
+    BatchHeader, Envelope, MessageFrame, encode_busy, encode_confirmed, encode_pause, put_message,
+    read_message, read_message_frame,
 };
 use crate::serving::queues::connect_servers;
 
@@ -19,8 +19,8 @@ const NOW: WallTime = WallTime(1_000);
 
 /// Returns messages with all kinds of additional data, each with its expected encoding: flags,
 /// publisher, stamp, number of nodes tried for a shared subscription, shared subscription,
-/// milliseconds until expiry, topic, properties, payload.
-fn messages() -> [(MessageParts<'static>, Envelope<'static>, &'static str); 4] {
+/// milliseconds until expiry, provenance, topic, properties, payload.
+fn messages() -> [(MessageParts<'static>, Envelope<'static>, &'static str); 5] {
     let plain = MessageParts {
         publisher: SessionId::new(0, 3),
         qos: Qos::AtMostOnce,
@@ -28,6 +28,7 @@ fn messages() -> [(MessageParts<'static>, Envelope<'static>, &'static str); 4] {
         expires: None,
         topic: "t/1",
         forwarded: &[],
+        provenance: &[],
         payload: b"on",
     };
     let retained = MessageParts {
@@ -44,6 +45,15 @@ fn messages() -> [(MessageParts<'static>, Envelope<'static>, &'static str); 4] {
     let none = Envelope::default();
     [
         (plain, none, "00 03 't/1' 00 'on'"),
+        // Only from version 4.
+        (
+            MessageParts {
+                provenance: b"abc",
+                ..plain
+            },
+            none,
+            "20 03 'abc' 't/1' 00 'on'",
+        ),
         (
             retained,
             Envelope { stamp: 300, ..none },
@@ -70,7 +80,7 @@ fn messages() -> [(MessageParts<'static>, Envelope<'static>, &'static str); 4] {
 }
 
 #[test]
-fn messages_between_nodes_have_the_bytes_of_version_1() {
+fn messages_between_nodes_have_fixed_bytes() {
     for (message, envelope, written) in messages() {
         let mut bytes = Vec::new();
         put_message(&message, envelope, NOW, &mut bytes);
@@ -127,22 +137,81 @@ fn batches_and_their_answers_have_the_bytes_of_version_1() {
         panic!("a shared subscription without a free member");
     };
     // Numbers of all frame types on the channel for messages. `frames.rs` tests the encoding of those from 16.
-    let kinds = [1, 2, 3].into_iter().chain(16..=30).chain(32..=35);
+    let kinds = (1..=4).chain(16..=30).chain(32..=36);
     expect_numbers(kinds.collect(), |kind| {
         read_message_frame(&[kind]).map(drop)
     });
 }
 
-/// Nodes deliver queued messages to each other over MQTT 5 and start with this CONNECT.
+#[test]
+fn pauses_have_the_bytes_of_version_4() {
+    for (level, written) in [
+        (None, "04 00 02 07 ac 02"),
+        (Some(WaitLevel::Full), "04 01 02 07 ac 02"),
+        (Some(WaitLevel::Overflowing), "04 02 02 07 ac 02"),
+    ] {
+        let frame = encode_pause(level, &[7, 300]);
+        assert_eq!(frame, golden(written));
+        let Ok(MessageFrame::Pause {
+            level: read,
+            publishers,
+        }) = read_message_frame(&frame)
+        else {
+            panic!("a pause");
+        };
+        assert_eq!(
+            (read, publishers),
+            (level, [7, 300].map(SessionId::from_u64).into())
+        );
+    }
+}
+
+/// Nodes deliver queued messages to each other over MQTT 5. They only exchange the provenance of messages if the other
+/// node confirms the request for it, which nodes before version 4 don't do.
 #[tokio::test]
-async fn nodes_connect_to_each_other_with_the_bytes_of_version_1() {
+async fn nodes_connect_to_each_other_with_fixed_bytes() {
+    const PROVENANCE: &[u8] = b"\x26\x00\x11dunlin-provenance\x00\x00";
+    let connect = |property: &[u8], store: u8| {
+        let length = property.len() as u8;
+        let head = [
+            0x10,
+            0x1c + length,
+            0,
+            4,
+            b'M',
+            b'Q',
+            b'T',
+            b'T',
+            5,
+            0,
+            0,
+            0,
+            8 + length,
+        ];
+        [
+            &head[..],
+            b"\x11\xff\xff\xff\xff\x21\x04\x00",
+            property,
+            b"\x00\x07$node.",
+            &[store],
+        ]
+        .concat()
+    };
     let store = |number| StoreId::new(number).expect("not 0");
-    let (mut server, there) = duplex(1_024);
-    let (here, _here) = duplex(1_024);
-    let _joining = tokio::spawn(connect_servers(here, store(2), there, store(3)));
-    let expected =
-        b"\x10\x1c\x00\x04MQTT\x05\x00\x00\x00\x08\x11\xff\xff\xff\xff\x21\x04\x00\x00\x07$node.2";
-    let mut connect = vec![0; expected.len()];
-    server.read_exact(&mut connect).await.expect("a CONNECT");
-    assert_eq!(connect, expected);
+    for confirmation in [&[][..], PROVENANCE] {
+        let (mut remote, there) = duplex(1_024);
+        let (here, mut local) = duplex(1_024);
+        let _joining = tokio::spawn(connect_servers(here, store(2), there, store(3)));
+        let length = confirmation.len() as u8;
+        let connack = [&[0x20, 3 + length, 0, 0, length][..], confirmation].concat();
+        for (server, expected) in [
+            (&mut remote, connect(PROVENANCE, b'2')),
+            (&mut local, connect(confirmation, b'3')),
+        ] {
+            let mut received = vec![0; expected.len()];
+            server.read_exact(&mut received).await.expect("a CONNECT");
+            assert_eq!(received, expected);
+            server.write_all(&connack).await.expect("a CONNACK");
+        }
+    }
 }

@@ -59,6 +59,8 @@ pub(crate) enum ClaimFrame {
     Kept { client_id: String },
     /// Response to a `Claim` or an `End`: the client must be relayed to `node`, which keeps its client ID.
     Redirect { request: u64, node: NodeId },
+    /// Response to `Contested`: asks for a `Redirect` to the owner instead of closing its connection.
+    Follow { request: u64, client_id: String },
 }
 
 wire_enum! {
@@ -75,6 +77,7 @@ wire_enum! {
         33 Insist { request as_of members_id client_id ends_session } since 2
         34 Kept { client_id } since 2
         35 Redirect { request node } since 2
+        36 Follow { request client_id } since 4
     }
 }
 

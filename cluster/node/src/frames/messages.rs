@@ -3,8 +3,8 @@
 use dunlin_codec::Qos;
 use dunlin_meta::Epoch;
 use dunlin_meta::wire::{DecodeError, Reader, Wire, put_bytes};
-use dunlin_router::Recipients;
-use dunlin_session::{MessageParts, SessionId};
+use dunlin_router::{Recipients, WaitLevel};
+use dunlin_session::{MessageParts, Provenance, SessionId};
 use dunlin_time::WallTime;
 
 use crate::frames::clients::{ClaimFrame, WILL_KINDS, WillFrame};
@@ -27,9 +27,13 @@ pub(crate) struct BatchHeader {
 const BATCH: u8 = 1;
 const CONFIRMED: u8 = 2;
 const BUSY: u8 = 3;
+/// Since cluster version 4.
+const PAUSE: u8 = 4;
 const HAS_EXPIRY: u8 = 8;
 const RETAIN: u8 = 4;
 const SHARED: u8 = 16;
+/// Since cluster version 4.
+const HAS_PROVENANCE: u8 = 32;
 const RETAINED_ONLY: u8 = 64;
 
 /// Store number in the session IDs of publishers on other nodes, so that these IDs match no session
@@ -52,6 +56,12 @@ pub(crate) enum MessageFrame<'f> {
     Batch(BatchHeader, Reader<'f>),
     /// Reports that no member of this shared subscription is connected to the sender.
     Busy { subscription: &'f str },
+    /// Asks publishers on the receiver to wait, because a queue on the sender has reached `level`. Without a level, they may
+    /// continue.
+    Pause {
+        level: Option<WaitLevel>,
+        publishers: Vec<SessionId>,
+    },
     /// Frame about the ownership of client IDs.
     Claim(ClaimFrame),
     /// Frame about the wills of clients.
@@ -79,6 +89,18 @@ pub(crate) fn encode_busy(subscription: &str) -> Vec<u8> {
     out
 }
 
+/// Encodes a [`MessageFrame::Pause`]. `publishers` contains the numbers of their sessions on the receiver.
+pub(crate) fn encode_pause(level: Option<WaitLevel>, publishers: &[u64]) -> Vec<u8> {
+    let level = match level {
+        None => 0,
+        Some(WaitLevel::Full) => 1,
+        Some(WaitLevel::Overflowing) => 2,
+    };
+    let mut out = vec![PAUSE, level];
+    publishers.to_vec().put(&mut out);
+    out
+}
+
 pub(crate) fn read_message_frame(frame: &[u8]) -> Result<MessageFrame<'_>, DecodeError> {
     let mut input = Reader(frame);
     match input.byte()? {
@@ -94,6 +116,18 @@ pub(crate) fn read_message_frame(frame: &[u8]) -> Result<MessageFrame<'_>, Decod
         BUSY => Ok(MessageFrame::Busy {
             subscription: input.text()?,
         }),
+        PAUSE => {
+            let level = match input.byte()? {
+                0 => None,
+                1 => Some(WaitLevel::Full),
+                2 => Some(WaitLevel::Overflowing),
+                _ => return Err(DecodeError("invalid fill level")),
+            };
+            let numbers: Vec<u64> = input.read()?;
+            let publishers = numbers.into_iter().map(|number| SessionId::new(0, number));
+            let publishers = publishers.collect();
+            Ok(MessageFrame::Pause { level, publishers })
+        }
         CONFIRMED => Ok(MessageFrame::Confirmed {
             epoch: input.read()?,
             thread: input.read()?,
@@ -118,7 +152,8 @@ pub(crate) struct Envelope<'f> {
 }
 
 /// Appends a message to a batch for another node. The batch contains the remaining time until
-/// expiry instead of the absolute time, because the nodes' clocks differ.
+/// expiry instead of the absolute time, because the nodes' clocks differ. Before cluster version 4,
+/// the message must have no provenance.
 pub(crate) fn put_message(
     message: &MessageParts<'_>,
     envelope: Envelope<'_>,
@@ -130,6 +165,7 @@ pub(crate) fn put_message(
         | (u8::from(message.retain) * RETAIN)
         | (u8::from(envelope.shared.is_some()) * SHARED)
         | (u8::from(envelope.recipients == Recipients::RetainedOnly) * RETAINED_ONLY)
+        | (u8::from(!message.provenance.is_empty()) * HAS_PROVENANCE)
         | (u8::from(expiry.is_some()) * HAS_EXPIRY);
     out.push(flags);
     message.publisher.get().put(out);
@@ -141,9 +177,20 @@ pub(crate) fn put_message(
         put_bytes(subscription.as_bytes(), out);
     }
     expiry.iter().for_each(|left| left.put(out));
+    if !message.provenance.is_empty() {
+        put_bytes(message.provenance, out);
+    }
     put_bytes(message.topic.as_bytes(), out);
     put_bytes(message.forwarded, out);
     put_bytes(message.payload, out);
+}
+
+/// Returns a message as nodes can read it that don't know its provenance.
+pub(crate) fn without_provenance<'m>(message: &MessageParts<'m>) -> MessageParts<'m> {
+    MessageParts {
+        provenance: &[],
+        ..*message
+    }
 }
 
 /// Reads a message and its additional data from a batch of another node.
@@ -169,6 +216,13 @@ pub(crate) fn read_message<'f>(
         0 => None,
         _ => Some(now + std::time::Duration::from_millis(input.read()?)),
     };
+    let provenance = match flags & HAS_PROVENANCE {
+        0 => &[][..],
+        _ => input.bytes()?,
+    };
+    if provenance.len() > Provenance::MAX_BYTES {
+        return Err(DecodeError("provenance is too long"));
+    }
     let message = MessageParts {
         publisher,
         qos: Qos::from_u8(flags & 3).ok_or(DecodeError("invalid QoS"))?,
@@ -176,6 +230,7 @@ pub(crate) fn read_message<'f>(
         expires,
         topic: input.text()?,
         forwarded: input.bytes()?,
+        provenance,
         payload: input.bytes()?,
     };
     let recipients = match flags & RETAINED_ONLY {

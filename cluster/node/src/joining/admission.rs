@@ -141,6 +141,13 @@ async fn add_member(
         // must not cause log entries.
         let now = unix_time();
         let token_match = look_up(&state, token, now)?;
+        let version = node.versions.oldest;
+        if state.version() < version && state.members().all(|it| it.node.versions.contains(version))
+        {
+            // A cluster of one node keeps an old version until another node joins.
+            metadata.propose(Command::Version { version }).await?;
+            continue;
+        }
         check_version(&state, node.versions)?;
         let mut replaced_members = match token_match {
             TokenMatch::Permanent => members_to_replace(&state, &node.name)?.into_iter(),

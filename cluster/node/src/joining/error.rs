@@ -90,6 +90,12 @@ impl fmt::Display for AdmissionError {
                 "a node named {name} is already a member: if it has lost its disk, it can be replaced 10 seconds after it \
                  has stopped"
             ),
+            AdmissionError::Version { cluster, node } if node.oldest > *cluster => write!(
+                f,
+                "the cluster uses version {cluster}, and cannot read the data of the new node, which needs version {}: update \
+                 all nodes first, or join with an empty data_dir",
+                node.oldest
+            ),
             AdmissionError::Version {
                 cluster,
                 node: Versions { oldest, newest },

@@ -7,10 +7,11 @@ use std::time::SystemTime;
 
 use dunlin_log::create_private_directory;
 use dunlin_meta::wire::{Reader, Wire};
-use dunlin_meta::{NodeId, NodeInfo, Versions};
+use dunlin_meta::{NodeId, NodeInfo};
 use dunlin_peer::{Authority, ClusterId, Identity, JoinToken, write_private};
 
 use crate::joining::first_token::FirstToken;
+use crate::settings::Settings;
 
 /// File with the cluster's members at the time when the node joined. Used until the node has
 /// received the metadata log.
@@ -100,21 +101,9 @@ pub(crate) fn bootstrap_with(directory: &Path, authority: &Authority) -> io::Res
 ///
 /// # Errors
 /// Returns the error of each seed.
-pub async fn join(
-    directory: &Path,
-    seeds: &[String],
-    token: &JoinToken,
-    name: &str,
-    zone: &str,
-    addresses: &[String],
-) -> io::Result<()> {
-    let node = NodeInfo {
-        id: temporary_id(directory)?,
-        name: name.into(),
-        addresses: addresses.into(),
-        zone: zone.into(),
-        versions: Versions::SUPPORTED,
-    };
+pub async fn join(settings: &Settings, seeds: &[String], token: &JoinToken) -> io::Result<()> {
+    let directory = &settings.directory;
+    let node = settings.node_info(temporary_id(directory)?);
     let mut errors = Vec::new();
     for seed in dunlin_peer::order_for_connecting(seeds) {
         match request_join(directory, seed, token, &node).await {

@@ -13,7 +13,7 @@ use dunlin_router::ports::{
 use dunlin_session::{MessageParts, SessionId};
 use dunlin_topic::{CacheLimits, MatchCache};
 
-use crate::frames::messages::{BatchHeader, Envelope, put_message};
+use crate::frames::messages::{BatchHeader, Envelope, put_message, without_provenance};
 use crate::messages::groups::RemoteGroup;
 use crate::messages::link::{DeliveryClass, LaneKey, Link};
 use crate::messages::planning::{self, offline_destination};
@@ -87,7 +87,13 @@ impl Forwarder {
             Some(_) => self.routing.clock.now().wall,
             None => Default::default(),
         };
-        let put = |out: &mut Vec<u8>| put_message(message, envelope, now, out);
+        let put = |out: &mut Vec<u8>| {
+            if self.routing.is_version_4() {
+                put_message(message, envelope, now, out);
+            } else {
+                put_message(&without_provenance(message), envelope, now, out);
+            }
+        };
         let key = LaneKey {
             publisher: message.publisher,
             payload_bytes: message.payload.len(),

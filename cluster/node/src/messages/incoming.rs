@@ -9,7 +9,9 @@ use dunlin_meta::wire::{DecodeError, Reader};
 use dunlin_meta::{Epoch, NodeId};
 use dunlin_peer::{Channel, ReturnPath, Transport};
 use dunlin_router::ports::{Commit, Forwarder as _, ShareOutcome};
-use dunlin_router::{Dispatch, Origin, Publication, Published, Router};
+use dunlin_router::{
+    Dispatch, FullQueue, Origin, Publication, Published, Router, Session, WaitLevel,
+};
 use dunlin_session::{Message, MessageParts};
 use dunlin_time::Monotonic;
 use dunlin_topic::TopicName;
@@ -21,6 +23,7 @@ use crate::frames::messages::{BatchHeader, encode_busy, read_message};
 use crate::messages::confirmations::{PendingConfirmation, confirm};
 use crate::messages::forwarder::Forwarder;
 use crate::messages::link::PEER_THREAD;
+use crate::messages::pauses::{FilledQueue, pause_publishers};
 use crate::messages::routing_table::RoutingTable;
 use crate::messages::sparse_publishers::SparsePublishers;
 
@@ -37,6 +40,8 @@ pub(crate) struct Incoming {
     /// Channels for confirmations to other nodes. The second one is for messages that were
     /// forwarded more than once.
     confirmations: [UnboundedSender<PendingConfirmation>; 2],
+    /// Channel to the task that pauses publishers on other nodes.
+    filled_queues: UnboundedSender<FilledQueue>,
 }
 
 /// State of each lane of each other node. A lane is an ordered sequence of batches.
@@ -62,7 +67,7 @@ struct DeliveryState {
 }
 
 impl Incoming {
-    /// Returns the handler, and a future that sends confirmations to other nodes until the handler
+    /// Returns the handler, and a future that sends confirmations and pauses to other nodes until the handler
     /// is dropped.
     pub fn new(
         me: NodeId,
@@ -73,6 +78,7 @@ impl Incoming {
     ) -> (Self, impl Future<Output = ()> + Send + 'static) {
         let (confirmations, pending) = unbounded_channel();
         let (forwarded_confirmations, pending_forwarded) = unbounded_channel();
+        let (filled_queues, filled) = unbounded_channel();
         let counters = router.metrics().register_thread();
         let state = DeliveryState {
             // Workers use the mailboxes of the threads without connections too. With one mailbox
@@ -89,13 +95,19 @@ impl Incoming {
             transport: transport.clone(),
             routing,
             confirmations: [confirmations, forwarded_confirmations],
+            filled_queues,
         };
         let own = confirm(router.clone(), transport.clone(), pending);
-        let forwarded = confirm(router, transport, pending_forwarded);
-        let both = async {
-            tokio::join!(own, forwarded);
+        let forwarded = confirm(router.clone(), transport.clone(), pending_forwarded);
+        let pauses = pause_publishers(router, transport, filled);
+        let all = async {
+            tokio::join!(pauses, own, forwarded);
         };
-        (incoming, both)
+        (incoming, all)
+    }
+
+    pub fn router(&self) -> &Router {
+        &self.router
     }
 
     /// Creates another instance, for a thread that runs message paths. See [`Incoming::new`].
@@ -127,6 +139,7 @@ impl Incoming {
             lane.last = (header.epoch, header.number);
         }
         let mut commit = Commit::default();
+        let was_forwarded = header.thread / 2 == PEER_THREAD;
         // Whether the confirmation may wait for later batches. An empty or repeated batch asks for a confirmation.
         let mut may_wait = is_new && header.number > 0 && reply.is_some() && !messages.is_empty();
         if is_new {
@@ -148,27 +161,31 @@ impl Incoming {
                     && message.qos == Qos::AtLeastOnce
                     && envelope.shared.is_none()
                     && lane.publishers.add_message(message.publisher);
-                let message_commit = match envelope.shared {
+                let mut published = match envelope.shared {
                     None => {
                         let recipients = envelope.recipients;
                         let origin = Origin::Forwarded { recipients };
-                        let published = state.publish(message, envelope.stamp, origin)?;
-                        let commit = published.commit;
-                        if !published.is_complete() && message.qos != Qos::AtMostOnce {
-                            lane.incomplete.push(published);
-                        }
-                        commit
+                        state.publish(message, envelope.stamp, origin)?
                     }
                     Some((subscription, tries)) => {
                         self.share(state, from, message, subscription, tries)
                     }
                 };
-                commit = commit.max(message_commit);
+                commit = commit.max(published.commit);
+                if message.qos == Qos::AtMostOnce {
+                    continue;
+                }
+                // The publisher of a message that was forwarded again is not on the sending node.
+                if let Some(session) = published.slow_consumer.take().filter(|_| !was_forwarded) {
+                    self.pause_if_full(session, from, message.publisher.number());
+                }
+                if !published.is_complete() {
+                    lane.incomplete.push(published);
+                }
             }
             state.dispatch.flush();
             state.forwarder.flush();
         }
-        let was_forwarded = header.thread / 2 == PEER_THREAD;
         let acks = state.forwarder.take_pending_acks();
         if header.number > 0 {
             // Stored messages already share their commit, and the sender would queue them again if this node failed.
@@ -190,6 +207,24 @@ impl Incoming {
         Ok(())
     }
 
+    /// Pauses a publisher on another node if its message has filled the queue of a client that makes progress.
+    fn pause_if_full(&self, session: Arc<Session>, node: NodeId, publisher: u64) {
+        let queue = FullQueue::Local(session.clone());
+        if self.routing.is_version_4()
+            && self
+                .router
+                .wait_for_queue(&queue, WaitLevel::Full, None)
+                .is_some()
+        {
+            // Sending fails only during shutdown.
+            let _ = self.filled_queues.send(FilledQueue {
+                session,
+                node,
+                publisher,
+            });
+        }
+    }
+
     /// Delivers a message to one member of a shared subscription, on this node or another one.
     fn share(
         &self,
@@ -198,7 +233,7 @@ impl Incoming {
         message: MessageParts<'_>,
         subscription: &str,
         tries: u8,
-    ) -> Commit {
+    ) -> Published {
         let router = state.dispatch.router();
         if !router.has_connected_member(subscription) {
             let frame = encode_busy(subscription);
@@ -210,23 +245,22 @@ impl Incoming {
         }
         let message_copy = Message::new(message, &mut state.scratch);
         if let Some(published) = state.dispatch.publish_to_group(&message_copy, subscription) {
-            return published.commit;
+            return published;
         }
         let group = self.routing.groups.get(subscription);
         let tries = tries.saturating_add(1);
         let share = group.map(|group| state.forwarder.pass_on(&message, &group, self.me, tries));
-        match share {
+        let mut published = Published::default();
+        published.commit = match share {
             Some(ShareOutcome::Sent) => Commit::default(),
             Some(ShareOutcome::Queue(destination)) => {
                 state.dispatch.queue_for_node(&message_copy, destination)
             }
             Some(ShareOutcome::NoMembers) | None => {
-                state
-                    .dispatch
-                    .report_unaccepted(&message_copy, subscription);
-                Commit::default()
+                state.dispatch.queue_unaccepted(&message_copy, subscription)
             }
-        }
+        };
+        published
     }
 }
 
@@ -277,6 +311,7 @@ impl DeliveryState {
                 retain: false,
                 expires: message.expires,
                 forwarded: message.forwarded,
+                provenance: message.provenance,
                 payload: message.payload,
                 origin,
             });

@@ -22,7 +22,7 @@ use dunlin_session::Message;
 
 use crate::frames::control::BulkFrame;
 use crate::frames::encode;
-use crate::frames::messages::{Envelope, put_message, read_message};
+use crate::frames::messages::{Envelope, put_message, read_message, without_provenance};
 
 /// Approximate size of a page of retained messages, in bytes.
 const PAGE_BYTES: usize = 64 << 10;
@@ -247,7 +247,11 @@ impl RetainedSync {
             stamp: message.stamp(),
             ..Envelope::default()
         };
-        put_message(&message.parts(), envelope, self.router.now().wall, out);
+        let mut parts = message.parts();
+        if !self.router.keeps_provenance() {
+            parts = without_provenance(&parts);
+        }
+        put_message(&parts, envelope, self.router.now().wall, out);
     }
 
     fn read(&self, bytes: &[u8]) -> Result<Vec<Message>, DecodeError> {

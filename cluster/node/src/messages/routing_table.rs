@@ -1,6 +1,7 @@
 //! Data for forwarding messages to other nodes, shared by all threads that publish.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use dunlin_meta::{Interest, StoreId};
 use dunlin_time::Clock;
@@ -18,6 +19,7 @@ pub(crate) struct RoutingTable {
     pub routes: SubscriptionIndex<Route>,
     /// Shared subscriptions with members on other nodes.
     pub groups: RemoteGroups,
+    is_version_4: AtomicBool,
 }
 
 impl RoutingTable {
@@ -27,7 +29,19 @@ impl RoutingTable {
             links: Links::default(),
             routes: SubscriptionIndex::new(),
             groups: RemoteGroups::new(clock),
+            is_version_4: AtomicBool::new(false),
         }
+    }
+
+    /// Sets the cluster version, which decides what frames other nodes understand.
+    pub fn set_version(&self, version: u16) {
+        self.is_version_4.store(version >= 4, Ordering::Relaxed);
+    }
+
+    /// Returns whether all nodes know pauses of publishers and the provenance of messages.
+    #[inline]
+    pub fn is_version_4(&self) -> bool {
+        self.is_version_4.load(Ordering::Relaxed)
     }
 
     /// Sets the highest QoS with which sessions in another node's store subscribe to a filter. An

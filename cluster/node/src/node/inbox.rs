@@ -15,6 +15,7 @@ use crate::clients::claims::Claims;
 use crate::clients::wills::Wills;
 use crate::frames::messages::{MessageFrame, read_message_frame};
 use crate::messages::incoming::Incoming;
+use crate::messages::pauses::PAUSE_DURATION;
 use crate::messages::routing_table::RoutingTable;
 use crate::metadata::handle::MetadataEvent;
 
@@ -110,6 +111,10 @@ impl MessageHandler {
             }
             MessageFrame::Busy { subscription } => {
                 self.routing.groups.mark_busy(subscription, from);
+            }
+            MessageFrame::Pause { level, publishers } => {
+                let router = self.incoming.router();
+                router.pause_publishers(&publishers, level, PAUSE_DURATION);
             }
             MessageFrame::Claim(frame) => self.claims.receive(from, frame),
             MessageFrame::Will(frame) => self.wills.receive(from, frame),

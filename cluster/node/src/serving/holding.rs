@@ -27,7 +27,7 @@ impl SessionLocator for HoldingSessionLocator {
         request: SessionRequest<'a>,
     ) -> Pin<Box<dyn Future<Output = Result<SessionLocation, String>> + 'a>> {
         // A clean start needs no existing session.
-        if request.clean_start {
+        if request.clean_start && !request.may_be_foreign {
             return self.0.locate(request);
         }
         Box::pin(async move {

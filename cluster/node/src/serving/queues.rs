@@ -17,6 +17,7 @@ use dunlin_codec::{
 };
 use dunlin_meta::StoreId;
 use dunlin_router::NODE_CLIENT_ID_PREFIX;
+use dunlin_session::PROVENANCE_PROPERTY;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy_bidirectional};
 
 /// Maximum number of unacknowledged queued messages that are sent to another node.
@@ -36,24 +37,28 @@ pub async fn connect_servers(
     mut remote: impl AsyncRead + AsyncWrite + Unpin,
     other: StoreId,
 ) -> io::Result<()> {
-    let from_remote = connect(&mut remote, own).await?;
-    let from_local = connect(&mut local, other).await?;
+    // Both servers must agree on the provenance of messages, which the remote one may not know.
+    let (from_remote, has_provenance) = connect(&mut remote, own, true).await?;
+    let (from_local, _) = connect(&mut local, other, has_provenance).await?;
     local.write_all(&from_remote).await?;
     remote.write_all(&from_local).await?;
     copy_bidirectional(&mut local, &mut remote).await.map(drop)
 }
 
 /// Sends a CONNECT packet to the MQTT server of a node, in the name of the node that has the session store `client`.
-/// Returns the bytes that follow the CONNACK.
+/// Returns the bytes that follow the CONNACK, and whether the server sends and expects the provenance of messages.
 async fn connect(
     server: &mut (impl AsyncRead + AsyncWrite + Unpin),
     client: StoreId,
-) -> io::Result<Vec<u8>> {
+    wants_provenance: bool,
+) -> io::Result<(Vec<u8>, bool)> {
     let mut properties = PropertiesBuf::new();
-    for property in [
+    let terms = [
         Property::SessionExpiryInterval(u32::MAX),
         Property::ReceiveMaximum(PEER_RECEIVE_MAXIMUM),
-    ] {
+    ];
+    let provenance = wants_provenance.then_some(Property::UserProperty(PROVENANCE_PROPERTY, ""));
+    for property in terms.into_iter().chain(provenance) {
         properties.push(property).map_err(io::Error::other)?;
     }
     let connect = Packet::Connect(Connect {
@@ -76,8 +81,9 @@ async fn connect(
                 packet: Packet::Connack(connack),
                 length,
             }) if connack.reason == ReasonCode::Success => {
-                bytes.drain(..length);
-                return Ok(bytes);
+                let mut properties = connack.properties.user_properties();
+                let has_provenance = properties.any(|(name, _)| name == PROVENANCE_PROPERTY);
+                return Ok((bytes[length..].to_vec(), has_provenance));
             }
             other => {
                 return Err(io::Error::other(format!(

@@ -114,7 +114,8 @@ impl WillPublisher {
             return;
         }
         let mut dispatch = self.dispatch.borrow_mut();
-        let publish = |it: &DueWill| dispatch.publish_cluster_will(&it.will, it.publisher);
+        let publish =
+            |it: &DueWill| dispatch.publish_cluster_will(&it.will, it.publisher, &it.client_id);
         let commit = wills.iter().map(publish).max().unwrap_or_default();
         let acks = [dispatch.take_pending_acks(), dispatch.request_all_acks()];
         dispatch.flush();

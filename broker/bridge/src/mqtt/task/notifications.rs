@@ -65,6 +65,7 @@ impl BridgeTask {
                 expires: None,
                 topic: &self.notification_topic,
                 forwarded: &[],
+                provenance: &[],
                 payload: b"0",
             };
             let message = Message::new(parts, &mut Vec::new());

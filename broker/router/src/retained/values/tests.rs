@@ -26,6 +26,7 @@ fn message(topic: &str, payload: &str, stamp: u64) -> Message {
         expires: None,
         topic,
         forwarded: &[],
+        provenance: &[],
         payload: payload.as_bytes(),
     };
     let message = Message::new(parts, &mut Vec::new());

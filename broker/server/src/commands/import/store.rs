@@ -278,6 +278,7 @@ fn message(stored: &database::Message<'_>, scratch: &mut Vec<u8>) -> Option<Mess
             .filter(|_| stored.expires_at_secs > 0),
         topic: stored.topic,
         forwarded: &forwarded,
+        provenance: &[],
         payload: stored.payload,
     };
     Some(Message::new(parts, scratch))

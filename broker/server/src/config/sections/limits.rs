@@ -55,13 +55,17 @@ section! {
         /// Maximum bytes of unacknowledged messages sent to a client. A single larger message is
         /// still sent. Lower it for clients with little memory.
         pub inflight_bytes: ByteSize = ByteSize::mib(4); 1..=4_294_967_295,
-        /// Maximum number of queued messages per client, online or offline. Further messages are
-        /// dropped and counted, QoS 0 messages first. Raise it for clients that are offline for a
-        /// long time.
+        /// Maximum number of queued messages per client, online or offline. Further messages wait
+        /// with their publishers (see `backpressure_timeout`), or are dropped and counted, QoS 0
+        /// messages first. Raise it for clients that are offline for a long time.
         pub queued_messages: Option<u32> = Some(10_000); 1..=4_294_967_295,
-        /// Maximum bytes of queued messages per client. Further messages are dropped and counted,
-        /// QoS 0 messages first. Raise it together with `queued_messages`.
+        /// Maximum bytes of queued messages per client, with the same effect as
+        /// `queued_messages`. Raise both together.
         pub queued_bytes: Option<ByteSize> = Some(ByteSize::mib(8)); 1024..=u64::MAX,
+        /// Time for which a connected client with a full queue may receive and acknowledge nothing
+        /// before its QoS 1 and 2 messages are dropped. Until then, their publishers wait. With
+        /// `"0s"`, publishers never wait for subscribers. Raise it for subscribers that pause.
+        pub backpressure_timeout: Duration = Duration::from_secs(3); 0..=3_600_000,
         /// Maximum number of retained messages. When it is reached, messages on new topics are
         /// refused with reason code 0x97. If the publisher cannot be notified (MQTT 3 or QoS 0),
         /// they are delivered but not retained. `"auto"` allows one per 2 KiB of `memory`, and at

@@ -43,7 +43,8 @@ section! {
         /// impersonate any user.
         pub proxy_tls: ProxyTls = ProxyTls::Any,
         /// Prefix added to all topics of this listener's clients, and removed from the topics they
-        /// receive. It should end with `/`. Use it to separate tenants.
+        /// receive. It should end with `/`. Use it to separate tenants. Client IDs are shared:
+        /// while a session exists, clients behind other mount points are refused its ID.
         pub mount_point: String = String::new(),
         /// Maximum QoS at which clients may publish and subscribe.
         pub max_qos: u8 = 2; 0..=2,

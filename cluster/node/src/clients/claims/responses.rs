@@ -43,6 +43,9 @@ impl Claims {
             } => coordinator().handle_holds(from, members_id, client_ids, is_all),
             ClaimFrame::Yielded { client_id } => coordinator().handle_yielded(from, &client_id),
             ClaimFrame::Kept { client_id } => coordinator().handle_kept(from, &client_id),
+            ClaimFrame::Follow { request, client_id } => {
+                coordinator().handle_follow(from, request, &client_id)
+            }
             ClaimFrame::Released { client_id, last } => {
                 coordinator().handle_released(from, &client_id, last)
             }
@@ -109,7 +112,7 @@ impl Claims {
             && self.coordinator.lock().has_reported(node, members.id)
     }
 
-    /// Repeats a contested request, unless it gives up or its client has stopped waiting.
+    /// Repeats a contested request, unless it gives up, follows the owner, or its client has stopped waiting.
     fn insist(
         &self,
         to: NodeId,
@@ -127,6 +130,9 @@ impl Claims {
         if pending.is_some_and(|it| it.contest == Contest::GiveUp) {
             requests.remove(request);
             return Replies::new();
+        }
+        if pending.is_some_and(|it| it.contest == Contest::Follow) {
+            return vec![(to, ClaimFrame::Follow { request, client_id })];
         }
         let insist = pending.map(|pending| ClaimFrame::Insist {
             request,

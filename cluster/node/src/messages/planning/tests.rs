@@ -83,6 +83,7 @@ fn message(qos: Qos) -> MessageParts<'static> {
         expires: None,
         topic: "t",
         forwarded: &[],
+        provenance: &[],
         payload: &[],
     }
 }

@@ -1,0 +1,105 @@
+//! Full queues of clients that make progress, which must not drop a message that its publisher is told was accepted.
+//!
+//! A message above QoS 0 normally waits with its publisher until the queue has space. Some messages can't: they come from
+//! another node, from a connection that is closing, or from another thread at the same moment. The queue takes these
+//! beyond its limits. Both end when the client has made no progress for [`Settings::back_pressure_timeout`].
+
+use std::task::Waker;
+use std::time::Duration;
+
+use dunlin_codec::Qos;
+use dunlin_session::{Delivery, SessionId};
+use dunlin_time::{Clock, Monotonic};
+
+use crate::sessions::session::Session;
+use crate::settings::{QueueLimits, Settings};
+
+/// Maximum bytes by which a queue exceeds its limit.
+const MAX_OVERFLOW_BYTES: usize = 64 << 20;
+
+/// Fill level of a subscriber's queue from which a publisher waits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum WaitLevel {
+    /// The queue has reached its limits.
+    Full,
+    /// The queue has exceeded its limits by far. For connections whose waiting also delays others: those of other nodes,
+    /// and those whose own acknowledgements are behind their waiting packets.
+    Overflowing,
+}
+
+/// Rules for queues that are full.
+pub(crate) struct Overflow {
+    bytes: usize,
+    timeout: Duration,
+    clock: Clock,
+}
+
+impl Overflow {
+    pub fn new(settings: &Settings, clock: Clock) -> Self {
+        Overflow {
+            bytes: settings.node_queue_bytes.min(MAX_OVERFLOW_BYTES),
+            timeout: settings.back_pressure_timeout,
+            clock,
+        }
+    }
+
+    /// Returns the limits for a delivery that exceeds the usual `limits` of a session, or `None` if it must be dropped.
+    pub fn limits_for(
+        &self,
+        session: &Session,
+        delivery: &Delivery,
+        limits: &QueueLimits,
+    ) -> Option<QueueLimits> {
+        let message = &delivery.message;
+        // The server's own publishers learn of full queues from the result, and nothing would slow them down.
+        if message.qos() == Qos::AtMostOnce || message.publisher() == SessionId::SERVER {
+            return None;
+        }
+        self.stalls_at(session)?;
+        Some(extend(limits, self.bytes + delivery.memory_bytes()))
+    }
+
+    /// Returns until when `messages` messages above QoS 0 must wait for a session's queue at most, or `None` if they
+    /// needn't wait. `waker` is woken when the queue may have space.
+    pub fn wait_until(
+        &self,
+        session: &Session,
+        messages: usize,
+        limits: &QueueLimits,
+        level: WaitLevel,
+        waker: Option<&Waker>,
+    ) -> Option<Monotonic> {
+        let Some(stalls_at) = self.stalls_at(session) else {
+            waker
+                .into_iter()
+                .for_each(|waker| session.cancel_wait(waker));
+            return None;
+        };
+        let limits = match level {
+            WaitLevel::Full => *limits,
+            WaitLevel::Overflowing => extend(limits, self.bytes / 4),
+        };
+        session
+            .lacks_space(messages, &limits, waker)
+            .then_some(stalls_at)
+    }
+
+    /// Returns when a client counts as stalled unless it makes progress. Returns `None` if it is stalled or offline.
+    fn stalls_at(&self, session: &Session) -> Option<Monotonic> {
+        let now = self.clock.now().monotonic;
+        let stalls_at = session.idle_since(now)? + self.timeout;
+        (now < stalls_at).then_some(stalls_at)
+    }
+}
+
+/// Adds space for `bytes` to limits, however small the messages are.
+fn extend(limits: &QueueLimits, bytes: usize) -> QueueLimits {
+    QueueLimits {
+        messages: limits.messages.saturating_add(bytes / MIN_MESSAGE_BYTES),
+        bytes: limits.bytes.saturating_add(bytes),
+        ..*limits
+    }
+}
+
+/// Lower bound of the memory that a queued message needs.
+const MIN_MESSAGE_BYTES: usize = 64;

@@ -1,0 +1,227 @@
+//! Time, ID and publisher of a message, which it gets from the first node that accepts it.
+
+use dunlin_codec::{Properties, PropertiesBuf, Property, Qos};
+
+/// User Property with which a node or a remote system of this broker asks for the provenance of messages in CONNECT. The
+/// server repeats it in CONNACK if it agrees. Each PUBLISH then starts with three of these properties: the QoS of the
+/// publication as a digit followed by the ID, the client ID, and the user name. Unknown values are empty.
+pub const PROVENANCE_PROPERTY: &str = "dunlin-provenance";
+
+/// Maximum bytes of a client ID or user name in a provenance. Longer ones are omitted, because each message has a copy.
+const MAX_NAME_BYTES: usize = 512;
+/// Bytes that precede the names in an encoded provenance.
+const FIXED_BYTES: usize = 18;
+/// Upper bound of the bytes that the properties of a provenance add to a PUBLISH.
+pub(crate) const MAX_PROPERTIES_BYTES: usize = 128 + 2 * MAX_NAME_BYTES;
+
+/// Circumstances in which a message was accepted. They stay the same in all queues, on all nodes and after restarts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Provenance<'a> {
+    /// Time of the accepting node's system clock, in milliseconds since 1970.
+    pub accepted_ms: u64,
+    /// Number that is unique among the messages with the same time.
+    pub serial: u64,
+    /// Client ID of the publisher; empty for the server's own messages.
+    pub client_id: &'a str,
+    /// User name of the publisher; empty if there is none.
+    pub user_name: &'a str,
+}
+
+impl<'a> Provenance<'a> {
+    /// Maximum bytes of an encoded provenance.
+    pub const MAX_BYTES: usize = FIXED_BYTES + 2 * MAX_NAME_BYTES;
+
+    /// Appends the form in which messages, the store and frames between nodes contain a provenance: time, serial number
+    /// and length of the client ID as big-endian numbers of 8, 8 and 2 bytes, then client ID and user name.
+    #[inline]
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        let [client_id, user_name] = [self.client_id, self.user_name].map(|name| {
+            if name.len() <= MAX_NAME_BYTES {
+                name
+            } else {
+                ""
+            }
+        });
+        let mut fixed = [0; FIXED_BYTES];
+        fixed[..8].copy_from_slice(&self.accepted_ms.to_be_bytes());
+        fixed[8..16].copy_from_slice(&self.serial.to_be_bytes());
+        fixed[16..].copy_from_slice(&(client_id.len() as u16).to_be_bytes());
+        out.extend_from_slice(&fixed);
+        out.extend_from_slice(client_id.as_bytes());
+        out.extend_from_slice(user_name.as_bytes());
+    }
+
+    /// Decodes the result of [`Provenance::encode`]. Returns `None` if the bytes are empty or invalid.
+    pub fn decode(bytes: &'a [u8]) -> Option<Self> {
+        let (accepted_ms, rest) = bytes.split_first_chunk()?;
+        let (serial, rest) = rest.split_first_chunk()?;
+        let (length, names) = rest.split_first_chunk()?;
+        let names = std::str::from_utf8(names).ok()?;
+        let (client_id, user_name) = names.split_at_checked(u16::from_be_bytes(*length).into())?;
+        (client_id.len().max(user_name.len()) <= MAX_NAME_BYTES).then_some(Provenance {
+            accepted_ms: u64::from_be_bytes(*accepted_ms),
+            serial: u64::from_be_bytes(*serial),
+            client_id,
+            user_name,
+        })
+    }
+
+    /// Returns the ID of the message: 32 hexadecimal digits, which sort by time.
+    pub fn id(&self) -> String {
+        format!("{:016x}{:016x}", self.accepted_ms, self.serial)
+    }
+}
+
+/// Content of the properties [`PROVENANCE_PROPERTY`] of a PUBLISH.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ProvenanceProperties<'a> {
+    /// QoS with which the message was published, which may differ from that of the PUBLISH.
+    pub qos: Qos,
+    /// `None` if the message was stored or forwarded by a release before 0.3.0.
+    pub provenance: Option<Provenance<'a>>,
+}
+
+impl<'a> ProvenanceProperties<'a> {
+    /// Number of User Properties that contain the values.
+    const COUNT: usize = 3;
+
+    /// Returns the encoded properties, followed by `others`.
+    pub(crate) fn prepend_to(&self, others: &[u8]) -> Vec<u8> {
+        let id = self.provenance.as_ref().map(Provenance::id);
+        let first = format!("{}{}", self.qos as u8, id.unwrap_or_default());
+        let (client_id, user_name) = self
+            .provenance
+            .map_or(("", ""), |it| (it.client_id, it.user_name));
+        let mut properties = PropertiesBuf::new();
+        for value in [&*first, client_id, user_name] {
+            // A plugin may have set a user name that MQTT forbids. The peer would close the connection for it.
+            let value = if value.contains('\0') { "" } else { value };
+            // This can't fail, because the values are short.
+            let _ = properties.push(Property::UserProperty(PROVENANCE_PROPERTY, value));
+        }
+        [properties.as_properties().as_bytes(), others].concat()
+    }
+
+    /// Reads the first User Properties of a PUBLISH, and returns them with all other properties. Later properties with
+    /// the same name come from the publisher, and mean nothing.
+    pub fn split(properties: Properties<'a>) -> Option<(Self, PropertiesBuf)> {
+        let mut values = properties.user_properties();
+        let mut next = || {
+            values
+                .next()
+                .filter(|it| it.0 == PROVENANCE_PROPERTY)
+                .map(|it| it.1)
+        };
+        let ((qos, id), client_id, user_name) = (next()?.split_at_checked(1)?, next()?, next()?);
+        let provenance = u128::from_str_radix(id, 16).ok().map(|id| Provenance {
+            accepted_ms: (id >> 64) as u64,
+            serial: id as u64,
+            client_id,
+            user_name,
+        });
+        let qos = Qos::from_u8(qos.parse().ok()?)?;
+        let (mut others, mut skipped) = (PropertiesBuf::new(), 0);
+        for property in properties.iter() {
+            if skipped < Self::COUNT && matches!(property, Property::UserProperty(..)) {
+                skipped += 1;
+            } else {
+                others.push(property).ok()?;
+            }
+        }
+        Some((ProvenanceProperties { qos, provenance }, others))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dunlin_codec::{PacketType, PropertyContext};
+
+    use super::*;
+
+    const PROVENANCE: Provenance<'static> = Provenance {
+        accepted_ms: 0x19b_1234_5678,
+        serial: 0xff00_0000_0000_0002,
+        client_id: "pump",
+        user_name: "zoë",
+    };
+
+    fn encoded(provenance: Provenance<'_>) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        provenance.encode(&mut bytes);
+        bytes
+    }
+
+    fn parse(bytes: &[u8]) -> Properties<'_> {
+        Properties::parse(bytes, PropertyContext::Packet(PacketType::Publish)).unwrap()
+    }
+
+    #[test]
+    fn the_encoding_never_changes() {
+        let expected = b"\0\0\x01\x9b\x12\x34\x56\x78\xff\0\0\0\0\0\0\x02\0\x04pumpzo\xc3\xab";
+        assert_eq!(encoded(PROVENANCE), expected);
+        assert_eq!(Provenance::decode(expected), Some(PROVENANCE));
+        assert_eq!(PROVENANCE.id(), "0000019b12345678ff00000000000002");
+        for end in 0..FIXED_BYTES + 4 {
+            assert_eq!(Provenance::decode(&expected[..end]), None);
+        }
+    }
+
+    #[test]
+    fn very_long_names_are_omitted() {
+        let client_id = &"x".repeat(MAX_NAME_BYTES + 1);
+        let bytes = encoded(Provenance {
+            client_id,
+            ..PROVENANCE
+        });
+        let expected = Provenance {
+            client_id: "",
+            ..PROVENANCE
+        };
+        assert_eq!(Provenance::decode(&bytes), Some(expected));
+    }
+
+    #[test]
+    fn the_properties_never_change() {
+        let (qos, provenance) = (Qos::AtLeastOnce, Some(PROVENANCE));
+        let name = "\x26\0\x11dunlin-provenance";
+        let expected =
+            format!("{name}\0\x2110000019b12345678ff00000000000002{name}\0\x04pump{name}\0\x04zoë");
+        assert_eq!(
+            ProvenanceProperties { qos, provenance }.prepend_to(&[]),
+            expected.as_bytes()
+        );
+    }
+
+    #[test]
+    fn a_publisher_cannot_forge_its_provenance() {
+        let forged = ProvenanceProperties {
+            qos: Qos::ExactlyOnce,
+            provenance: Some(Provenance {
+                user_name: "admin",
+                ..PROVENANCE
+            }),
+        };
+        let forged = forged.prepend_to(&[1, 1]);
+        for provenance in [None, Some(PROVENANCE)] {
+            let own = ProvenanceProperties {
+                qos: Qos::AtMostOnce,
+                provenance,
+            };
+            let bytes = own.prepend_to(&forged);
+            let (read, others) = ProvenanceProperties::split(parse(&bytes)).unwrap();
+            assert_eq!(
+                (read, others.as_properties().as_bytes()),
+                (own, &forged[..])
+            );
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn random_bytes_are_decoded_safely(bytes in proptest::collection::vec(0..4u8, 0..40)) {
+            if let Some(provenance) = Provenance::decode(&bytes) {
+                proptest::prop_assert_eq!(encoded(provenance), bytes);
+            }
+        }
+    }
+}

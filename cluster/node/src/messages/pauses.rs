@@ -1,0 +1,149 @@
+//! Back-pressure between nodes: requests to pause the publishers whose messages fill a queue on this node.
+//!
+//! Withholding confirmations would delay all publishers on the other node. A pause only affects those whose messages have
+//! reached a full queue. It is a lease that this node renews, so a lost frame or a failed node stops nobody for long.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use dunlin_meta::NodeId;
+use dunlin_peer::{Channel, Transport};
+use dunlin_router::{FullQueue, Router, Session, WaitLevel};
+use dunlin_session::SessionId;
+use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::time::{Instant, sleep_until};
+
+use crate::frames::messages::encode_pause;
+
+/// Time for which a publisher waits after a request to pause.
+pub(crate) const PAUSE_DURATION: Duration = Duration::from_secs(1);
+/// Interval at which pauses are renewed, and stalled subscribers are noticed.
+const RENEWAL_INTERVAL: Duration = Duration::from_millis(250);
+/// Maximum number of publishers in one frame.
+const MAX_PUBLISHERS_PER_FRAME: usize = 4096;
+
+/// Report that a message from another node has filled a queue.
+pub(super) struct FilledQueue {
+    pub session: Arc<Session>,
+    pub node: NodeId,
+    /// Number of the publisher's session on its node.
+    pub publisher: u64,
+}
+
+/// Full queue, and the publishers that are paused for it.
+struct PausedFor {
+    session: Arc<Session>,
+    /// Fill level that the nodes of the publishers know.
+    level: WaitLevel,
+    publishers: BTreeMap<NodeId, BTreeSet<u64>>,
+}
+
+struct Pauses {
+    router: Arc<Router>,
+    transport: Arc<dyn Transport>,
+    // Bounded by the messages in the overflow of the queues, because each publisher has put one there.
+    queues: BTreeMap<SessionId, PausedFor>,
+}
+
+/// Pauses the publishers in `filled` until their queues have space again. Returns when the channel is closed.
+pub(super) async fn pause_publishers(
+    router: Arc<Router>,
+    transport: Arc<dyn Transport>,
+    mut filled: UnboundedReceiver<FilledQueue>,
+) {
+    let queues = BTreeMap::new();
+    let mut pauses = Pauses {
+        router,
+        transport,
+        queues,
+    };
+    let mut renew_at = Instant::now();
+    loop {
+        let has_pauses = !pauses.queues.is_empty();
+        tokio::select! {
+            biased;
+            () = sleep_until(renew_at), if has_pauses => {
+                renew_at = Instant::now() + RENEWAL_INTERVAL;
+                pauses.renew();
+            }
+            next = filled.recv() => match next {
+                Some(queue) => pauses.add(queue),
+                None => return,
+            },
+            () = poll_fn(|context| pauses.poll_changes(context)) => {}
+        }
+    }
+}
+
+impl Pauses {
+    fn add(
+        &mut self,
+        FilledQueue {
+            session,
+            node,
+            publisher,
+        }: FilledQueue,
+    ) {
+        let paused = self.queues.entry(session.id).or_insert_with(|| PausedFor {
+            session,
+            level: WaitLevel::Full,
+            publishers: BTreeMap::new(),
+        });
+        if paused.publishers.entry(node).or_default().insert(publisher) {
+            send(&*self.transport, node, Some(paused.level), &[publisher]);
+        }
+    }
+
+    fn renew(&self) {
+        for paused in self.queues.values() {
+            paused.announce(&*self.transport, Some(paused.level));
+        }
+    }
+
+    /// Announces the changed fill levels of queues, and forgets those with space. Ready if there was a change.
+    fn poll_changes(&mut self, context: &Context<'_>) -> Poll<()> {
+        let mut poll = Poll::Pending;
+        self.queues.retain(|_, paused| {
+            let queue = FullQueue::Local(paused.session.clone());
+            let has_reached =
+                |level, waker| self.router.wait_for_queue(&queue, level, waker).is_some();
+            let level = if !has_reached(WaitLevel::Full, Some(context.waker())) {
+                None
+            } else if has_reached(WaitLevel::Overflowing, None) {
+                Some(WaitLevel::Overflowing)
+            } else {
+                Some(WaitLevel::Full)
+            };
+            if level != Some(paused.level) {
+                paused.announce(&*self.transport, level);
+                poll = Poll::Ready(());
+            }
+            level.map(|level| paused.level = level).is_some()
+        });
+        poll
+    }
+}
+
+impl PausedFor {
+    fn announce(&self, transport: &dyn Transport, level: Option<WaitLevel>) {
+        for (node, publishers) in &self.publishers {
+            let publishers = Vec::from_iter(publishers.iter().copied());
+            for part in publishers.chunks(MAX_PUBLISHERS_PER_FRAME) {
+                send(transport, *node, level, part);
+            }
+        }
+    }
+}
+
+fn send(transport: &dyn Transport, to: NodeId, level: Option<WaitLevel>, publishers: &[u64]) {
+    // A lost pause is repeated with the next renewal, and a lost end of a pause is replaced by its expiry.
+    let _ = transport.send(
+        to,
+        Channel::Messages,
+        1,
+        encode_pause(level, publishers).into(),
+    );
+}
