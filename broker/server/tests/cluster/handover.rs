@@ -193,12 +193,14 @@ fn a_connect_waits_for_one_of_two_nodes() {
 }
 
 #[test]
-fn a_connect_waits_for_a_stopped_node_during_an_update() {
+fn a_stopped_node_hands_its_sessions_over_during_an_update() {
     let (old, new) = (reference_binary(), Path::new(BINARY));
     let [old, stopped, other] = &mut cluster_of([&old, new, new], free_port(), SETTINGS);
     expect_voters(old, 3);
-    let log = expect_held_connect(stopped, other);
-    assert!(log.contains("not all nodes are updated"), "{log}");
+    expect_replicas(old, 3);
+    create_session(stopped, "patient");
+    stop(stopped);
+    resume(other, "patient");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 mod access;
 mod api;
+mod back_pressure;
 mod bridges;
 #[path = "../support/daemon.rs"]
 #[allow(dead_code, reason = "every test binary uses its part of it")]
@@ -11,6 +12,8 @@ mod failover;
 mod failures;
 #[path = "../support/families.rs"]
 mod families;
+#[path = "../support/flow.rs"]
+mod flow;
 mod full_disk;
 mod handover;
 mod history;
@@ -26,6 +29,7 @@ mod mixed;
 #[path = "../support/mosquitto_broker.rs"]
 #[allow(dead_code, reason = "every test binary uses its part of it")]
 mod mosquitto_broker;
+mod mount_points;
 mod moving_clients;
 mod networks;
 mod nodes;
@@ -56,6 +60,8 @@ mod subscriber;
 #[path = "../support/mod.rs"]
 mod support;
 mod suspended;
+#[path = "../support/tenants.rs"]
+mod tenants;
 mod topics;
 mod trust;
 mod users;

@@ -311,3 +311,31 @@ fn nodes_of_both_releases_join_each_others_clusters() {
         }
     }
 }
+
+#[test]
+fn a_single_broker_with_new_data_only_joins_updated_clusters() {
+    for (binary, is_updated) in [(reference_binary(), false), (current_binary(), true)] {
+        let mut single = Daemon::with("");
+        single
+            .client("publisher")
+            .publish_retained("r", b"1", Qos::AtLeastOnce);
+        single.crash();
+        let ((directory, token), port) = (create_cluster(&binary), free_port());
+        let founder = start(&binary, directory, &node(port, ""));
+        let join = format!("cluster.join = [\"127.0.0.1:{port}\"]\ncluster.token = \"{token}\"\n");
+        single.configure(&node(0, &join));
+        if is_updated {
+            single.start_again();
+            let mut subscriber = founder.client("subscriber");
+            subscriber.subscribe("t", Qos::AtLeastOnce);
+            single
+                .client("publisher")
+                .publish("t", b"2", Qos::AtLeastOnce);
+            subscriber.expect_message("t", b"2");
+        } else {
+            single.launch_again();
+            let line = single.expect_log("cannot join the cluster");
+            assert!(line.contains("versions 4 to 4"), "{line}");
+        }
+    }
+}

@@ -37,9 +37,12 @@ fn settings() -> String {
     format!("{NO_EXPIRY}{LISTENERS}")
 }
 
-fn archive(name: &str) -> PathBuf {
+/// Commits of the releases whose data directories are archived.
+const RELEASES: [&str; 2] = ["5baadb1", REFERENCE];
+
+fn archive(release: &str, name: &str) -> PathBuf {
     let stored = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/stored");
-    Path::new(stored).join(format!("{REFERENCE}-{name}.tar.gz"))
+    Path::new(stored).join(format!("{release}-{name}.tar.gz"))
 }
 
 fn tar(arguments: &[&str], archive: &Path, directory: &Path) {
@@ -50,9 +53,9 @@ fn tar(arguments: &[&str], archive: &Path, directory: &Path) {
 }
 
 /// Unpacks an archived data directory of the earlier release into a temporary directory.
-fn unpacked(name: &str) -> TempDir {
+fn unpacked(release: &str, name: &str) -> TempDir {
     let directory = TempDir::new().expect("a directory");
-    tar(&["-xzf"], &archive(name), directory.path());
+    tar(&["-xzf"], &archive(release, name), directory.path());
     directory
 }
 
@@ -359,7 +362,9 @@ fn expect_flows(broker: &Daemon) {
 
 #[test]
 fn data_of_an_earlier_release_is_complete() {
-    expect_everything(&Daemon::prepared(unpacked("alone"), &settings()));
+    for release in RELEASES {
+        expect_everything(&Daemon::prepared(unpacked(release, "alone"), &settings()));
+    }
 }
 
 /// Port at which the archived cluster node listens for other nodes. Its metadata log contains this port, and the
@@ -434,7 +439,9 @@ fn expect_cluster(directory: TempDir, start: impl FnOnce(TempDir, &str) -> Daemo
 
 #[test]
 fn a_node_continues_with_data_of_an_earlier_release() {
-    expect_cluster(unpacked("node"), Daemon::prepared);
+    for release in RELEASES {
+        expect_cluster(unpacked(release, "node"), Daemon::prepared);
+    }
 }
 
 /// Creates the archives in `stored` with the binary of the earlier release, and checks that the same binary finds all
@@ -447,13 +454,13 @@ fn make() {
     };
     let mut broker = start(TempDir::new().expect("a directory"), &settings());
     store_everything(&mut broker);
-    tar(&["-czf"], &archive("alone"), &broker.file(""));
+    tar(&["-czf"], &archive(REFERENCE, "alone"), &broker.file(""));
     let began = Instant::now();
     broker.start_again();
     expect_everything(&broker);
     println!("everything was found within {:?}", began.elapsed());
 
     let directory = fill_cluster();
-    tar(&["-czf"], &archive("node"), directory.path());
+    tar(&["-czf"], &archive(REFERENCE, "node"), directory.path());
     expect_cluster(directory, start);
 }

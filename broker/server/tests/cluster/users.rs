@@ -171,19 +171,14 @@ fn a_failover_instance_applies_users_and_rules() {
 }
 
 #[test]
-fn changes_wait_for_the_update_of_all_nodes() {
+fn changes_reach_nodes_of_the_previous_release() {
     let (old, new) = (reference_binary(), current_binary());
-    let mut nodes = cluster_of([&*old, &*new, &*new], free_port(), "");
+    let nodes = cluster_of([&*old, &*new, &*new], free_port(), "");
     expect_voters(&nodes[0], 3);
-    let (status, answer) = request(&nodes[1], "POST", "users", &user("ada"));
-    assert_eq!(status, 503, "{answer}");
-    assert!(answer.to_string().contains("newer release"), "{answer}");
-    nodes[0].signal(Signal::TERM);
-    nodes[0].wait();
-    nodes[0].install(&new);
-    nodes[0].start_again();
-    change(&nodes, 0, "POST", "users", &user("ada"));
-    log_in(&nodes[1], "ada");
+    change(&nodes, 1, "POST", "users", &user("ada"));
+    log_in(&nodes[0], "ada");
+    change(&nodes, 0, "POST", "users", &user("bob"));
+    log_in(&nodes[2], "bob");
 }
 
 /// Stops a broker, runs `dunlin cluster` in its directory, and starts it again. Returns the printed join token.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use crate::daemon::{BINARY, Daemon, LISTENER};
-use crate::database::Database;
+use crate::database::{Database, now_ms};
 use crate::ports::free_port;
 use crate::{BATCH, connector, publish};
 
@@ -58,8 +58,22 @@ fn a_failover_repeats_at_most_one_batch_and_the_return_none() {
     database.set_down(false);
     database.wait_for(700);
     first.crash();
+    let crashed_ms = now_ms();
     publish(&second, 2000..2100);
+    let published_ms = now_ms();
     let duplicates = database.expect_all(2100);
+    // These messages have waited on the second node, and keep the time at which that node accepted them.
+    for point in database.wait_for(2099) {
+        let accepted = if point.number < 2000 {
+            0..=crashed_ms
+        } else {
+            crashed_ms..=published_ms
+        };
+        assert!(
+            accepted.contains(&point.timestamp_ms),
+            "{point:?} is not in {accepted:?}"
+        );
+    }
     assert!(duplicates <= BATCH, "{duplicates}");
     // The failover instance uses the plugin that its node has compiled, and has no cache of its own.
     let instances = [&second, &third].map(|node| fs::read_dir(node.file("dunlin-data/stand-ins")));

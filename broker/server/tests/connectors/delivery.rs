@@ -40,6 +40,22 @@ fn the_queue_exceeds_the_limits_of_clients_and_survives_a_crash_with_its_timesta
 }
 
 #[test]
+fn qos_0_messages_wait_in_the_queue_and_survive_a_restart() {
+    let database = Database::start();
+    database.set_down(true);
+    let mut broker = Daemon::start(&format!("{LISTENER}{}", connector(&database)));
+    let mut publisher = broker.client("publisher");
+    for number in 0..500 {
+        publisher.publish("t", number.to_string().as_bytes(), Qos::AtMostOnce);
+    }
+    broker.signal(Signal::TERM);
+    assert!(broker.wait().success());
+    broker.start_again();
+    database.set_down(false);
+    assert_eq!(database.expect_all(500), 0);
+}
+
+#[test]
 fn a_full_queue_drops_new_messages() {
     let database = Database::start();
     database.set_down(true);

@@ -38,76 +38,88 @@ pub fn publish(client: &mut Client, topic: &str, payload: &[u8], packet_id: u16)
 
 #[test]
 fn messages_of_a_queue() {
-    let daemon = Daemon::with("workers = 1\nlimits.queued_messages = 5\n");
-    leave(&daemon, "t");
-    let mut publisher = daemon.client("publisher");
-    for n in 1..=8u8 {
-        let reason = publish(&mut publisher, "t", &[n], n.into());
-        let expected = if n <= 5 {
-            ReasonCode::Success
-        } else {
-            ReasonCode::QuotaExceeded
-        };
-        assert_eq!(reason, expected, "{n}");
+    for workers in [1, 3] {
+        let daemon = Daemon::with(&format!(
+            "workers = {workers}\nlimits.queued_messages = 5\n"
+        ));
+        leave(&daemon, "t");
+        let mut publisher = daemon.client("publisher");
+        for n in 1..=8u8 {
+            let reason = publish(&mut publisher, "t", &[n], n.into());
+            let expected = if n <= 5 {
+                ReasonCode::Success
+            } else {
+                ReasonCode::QuotaExceeded
+            };
+            assert_eq!(reason, expected, "{n}");
+        }
+        assert_eq!(daemon.metric("messages_dropped_queue_full_total"), 3);
+        assert_eq!(daemon.metric("queued_messages"), 5);
+        let mut back = resume(&daemon);
+        for n in 1..=5u8 {
+            back.expect_message("t", &[n]);
+        }
+        back.ping();
     }
-    assert_eq!(daemon.metric("messages_dropped_queue_full_total"), 3);
-    assert_eq!(daemon.metric("queued_messages"), 5);
-    let mut back = resume(&daemon);
-    for n in 1..=5u8 {
-        back.expect_message("t", &[n]);
-    }
-    back.ping();
 }
 
 #[test]
 fn expired_messages_do_not_fill_a_queue() {
-    let mut daemon = Daemon::with("workers = 1\nlimits.queued_messages = 5\n");
-    leave(&daemon, "t");
-    let mut publisher = daemon.client("publisher");
-    let expiry = properties(&[Property::MessageExpiryInterval(1)]);
-    for n in 1..=5u16 {
-        publisher.send(&Packet::Publish(Publish {
-            topic: "t",
-            payload: b"old",
-            qos: Qos::AtLeastOnce,
-            packet_id: Some(id(n)),
-            properties: expiry.as_properties(),
-            ..Publish::default()
-        }));
-        assert_eq!(publisher.receive().puback().1, ReasonCode::Success);
-    }
-    let start = Instant::now();
-    for n in 6..=10 {
-        while publish(&mut publisher, "t", b"new", n) == ReasonCode::QuotaExceeded {
-            assert!(start.elapsed() < Duration::from_secs(20));
+    for workers in [1, 3] {
+        let mut daemon = Daemon::with(&format!(
+            "workers = {workers}\nlimits.queued_messages = 5\n"
+        ));
+        leave(&daemon, "t");
+        let mut publisher = daemon.client("publisher");
+        let expiry = properties(&[Property::MessageExpiryInterval(1)]);
+        for n in 1..=5u16 {
+            publisher.send(&Packet::Publish(Publish {
+                topic: "t",
+                payload: b"old",
+                qos: Qos::AtLeastOnce,
+                packet_id: Some(id(n)),
+                properties: expiry.as_properties(),
+                ..Publish::default()
+            }));
+            assert_eq!(publisher.receive().puback().1, ReasonCode::Success);
         }
+        let start = Instant::now();
+        for n in 6..=10 {
+            while publish(&mut publisher, "t", b"new", n) == ReasonCode::QuotaExceeded {
+                assert!(start.elapsed() < Duration::from_secs(20));
+            }
+        }
+        assert_eq!(daemon.metric("messages_dropped_expired_total"), 5);
+        assert_eq!(daemon.metric("queued_messages"), 5);
+        daemon.crash();
+        daemon.start_again();
+        let mut back = resume(&daemon);
+        for _ in 6..=10 {
+            back.expect_message("t", b"new");
+        }
+        back.ping();
     }
-    assert_eq!(daemon.metric("messages_dropped_expired_total"), 5);
-    assert_eq!(daemon.metric("queued_messages"), 5);
-    daemon.crash();
-    daemon.start_again();
-    let mut back = resume(&daemon);
-    for _ in 6..=10 {
-        back.expect_message("t", b"new");
-    }
-    back.ping();
 }
 
 #[test]
 fn bytes_of_a_queue() {
-    let daemon = Daemon::with("workers = 1\nlimits.queued_bytes = \"10 KiB\"\n");
-    leave(&daemon, "t");
-    let mut publisher = daemon.client("publisher");
-    let payload = [0; 3000];
-    let reasons: Vec<_> = (1..=5)
-        .map(|n| publish(&mut publisher, "t", &payload, n))
-        .collect();
-    let full = ReasonCode::QuotaExceeded;
-    let good = ReasonCode::Success;
-    assert_eq!(reasons, [good, good, good, full, full]);
-    assert_eq!(daemon.metric("messages_dropped_queue_full_total"), 2);
-    let queued = daemon.metric("queued_bytes");
-    assert!((9000..=10_240).contains(&queued), "{queued}");
+    for workers in [1, 3] {
+        let daemon = Daemon::with(&format!(
+            "workers = {workers}\nlimits.queued_bytes = \"10 KiB\"\n"
+        ));
+        leave(&daemon, "t");
+        let mut publisher = daemon.client("publisher");
+        let payload = [0; 3000];
+        let reasons: Vec<_> = (1..=5)
+            .map(|n| publish(&mut publisher, "t", &payload, n))
+            .collect();
+        let full = ReasonCode::QuotaExceeded;
+        let good = ReasonCode::Success;
+        assert_eq!(reasons, [good, good, good, full, full]);
+        assert_eq!(daemon.metric("messages_dropped_queue_full_total"), 2);
+        let queued = daemon.metric("queued_bytes");
+        assert!((9000..=10_240).contains(&queued), "{queued}");
+    }
 }
 
 fn retain(daemon: &Daemon, payload: &[u8]) {
