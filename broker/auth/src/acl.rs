@@ -2,6 +2,7 @@
 
 mod line;
 mod rule;
+mod subscriptions;
 mod table;
 
 use std::path::{Path, PathBuf};
@@ -12,9 +13,11 @@ use sha2::{Digest, Sha256};
 
 use self::line::{Directive, parse_line};
 pub use self::rule::{AclRule, RuleAccess, RuleClients};
+use self::subscriptions::{SubscribeRule, SubscribeRules};
 pub(crate) use self::table::{RuleTable, RuleTableBuilder};
 use crate::{
-    AccessRequest, AccessResponse, Action, Authorizer, Coverage, Explanation, FileError, Principal,
+    AccessRequest, AccessResponse, Action, Authorizer, Coverage, Decision, Explanation, FileError,
+    Principal, RequestedSubscription,
     client_names::is_level,
     file::{meaningful_lines, read_text},
     rules::{Rule, RuleKind, RuleSet, coverage, decision, matching_rule},
@@ -46,7 +49,10 @@ const MAX_FILE_BYTES: u64 = 16 << 20;
 /// name contains `/`, `+` or `#`, an allow pattern matches no topic, and a deny pattern matches any name at that level.
 /// An allow pattern with a placeholder in its first level never matches topics that start with `$`.
 ///
-/// Every subscription is accepted. `read` rules apply when messages are delivered.
+/// Subscriptions are accepted unless a `subscribe` line refuses them. `read` rules apply when messages are delivered.
+///
+/// `subscribe` and `topic-pattern` lines and the access types `deny-read` and `deny-write` extend Mosquitto's format, to
+/// express the rights of its dynamic security plugin.
 ///
 /// Large sets of rules are indexed, so the cost of a check doesn't depend on their number. Clones share the rules.
 #[derive(Clone, Debug, Default)]
@@ -56,6 +62,7 @@ pub struct AclFile {
     /// SHA-256 of the file's text.
     digest: [u8; 32],
     table: Arc<RuleTable>,
+    subscriptions: Arc<SubscribeRules>,
     /// Managed rules, which are evaluated like rules at the end of the file.
     managed: Option<Arc<RuleTable>>,
 }
@@ -92,6 +99,7 @@ impl AclFile {
     /// Returns an error for the first invalid line.
     pub fn parse(file: &Path, text: &str) -> Result<Self, FileError> {
         let mut table = RuleTableBuilder::default();
+        let mut subscriptions = SubscribeRules::default();
         let mut user: Option<&str> = None;
         for (number, line) in meaningful_lines(text) {
             let at = |problem| FileError::at_line(file, number, problem);
@@ -105,12 +113,21 @@ impl AclFile {
                     let rule = Rule::pattern(access, topic).map_err(at)?;
                     table.add_pattern(rule.with_line(number));
                 }
+                Directive::TopicPattern(access, topic) => {
+                    let rule = Rule::pattern(access, topic).map_err(at)?;
+                    table.add_own(user, rule.with_line(number));
+                }
+                Directive::Subscribe(word, filter) => {
+                    let rule = SubscribeRule::parse(word, filter, number).map_err(at)?;
+                    subscriptions.add(user, rule);
+                }
             }
         }
         Ok(Self {
             file: Some(file.to_owned()),
             digest: Sha256::digest(text).into(),
             table: Arc::new(table.build()),
+            subscriptions: Arc::new(subscriptions),
             managed: None,
         })
     }
@@ -120,11 +137,24 @@ impl AclFile {
         self.file.as_deref()
     }
 
-    /// Returns all rules with their line numbers, in no particular order.
+    /// Returns all rules for topics with their line numbers, in no particular order.
     pub fn rules(&self) -> impl Iterator<Item = (u32, AclRule)> {
         self.table.sets().flat_map(|(clients, rules)| {
             let rules = rules.iter();
             rules.map(move |rule| (rule.line(), AclRule::describe(clients.clone(), rule)))
+        })
+    }
+
+    /// Explains which `subscribe` line refuses a subscription. Returns `None` if none does.
+    pub fn explain_refusal(
+        &self,
+        principal: &Principal,
+        subscription: &RequestedSubscription<'_>,
+    ) -> Option<Explanation> {
+        let line = self.subscriptions.refusing_line(principal, subscription)?;
+        Some(Explanation {
+            location: self.file.clone().map(|file| (file, Some(line))),
+            text: "this rule denies the subscription".into(),
         })
     }
 
@@ -235,6 +265,17 @@ impl Authorizer for AclFile {
             }
         };
         self.explanation(matching_rule, &text)
+    }
+
+    fn subscribe(
+        &self,
+        principal: &Principal,
+        subscription: &RequestedSubscription<'_>,
+    ) -> Decision {
+        match self.subscriptions.refusing_line(principal, subscription) {
+            Some(_) => Decision::Deny,
+            None => Decision::Allow,
+        }
     }
 
     fn coverage(&self, principal: &Principal, filter: TopicFilter<'_>) -> Coverage {

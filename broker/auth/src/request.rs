@@ -36,6 +36,8 @@ impl<'a> AccessRequest<'a> {
 pub struct RequestedSubscription<'a> {
     /// Topic filter, without `$share/group/`.
     pub filter: TopicFilter<'a>,
+    /// Name of the group, if the subscription is shared.
+    pub share: Option<&'a str>,
     /// Maximum QoS of the subscription.
     pub qos: Qos,
     /// Properties of the SUBSCRIBE.

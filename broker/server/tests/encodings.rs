@@ -103,3 +103,43 @@ fn password_files() {
         assert_eq!(users.verify("jörg", b"secret"), Ok(true));
     }
 }
+
+#[test]
+fn dynamic_security_files() {
+    let text = r#"{
+        "clients": [{ "username": "jörg", "roles": [{ "rolename": "r" }] }],
+        "roles": [{ "rolename": "r", "acls": [{ "acltype": "publishClientSend", "topic": "büro", "allow": true }] }]
+    }"#;
+    for variant in variants(text) {
+        let directory = tempfile::tempdir().expect("a directory");
+        let directory = directory.path();
+        fs::write(directory.join("security"), &variant).expect("a file");
+        let (is_valid, output) = dunlin(directory, &["import-mosquitto", "security"]);
+        assert!(is_valid, "{output}");
+        let is_latin_1 = variant.starts_with(b"{") && str::from_utf8(&variant).is_err();
+        assert_eq!(output.contains("security:2: is not UTF-8"), is_latin_1);
+        let acl = fs::read_to_string(directory.join("acl")).expect("a file");
+        assert_eq!(acl, "\nuser jörg\ntopic write büro\n");
+    }
+}
+
+#[test]
+fn empty_and_invalid_dynamic_security_files_are_refused() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let directory = directory.path();
+    for (name, text, part) in [
+        ("s.json", "", "is empty"),
+        ("s", "\u{FEFF}\r\n", "is empty"),
+        ("s", "// users\n{}", "is not valid JSON"),
+        ("s", "# users\n{}", "line 1 column 1"),
+        ("s.json", "listener 1883", "is not valid JSON"),
+        ("s", "{ \"clients\": [", "is not valid JSON"),
+        ("s", "{ \"clients\": [{}] }", "missing field `username`"),
+        ("s", "{ \"name\": \"app\" }", "has no \"clients\""),
+    ] {
+        fs::write(directory.join(name), text).expect("a file");
+        let (is_valid, output) = dunlin(directory, &["import-mosquitto", name]);
+        assert!(!is_valid && output.contains(part), "{text}: {output}");
+        assert!(!directory.join("users").exists());
+    }
+}

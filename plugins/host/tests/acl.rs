@@ -60,6 +60,7 @@ fn subscriptions_are_authorized() {
     let filter = TopicFilter::new("a/#").expect("valid");
     let subscribing = RequestedSubscription {
         filter,
+        share: None,
         qos: Qos::AtLeastOnce,
         properties: Properties::EMPTY,
     };

@@ -384,6 +384,7 @@ fn many_user_properties_do_not_open_the_breaker() {
     let properties = properties.as_properties();
     let subscribing = RequestedSubscription {
         filter: TopicFilter::new("a").expect("valid"),
+        share: None,
         qos: Qos::AtMostOnce,
         properties,
     };

@@ -379,6 +379,7 @@ fn every_authorizer_must_allow() {
 fn subscription() -> RequestedSubscription<'static> {
     RequestedSubscription {
         filter: filter(),
+        share: None,
         qos: Qos::AtMostOnce,
         properties: Properties::EMPTY,
     }

@@ -12,6 +12,10 @@ pub(super) enum Directive<'a> {
     Topic(AccessMode, &'a str),
     /// `pattern` line: a rule for all clients, with `%c` and `%u` as placeholders.
     Pattern(AccessMode, &'a str),
+    /// `topic-pattern` line: a rule for the user of the current section, with `%c` and `%u` as placeholders.
+    TopicPattern(AccessMode, &'a str),
+    /// `subscribe` line for the user of the current section: its first word and the rest, for `SubscribeRule::parse`.
+    Subscribe(&'a str, &'a str),
 }
 
 /// Parses a trimmed line that is neither empty nor a comment.
@@ -33,14 +37,22 @@ pub(super) fn parse_line(line: &str) -> Result<Directive<'_>, String> {
             let (access, topic) = parse_rule(rest)?;
             Ok(Directive::Pattern(access, topic))
         }
+        "topic-pattern" => {
+            let (access, topic) = parse_rule(rest)?;
+            Ok(Directive::TopicPattern(access, topic))
+        }
+        "subscribe" => {
+            let (word, filter) = split_word(rest);
+            Ok(Directive::Subscribe(word, filter))
+        }
         _ => Err(format!(
-            "{} is unknown; a line must begin with `user`, `topic` or `pattern`",
+            "{} is unknown; a line must begin with `user`, `topic`, `pattern`, `topic-pattern` or `subscribe`",
             quote(keyword)
         )),
     }
 }
 
-/// Parses `[read|write|readwrite|deny] <topic>`. The topic may contain spaces if the access type is given.
+/// Parses `[read|write|readwrite|deny|deny-read|deny-write] <topic>`. The topic may contain spaces if the access type is given.
 fn parse_rule(rest: &str) -> Result<(AccessMode, &str), String> {
     let (word, topic) = split_word(rest);
     match (parse_access_mode(word), topic) {
@@ -65,6 +77,8 @@ fn parse_access_mode(word: &str) -> Option<AccessMode> {
         "write" => Some(AccessMode::WRITE),
         "readwrite" => Some(AccessMode::READ_WRITE),
         "deny" => Some(AccessMode::DENY),
+        "deny-read" => Some(AccessMode::DENY_READ),
+        "deny-write" => Some(AccessMode::DENY_WRITE),
         _ => None,
     }
 }

@@ -35,10 +35,14 @@ pub enum RuleAccess {
     ReadWrite,
     /// Clients may neither receive nor publish messages.
     Deny,
+    /// Clients may not receive messages. Only in ACL files.
+    DenyRead,
+    /// Clients may not publish messages. Only in ACL files.
+    DenyWrite,
 }
 
 impl RuleAccess {
-    /// Parses the word that ACL files use.
+    /// Parses the word of a managed rule.
     pub fn from_word(word: &str) -> Option<Self> {
         let all = [Self::Read, Self::Write, Self::ReadWrite, Self::Deny];
         all.into_iter().find(|access| access.as_str() == word)
@@ -51,6 +55,8 @@ impl RuleAccess {
             Self::Write => "write",
             Self::ReadWrite => "readwrite",
             Self::Deny => "deny",
+            Self::DenyRead => "deny-read",
+            Self::DenyWrite => "deny-write",
         }
     }
 }
@@ -70,6 +76,8 @@ impl AclRule {
             RuleAccess::Write => AccessMode::WRITE,
             RuleAccess::ReadWrite => AccessMode::READ_WRITE,
             RuleAccess::Deny => AccessMode::DENY,
+            RuleAccess::DenyRead => AccessMode::DENY_READ,
+            RuleAccess::DenyWrite => AccessMode::DENY_WRITE,
         };
         match self.clients {
             RuleClients::All => Rule::pattern(access, &self.topic),
@@ -82,6 +90,8 @@ impl AclRule {
             (true, true) => RuleAccess::ReadWrite,
             (true, false) => RuleAccess::Read,
             (false, true) => RuleAccess::Write,
+            (false, false) if !rule.is(RuleKind::DenyWrite) => RuleAccess::DenyRead,
+            (false, false) if !rule.is(RuleKind::DenyRead) => RuleAccess::DenyWrite,
             (false, false) => RuleAccess::Deny,
         };
         AclRule {

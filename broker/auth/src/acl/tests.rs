@@ -199,6 +199,7 @@ fn empty_file_allows_only_subscribing() {
     assert!(!acl.allows(&principal, Action::Publish, "a"));
     let subscription = RequestedSubscription {
         filter: filter("a/#"),
+        share: None,
         qos: dunlin_codec::Qos::AtMostOnce,
         properties: dunlin_codec::Properties::EMPTY,
     };

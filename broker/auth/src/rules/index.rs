@@ -17,9 +17,9 @@ use crate::client_names::ClientNames;
 #[derive(Debug)]
 pub(super) struct RuleIndex {
     /// Rules of each [`RuleKind`], as they apply to names that are valid levels.
-    kinds: [Trie; 3],
-    /// Deny rules in which a placeholder acts as `+`, for each value of [`InvalidNames`].
-    widened: [Trie; 4],
+    kinds: [Trie; 4],
+    /// Deny rules in which a placeholder acts as `+`, for each kind of denial and each value of [`InvalidNames`].
+    widened: [[Trie; 4]; 2],
     /// Maximum size of the rules, before names are inserted.
     largest: RuleSize,
 }
@@ -42,13 +42,15 @@ impl RuleIndex {
                     .collect(),
             )
         });
-        let widened = InvalidNames::ALL.map(|names| {
+        let widen = |kind, names| {
             let keys = keys.iter().zip(0..);
-            let keys = keys.filter(|(_, at)| rules[*at as usize].denies());
+            let keys = keys.filter(|(_, at)| rules[*at as usize].is(kind));
             let keys = keys.filter_map(|(key, at)| Some((widened(key, names)?, at)));
             let keys: Vec<_> = keys.collect();
             Trie::new(keys.iter().map(|(key, at)| (&key[..], *at)).collect())
-        });
+        };
+        let denials = [RuleKind::DenyRead, RuleKind::DenyWrite];
+        let widened = denials.map(|kind| InvalidNames::ALL.map(|names| widen(kind, names)));
         let mut largest = RuleSize::default();
         for key in &keys {
             let count = |bytes: &[u8]| key.iter().filter(|byte| bytes.contains(byte)).count();
@@ -145,10 +147,10 @@ impl RuleIndex {
             client_id: client.client_id_is_level().then(|| &**client.client_id()),
             username: username.map(|name| &**name),
             expands_wildcards,
-            skips_system_names: kind != RuleKind::Deny,
+            skips_system_names: !kind.denies(),
         };
-        let invalid = InvalidNames::of(client).filter(|_| kind == RuleKind::Deny);
-        let widened = invalid.map(|names| &self.widened[names as usize]);
+        let invalid = InvalidNames::of(client).filter(|_| kind.denies());
+        let widened = invalid.map(|names| &self.widened[kind as usize][names as usize]);
         let tries = [&self.kinds[kind as usize]].into_iter().chain(widened);
         tries.map(move |trie| trie.candidates(query))
     }

@@ -3,16 +3,31 @@
 use crate::Action;
 use crate::client_names::ClientNames;
 
-/// Effect of a rule. A `readwrite` rule has two kinds.
+/// Effect of a rule. `readwrite` and `deny` rules have two kinds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RuleKind {
-    Deny,
+    DenyRead,
+    DenyWrite,
     Read,
     Write,
 }
 
 impl RuleKind {
-    pub(super) const ALL: [Self; 3] = [Self::Deny, Self::Read, Self::Write];
+    pub(super) const ALL: [Self; 4] = [Self::DenyRead, Self::DenyWrite, Self::Read, Self::Write];
+
+    /// Returns the kind of the rules that deny the same action.
+    #[inline]
+    pub(super) fn denying(self) -> Self {
+        match self {
+            Self::DenyRead | Self::Read => Self::DenyRead,
+            Self::DenyWrite | Self::Write => Self::DenyWrite,
+        }
+    }
+
+    #[inline]
+    pub(super) fn denies(self) -> bool {
+        self == self.denying()
+    }
 
     /// Returns the kind of the rules that allow an action.
     #[inline]

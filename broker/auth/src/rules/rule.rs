@@ -9,30 +9,36 @@ use super::kind::RuleKind;
 use crate::client_names::ClientNames;
 use crate::{Coverage, file::quote};
 
-/// Access that a rule gives to matching topics.
+/// Access that a rule gives to matching topics, or denies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct AccessMode {
     read: bool,
     write: bool,
+    denies: bool,
 }
 
 impl AccessMode {
-    pub(crate) const DENY: Self = Self {
-        read: false,
-        write: false,
-    };
-    pub(crate) const READ: Self = Self {
-        read: true,
-        write: false,
-    };
-    pub(crate) const WRITE: Self = Self {
-        read: false,
-        write: true,
-    };
-    pub(crate) const READ_WRITE: Self = Self {
-        read: true,
-        write: true,
-    };
+    pub(crate) const READ: Self = Self::allow(true, false);
+    pub(crate) const WRITE: Self = Self::allow(false, true);
+    pub(crate) const READ_WRITE: Self = Self::allow(true, true);
+    pub(crate) const DENY: Self = Self::READ_WRITE.denied();
+    pub(crate) const DENY_READ: Self = Self::READ.denied();
+    pub(crate) const DENY_WRITE: Self = Self::WRITE.denied();
+
+    const fn allow(read: bool, write: bool) -> Self {
+        Self {
+            read,
+            write,
+            denies: false,
+        }
+    }
+
+    const fn denied(self) -> Self {
+        Self {
+            denies: true,
+            ..self
+        }
+    }
 }
 
 /// Topic filter with optional placeholders `%c` and `%u`, and the access that it gives.
@@ -76,7 +82,7 @@ impl Rule {
         Self::new(access, filter, |level| Part::Text(level.into()))
     }
 
-    /// Creates a rule from a `pattern` line, in which `%c` and `%u` are placeholders.
+    /// Creates a rule from a `pattern` or `topic-pattern` line, in which `%c` and `%u` are placeholders.
     pub(crate) fn pattern(access: AccessMode, filter: &str) -> Result<Self, String> {
         Self::new(access, filter, |level| match level {
             "%c" => Part::ClientId,
@@ -146,15 +152,16 @@ impl Rule {
     }
 
     pub(crate) fn denies(&self) -> bool {
-        self.access == AccessMode::DENY
+        self.access.denies
     }
 
     #[inline]
     pub(crate) fn is(&self, kind: RuleKind) -> bool {
         match kind {
-            RuleKind::Deny => self.denies(),
-            RuleKind::Read => self.access.read,
-            RuleKind::Write => self.access.write,
+            RuleKind::DenyRead => self.denies() && self.access.read,
+            RuleKind::DenyWrite => self.denies() && self.access.write,
+            RuleKind::Read => !self.denies() && self.access.read,
+            RuleKind::Write => !self.denies() && self.access.write,
         }
     }
 

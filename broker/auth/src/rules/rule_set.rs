@@ -84,7 +84,7 @@ impl RuleSet {
     #[inline]
     fn section(&self, kind: RuleKind) -> &[Rule] {
         let (deny, allow) = self.rules.split_at(self.deny_count);
-        if kind == RuleKind::Deny { deny } else { allow }
+        if kind.denies() { deny } else { allow }
     }
 }
 
@@ -101,7 +101,7 @@ pub(crate) fn matching_rule<'r>(
         let mut sets = group.iter().flatten();
         sets.find_map(|rules| rules.first_match(kind, client, topic))
     };
-    first(RuleKind::Deny).or_else(|| first(needed))
+    first(needed.denying()).or_else(|| first(needed))
 }
 
 /// Returns the decision of a matching rule. Topics without a matching rule are denied.
@@ -126,7 +126,7 @@ pub(crate) fn coverage(
             let sets = group.iter().flatten();
             greatest(sets.map(|rules| rules.coverage(kind, client, filter)))
         };
-        match coverage_by(RuleKind::Deny) {
+        match coverage_by(RuleKind::DenyRead) {
             Coverage::All if some_allowed => return Coverage::Mixed,
             Coverage::All => return Coverage::None,
             Coverage::Mixed => some_denied = true,

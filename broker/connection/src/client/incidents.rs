@@ -2,7 +2,7 @@
 
 use std::mem::discriminant;
 
-use dunlin_auth::{Action, Decision, Principal};
+use dunlin_auth::{Action, Decision, Principal, RequestedSubscription};
 use dunlin_metrics::{DisconnectReason, Incident, WorkerCounters};
 use dunlin_topic::TopicName;
 
@@ -102,14 +102,21 @@ impl Client {
     pub fn report_subscription_denied(
         &self,
         turn: &mut Turn<'_, '_>,
-        filter: &str,
+        subscription: &RequestedSubscription<'_>,
         decision: Decision,
         plugin: Option<&str>,
     ) {
+        let filter = subscription.filter.as_str();
+        let Permissions {
+            access, principal, ..
+        } = &self.permissions;
         let cause = || match plugin {
             Some(name) if decision == Decision::Unavailable => format!("plugin {name} failed"),
             Some(name) => format!("plugin {name} denies it"),
-            None => self.permissions.access.no_plugin_allows(),
+            None => access
+                .acl_file()
+                .and_then(|file| file.explain_refusal(principal, subscription))
+                .map_or_else(|| access.no_plugin_allows(), |rule| rule.to_string()),
         };
         let counters = &turn.worker.counters;
         self.report(counters, "subscribe denied", filter, filter, cause);

@@ -12,6 +12,8 @@ use dunlin_topic::{Subscription, SubscriptionBuf};
 use crate::client::Client;
 use crate::client::filter_changes::{PendingSubscribe, RequestedFilter};
 use crate::client::permissions::Permissions;
+use crate::control_topic::{CONTROL_TOPIC_REFUSAL, is_control_topic};
+use crate::listener::ClientKind;
 use crate::worker::turn::Turn;
 
 /// Handles one topic filter of an UNSUBSCRIBE. Returns the reason code for UNSUBACK.
@@ -87,12 +89,25 @@ fn subscribe_to(
         client.report_subscription_refused(turn, subscription.as_str(), cause);
         return Ok(ReasonCode::SharedSubscriptionsNotSupported);
     }
+    // `mosquitto_ctrl` subscribes to the response first. After a refusal, it stops without sending its command.
+    let unmounted = client
+        .mqtt
+        .options()
+        .mount_point
+        .strip_prefix(filter.as_str());
+    if is_control_topic(unmounted) && client.kind == ClientKind::Ordinary {
+        counters.add(Counter::SubscribesDenied, 1);
+        subscribe.first_limit.get_or_insert(CONTROL_TOPIC_REFUSAL);
+        client.report_subscription_refused(turn, subscription.as_str(), CONTROL_TOPIC_REFUSAL);
+        return Ok(ReasonCode::NotAuthorized);
+    }
     if client.mqtt.is_bridge() {
         options.no_local = share.is_none();
         options.retain_as_published = true;
     }
     let subscribing = RequestedSubscription {
         filter,
+        share,
         qos: options.qos,
         properties,
     };
@@ -107,7 +122,7 @@ fn subscribe_to(
     };
     if let Some(reason) = refusal {
         counters.add(Counter::SubscribesDenied, 1);
-        client.report_subscription_denied(turn, filter.as_str(), decision, plugin);
+        client.report_subscription_denied(turn, &subscribing, decision, plugin);
         return Ok(reason);
     }
     options.qos = options.qos.min(client.mqtt.options().maximum_qos);

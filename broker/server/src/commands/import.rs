@@ -10,6 +10,8 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use dunlin_auth::DecodedText;
+
 use self::wording::{at, count};
 use crate::cli::ImportOptions;
 use crate::commands::output::print;
@@ -19,6 +21,7 @@ use crate::config::print::to_toml_with_addresses;
 use crate::logging::log_warnings_to_stderr;
 use crate::mosquitto::stored_state::{BridgeSession, StoredState};
 use crate::mosquitto::{dynamic_security, lines};
+use crate::schema::text_file::describe_read_error;
 use crate::text::printable::printable;
 
 /// Maximum number of user names in one warning.
@@ -37,11 +40,35 @@ pub fn import(options: &ImportOptions) -> Result<(), String> {
             install::install(file, root)
         }
         Some(file) if store::is_database(file) => import_database(file, options),
-        Some(file) if is_dynamic_security(file) => import_users(file),
-        Some(file) => import_configuration(file.to_owned()),
+        Some(file) => import_text(file),
         None => Err("name a file to import, or use --install".into()),
     };
     print(&output?)
+}
+
+/// Imports a `dynamic-security.json` or a mosquitto.conf.
+fn import_text(file: &Path) -> Result<String, String> {
+    let is_named_json = file
+        .extension()
+        .is_some_and(|it| it.eq_ignore_ascii_case("json"));
+    // A pipe can be read only once. The reader of mosquitto.conf also explains missing files.
+    if !is_named_json && !file.is_file() {
+        return import_configuration(file.to_owned());
+    }
+    let bytes = fs::read(file).map_err(|error| at(file)(describe_read_error(&error)))?;
+    let decoded = DecodedText::decode(&bytes);
+    let decoded = decoded.ok_or_else(|| at(file)("is not a text file; save it as UTF-8"))?;
+    if decoded.text.trim().is_empty() {
+        return Err(at(file)("is empty, so there is nothing to import"));
+    }
+    if !is_named_json && !looks_like_json(&decoded.text) {
+        return import_configuration(file.to_owned());
+    }
+    if let Some(line) = decoded.latin_1_line {
+        let warning = DecodedText::LATIN_1_WARNING;
+        warn(&format!("{}:{line}: {warning}", file.display()));
+    }
+    import_users(file, &decoded.text)
 }
 
 /// Imports a `mosquitto.db` into a new data directory.
@@ -114,20 +141,26 @@ fn import_configuration(file: PathBuf) -> Result<String, String> {
     Ok(to_toml_with_addresses(&loaded.config))
 }
 
-/// Whether the file is a `dynamic-security.json`, recognized by its first character.
-fn is_dynamic_security(file: &Path) -> bool {
-    fs::read_to_string(file).is_ok_and(|text| text.trim_start().starts_with('{'))
+/// Returns whether a text starts like JSON, possibly after comments. No directive of a mosquitto.conf does.
+fn looks_like_json(text: &str) -> bool {
+    let mut lines = text.lines().map(str::trim);
+    let first = lines.find(|line| !line.is_empty() && !line.starts_with('#'));
+    first.is_some_and(|line| ["{", "//", "/*"].iter().any(|it| line.starts_with(it)))
 }
 
 /// Converts a `dynamic-security.json` to the new files `users` and `acl`. Returns the Dunlin
 /// settings that use these files.
 ///
 /// # Errors
-/// The file cannot be read, or one of the new files already exists.
-fn import_users(file: &Path) -> Result<String, String> {
-    let text = fs::read_to_string(file).map_err(|error| format!("{}: {error}", file.display()))?;
-    let files = dynamic_security::translate(&text);
-    let files = files.map_err(|why| format!("{} {why}", file.display()))?;
+/// The text is invalid, or one of the new files already exists.
+fn import_users(file: &Path, text: &str) -> Result<String, String> {
+    let files = dynamic_security::translate(text).map_err(at(file))?;
+    // Checked first, so that a failed import leaves no password file without its rules.
+    if let Some(name) = ["users", "acl"].iter().find(|it| Path::new(it).exists()) {
+        return Err(format!(
+            "{name}: the file exists; run the command in another directory"
+        ));
+    }
     for (name, text) in [("users", &files.users), ("acl", &files.acl)] {
         let mut options = fs::OpenOptions::new();
         let new = options.write(true).create_new(true).mode(0o600).open(name);
@@ -143,8 +176,14 @@ fn import_users(file: &Path) -> Result<String, String> {
         let names = &names[..names.len().min(NAMES_MAX)];
         warn(&format!("{}{others}: {note}", names.join(", ")));
     }
+    let anonymous = if files.has_anonymous_group {
+        "# The anonymous group needs this line, if mosquitto.conf has `allow_anonymous true`:\n\
+         # allow_anonymous = true\n"
+    } else {
+        ""
+    };
     Ok(format!(
-        "[access]\npassword_file = \"users\" # {}\nacl_file = \"acl\"\n",
+        "[access]\npassword_file = \"users\" # {}\nacl_file = \"acl\"\n{anonymous}",
         count(files.users.lines().count(), "user")
     ))
 }

@@ -23,6 +23,12 @@ const SECURITY: &str = r##"{ "commands": [
         { "acltype": "publishClientSend", "topic": "#", "allow": true } ] },
     { "command": "createRole", "rolename": "quiet", "acls": [
         { "acltype": "publishClientSend", "topic": "#", "allow": false } ] },
+    { "command": "createRole", "rolename": "worker", "acls": [
+        { "acltype": "subscribePattern", "topic": "$share/ingest/plant/#", "allow": true },
+        { "acltype": "subscribePattern", "topic": "plant/1", "allow": true },
+        { "acltype": "publishClientSend", "topic": "plant/1", "allow": false, "priority": 1 },
+        { "acltype": "publishClientSend", "topic": "#", "allow": true } ] },
+    { "command": "createClient", "username": "max", "password": "m", "roles": [ { "rolename": "worker" } ] },
     { "command": "createGroup", "groupname": "people", "roles": [ { "rolename": "reader" } ] },
     { "command": "createGroup", "groupname": "guests", "roles": [ { "rolename": "quiet" } ] },
     { "command": "createClient", "username": "root", "password": "r", "roles": [ { "rolename": "all" } ] },
@@ -39,11 +45,12 @@ const SECURITY: &str = r##"{ "commands": [
 ] }"##;
 
 /// Options of `mosquitto_pub` and `mosquitto_sub` for each tested client: user name, password and client ID.
-const CLIENTS: [&[&str]; 4] = [
+const CLIENTS: [&[&str]; 5] = [
     &[],
     &["-u", "ada", "-P", "a"],
     &["-u", "bob", "-P", "b", "-i", "bobs"],
     &["-u", "sue", "-P", "s"],
+    &["-u", "max", "-P", "m"],
 ];
 
 /// Topics for which the access of each client is tested. All clients may read the last one.
@@ -83,6 +90,15 @@ fn decisions(port: &str) -> Vec<String> {
         reader.line_with("> plant/1 ");
         let read = reader.output().iter().filter(|line| line.starts_with("> "));
         decisions.push(format!("{login:?} reads {:?}", read.collect::<Vec<_>>()));
+    }
+    for login in [&CLIENTS[..], &[&["-u", "admin", "-P", "secret"]]].concat() {
+        for filter in ["$share/ingest/plant/#", "$share/other/plant/1"] {
+            let options = [login, &["-V", "5", "-d", "-E", "-t", filter]].concat();
+            let mut client =
+                Program::start(&mut mosquitto_command("mosquitto_sub", port, &options));
+            let suback = client.line_with("Subscribed (mid");
+            decisions.push(format!("{login:?} subscribes to {filter}: {suback}"));
+        }
     }
     for login in [["-u", "eve", "-P", "e"], ["-u", "ada", "-P", "b"]] {
         let message = ["-t", "t", "-m", "m"];
@@ -153,7 +169,7 @@ fn users_and_roles_are_imported() {
     );
     let output = run(dunlin_command().args(["import-mosquitto", "security.json"])).join("\n");
     for part in [
-        "password_file = \"users\" # 5 users",
+        "password_file = \"users\" # 6 users",
         "warning: admin: rules for $CONTROL were skipped",
         "warning: bob: may now connect with any client ID",
         "warning: eve: is disabled",
@@ -166,4 +182,13 @@ fn users_and_roles_are_imported() {
         "access = { allow_anonymous = true, password_file = \"users\", acl_file = \"acl\" }\n";
     let broker = Broker::with_settings(directory, access);
     assert_eq!(decisions(&broker.port(0)), expected);
+}
+
+#[test]
+fn mosquitto_ctrl_fails_before_it_sends_its_command() {
+    let broker = Broker::with_settings(temp_dir(), "");
+    let command = "-u admin -P x dynsec createClient joe -p secret".split(' ');
+    let mut control = Command::new("mosquitto_ctrl");
+    control.args(["-h", "127.0.0.1", "-p", &broker.port(0)]);
+    Program::start(control.args(command)).line_with("Subscribe error");
 }

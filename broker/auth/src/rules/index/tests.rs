@@ -27,7 +27,16 @@ fn any_text(levels: &'static [&'static str], may_end_open: bool) -> impl Strateg
 
 fn any_rule() -> impl Strategy<Value = Rule> {
     use AccessMode as Mode;
-    let access = select(&[Mode::DENY, Mode::READ, Mode::WRITE, Mode::READ_WRITE][..]);
+    let access = select(
+        &[
+            Mode::DENY,
+            Mode::DENY_READ,
+            Mode::DENY_WRITE,
+            Mode::READ,
+            Mode::WRITE,
+            Mode::READ_WRITE,
+        ][..],
+    );
     (access, any_text(RULE_LEVELS, true), 0..5).prop_map(|(access, filter, kind)| {
         let create = if kind == 0 {
             Rule::topic

@@ -25,7 +25,7 @@ import { nodeList, RequestError } from "./words.js";
  * @property {number | null} line
  * @property {string} clients
  * @property {string | null} user
- * @property {"read" | "write" | "readwrite" | "deny"} access
+ * @property {"read" | "write" | "readwrite" | "deny" | "deny-read" | "deny-write"} access
  * @property {string} topic
  */
 /**

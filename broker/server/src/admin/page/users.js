@@ -14,7 +14,9 @@ import { count, link, list } from "./words.js";
 /** @typedef {{ version: number, users?: User[], rules?: Rule[], total: number, next: string | null }} Page */
 
 const PAGE_SIZE = 50;
-const ACCESS_NAMES = { read: "Read", write: "Write", readwrite: "Read and write", deny: "Deny" };
+const ACCESS_NAMES = {
+  read: "Read", write: "Write", readwrite: "Read and write", deny: "Deny", "deny-read": "Deny read", "deny-write": "Deny write",
+};
 
 /** @param {AbortSignal} signal */
 export async function users(signal) {
@@ -107,7 +109,7 @@ function ruleRow(rule, editor) {
   const { id, file, line, user, access, topic } = rule, source = file ? `${file}:${line}` : `Managed rule ${id}`;
   const onclick = () => deleteRule(editor, rule);
   return h("tr", { "data-id": source }, h("td", user ? h("code", user) : describeClients(rule)),
-    h("td", access === "deny" && icon("bad"), ACCESS_NAMES[access]), h("td.topic", h("code", topicText(topic))),
+    h("td", access.startsWith("deny") && icon("bad"), ACCESS_NAMES[access]), h("td.topic", h("code", topicText(topic))),
     h("td.source", source), h("td.actions", file ? h("small", "Read-only")
       : h("button.danger", { onclick, "data-row": true, "aria-label": `Delete rule ${id}` }, "Delete …")));
 }

@@ -5,10 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_topic::TopicFilter;
 
+/// Level of a filter that stands for the client ID, which is not known before the client connects.
+pub const CLIENT_ID: &str = "%c";
+
 /// Rule that allows or denies access to the topics that match a filter.
 pub struct Rule {
-    filter: String,
-    allow: bool,
+    pub filter: String,
+    pub allow: bool,
 }
 
 impl Rule {
@@ -48,14 +51,30 @@ impl Rights {
         rights
     }
 
-    /// Returns the topics that both sets allow.
-    pub fn intersection(&self, other: &Rights) -> Rights {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns the topics that both sets allow. Adds a note to `lost` for those that they share only for certain client
+    /// IDs.
+    pub fn intersection(&self, other: &Rights, lost: &mut BTreeSet<String>) -> Rights {
         let mut both = Rights::default();
+        let mut conditional = Vec::new();
         for left in &self.0 {
             for right in &other.0 {
                 if let Some(filter) = common(&left.filter, &right.filter) {
                     both.add(filter, &(&left.except | &right.except));
+                } else if may_overlap(&left.filter, &right.filter) {
+                    conditional.push((&left.filter, &right.filter));
                 }
+            }
+        }
+        for (left, right) in conditional {
+            let is_kept = |it: &Right| covers(&it.filter, left) || covers(&it.filter, right);
+            if !both.0.iter().any(is_kept) {
+                lost.insert(format!(
+                    "can no longer read topics that match both {left} and {right} for certain client IDs"
+                ));
             }
         }
         both
@@ -65,9 +84,7 @@ impl Rights {
         if denied.iter().any(|denied| covers(denied, &filter)) {
             return;
         }
-        let except = denied
-            .iter()
-            .filter(|denied| common(denied, &filter).is_some());
+        let except = denied.iter().filter(|denied| may_overlap(denied, &filter));
         let right = Right {
             except: except.cloned().collect(),
             filter,
@@ -83,60 +100,67 @@ impl Rights {
     /// Returns filters for the allowed topics that match `filter`.
     fn within(&self, filter: &str) -> impl Iterator<Item = String> {
         self.0.iter().filter_map(move |right| {
-            let part = common(&right.filter, filter)?;
+            if right.except.contains(filter) || !may_overlap(&right.filter, filter) {
+                return None;
+            }
+            let part = common(&right.filter, filter);
+            let part = part.unwrap_or_else(|| format!("parts of {}", right.filter));
             let denied = right.except.iter().any(|denied| covers(denied, &part));
             (!denied).then_some(part)
         })
     }
 }
 
-/// Returns the lines of an ACL file, and descriptions of the permissions that get lost: deny lines
-/// of an ACL file apply to both reading and writing, and override all allow lines.
-pub fn to_acl(read: &Rights, write: &Rights) -> (String, BTreeSet<String>) {
-    let mut allowed = BTreeMap::<&str, (bool, bool)>::new();
-    for right in &read.0 {
-        allowed.entry(&right.filter).or_default().0 = true;
-    }
-    for right in &write.0 {
-        allowed.entry(&right.filter).or_default().1 = true;
-    }
-    let denied = read
-        .0
-        .iter()
-        .chain(&write.0)
-        .flat_map(|right| &right.except);
-    let denied = denied.collect::<BTreeSet<_>>();
-    let mut lines = String::new();
-    for filter in &denied {
-        lines.push_str(&format!("topic deny {filter}\n"));
-    }
-    for (filter, access) in allowed {
-        let access = match access {
-            (true, true) => "readwrite",
-            (true, false) => "read",
-            _ => "write",
-        };
-        lines.push_str(&format!("topic {access} {filter}\n"));
-    }
-    let mut lost = BTreeSet::new();
-    for filter in denied {
-        for (rights, action) in [(read, "read"), (write, "write")] {
-            let parts = rights.within(filter);
-            lost.extend(
-                parts.map(|part| {
-                    format!("can no longer {action} {part}, because {filter} is denied")
-                }),
-            );
+/// Returns the lines of an ACL file. Adds a note to `lost` for each permission that gets lost, because deny lines
+/// override all allow lines.
+pub fn to_acl(read: &Rights, write: &Rights, lost: &mut BTreeSet<String>) -> String {
+    // Whether each filter applies to reading and to writing.
+    let mut denied = BTreeMap::<&str, [bool; 2]>::new();
+    let mut allowed = denied.clone();
+    for (direction, (rights, action)) in [(read, "read"), (write, "write")].into_iter().enumerate()
+    {
+        for right in &rights.0 {
+            allowed.entry(&right.filter).or_default()[direction] = true;
+        }
+        let filters: BTreeSet<_> = rights.0.iter().flat_map(|right| &right.except).collect();
+        for filter in filters {
+            denied.entry(filter).or_default()[direction] = true;
+            let note = |part| format!("can no longer {action} {part}, because {filter} is denied");
+            lost.extend(rights.within(filter).map(note));
         }
     }
-    (lines, lost)
+    let line = |(filter, directions): (&str, [bool; 2]), [both, read, write]: [&str; 3]| {
+        let access = match directions {
+            [true, true] => both,
+            [true, false] => read,
+            [false, _] => write,
+        };
+        let has_placeholder = filter.contains(CLIENT_ID);
+        let keyword = if has_placeholder {
+            "topic-pattern"
+        } else {
+            "topic"
+        };
+        format!("{keyword} {access} {filter}\n")
+    };
+    let denied = denied.into_iter();
+    let denied = denied.map(|rule| line(rule, ["deny", "deny-read", "deny-write"]));
+    let allowed = allowed.into_iter();
+    let allowed = allowed.map(|rule| line(rule, ["readwrite", "read", "write"]));
+    denied.chain(allowed).collect()
 }
 
-fn covers(wide: &str, narrow: &str) -> bool {
+pub fn covers(wide: &str, narrow: &str) -> bool {
     match (TopicFilter::new(wide), TopicFilter::new(narrow)) {
         (Ok(wide), Ok(narrow)) => wide.covers(narrow),
         _ => false,
     }
+}
+
+/// Returns whether a topic matches both filters for some client ID.
+fn may_overlap(left: &str, right: &str) -> bool {
+    let [left, right] = [left, right].map(|filter| filter.replace(CLIENT_ID, "+"));
+    common(&left, &right).is_some()
 }
 
 /// Returns a filter for the topics that match both filters.
@@ -196,7 +220,7 @@ mod tests {
     fn first_matching_rule_decides() {
         let everything = rights(&[("#", true)]);
         let nothing = Rights::default();
-        let lines_of = |read: &Rights, write: &Rights| to_acl(read, write).0;
+        let lines_of = |read: &Rights, write: &Rights| to_acl(read, write, &mut BTreeSet::new());
         assert_eq!(
             lines_of(&rights(&[("#", false), ("a", true)]), &nothing),
             ""
@@ -204,10 +228,13 @@ mod tests {
         let but_one = rights(&[("a/b", false), ("a/#", true)]);
         assert_eq!(
             lines_of(&but_one, &nothing),
-            "topic deny a/b\ntopic read a/#\n"
+            "topic deny-read a/b\ntopic read a/#\n"
         );
         assert_eq!(
-            lines_of(&but_one.intersection(&everything), &nothing),
+            lines_of(
+                &but_one.intersection(&everything, &mut BTreeSet::new()),
+                &nothing
+            ),
             lines_of(&but_one, &nothing)
         );
         // The deny rule has no effect, because it follows the allow rule.
@@ -219,12 +246,18 @@ mod tests {
 
     #[test]
     fn lost_permissions_are_reported() {
-        let (lines, lost) = to_acl(
-            &rights(&[("#", true)]),
-            &rights(&[("a/#", false), ("#", true)]),
+        let mut lost = BTreeSet::new();
+        let write = rights(&[("a/b", true), ("a/#", false), ("#", true)]);
+        let lines = to_acl(&rights(&[("#", true)]), &write, &mut lost);
+        assert_eq!(
+            lines,
+            "topic deny-write a/#\ntopic readwrite #\ntopic write a/b\n"
         );
-        assert_eq!(lines, "topic deny a/#\ntopic readwrite #\n");
-        let lost = lost.iter().map(String::as_str).collect::<Vec<_>>();
-        assert_eq!(lost, ["can no longer read a/#, because a/# is denied"]);
+        rights(&[("a/%c", true)]).intersection(&rights(&[("a/7", true)]), &mut lost);
+        let expected = [
+            "can no longer read topics that match both a/%c and a/7 for certain client IDs",
+            "can no longer write a/b, because a/# is denied",
+        ];
+        assert_eq!(Vec::from_iter(lost), expected);
     }
 }

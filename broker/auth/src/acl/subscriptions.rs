@@ -1,0 +1,127 @@
+//! `subscribe` lines of an ACL file, which refuse subscriptions regardless of the topics that a client may read.
+
+use std::collections::HashMap;
+
+use dunlin_topic::TopicFilter;
+
+use crate::file::quote;
+use crate::rules::{AccessMode, Rule};
+use crate::{Coverage, Principal, RequestedSubscription};
+
+/// `subscribe` lines of each user, in the order in which they were written.
+#[derive(Debug, Default)]
+pub(super) struct SubscribeRules {
+    anonymous: Vec<SubscribeRule>,
+    users: HashMap<Box<str>, Vec<SubscribeRule>>,
+}
+
+/// One `subscribe` line.
+#[derive(Debug)]
+pub(super) struct SubscribeRule {
+    allows: bool,
+    subscriptions: Subscriptions,
+    line: u32,
+}
+
+/// Subscriptions to which a line applies. The filter of a shared subscription includes `$share/GROUP/`.
+#[derive(Debug)]
+enum Subscriptions {
+    /// Filters that match no more topics than this pattern.
+    Within(Rule),
+    /// This filter only.
+    Exact(Box<str>),
+    /// Filters with `+` or `#`.
+    WithWildcards,
+}
+
+impl SubscribeRule {
+    /// Parses `subscribe WORD FILTER`.
+    pub fn parse(word: &str, filter: &str, line: usize) -> Result<Self, String> {
+        let subscriptions = match (word, filter) {
+            ("deny-wildcards", "") => Subscriptions::WithWildcards,
+            ("deny-wildcards", _) => return Err("`deny-wildcards` takes no topic filter".into()),
+            ("allow" | "deny" | "allow-exact" | "deny-exact", "") => {
+                return Err(format!("the topic filter is missing after `{word}`"));
+            }
+            ("allow", _) => Subscriptions::Within(Rule::pattern(AccessMode::READ, filter)?),
+            ("deny", _) => Subscriptions::Within(Rule::pattern(AccessMode::DENY, filter)?),
+            ("allow-exact" | "deny-exact", _) => {
+                Rule::topic(AccessMode::READ, filter)?;
+                Subscriptions::Exact(filter.into())
+            }
+            _ => {
+                return Err(format!(
+                    "{} is unknown; put allow, deny, allow-exact, deny-exact or deny-wildcards after `subscribe`",
+                    quote(word)
+                ));
+            }
+        };
+        Ok(SubscribeRule {
+            allows: word.starts_with("allow"),
+            subscriptions,
+            line: u32::try_from(line).unwrap_or(u32::MAX),
+        })
+    }
+
+    fn applies(&self, principal: &Principal, filter: &str) -> bool {
+        match &self.subscriptions {
+            Subscriptions::Within(rule) => match TopicFilter::new_bounded(filter, usize::MAX) {
+                Ok(filter) => rule.coverage(principal.names(), filter) == Coverage::All,
+                // The prefix of a shared subscription has made the filter too long.
+                Err(_) => !self.allows,
+            },
+            Subscriptions::Exact(text) => **text == *filter,
+            Subscriptions::WithWildcards => filter.contains(['+', '#']),
+        }
+    }
+}
+
+impl SubscribeRules {
+    /// Adds a line for a user, or for anonymous clients.
+    pub fn add(&mut self, username: Option<&str>, rule: SubscribeRule) {
+        match username {
+            None => self.anonymous.push(rule),
+            Some(name) => self.users.entry(name.into()).or_default().push(rule),
+        }
+    }
+
+    /// Returns the number of the line that refuses a subscription. The first line that applies decides, and without one
+    /// the subscription is accepted.
+    pub fn refusing_line(
+        &self,
+        principal: &Principal,
+        subscription: &RequestedSubscription<'_>,
+    ) -> Option<u32> {
+        let rules = match principal.username() {
+            None => &self.anonymous,
+            Some(name) => self.users.get(name)?,
+        };
+        let filter = subscription.filter.as_str();
+        let shared = subscription.share;
+        let shared = shared.map(|group| format!("$share/{group}/{filter}"));
+        let filter = shared.as_deref().unwrap_or(filter);
+        let first = rules.iter().find(|rule| rule.applies(principal, filter))?;
+        (!first.allows).then_some(first.line)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use crate::AclFile;
+
+    #[test]
+    fn invalid_lines_are_explained() {
+        for (line, part) in [
+            ("subscribe", "\"\" is unknown"),
+            ("subscribe a/b", "\"a/b\" is unknown"),
+            ("subscribe deny", "missing after `deny`"),
+            ("subscribe allow-exact a/#/b", "not a topic filter"),
+            ("subscribe deny-wildcards a/#", "takes no topic filter"),
+        ] {
+            let error = AclFile::parse(Path::new("acl"), line).unwrap_err();
+            assert!(error.problem.contains(part), "{line}: {error}");
+        }
+    }
+}
