@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use crate::admission::bans::BanList;
+use crate::rate::recent::RecentRates;
 
 /// Maximum number of accepted sockets that don't count towards the connection limits, because they wait for a free slot
 /// or are about to be refused.
@@ -40,6 +41,7 @@ pub struct Admissions {
     /// Notified when a connection with a slot ends, so that a waiting connection can take its place.
     slot_freed: Notify,
     bans: BanList,
+    recent_rates: RecentRates,
 }
 
 /// Connection limits for all listeners together. `None` means no limit.
@@ -116,6 +118,7 @@ impl Admissions {
             waiting: Slots::with_limit(Some(MAX_WAITING)),
             slot_freed: Notify::new(),
             bans: BanList::default(),
+            recent_rates: RecentRates::default(),
         };
         admissions.set_limits(limits);
         Arc::new(admissions)
@@ -256,6 +259,11 @@ impl Admission {
     /// Returns the list of banned clients, users and addresses.
     pub fn bans(&self) -> &BanList {
         self.listener.all.bans()
+    }
+
+    /// Returns the rate limits of clients that have just disconnected from any listener.
+    pub(crate) fn recent_rates(&self) -> &RecentRates {
+        &self.listener.all.recent_rates
     }
 
     /// Waits up to two seconds until the connection limits permit this connection, unless it counts already.

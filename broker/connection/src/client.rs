@@ -24,6 +24,7 @@ use dunlin_time::Monotonic;
 use dunlin_topic::TopicName;
 
 use crate::listener::{ClientKind, ListenerContext};
+use crate::rate::recent::{RateKey, RecentRates};
 use crate::read_access::ReadPermissions;
 use crate::worker::trace::Traces;
 use crate::worker::turn::Turn;
@@ -58,6 +59,7 @@ impl Client {
 
     /// Applies the current access rules, and rate limits that a configuration reload may have changed.
     pub fn refresh(&mut self, now: Monotonic) {
+        self.rates.refill(now);
         let current = self.listener.access.load();
         if Arc::ptr_eq(&current, &self.permissions.access) {
             return;
@@ -74,6 +76,22 @@ impl Client {
                 ..PrincipalDetails::default()
             };
             self.permissions.set_details(details);
+        }
+    }
+
+    /// Continues the rate limits of the client's previous connection.
+    pub fn resume_rates(&mut self, recent: &RecentRates, has_assigned_id: bool) {
+        if !self.rates.is_unlimited() {
+            let key = rate_key(&self.session, &self.permissions, has_assigned_id);
+            self.rates.resume(recent, key);
+        }
+    }
+
+    /// Keeps the state of the rate limits for the client's next connection.
+    pub fn remember_rates(&self, recent: &RecentRates, now: Monotonic) {
+        if let Some((buckets, has_assigned_id)) = self.rates.to_remember() {
+            let key = rate_key(&self.session, &self.permissions, has_assigned_id);
+            recent.remember(key, buckets, now);
         }
     }
 
@@ -177,5 +195,20 @@ impl Client {
                 self.permissions.access.inline_plugins()
             ),
         ))
+    }
+}
+
+fn rate_key<'a>(
+    session: &'a Session,
+    permissions: &'a Permissions,
+    has_assigned_id: bool,
+) -> RateKey<'a> {
+    if has_assigned_id {
+        RateKey::Assigned {
+            user: permissions.principal.username(),
+            address: session.client_info().address().map(|it| it.ip()),
+        }
+    } else {
+        RateKey::ClientId(&session.client_id)
     }
 }

@@ -12,6 +12,7 @@ mod input;
 pub(crate) mod migration;
 pub(crate) mod partial_packet;
 pub(crate) mod running;
+mod throttle;
 mod turn;
 
 use std::rc::Rc;

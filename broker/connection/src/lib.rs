@@ -27,6 +27,7 @@
 //!  session_locator · worker     what all connections of a thread share, and the context of a turn
 //!  rate · listener · admission  rate limits · settings of a listener · connection limits and bans
 //!  close_reason · spans         reasons for the end of a connection · spans for OpenTelemetry
+//!  control_topic                topics of Mosquitto's plugins, which are refused
 //! ```
 //!
 //! Start reading at `connection/turn.rs`.
@@ -38,6 +39,7 @@ mod client;
 mod close_reason;
 mod connect;
 mod connection;
+mod control_topic;
 mod listener;
 mod output;
 mod publisher;
@@ -55,6 +57,7 @@ pub use client::incidents::TAKEOVER_EVENT;
 pub use client::publish_check::{PermittedPublish, RefusedPublish, check_publish};
 pub use client::publish_refusal::PublishRefusal;
 pub use connect::{NewConnection, serve};
+pub use control_topic::{CONTROL_TOPIC_REFUSAL, is_control_topic};
 pub use listener::{
     BRIDGE_CLIENT_ID_PREFIX, ConnectionLimits, ListenerContext, is_reserved_client_id,
 };

@@ -1,5 +1,7 @@
 //! Rate limits.
 
+pub(crate) mod recent;
+
 use std::num::NonZeroU32;
 use std::time::Duration;
 
@@ -16,9 +18,11 @@ pub struct RateLimit {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TokenBucket {
     limit: RateLimit,
-    /// Available tokens, in thousandths. Negative if more was taken than available, for example because a single read
-    /// returned more data than the limit permits.
+    /// Available tokens, in thousandths. Negative if more was taken than available.
     tokens: i64,
+    /// Tokens that the last refused request needs, in thousandths. The bucket fills up to this amount even if it exceeds
+    /// one second's worth, so that a large packet passes eventually.
+    wanted: i64,
     updated_at: Monotonic,
 }
 
@@ -27,6 +31,7 @@ impl TokenBucket {
         TokenBucket {
             limit,
             tokens: capacity(limit),
+            wanted: 0,
             updated_at: now,
         }
     }
@@ -35,16 +40,39 @@ impl TokenBucket {
         self.limit
     }
 
-    /// Takes one token for each message, byte or microsecond, even if there aren't enough.
-    pub fn take(&mut self, units: u64, now: Monotonic) {
+    /// Adds the tokens for the time that has passed.
+    pub fn refill(&mut self, now: Monotonic) {
+        // The previous connection of a client may have read the clock on another thread.
+        let now = now.max(self.updated_at);
         let elapsed = i64::try_from((now - self.updated_at).as_millis()).unwrap_or(i64::MAX);
         let refill = elapsed.saturating_mul(i64::from(self.limit.per_second.get()));
+        let maximum = capacity(self.limit).max(self.wanted).max(self.tokens);
         self.updated_at = now;
-        self.tokens = self.tokens.saturating_add(refill).min(capacity(self.limit));
-        let taken = i64::try_from(units)
-            .unwrap_or(i64::MAX)
-            .saturating_mul(1000);
-        self.tokens = self.tokens.saturating_sub(taken);
+        self.tokens = self.tokens.saturating_add(refill).min(maximum);
+    }
+
+    /// Returns whether there is a token for each unit. Otherwise, the bucket [waits](Self::is_waiting) for them.
+    pub fn request(&mut self, units: u64, now: Monotonic) -> bool {
+        self.refill(now);
+        let is_available = self.tokens >= thousandths(units);
+        self.wanted = if is_available { 0 } else { thousandths(units) };
+        is_available
+    }
+
+    /// Takes one token for each message, byte or microsecond, even if there aren't enough.
+    pub fn take(&mut self, units: u64, now: Monotonic) {
+        self.refill(now);
+        self.tokens = self.tokens.saturating_sub(thousandths(units));
+    }
+
+    /// Returns whether tokens are missing for the last refused request.
+    pub fn is_waiting(&self) -> bool {
+        self.tokens < self.wanted
+    }
+
+    /// Returns whether more tokens were taken than available.
+    pub fn is_in_debt(&self) -> bool {
+        self.tokens < 0
     }
 
     /// Returns whether more tokens are missing than the bucket gets in one second.
@@ -52,36 +80,74 @@ impl TokenBucket {
         self.tokens < -capacity(self.limit)
     }
 
-    /// Returns the time at which tokens are available again, or `None` if they are available now.
+    /// Returns the time at which the debt is repaid or, without one, at which the last refused request can succeed.
     pub fn blocked_until(&self) -> Option<Monotonic> {
-        if self.tokens >= 0 {
-            return None;
+        self.time_of(if self.is_in_debt() { 0 } else { self.wanted })
+    }
+
+    /// Returns the time at which the bucket is full, or `None` if it was full at the last refill.
+    pub fn full_at(&self) -> Option<Monotonic> {
+        self.time_of(capacity(self.limit))
+    }
+
+    /// Returns the bucket without a waiting request and the tokens that were saved up for it.
+    pub fn without_request(self) -> Self {
+        TokenBucket {
+            tokens: self.tokens.min(capacity(self.limit)),
+            wanted: 0,
+            ..self
         }
-        let missing = self.tokens.unsigned_abs();
-        let wait = missing.div_ceil(u64::from(self.limit.per_second.get()));
-        Some(self.updated_at + Duration::from_millis(wait))
+    }
+
+    fn time_of(&self, tokens: i64) -> Option<Monotonic> {
+        (self.tokens < tokens).then(|| {
+            let missing = tokens.abs_diff(self.tokens);
+            let wait = missing.div_ceil(u64::from(self.limit.per_second.get()));
+            self.updated_at + Duration::from_millis(wait)
+        })
     }
 }
 
 fn capacity(limit: RateLimit) -> i64 {
-    i64::from(limit.per_second.get()) * 1000
+    thousandths(limit.per_second.get().into())
+}
+
+fn thousandths(units: u64) -> i64 {
+    i64::try_from(units).map_or(i64::MAX, |units| units.saturating_mul(1000))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// Returns a full bucket with ten tokens per second.
+    pub(super) fn bucket() -> TokenBucket {
+        let per_second = NonZeroU32::new(10).unwrap();
+        TokenBucket::new(RateLimit { per_second }, Monotonic(0))
+    }
+
     #[test]
     fn a_burst_of_one_second_is_allowed() {
-        let limit = RateLimit {
-            per_second: NonZeroU32::new(10).unwrap(),
-        };
-        let mut bucket = TokenBucket::new(limit, Monotonic(0));
+        let mut bucket = bucket();
         bucket.take(10, Monotonic(0));
         assert_eq!(bucket.blocked_until(), None);
         bucket.take(5, Monotonic(0));
         assert_eq!(bucket.blocked_until(), Some(Monotonic(500)));
-        bucket.take(0, Monotonic(500));
+        bucket.refill(Monotonic(500));
         assert_eq!(bucket.blocked_until(), None);
+        assert!(bucket.request(10, Monotonic(60_000)));
+        assert!(!bucket.request(11, Monotonic(60_000)));
+    }
+
+    #[test]
+    fn a_large_request_waits_for_all_its_tokens() {
+        let mut bucket = bucket();
+        assert!(!bucket.request(50, Monotonic(0)));
+        assert_eq!(bucket.blocked_until(), Some(Monotonic(4000)));
+        bucket.take(1, Monotonic(4000));
+        assert!(bucket.is_waiting() && !bucket.is_in_debt());
+        assert!(bucket.request(50, Monotonic(4100)));
+        bucket.take(50, Monotonic(4100));
+        assert_eq!(bucket.full_at(), Some(Monotonic(5100)));
     }
 }

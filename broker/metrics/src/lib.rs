@@ -73,6 +73,7 @@ counters! {
     FiltersRefused "filters_refused_total" "Topic filters refused because of too many levels or bytes."
     SubscriptionsOverLimit "subscriptions_over_limit_total" "Topic filters refused because limits.subscriptions was reached."
     PublishesTooLarge "publishes_too_large_total" "PUBLISH packets refused because of a payload above limits.payload_size."
+    PublishesOverRateLimit "publishes_over_rate_limit_total" "PUBLISH packets dropped because their connection ended while they waited for a rate limit."
     PublishesStorageFull "publishes_storage_full_total" "PUBLISH packets refused because the disk is full."
     QueueWaits "queue_waits_total" "Messages that waited with their publisher because the queue of a subscriber was full."
     StoreWaits "disk_waits_total" "Clients that waited because the disk could not keep up with writes."

@@ -180,6 +180,11 @@ impl Negotiated {
         self.client_id_assigned = true;
     }
 
+    /// Returns whether the server has chosen the client ID.
+    pub fn has_assigned_client_id(&self) -> bool {
+        self.client_id_assigned
+    }
+
     /// Encodes an AUTH packet that asks the client for the next step of enhanced authentication.
     ///
     /// # Errors

@@ -12,6 +12,8 @@ pub(crate) struct MessageChanges {
     pub topic: Option<String>,
     /// Position of the filter plugin that has set `topic`.
     pub topic_filter: usize,
+    /// Position of the last filter plugin that has changed the message.
+    pub last_filter: usize,
     pub payload: Option<Vec<u8>>,
     pub properties: Option<PropertiesBuf>,
 }
@@ -62,6 +64,7 @@ pub(crate) fn apply(
                 let changed = changed.get_or_insert_default();
                 let properties = properties.map_err(|()| PublishRefusal::FilterFailed(position))?;
                 changed.properties = properties.or(changed.properties.take());
+                changed.last_filter = position;
                 if replacement.topic.is_some() {
                     changed.topic_filter = position;
                 }

@@ -6,7 +6,7 @@ use dunlin_auth::{
     AccessPolicy, AccessRequest, Action, CachedDecision, Decision, DecisionCache, Principal,
     PrincipalDetails,
 };
-use dunlin_codec::Publish;
+use dunlin_codec::{Packet, PropertiesBuf, Publish, Version, encoded_len};
 use dunlin_session::{Delivery, Message, MessageLimit, Will};
 use dunlin_time::Monotonic;
 use dunlin_topic::TopicName;
@@ -122,10 +122,25 @@ impl Permissions {
                 .map_err(|_| PublishRefusal::FilterFailed(changed.topic_filter))?,
             None => topic,
         };
+        let bytes = |publish| encoded_len(&Packet::Publish(publish), Version::Mqtt5);
+        let original_bytes = bytes(*publish);
+        let name = changed.topic.as_deref();
+        let name = name.map(|name| terms.options.mount_point.strip_prefix(name));
+        if name.is_some_and(|name| name.len() > terms.options.maximum_topic_bytes) {
+            return Err(PublishRefusal::FilterFailed(changed.topic_filter));
+        }
+        let properties = changed.properties.as_ref();
         let publish = Publish {
+            topic: name.unwrap_or(publish.topic),
             payload: changed.payload.as_deref().unwrap_or(publish.payload),
+            properties: properties.map_or(publish.properties, PropertiesBuf::as_properties),
             ..*publish
         };
+        // A packet of MQTT 3 that just fits is one byte longer in MQTT 5.
+        let maximum_bytes = original_bytes.max(terms.options.maximum_packet_size as usize);
+        if bytes(publish) > maximum_bytes {
+            return Err(PublishRefusal::FilterFailed(changed.last_filter));
+        }
         let is_known = changed.topic.is_none();
         match self.check_publish(terms, now, new_topic, is_known, &publish) {
             Ok(_) => Ok(Some(changed)),

@@ -20,6 +20,7 @@ use dunlin_session::{MessageLimit, ServerOptions};
 use dunlin_topic::TopicName;
 
 use crate::client::publish_refusal::{PublishRefusal, explain_access};
+use crate::control_topic::is_control_topic;
 use crate::listener::{ClientKind, ListenerContext};
 
 /// Limits and state on which the decision about a message depends, in addition to the access rules.
@@ -73,6 +74,9 @@ impl PublishTerms<'_> {
         authorize: impl FnOnce(&AccessRequest<'_>) -> CachedDecision,
     ) -> Result<bool, PublishRefusal> {
         let name = self.options.mount_point.strip_prefix(topic.as_str());
+        if is_control_topic(name) {
+            return Err(PublishRefusal::ControlTopic);
+        }
         match may_publish_sys(name, client_id, || self.kind != ClientKind::Ordinary) {
             Some(true) => return Ok(true),
             Some(false) => return Err(PublishRefusal::SysTopic),
@@ -103,7 +107,7 @@ fn may_publish_sys(
     client_id: &str,
     is_own_bridge: impl FnOnce() -> bool,
 ) -> Option<bool> {
-    // Only `$SYS` is reserved. Clients and services use other topics that begin with `$`.
+    // Clients and services use other topics that begin with `$`.
     if !topic.starts_with("$SYS/") {
         return None;
     }

@@ -7,6 +7,8 @@ use dunlin_router::RetainedLimit;
 use dunlin_session::MessageLimit;
 use dunlin_topic::{TopicError, TopicName};
 
+use crate::control_topic::CONTROL_TOPIC_REFUSAL;
+
 /// Reason why a client may not publish a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PublishRefusal {
@@ -19,6 +21,10 @@ pub enum PublishRefusal {
     StorageFull,
     /// The topic begins with `$SYS/`, which is reserved for the broker.
     SysTopic,
+    /// The topic begins with `$CONTROL/`, so the message is a command for a plugin of Mosquitto.
+    ControlTopic,
+    /// The connection ended while the message waited for the client's rate limit.
+    OverRateLimit,
     /// The access rules don't allow the message.
     Denied,
     /// The access rules don't allow the topic that the filter plugin at this position in the policy has set.
@@ -44,8 +50,10 @@ impl PublishRefusal {
             }
             PublishRefusal::Filtered(_) => Counter::PublishesFiltered,
             PublishRefusal::NotRetained(_) => Counter::RetainedRefused,
+            PublishRefusal::OverRateLimit => Counter::PublishesOverRateLimit,
             PublishRefusal::Limit(_)
             | PublishRefusal::SysTopic
+            | PublishRefusal::ControlTopic
             | PublishRefusal::Denied
             | PublishRefusal::NewTopicDenied(_) => Counter::PublishesDenied,
         }
@@ -56,12 +64,14 @@ impl PublishRefusal {
         match self {
             PublishRefusal::PayloadTooLarge
             | PublishRefusal::StorageFull
+            | PublishRefusal::OverRateLimit
             | PublishRefusal::NotRetained(_) => ReasonCode::QuotaExceeded,
             PublishRefusal::PluginFailed | PublishRefusal::FilterFailed(_) => {
                 ReasonCode::ImplementationSpecificError
             }
             PublishRefusal::Limit(_)
             | PublishRefusal::SysTopic
+            | PublishRefusal::ControlTopic
             | PublishRefusal::Denied
             | PublishRefusal::NewTopicDenied(_)
             | PublishRefusal::Filtered(_) => ReasonCode::NotAuthorized,
@@ -77,6 +87,10 @@ impl PublishRefusal {
                 "the disk is full (limits.disk_reserve): messages above QoS 0 and retained messages are refused",
             ),
             PublishRefusal::SysTopic => Some("topics below $SYS/ are reserved for the broker"),
+            PublishRefusal::ControlTopic => Some(CONTROL_TOPIC_REFUSAL),
+            PublishRefusal::OverRateLimit => Some(
+                "the connection ended while messages waited for limits.messages_per_second or limits.bytes_per_second",
+            ),
             PublishRefusal::PluginFailed | PublishRefusal::FilterFailed(_) => {
                 Some("a plugin failed")
             }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use dunlin_time::Monotonic;
 
+use crate::rate::recent::{InputBuckets, RateKey, RecentRates};
 use crate::rate::{RateLimit, TokenBucket};
 
 /// Microseconds per second that plugins may run for a client before it is throttled. Above twice that time, the
@@ -23,9 +24,21 @@ struct Buckets {
     bytes: Option<TokenBucket>,
     /// Limits the time that plugins run for this client. The unit is microseconds.
     plugin_time: Option<TokenBucket>,
+    /// Whether the broker has assigned the client ID, so that the client's next connection has another one.
+    has_assigned_id: bool,
+    /// Whether the client's DISCONNECT has arrived.
+    has_disconnect: bool,
+    /// Whether the closing connection has dropped a packet. Later packets must not overtake its retransmission.
+    is_dropping: bool,
 }
 
 impl RateLimits {
+    /// Returns whether no rate limit applies to the client.
+    #[inline]
+    pub fn is_unlimited(&self) -> bool {
+        self.0.is_none()
+    }
+
     /// Applies the configured rate limits, which a configuration reload may have changed.
     pub fn update(
         &mut self,
@@ -47,6 +60,45 @@ impl RateLimits {
         }
     }
 
+    /// Continues with the buckets of the client's previous connection, as far as the limits are still the same.
+    pub fn resume(&mut self, recent: &RecentRates, key: RateKey<'_>) {
+        let Some(buckets) = &mut self.0 else { return };
+        buckets.has_assigned_id = matches!(key, RateKey::Assigned { .. });
+        let previous = recent.take(key).unwrap_or_default();
+        let current = [&mut buckets.messages, &mut buckets.bytes];
+        for (bucket, previous) in current.into_iter().zip(previous) {
+            if bucket.as_ref().map(TokenBucket::limit) == previous.as_ref().map(TokenBucket::limit)
+            {
+                *bucket = previous;
+            }
+        }
+    }
+
+    /// Returns the buckets for the client's next connection, and whether the broker has assigned its client ID.
+    pub fn to_remember(&self) -> Option<(InputBuckets, bool)> {
+        let buckets = self.0.as_ref()?;
+        Some(([buckets.messages, buckets.bytes], buckets.has_assigned_id))
+    }
+
+    /// Adds the tokens for the time that has passed. Call it at the start of each turn.
+    #[inline]
+    pub fn refill(&mut self, now: Monotonic) {
+        let Some(buckets) = &mut self.0 else { return };
+        let all = [
+            &mut buckets.messages,
+            &mut buckets.bytes,
+            &mut buckets.plugin_time,
+        ];
+        all.into_iter().flatten().for_each(|it| it.refill(now));
+    }
+
+    /// Returns whether packets with this number of messages and bytes may be handled now. Doesn't charge them.
+    #[inline]
+    pub fn allow(&mut self, messages: usize, bytes: usize, now: Monotonic) -> bool {
+        let buckets = self.0.as_mut();
+        buckets.is_none_or(|buckets| buckets.allow(messages, bytes, now))
+    }
+
     #[inline]
     pub fn charge_messages(&mut self, count: usize, now: Monotonic) {
         if let Some(buckets) = &mut self.0
@@ -56,6 +108,7 @@ impl RateLimits {
         }
     }
 
+    #[inline]
     pub fn charge_bytes(&mut self, count: usize, now: Monotonic) {
         if let Some(buckets) = &mut self.0
             && let Some(bucket) = &mut buckets.bytes
@@ -73,30 +126,63 @@ impl RateLimits {
         bucket.is_overdrawn()
     }
 
-    /// Returns whether a rate limit currently prevents reading from the client.
-    pub fn is_blocked(&mut self, now: Monotonic) -> bool {
-        let Some(buckets) = &mut self.0 else {
-            return false;
-        };
-        let all = [
-            &mut buckets.messages,
-            &mut buckets.bytes,
-            &mut buckets.plugin_time,
-        ];
-        for bucket in all.into_iter().flatten() {
-            bucket.take(0, now);
-        }
-        self.blocked_until().is_some()
+    /// Returns whether tokens are still missing for the packet that [`RateLimits::allow`] has refused.
+    pub fn is_waiting(&self) -> bool {
+        let input = self.0.iter().flat_map(|it| [&it.messages, &it.bytes]);
+        input.flatten().any(TokenBucket::is_waiting)
     }
 
-    /// Returns the time from which on the client may be read again, or `None` if it may be read now.
+    /// Returns whether the client must not be read, because it has exceeded a limit with work that can't wait, such as
+    /// acknowledgements or plugin calls.
+    #[inline]
+    pub fn is_in_debt(&self) -> bool {
+        self.buckets().any(TokenBucket::is_in_debt)
+    }
+
+    /// Returns the next time at which a limit stops blocking the client.
+    #[inline]
     pub fn blocked_until(&self) -> Option<Monotonic> {
-        let buckets = self.0.as_ref()?;
-        [&buckets.messages, &buckets.bytes, &buckets.plugin_time]
-            .into_iter()
+        self.buckets().filter_map(TokenBucket::blocked_until).min()
+    }
+
+    /// Records that the client's DISCONNECT has arrived, if a limit for messages or bytes applies to it.
+    pub fn note_disconnect(&mut self) {
+        if let Some(buckets) = &mut self.0 {
+            buckets.has_disconnect = buckets.messages.is_some() || buckets.bytes.is_some();
+        }
+    }
+
+    /// Returns whether [`RateLimits::note_disconnect`] has recorded a DISCONNECT.
+    pub fn has_disconnect(&self) -> bool {
+        self.0.as_ref().is_some_and(|it| it.has_disconnect)
+    }
+
+    /// Makes [`RateLimits::allow`] refuse all further packets.
+    pub fn refuse_all(&mut self) {
+        if let Some(buckets) = &mut self.0 {
+            buckets.is_dropping = true;
+        }
+    }
+
+    #[inline]
+    fn buckets(&self) -> impl Iterator<Item = &TokenBucket> {
+        let all = self.0.iter();
+        all.flat_map(|it| [&it.messages, &it.bytes, &it.plugin_time])
             .flatten()
-            .filter_map(TokenBucket::blocked_until)
-            .max()
+    }
+}
+
+impl Buckets {
+    #[inline(never)]
+    fn allow(&mut self, messages: usize, bytes: usize, now: Monotonic) -> bool {
+        let request = |bucket: &mut Option<TokenBucket>, units: usize| {
+            let bucket = bucket.as_mut();
+            bucket.is_none_or(|bucket| bucket.request(units as u64, now))
+        };
+        // Both buckets are asked, so that they fill at the same time.
+        let has_messages = request(&mut self.messages, messages);
+        let has_bytes = request(&mut self.bytes, bytes);
+        has_messages && has_bytes && !self.is_dropping
     }
 }
 
@@ -112,20 +198,21 @@ mod tests {
         let now = Monotonic(0);
         let mut rates = RateLimits::default();
         rates.update(None, None, now);
-        assert!(rates.0.is_none() && !rates.is_blocked(now));
+        assert!(rates.is_unlimited() && rates.allow(1000, 1000, now));
 
         rates.update(Some(limit(1)), Some(limit(10)), now);
+        assert!(rates.allow(1, 10, now) && !rates.allow(1, 11, now));
         rates.charge_messages(1, now);
-        rates.charge_bytes(10, now);
-        assert!(!rates.is_blocked(now));
-        rates.charge_messages(1, now);
+        assert!(rates.allow(0, 10, now) && !rates.allow(1, 10, now));
         assert_eq!(rates.blocked_until(), Some(Monotonic(1000)));
         // A reload with the same limits doesn't reset them.
         rates.update(Some(limit(1)), None, now);
-        assert!(rates.is_blocked(now) && !rates.is_blocked(Monotonic(1000)));
+        assert!(rates.is_waiting() && !rates.is_in_debt());
+        rates.refill(Monotonic(1000));
+        assert!(!rates.is_waiting());
 
         assert!(!rates.charge_plugin_time(Duration::from_millis(20), Monotonic(1000)));
-        assert!(rates.is_blocked(Monotonic(1000)));
+        assert!(rates.is_in_debt());
         assert!(rates.charge_plugin_time(Duration::from_millis(1), Monotonic(1000)));
     }
 }

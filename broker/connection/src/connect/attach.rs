@@ -188,7 +188,7 @@ impl ConnectingClient {
         turn.conditions.hold_for_commit(attached.commit);
         let mut rates = RateLimits::default();
         rates.update(limits.messages, limits.bytes, now);
-        rates.charge_bytes(self.input.len(), now);
+        let has_assigned_id = negotiated.has_assigned_client_id();
         let mut client = Client {
             kind: limits.client_kind(),
             protocol: self.peer.protocol,
@@ -198,6 +198,7 @@ impl ConnectingClient {
             rates,
             listener,
         };
+        client.resume_rates(self.admission.recent_rates(), has_assigned_id);
         // The metrics don't count connections of other cluster nodes as clients.
         let counters = &worker.counters;
         counters.add(Counter::ConnectionsOpened, u64::from(!client.is_node()));

@@ -50,6 +50,10 @@ pub(crate) async fn finish(mut connection: Connection, reason: CloseReason) {
         publisher.back_pressure.poll_closed(client, context)
     })
     .await;
+    let recent = connection.admission.recent_rates();
+    connection
+        .client
+        .remember_rates(recent, worker.now().monotonic);
     connection.count_close(&reason);
     connection.client.report_closed(&worker.counters, &reason);
     connection.log_close(reason.cause());

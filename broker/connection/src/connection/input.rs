@@ -45,7 +45,6 @@ impl Connection {
                 Poll::Pending => return Ok(total),
                 Poll::Ready(count) => count?,
             };
-            self.client.rates.charge_bytes(count, turn.now.monotonic);
             self.handle_input(turn, &scratch[..count])?;
             total += count;
             // Large messages are cheap to route, and their subscribers should get several with one write.
@@ -106,28 +105,19 @@ impl Connection {
     }
 
     /// Returns whether the broker doesn't read from the client at the moment, because of limits or back-pressure.
-    pub fn is_reading_paused(&mut self, turn: &Turn<'_, '_>) -> bool {
+    pub fn is_reading_paused(&self, turn: &Turn<'_, '_>) -> bool {
         let back_pressure = &self.publisher.back_pressure;
         // A large packet isn't completed while packets wait, because delaying it would copy it.
         let would_copy = back_pressure.is_blocked() && self.partial_packet.is_large();
         would_copy
             || back_pressure.is_full()
             || self.output.pauses_reading() && !self.draining.is_active()
-            || self.is_rate_limited(turn) && !self.draining.is_first_read()
-    }
-
-    fn is_rate_limited(&mut self, turn: &Turn<'_, '_>) -> bool {
-        let is_limited = self.client.rates.is_blocked(turn.now.monotonic);
-        if is_limited {
-            let counters = &turn.worker.counters;
-            counters.add(Counter::ThrottledPublishers, 1);
-        }
-        is_limited
+            || !self.client.rates.is_unlimited() && self.is_rate_limited(turn)
     }
 
     fn handle_input(&mut self, turn: &mut Turn<'_, '_>, bytes: &[u8]) -> Result<(), CloseReason> {
         if self.partial_packet.is_empty() {
-            let used = self.handle_packets(turn, bytes)?;
+            let used = self.handle_packets(turn, bytes, false)?;
             if used < bytes.len() {
                 self.partial_packet = bytes[used..].to_vec().into();
             }
@@ -143,13 +133,13 @@ impl Connection {
         if self.partial_packet.is_large() && self.partial_packet.is_complete() {
             let bytes = Bytes::from(self.partial_packet.take());
             turn.large_packet = Some(bytes.clone());
-            let used = self.handle_packets(turn, &bytes);
+            let used = self.handle_packets(turn, &bytes, false);
             turn.large_packet = None;
             self.partial_packet = bytes[used?..].to_vec().into();
             return Ok(());
         }
         let mut bytes = self.partial_packet.take();
-        let used = self.handle_packets(turn, &bytes)?;
+        let used = self.handle_packets(turn, &bytes, false)?;
         if used < bytes.len() {
             bytes.drain(..used);
             self.partial_packet = bytes.into();
@@ -172,7 +162,7 @@ impl Connection {
         {
             // All delayed packets are complete, so the returned length isn't needed. Some of them may have to wait
             // again.
-            self.handle_packets(turn, &packets)?;
+            self.handle_packets(turn, &packets, true)?;
             if self.partial_packet.is_large() {
                 // Reading was paused, so the socket has no waker.
                 turn.schedule_next();
@@ -181,12 +171,15 @@ impl Connection {
         Ok(())
     }
 
-    /// Handles the complete packets at the start of `bytes`. Returns their total length.
+    /// Handles the complete packets at the start of `bytes`. Returns their total length. `have_waited` is set for
+    /// packets that back-pressure has delayed.
     fn handle_packets(
         &mut self,
         turn: &mut Turn<'_, '_>,
         bytes: &[u8],
+        have_waited: bool,
     ) -> Result<usize, CloseReason> {
+        let now = turn.now.monotonic;
         let version = self.client.mqtt.version();
         let maximum = self.client.mqtt.options().maximum_packet_size;
         let mut used = 0;
@@ -217,9 +210,14 @@ impl Connection {
             {
                 bursts_from = used + burst.packets.len();
                 if self
-                    .publisher
-                    .publish_burst(&mut self.client, turn, topic, burst)
+                    .client
+                    .rates
+                    .allow(burst.count, burst.packets.len(), now)
+                    && self
+                        .publisher
+                        .publish_burst(&mut self.client, turn, topic, burst)
                 {
+                    self.client.rates.charge_bytes(burst.packets.len(), now);
                     packets += burst.count as u64;
                     used = bursts_from;
                     continue;
@@ -228,7 +226,11 @@ impl Connection {
             // Fast path for PUBLISH, the most frequent packet. The general decoder returns a larger enum.
             let known_text = known_topic.map_or("", TopicName::as_str);
             match decode_publish(&bytes[used..], version, maximum, known_text) {
-                Ok(Some((publish, length))) if !self.publisher.back_pressure.is_blocked() => {
+                Ok(Some((publish, length)))
+                    if !self.publisher.back_pressure.is_blocked()
+                        && self.client.rates.allow(1, length, now) =>
+                {
+                    self.client.rates.charge_bytes(length, now);
                     packets += 1;
                     used += length;
                     if let Err(reason) = self.handle_publish(turn, publish, &mut known_topic) {
@@ -248,10 +250,14 @@ impl Connection {
                 {
                     packets += count as u64;
                     used += count * AckKind::SHORT_BYTES;
+                    self.client
+                        .rates
+                        .charge_bytes(count * AckKind::SHORT_BYTES, now);
                     continue;
                 }
                 packets += 1;
                 used += AckKind::SHORT_BYTES;
+                self.client.rates.charge_bytes(AckKind::SHORT_BYTES, now);
                 if let Err(failure) = self.handle_short_ack(turn, kind, packet_id) {
                     break Err(failure.into());
                 }
@@ -269,11 +275,17 @@ impl Connection {
                     let raw = &bytes[used..used + length];
                     used += length;
                     if self.delay(turn, &packet, raw) {
+                        // Decoding all waiting packets again for each one that passes would take quadratic time.
+                        if have_waited && self.publisher.back_pressure.throttle_all(&bytes[used..])
+                        {
+                            used = bytes.len();
+                        }
                         // A delayed packet is counted and traced when it is handled.
                         traced = used;
                         continue;
                     }
                     packets += 1;
+                    self.client.rates.charge_bytes(length, now);
                     if let Err(reason) = self.handle_packet(turn, packet) {
                         break Err(reason);
                     }
@@ -333,8 +345,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Delays a packet if it must wait for earlier packets, the store or the worker's budget. `raw` contains its encoded
-    /// bytes. Returns `false` if the packet may be handled now, and `true` if it was delayed or dropped.
+    /// Delays a packet if it must wait for earlier packets, the store, the worker's budget or a rate limit. `raw`
+    /// contains its encoded bytes. Returns whether the packet was delayed or dropped.
     #[inline(never)]
     fn delay(&mut self, turn: &Turn<'_, '_>, packet: &Packet<'_>, raw: &[u8]) -> bool {
         let (client, back_pressure) = (&mut self.client, &mut self.publisher.back_pressure);
@@ -357,10 +369,13 @@ impl Connection {
         {
             back_pressure.wait_for_budget();
         }
-        let is_delayed = back_pressure.delay(packet, raw);
+        if !client.rates.is_unlimited() && self.throttle(turn, packet, raw.len()) {
+            return true;
+        }
+        let is_delayed = self.publisher.back_pressure.delay(packet, raw);
         if is_delayed {
             // For Keep Alive, the packet counts when it arrives, although it is handled later [MQTT-3.1.2-22].
-            client.mqtt.reset_keep_alive(turn.now);
+            self.client.mqtt.reset_keep_alive(turn.now);
         }
         is_delayed
     }

@@ -68,6 +68,8 @@ enum WaitReason {
     Budget,
     /// A SUBSCRIBE or UNSUBSCRIBE isn't complete, because the worker's budget is spent.
     Filters(Box<FilterChanges>),
+    /// The next packet exceeds a rate limit of the client.
+    RateLimit,
 }
 
 /// Reason of packets that may be handled at once.
@@ -213,6 +215,32 @@ impl BackPressure {
         self.block(WaitReason::Budget, false);
     }
 
+    /// Delays the client's next packets until its rate limits allow the first of them.
+    pub fn wait_for_rate_limit(&mut self) {
+        match &mut self.blocked {
+            // The packet is a QoS 0 message, which must not pass the packets that wait for the store.
+            Some(blocked) => blocked.has_qos_0 = true,
+            None => self.block(WaitReason::RateLimit, false),
+        }
+    }
+
+    /// If packets wait for a rate limit, adds `packets` to them and returns `true`. None of them may be one that passes.
+    pub fn throttle_all(&mut self, packets: &[u8]) -> bool {
+        match &mut self.blocked {
+            Some(blocked) if matches!(blocked.reason, WaitReason::RateLimit) => {
+                blocked.packets.extend_from_slice(packets);
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// Returns whether a received packet must wait behind earlier ones.
+    pub fn must_wait(&self, packet: &Packet<'_>) -> bool {
+        let blocked = self.blocked.as_ref();
+        blocked.is_some_and(|blocked| !blocked.may_pass(packet))
+    }
+
     /// Delays the client's next packets until [`BackPressure::complete_filter_changes`] is called.
     pub fn wait_for_filter_changes(&mut self, changes: FilterChanges) {
         self.block(WaitReason::Filters(Box::new(changes)), false);
@@ -280,6 +308,7 @@ impl BackPressure {
             }
             WaitReason::Budget => turn.worker.budget.admit(turn.context.waker()),
             WaitReason::Filters(_) => false,
+            WaitReason::RateLimit => !client.rates.is_waiting(),
         };
         if !is_ready {
             self.blocked = Some(blocked);

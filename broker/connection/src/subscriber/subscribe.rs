@@ -15,7 +15,7 @@ use crate::subscriber::Subscriber;
 use crate::subscriber::filter::{add_filter, remove_filter};
 use crate::worker::turn::Turn;
 
-/// Units of [work](crate::worker::budget) for adding or removing one subscription.
+/// Minimum units of [work](crate::worker::budget) for adding or removing one subscription.
 const FILTER_WORK: usize = 2;
 
 impl Subscriber {
@@ -131,8 +131,13 @@ fn apply(
     turn: &mut Turn<'_, '_>,
     changes: &mut FilterChanges,
 ) -> Result<bool, CloseReason> {
+    // The cost of a permission check can't be estimated: it depends on the number and shape of the rules, and on plugins.
+    let permissions = &client.permissions;
+    let has_rules =
+        !permissions.access.allows_every_topic() || permissions.principal.granted_rules().is_some();
+    let clock = turn.worker.clock;
     while !changes.is_complete() && turn.may_work(FILTER_WORK) {
-        turn.spend(FILTER_WORK);
+        let started_us = has_rules.then(|| clock.now_us().1);
         let reason = match &mut changes.remaining {
             RemainingFilters::Subscribe(subscribe) => {
                 let filter = subscribe.filters.next();
@@ -143,6 +148,8 @@ fn apply(
                 .next()
                 .map(|subscription| remove_filter(client, turn, subscription)),
         };
+        let measured_us = started_us.map_or(0, |started| clock.now_us().1.saturating_sub(started));
+        turn.spend(FILTER_WORK.max(measured_us as usize));
         if let Some(reason) = reason {
             changes.reasons.push(reason);
         }

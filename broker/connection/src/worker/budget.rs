@@ -6,7 +6,7 @@
 //! work wait, first in, first out, until the next poll of the sockets renews it. Ordinary messages don't use the budget
 //! and never wait for it. A second budget limits how many sockets are closed between two polls.
 //!
-//! Work is estimated, not measured: one unit takes about a microsecond.
+//! One unit of work takes about a microsecond. Only permission checks are measured; other work is estimated.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{HashSet, VecDeque};

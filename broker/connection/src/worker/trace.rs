@@ -13,6 +13,7 @@ use dunlin_topic::{TopicFilter, TopicName};
 use parking_lot::RwLock;
 use tokio::sync::mpsc;
 
+use crate::control_topic::is_control_topic;
 use crate::worker::trace_notes::TraceNotes;
 
 /// Maximum number of packets buffered per trace.
@@ -145,11 +146,10 @@ impl Traces {
                 payload: None,
                 note: note.clone(),
             };
+            let is_secret = topic.as_deref().is_none_or(is_control_topic);
+            let shown = publish(&packet).filter(|_| !is_secret);
             for watcher in matching {
-                watcher.send(
-                    traced_packet(),
-                    publish(&packet).map(|publish| publish.payload),
-                );
+                watcher.send(traced_packet(), shown.map(|publish| publish.payload));
             }
         }
     }

@@ -1,9 +1,15 @@
 //! Expensive work proceeds in steps, between which other clients are served.
 
-use dunlin_auth::AccessPolicy;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dunlin_auth::{
+    AccessPolicy, AccessRequest, AccessResponse, Authorizer, Coverage, Decision, Principal,
+};
 use dunlin_metrics::Counter;
 use dunlin_router::Settings;
-use dunlin_time::Clock;
+use dunlin_time::{Clock, ManualClock, WallTime};
+use dunlin_topic::TopicFilter;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::LocalSet;
@@ -171,6 +177,40 @@ async fn retained_messages_leave_room_for_publishers() {
             broker.router.now().monotonic,
             std::task::Waker::noop()
         ));
+    };
+    LocalSet::new().run_until(run).await;
+}
+
+/// Rules whose check of a topic filter takes a millisecond of the test's clock.
+struct SlowRules(&'static ManualClock);
+
+impl Authorizer for SlowRules {
+    fn authorize(&self, _: &Principal, _: &AccessRequest<'_>) -> AccessResponse {
+        Decision::Allow.into()
+    }
+
+    fn coverage(&self, _: &Principal, _: TopicFilter<'_>) -> Coverage {
+        self.0.advance(Duration::from_millis(1));
+        Coverage::All
+    }
+}
+
+#[tokio::test]
+async fn other_clients_are_served_between_expensive_permission_checks() {
+    let run = async {
+        let clock: &'static ManualClock = Box::leak(Box::new(ManualClock::at(WallTime(0))));
+        let access = AccessPolicy::allow_all().with_authorizer(Arc::new(SlowRules(clock)));
+        let broker = Broker::with_settings(access, Clock::manual(clock), Settings::default());
+        let mut other = broker.client(&connect(b'o')).await;
+        let mut client = broker.client(&connect(b's')).await;
+        // Without the cost of the rules, all filters would fit into one budget.
+        client.write_all(&filters(0x82, 200, &[0])).await.unwrap();
+        yield_until(|| broker.router.total_subscriptions() > 0).await;
+        other.write_all(&[0xC0, 0]).await.unwrap();
+        assert_eq!(read(&mut other, 2).await, [0xD0, 0]);
+        let made = broker.router.total_subscriptions();
+        assert!(made < 200, "{made}");
+        yield_until(|| broker.router.total_subscriptions() == 200).await;
     };
     LocalSet::new().run_until(run).await;
 }

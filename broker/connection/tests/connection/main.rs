@@ -13,6 +13,7 @@ mod large_fan_outs;
 mod mount_points;
 mod node_refusals;
 mod permission;
+mod rate_limits;
 mod reauthentication;
 mod turns;
 mod unread_input;

@@ -1,6 +1,6 @@
 //! Effects of the decisions of authorizers and message filters on connections.
 
-use dunlin_session::SessionId;
+use dunlin_session::{ServerOptions, SessionId};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -100,6 +100,11 @@ impl PublishFilter for PayloadCommands {
             b"move" => FilterOutcome::Replace(to("t")),
             b"move-to-denied" => FilterOutcome::Replace(to("no/access")),
             b"move-to-invalid" => FilterOutcome::Replace(to("a/#")),
+            b"move-to-long" => FilterOutcome::Replace(to(&"t".repeat(101))),
+            b"inflate" => FilterOutcome::Replace(Replacement {
+                payload: Some(vec![0; 1024 * 1024]),
+                ..Replacement::default()
+            }),
             b"change" => FilterOutcome::Replace(Replacement {
                 payload: Some(b"red".into()),
                 user_properties: Some(vec![("k".into(), "v".into())]),
@@ -446,12 +451,18 @@ async fn refused_messages_name_the_plugin() {
             .with_authorizer(Rules::new(Validity::Once, Duration::ZERO))
             .with_filter(Arc::new(PayloadCommands));
         let broker = Broker::with_access(access);
+        broker.context.options.store(Arc::new(ServerOptions {
+            maximum_topic_bytes: 100,
+            ..ServerOptions::default()
+        }));
         let mut stream = client(&broker, 5, b'a').await;
         for (topic, payload, cause) in [
             ("?", "", "plugin rules failed"),
             ("a", "fail", "plugin payload-commands failed"),
             ("a", "drop", "plugin payload-commands drops it"),
             ("b", "move-to-invalid", "plugin payload-commands failed"),
+            ("d", "move-to-long", "plugin payload-commands failed"),
+            ("e", "inflate", "plugin payload-commands failed"),
             (
                 "c",
                 "move-to-denied",

@@ -71,7 +71,7 @@ fn a_rate_limited_client_does_not_exceed_its_keep_alive() {
     for n in 1..=4 {
         assert_eq!(client.receive().puback().0, n);
     }
-    // The rate limit delays this PINGREQ for longer than the client's keep alive. The broker must not close the
+    // The rate limit has delayed the messages for longer than the client's keep alive. The broker must not close the
     // connection.
     client.ping();
     assert_eq!(daemon.metric("keep_alive_timeouts_total"), 0);
