@@ -10,7 +10,7 @@
 //!  clients  storage  internal_connections  telemetry
 //!  wiring                                       converts the configuration into the settings of other crates
 //!  plugins  process  logging                    plugins · worker threads, memory and signals · log
-//!  topic_history                                rates and recent values of topics
+//!  topic_history  message_limits                recent values of topics · limits for the API's and plugins' messages
 //!  config  mosquitto  remote_systems  schema    configuration
 //!  text  version
 //! ```
@@ -35,6 +35,7 @@ mod internal_connections;
 mod listeners;
 mod logging;
 mod managed_access;
+mod message_limits;
 pub mod mosquitto;
 #[cfg(not(feature = "plugins"))]
 #[path = "plugins/disabled.rs"]

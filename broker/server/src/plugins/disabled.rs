@@ -41,6 +41,8 @@ impl ConnectorPlugins for Plugins {
 }
 
 impl Plugins {
+    pub fn set_limits(&self, _: &Config) {}
+
     pub fn start(
         _: &LoadedConfig,
         _: &Arc<Router>,

@@ -28,6 +28,7 @@ pub struct Plugins {
     /// Runtime for plugins. Created with the first plugin, because it reserves address space.
     host: OnceCell<Host>,
     host_settings: HostSettings,
+    requests: Arc<PluginRequests>,
     loaded: Vec<LoadedPlugin>,
 }
 
@@ -59,7 +60,7 @@ impl Plugins {
         router: &Arc<Router>,
         dispatch: &Rc<RefCell<Dispatch>>,
     ) -> Result<Self, String> {
-        let (requests, receiver) = request_channel();
+        let (requests, receiver) = request_channel(&loaded.config);
         spawn_local(execute_requests(receiver, router.clone(), dispatch.clone()));
         Ok(Self::empty(
             code_cache(&loaded.config, loaded.is_failover),
@@ -72,16 +73,18 @@ impl Plugins {
     /// # Errors
     /// A plugin cannot be loaded.
     pub fn check(config: &Config) -> Result<Self, String> {
-        Self::empty(code_cache(config, false), request_channel().0).load(config)
+        Self::empty(code_cache(config, false), request_channel(config).0).load(config)
     }
 
     fn empty(code_cache: Option<PathBuf>, requests: PluginRequests) -> Self {
+        let requests = Arc::new(requests);
         Plugins {
             host: OnceCell::new(),
             host_settings: HostSettings {
                 code_cache,
-                broker: Arc::new(requests),
+                broker: requests.clone(),
             },
+            requests,
             loaded: Vec::new(),
         }
     }
@@ -98,8 +101,14 @@ impl Plugins {
         Ok(Plugins {
             host: self.host.clone(),
             host_settings: self.host_settings.clone(),
+            requests: self.requests.clone(),
             loaded,
         })
+    }
+
+    /// Applies the limits of a reloaded configuration to the messages that plugins publish.
+    pub fn set_limits(&self, config: &Config) {
+        self.requests.set_limits(config);
     }
 
     fn load_plugin(&self, wanted: &config::PluginConfig) -> Result<LoadedPlugin, String> {

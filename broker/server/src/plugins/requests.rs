@@ -5,18 +5,25 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use arc_swap::ArcSwap;
 use dunlin_codec::{Qos, ReasonCode};
+use dunlin_metrics::{Counter, Incident};
 use dunlin_plugins::Broker;
 use dunlin_router::{Dispatch, Origin, Publication, Router};
 use dunlin_topic::TopicName;
 use tokio::sync::mpsc;
 
+use crate::config::Config;
+use crate::message_limits::{MessageLimits, refusal_on_full_disk};
+
 /// Maximum number of queued requests from plugins to the broker. Further requests are rejected.
 const MAX_QUEUED_REQUESTS: usize = 1024;
 
 /// Queues the requests of plugins to the broker.
-#[derive(Clone)]
-pub struct PluginRequests(mpsc::Sender<PluginRequest>);
+pub struct PluginRequests {
+    queue: mpsc::Sender<PluginRequest>,
+    limits: ArcSwap<MessageLimits>,
+}
 
 /// A request of a plugin to the broker.
 pub enum PluginRequest {
@@ -36,20 +43,22 @@ pub enum PluginRequest {
 }
 
 /// Creates the queue for requests of plugins, and its receiver.
-pub fn request_channel() -> (PluginRequests, mpsc::Receiver<PluginRequest>) {
-    let (sender, receiver) = mpsc::channel(MAX_QUEUED_REQUESTS);
-    (PluginRequests(sender), receiver)
+pub fn request_channel(config: &Config) -> (PluginRequests, mpsc::Receiver<PluginRequest>) {
+    let (queue, receiver) = mpsc::channel(MAX_QUEUED_REQUESTS);
+    let limits = ArcSwap::from_pointee(MessageLimits::new(config));
+    (PluginRequests { queue, limits }, receiver)
+}
+
+impl PluginRequests {
+    /// Applies the limits of a reloaded configuration.
+    pub fn set_limits(&self, config: &Config) {
+        self.limits.store(Arc::new(MessageLimits::new(config)));
+    }
 }
 
 impl Broker for PluginRequests {
     fn publish(&self, topic: &str, payload: &[u8], qos: Qos, retain: bool) -> Result<(), String> {
-        match TopicName::new(topic) {
-            Ok(name) if name.is_system() => {
-                return Err("topics that start with $ are reserved for the broker".into());
-            }
-            Ok(_) => {}
-            Err(error) => return Err(error.to_string()),
-        }
+        self.limits.load().check(topic, payload, qos)?;
         let request = PluginRequest::Publish {
             topic: topic.to_owned(),
             payload: payload.to_vec(),
@@ -57,12 +66,12 @@ impl Broker for PluginRequests {
             retain,
         };
         let full = |_| "the broker is busy".to_owned();
-        self.0.try_send(request).map_err(full)
+        self.queue.try_send(request).map_err(full)
     }
 
     fn disconnect(&self, client_id: &str) {
         if self
-            .0
+            .queue
             .try_send(PluginRequest::Disconnect(client_id.to_owned()))
             .is_err()
         {
@@ -88,7 +97,13 @@ pub async fn execute_requests(
                 qos,
                 retain,
             } => {
-                let Ok(topic) = TopicName::new(&topic) else {
+                if router.is_storage_low()
+                    && let Some(cause) = refusal_on_full_disk(qos, retain)
+                {
+                    report_full_disk(&dispatch.borrow(), topic, cause);
+                    continue;
+                }
+                let Ok(topic) = TopicName::new_bounded(&topic, usize::MAX) else {
                     continue;
                 };
                 let message = Publication::from_server(topic, qos, retain, &payload);
@@ -117,5 +132,34 @@ pub async fn execute_requests(
                 }
             }
         }
+    }
+}
+
+fn report_full_disk(dispatch: &Dispatch, topic: String, cause: &'static str) {
+    let (counters, event) = (dispatch.counters(), "message of a plugin refused");
+    counters.add(Counter::PublishesStorageFull, 1);
+    counters.incidents().record(event, cause, || Incident {
+        event,
+        topic: Some(topic),
+        cause: cause.into(),
+        ..Incident::default()
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_of_plugins_follow_the_current_limits() {
+        let mut config = Config::default();
+        let (requests, mut queued) = request_channel(&config);
+        let publish = |topic| requests.publish(topic, b"x", Qos::AtMostOnce, false);
+        assert_eq!(publish("abc"), Ok(()));
+        assert!(publish("$CONTROL/x").unwrap_err().contains("dunlin users"));
+        config.limits.topic_length = 2;
+        requests.set_limits(&config);
+        assert!(publish("abc").unwrap_err().contains("limits.topic_length"));
+        assert!(queued.try_recv().is_ok() && queued.try_recv().is_err());
     }
 }

@@ -132,6 +132,7 @@ async fn apply(
     let starting = {
         let mut listeners = listeners.borrow_mut();
         listeners.apply(config, staged, plugins, files)?;
+        listeners.plugins().set_limits(config);
         listeners.log_anonymous(config);
         let mut bridges = bridges.borrow_mut();
         bridges.apply(config, listeners.plugins(), prepared)

@@ -125,8 +125,7 @@ pub async fn start(
     let remote_systems = Bridges::new(router.clone(), connectors(), cluster.clone());
     let remote_systems = Rc::new(RefCell::new(remote_systems));
     let node_connectors = connectors();
-    let terms = wiring::server_options(config, &config::ListenerConfig::default());
-    let mqtt_endpoint = MqttEndpoint::new(workers.clone(), &admissions, terms);
+    let mqtt_endpoint = MqttEndpoint::new(workers.clone(), &admissions, config);
     let shared = Arc::new(AcceptorState {
         workers,
         router: router.clone(),

@@ -22,9 +22,11 @@ mod problems;
 #[path = "../clients/program.rs"]
 #[allow(dead_code, reason = "every test binary uses its part of it")]
 mod program;
+mod publish_limits;
 mod refused;
 mod requests;
 mod retained;
+mod revocation;
 #[path = "../support/scale.rs"]
 mod scale;
 mod schema;

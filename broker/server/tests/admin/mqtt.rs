@@ -192,3 +192,18 @@ fn revoking_a_token_disconnects_its_clients() {
     assert_eq!(refused, ReasonCode::BadUserNameOrPassword);
     assert_eq!(publish(&mut stays), ReasonCode::NoMatchingSubscribers);
 }
+
+#[test]
+fn reloaded_limits_apply_to_clients_of_the_dashboard() {
+    let mut daemon = Daemon::with("");
+    let limits = "limits = { payload_size = 0, messages_per_second = 1 }";
+    daemon.configure(&format!("{limits}{LISTENER}"));
+    daemon.signal(Signal::HUP);
+    daemon.expect_log("configuration reloaded");
+    let (_, mut page) = upgrade(&daemon, "Host: localhost\r\n");
+    assert_eq!(connect(&mut page, ""), ReasonCode::Success);
+    while daemon.metric("throttled_publishers_total") == 0 {
+        assert_eq!(publish(&mut page), ReasonCode::QuotaExceeded);
+        assert!(daemon.metric("publishes_received_total") < 100);
+    }
+}

@@ -63,3 +63,14 @@ fn every_node_reports_the_state_and_traces_of_all_nodes() {
     assert_eq!(nodes[0].http("POST", "/api/v1/bans", ban).0, 200);
     publisher.expect_end(dunlin_codec::ReasonCode::AdministrativeAction);
 }
+
+#[test]
+fn streams_from_other_nodes_end_when_a_token_becomes_necessary() {
+    let nodes = three_nodes_with(NAMES);
+    let paths = ["trace?topic=a", "trace?topic=a&node=dunlin-1"];
+    let streams = paths.map(|path| Events::open(&nodes[0], path));
+    let user = r#"{"name": "ada", "password": "secret"}"#;
+    let (status, text) = nodes[2].http("POST", "/api/v1/users", user);
+    assert_eq!(status, 200, "{text}");
+    streams.into_iter().for_each(Events::expect_end);
+}

@@ -1,6 +1,6 @@
 //! Reads event streams of the broker's HTTP API.
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 
 use serde_json::Value;
@@ -13,9 +13,13 @@ pub struct Events(BufReader<TcpStream>);
 impl Events {
     /// Opens the event stream at this path below `/api/v1/`.
     pub fn open(daemon: &Daemon, path: &str) -> Events {
+        Events::open_with(daemon, path, &daemon.authorization())
+    }
+
+    /// Opens an event stream with this authorization header.
+    pub fn open_with(daemon: &Daemon, path: &str, token: &str) -> Events {
         let mut stream = dial(daemon.admin());
         let host = daemon.admin();
-        let token = daemon.authorization();
         let request = format!("GET /api/v1/{path} HTTP/1.1\r\nHost: {host}\r\n{token}\r\n");
         stream.write_all(request.as_bytes()).expect("it reads");
         let mut events = Events(BufReader::new(stream));
@@ -30,6 +34,14 @@ impl Events {
         let data = self.line();
         let data = data.strip_prefix("data: ").expect("data");
         serde_json::from_str(data).expect("JSON")
+    }
+
+    /// Waits until the broker closes the stream.
+    pub fn expect_end(mut self) {
+        // The limit lets the test fail if the stream continues.
+        let mut rest = self.0.by_ref().take(64 * 1024);
+        rest.read_to_end(&mut Vec::new()).expect("the stream ends");
+        assert!(rest.limit() > 0, "the stream continues");
     }
 
     fn line(&mut self) -> String {

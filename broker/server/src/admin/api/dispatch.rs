@@ -11,6 +11,7 @@ use super::table::routes;
 use crate::admin::call::{self, Call};
 use crate::admin::context::Admin;
 use crate::admin::http::caller::Caller;
+use crate::admin::http::guard::Refusal;
 use crate::admin::http::parameter::ParameterType;
 use crate::admin::http::query;
 use crate::admin::http::reply::{self, Reply};
@@ -59,6 +60,10 @@ async fn handle_request(admin: Rc<Admin>, caller: Caller, request: Request<Incom
         Ok(body) => body,
         Err(refusal) => return refusal,
     };
+    // The token may have been revoked while the body was on its way.
+    if !admin.tokens.still_admit(&caller) {
+        return Refusal::Token.reply();
+    }
     let node_request = NodeRequest::new(&caller, &head, &parameters, &body);
     // The audit log must name the client, even if its ID is not in the path.
     let id = parameters.iter().find(|(name, _)| *name == "id");

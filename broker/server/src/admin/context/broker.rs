@@ -71,6 +71,8 @@ impl Admin {
     /// Stores a reloaded configuration and updates the accepted tokens.
     pub fn set_configuration(&self, loaded: &LoadedConfig) {
         self.update_tokens(&loaded.config);
+        self.mqtt_endpoint
+            .set_limits(&loaded.config, &self.tokens.accepted());
         let history_bytes = loaded.config.admin.topic_history_bytes;
         self.topic_history.set_budget(history_bytes.0);
         self.config.replace(loaded);

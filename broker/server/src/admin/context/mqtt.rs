@@ -25,8 +25,9 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 
 use crate::admin::http::guard::find_token;
-use crate::config::{AdminRole, AdminToken};
+use crate::config::{AdminRole, AdminToken, Config, ListenerConfig};
 use crate::process::workers::Workers;
+use crate::wiring;
 
 /// Maximum number of MQTT connections through the admin address.
 const MAX_CONNECTIONS: u32 = 128;
@@ -44,20 +45,9 @@ pub struct MqttEndpoint {
 
 impl MqttEndpoint {
     /// Creates an endpoint that passes its MQTT connections to the worker threads.
-    pub fn new(workers: Workers, admissions: &Arc<Admissions>, terms: ServerOptions) -> Self {
+    pub fn new(workers: Workers, admissions: &Arc<Admissions>, config: &Config) -> Self {
         let connections = admissions.for_listener(Some(MAX_CONNECTIONS));
-        let terms = ServerOptions {
-            assign_client_ids: true,
-            maximum_session_expiry: 0,
-            // A read-only client in a shared subscription would take messages away from other members.
-            shared_subscriptions: false,
-            ..terms
-        };
-        let limits = ConnectionLimits {
-            client_id_prefix: CLIENT_ID_PREFIX.into(),
-            always_assign_client_id: true,
-            ..ConnectionLimits::default()
-        };
+        let (terms, limits) = terms_and_limits(config);
         let context = ListenerContext {
             name: NAME.into(),
             key: NAME.into(),
@@ -71,6 +61,15 @@ impl MqttEndpoint {
             connections,
             context: Arc::new(context),
         }
+    }
+
+    /// Applies the limits of a reloaded configuration.
+    pub fn set_limits(&self, config: &Config, tokens: &[AdminToken]) {
+        let (terms, limits) = terms_and_limits(config);
+        self.context.options.store(Arc::new(terms));
+        self.context.limits.store(Arc::new(limits));
+        // Open connections read the new limits when they notice a new access policy.
+        self.set_tokens(tokens);
     }
 
     /// Accepts only MQTT clients that log in with one of these tokens, or all clients if `tokens` is empty.
@@ -132,6 +131,26 @@ impl MqttEndpoint {
         self.workers.assign_to(worker, connection);
         Ok(())
     }
+}
+
+fn terms_and_limits(config: &Config) -> (ServerOptions, ConnectionLimits) {
+    let listener = ListenerConfig::default();
+    let terms = ServerOptions {
+        assign_client_ids: true,
+        maximum_session_expiry: 0,
+        // A read-only client in a shared subscription would take messages away from other members.
+        shared_subscriptions: false,
+        ..wiring::server_options(config, &listener)
+    };
+    let configured = wiring::connection_limits(config, &listener);
+    let limits = ConnectionLimits {
+        messages: configured.messages,
+        bytes: configured.bytes,
+        client_id_prefix: CLIENT_ID_PREFIX.into(),
+        always_assign_client_id: true,
+        ..ConnectionLimits::default()
+    };
+    (terms, limits)
 }
 
 /// Authenticates MQTT clients by admin token.

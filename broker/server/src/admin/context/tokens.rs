@@ -3,6 +3,9 @@
 use std::cell::{Ref, RefCell};
 use std::net::SocketAddr;
 
+use tokio::sync::Notify;
+
+use crate::admin::http::caller::Caller;
 use crate::admin::local_token::LocalToken;
 use crate::config::{AdminRole, AdminToken, Config, Secret, StoreKind};
 
@@ -20,6 +23,8 @@ pub struct AdminTokens {
     address: Option<SocketAddr>,
     /// Whether other machines may reach the admin address, because it is not a loopback address.
     is_exposed: bool,
+    /// Notified when the accepted tokens have changed.
+    changed: Notify,
 }
 
 impl AdminTokens {
@@ -31,12 +36,32 @@ impl AdminTokens {
             created: RefCell::default(),
             address,
             is_exposed,
+            changed: Notify::new(),
         }
     }
 
     /// Returns the accepted tokens. If the list is empty, requests need no token.
     pub fn accepted(&self) -> Ref<'_, [AdminToken]> {
         Ref::map(self.accepted.borrow(), Vec::as_slice)
+    }
+
+    /// Returns whether the sender of an earlier request still has the same access. For a request that another node has
+    /// relayed, that node decides.
+    pub fn still_admit(&self, caller: &Caller) -> bool {
+        let accepted = self.accepted();
+        let is_unchanged = |it: &AdminToken| it.token == caller.token && it.role == caller.role;
+        match caller.token {
+            _ if caller.is_node => true,
+            Some(_) => accepted.iter().any(is_unchanged),
+            None => accepted.is_empty(),
+        }
+    }
+
+    /// Waits until the caller's token is removed or changed, or until a caller without a token needs one.
+    pub async fn wait_for_revocation(&self, caller: &Caller) {
+        while self.still_admit(caller) {
+            self.changed.notified().await;
+        }
     }
 
     /// Returns the admin token that the broker has created, if it is in use.
@@ -93,6 +118,7 @@ impl AdminTokens {
         if *self.accepted.borrow() == before {
             return None;
         }
+        self.changed.notify_waiters();
         if before.is_empty() && self.address.is_some() {
             tracing::info!(
                 "the dashboard and the API require a token: `dunlin dashboard` prints a login link"

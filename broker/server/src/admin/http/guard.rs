@@ -75,20 +75,21 @@ pub fn check(
     headers: &HeaderMap,
     tokens: &[AdminToken],
 ) -> Result<Caller, Refusal> {
-    let caller = |name, role| Caller {
+    let caller = |name, token, role| Caller {
         name,
+        token,
         role,
         address: None,
         is_node: false,
     };
     let caller = match bearer_token(headers).and_then(|token| find_token(tokens, token)) {
-        Some(token) => caller(Some(token.name.clone()), token.role),
+        Some(token) => caller(Some(token.name.clone()), token.token.clone(), token.role),
         None if !tokens.is_empty() => return Err(Refusal::Token),
         None if !is_ip_or_localhost(text(headers, HOST).unwrap_or_default()) => {
             return Err(Refusal::Host);
         }
         None if is_forwarded(headers) => return Err(Refusal::Forwarded),
-        None => caller(None, AdminRole::Admin),
+        None => caller(None, None, AdminRole::Admin),
     };
     if method == Method::GET || method == Method::HEAD {
         return Ok(caller);

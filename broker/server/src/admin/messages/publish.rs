@@ -5,7 +5,6 @@ use base64::prelude::BASE64_STANDARD;
 use dunlin_codec::{Qos, ReasonCode};
 use dunlin_metrics::Counter;
 use dunlin_router::Publication;
-use dunlin_topic::{TopicError, TopicName};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -13,6 +12,7 @@ use super::publisher::publish_as_operator;
 use crate::admin::call::Call;
 use crate::admin::http::reply::{self, Reply};
 use crate::admin::route::Route;
+use crate::message_limits::{MessageLimits, refusal_on_full_disk};
 
 pub const ROUTES: &[Route] = &[Route::post("publish", "Publish a message", |call| {
     Box::pin(publish(call))
@@ -55,40 +55,23 @@ async fn publish(call: Call) -> Reply {
         Ok(payload) => payload,
         Err(what) => return reply::bad_request(&what),
     };
-    let max_levels = call
-        .admin
-        .config
-        .running()
-        .current
-        .config
-        .limits
-        .topic_levels;
-    let topic = match TopicName::new_bounded(&request.topic, max_levels.into()) {
-        Ok(topic) if topic.is_system() => {
-            return reply::bad_request(
-                "topic: names that start with $ are reserved for the broker",
-            );
-        }
-        Ok(topic) => topic,
-        Err(TopicError::TooDeep) => {
-            return reply::bad_request("topic: exceeds limits.topic_levels");
-        }
-        Err(error) => return reply::bad_request(&format!("topic: {error}")),
-    };
     let Some(qos) = Qos::from_u8(request.qos) else {
         return reply::bad_request("qos: must be 0, 1 or 2");
     };
+    let limits = MessageLimits::new(&call.admin.config.running().current.config);
+    let topic = match limits.check(&request.topic, &payload, qos) {
+        Ok(topic) => topic,
+        Err(what) => return reply::bad_request(&what),
+    };
+    if call.admin.router.is_storage_low()
+        && let Some(cause) = refusal_on_full_disk(qos, request.retain)
+    {
+        return quota_exceeded(&call, Counter::PublishesStorageFull, cause);
+    }
     if request.retain {
         let publication = Publication::from_server(topic, qos, true, &payload);
         if let Err(limit) = call.admin.router.check_retained(&publication.parts()) {
-            let dispatch = call.admin.dispatch.borrow();
-            dispatch.counters().add(Counter::RetainedRefused, 1);
-            return reply::json(&json!({
-                "matched": 0,
-                "dropped": 0,
-                "reason_code": ReasonCode::QuotaExceeded as u8,
-                "reason": limit.as_str(),
-            }));
+            return quota_exceeded(&call, Counter::RetainedRefused, limit.as_str());
         }
     }
     let published = publish_as_operator(&call.admin, topic, qos, request.retain, &payload).await;
@@ -100,5 +83,16 @@ async fn publish(call: Call) -> Reply {
         "matched": published.matched,
         "dropped": published.full,
         "reason_code": published.reason() as u8,
+    }))
+}
+
+/// Counts a message that the broker has no room for, and answers with the reason code that a client would get.
+fn quota_exceeded(call: &Call, counter: Counter, cause: &str) -> Reply {
+    call.admin.dispatch.borrow().counters().add(counter, 1);
+    reply::json(&json!({
+        "matched": 0,
+        "dropped": 0,
+        "reason_code": ReasonCode::QuotaExceeded as u8,
+        "reason": cause,
     }))
 }

@@ -37,6 +37,7 @@ pub fn caller(client: PreAuthenticated) -> Caller {
     let role = role.and_then(|(_, word)| AdminRole::from_text(word));
     Caller {
         name: client.grant.username,
+        token: None,
         // Newer releases may have roles that this one doesn't know. Callers with such a role may only read.
         role: role.unwrap_or(AdminRole::Read),
         address: client.address,
@@ -53,6 +54,7 @@ mod tests {
         for role in [AdminRole::Metrics, AdminRole::Read, AdminRole::Admin] {
             let sent = Caller {
                 name: Some("wall".into()),
+                token: None,
                 role,
                 address: Some(([10, 0, 0, 1], 50_000).into()),
                 is_node: false,

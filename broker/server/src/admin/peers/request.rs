@@ -72,6 +72,7 @@ impl NodeRequest {
         NodeRequest {
             caller: Caller {
                 name: None,
+                token: None,
                 role: AdminRole::Read,
                 address: None,
                 is_node: true,

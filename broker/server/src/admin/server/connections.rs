@@ -11,12 +11,13 @@ use std::time::Duration;
 use dunlin_connection::PreAuthenticated;
 use dunlin_net::{ByteStream, with_ipv4_fallback};
 use hyper::body::Incoming;
+use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SetOnce};
 use tokio::task::{AbortHandle, spawn_local};
 use tokio::time::{sleep, timeout};
 
@@ -90,10 +91,16 @@ async fn accept(listener: TcpListener, startup: Rc<Startup>) {
             address,
             startup: startup.clone(),
             is_authenticated: is_authenticated.clone(),
+            stream_reader: SetOnce::new(),
         };
-        let connection = connection(stream, context, streams.clone());
+        let streams = streams.clone();
         let connection = spawn_local(async move {
-            connection.await;
+            // Dropping the connection also ends a stream whose client doesn't read, and its requests to other nodes.
+            tokio::select! {
+                biased;
+                () = context.wait_for_revocation() => {}
+                () = connection(stream, &context, streams) => {}
+            }
             drop(permit);
         });
         unauthenticated.push_back(Evictable {
@@ -103,10 +110,10 @@ async fn accept(listener: TcpListener, startup: Rc<Startup>) {
     }
 }
 
-async fn connection(stream: TcpStream, context: ConnectionContext, streams: Arc<Semaphore>) {
+async fn connection(stream: TcpStream, context: &ConnectionContext, streams: Arc<Semaphore>) {
     let is_stream = Cell::new(false);
     let answer = service_fn(|request| async {
-        let reply = limit_streams(handle(&context, request).await, &streams);
+        let reply = limit_streams(handle(context, request).await, &streams);
         is_stream.set(matches!(reply.body(), Body::Stream(_)));
         Ok::<_, Infallible>(reply)
     });
@@ -137,7 +144,11 @@ fn limit_streams(mut reply: Reply, streams: &Arc<Semaphore>) -> Reply {
             Ok(permit) => events.permit = Some(permit),
             Err(_) => {
                 let what = format!("limit of {MAX_STREAMS} event streams reached: close one first");
-                return reply::error(StatusCode::SERVICE_UNAVAILABLE, &what);
+                let mut refusal = reply::error(StatusCode::SERVICE_UNAVAILABLE, &what);
+                // The connection counts as that of a stream, and can't get another one.
+                let close = HeaderValue::from_static("close");
+                refusal.headers_mut().insert(CONNECTION, close);
+                return refusal;
             }
         }
     }

@@ -5,11 +5,15 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use hyper::body::Incoming;
+use hyper::header::{CONNECTION, HeaderValue};
 use hyper::{Method, Request, StatusCode};
+use tokio::sync::SetOnce;
 
 use super::startup::Startup;
 use super::{health, mqtt};
 use crate::admin::api::dispatch;
+use crate::admin::context::Admin;
+use crate::admin::http::body::Body;
 use crate::admin::http::caller::Caller;
 use crate::admin::http::guard;
 use crate::admin::http::reply::{self, Reply};
@@ -22,6 +26,16 @@ pub struct ConnectionContext {
     pub startup: Rc<Startup>,
     /// Whether any request on the connection was authenticated.
     pub is_authenticated: Rc<Cell<bool>>,
+    /// Caller that reads an event stream on the connection, once there is one.
+    pub stream_reader: SetOnce<(Rc<Admin>, Caller)>,
+}
+
+impl ConnectionContext {
+    /// Waits until the connection has an event stream whose reader has lost its access.
+    pub async fn wait_for_revocation(&self) {
+        let (admin, caller) = self.stream_reader.wait().await;
+        admin.tokens.wait_for_revocation(caller).await;
+    }
 }
 
 /// Handles a request on the admin address.
@@ -54,12 +68,26 @@ pub async fn handle(context: &ConnectionContext, request: Request<Incoming>) -> 
         Err(refusal) => return refusal.reply(),
     };
     context.is_authenticated.set(true);
-    match (request.method(), path.as_str()) {
+    // A change that has begun is completed and answered. It may be the reload that revokes the caller's own token.
+    let is_read = [Method::GET, Method::HEAD].contains(request.method());
+    let mut reply = match (request.method(), path.as_str()) {
         (&Method::GET | &Method::HEAD, "/metrics") => exposition::handle(admin).await,
         (_, "/metrics") => reply::method_not_allowed("GET, HEAD"),
         (_, path) if path.starts_with("/api/v1/") => {
-            dispatch::handle(admin.clone(), caller, request).await
+            dispatch::handle(admin.clone(), caller.clone(), request).await
         }
         _ => reply::not_found("not found; try /, /metrics or /api/v1/stats"),
+    };
+    if is_read && !admin.tokens.still_admit(&caller) {
+        return guard::Refusal::Token.reply();
     }
+    if matches!(reply.body(), Body::Stream(_)) {
+        // A stream is the last response on its connection, so that each connection has only one reader to watch.
+        let close = HeaderValue::from_static("close");
+        reply.headers_mut().insert(CONNECTION, close);
+        if context.stream_reader.set((admin.clone(), caller)).is_err() {
+            return reply::bad_request("each event stream needs its own connection");
+        }
+    }
+    reply
 }
