@@ -17,6 +17,19 @@ pub enum Level {
     Debug,
 }
 
+/// Value that the broker stores with a message for a connector. Messages that Dunlin 0.2.0 has
+/// queued have none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Metadata {
+    /// 32 lower-case hexadecimal digits that identify the message in the whole cluster. They are the
+    /// same in every attempt, also after a restart or a failover of the broker.
+    MessageId,
+    /// Client identifier of the publisher. Missing if the broker or a plugin has created the message.
+    ClientId,
+    /// User name of the publisher. Also missing for anonymous clients.
+    Username,
+}
+
 /// Reason why a token was rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TokenError {

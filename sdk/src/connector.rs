@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::{Plugin, Property, Qos};
+pub use crate::calls::Metadata;
+use crate::{Plugin, Property, Qos, host};
 
 /// Plugin that implements the protocol of a remote system.
 ///
@@ -115,7 +116,7 @@ pub enum Direction {
     Receive,
 }
 
-/// Message to or from the remote system.
+/// Message to or from the remote system. [`Batch::metadata`] returns its ID and its publisher.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Message {
     /// Topic name at the broker.
@@ -126,7 +127,7 @@ pub struct Message {
     pub qos: Qos,
     /// RETAIN flag.
     pub retain: bool,
-    /// Time at which the broker queued the message for the connector, in milliseconds since
+    /// Time at which the broker accepted the message from its publisher, in milliseconds since
     /// 1970-01-01T00:00:00Z. It is stored with the message. Ignored in the result of
     /// [`Connector::poll`].
     pub timestamp_ms: u64,
@@ -188,6 +189,12 @@ impl Batch {
         let mut settled = self.settled.iter().map(|&index| index as usize).peekable();
         let messages = self.messages.iter().enumerate();
         messages.filter(move |(index, _)| settled.next_if_eq(index).is_none())
+    }
+
+    /// Returns the ID or the publisher of the message at an index, if the message has that value.
+    /// Only works for the batch that the broker has passed to the running [`Connector::deliver`].
+    pub fn metadata(&self, index: usize, field: Metadata) -> Option<String> {
+        host::metadata(index, field)
     }
 
     /// Returns [`Outcome::Done`] for each message.

@@ -9,16 +9,16 @@ use wit_bindgen_core::wit_parser::{
 
 #[test]
 fn built_plugins_export_their_world() {
-    for (plugin, interface, grants) in [
+    for (plugin, interface, used) in [
         ("acl-pattern", "acl", &[][..]),
         ("auth-http", "auth", &["http"]),
         ("auth-jwt", "auth", &["crypto"]),
         ("auth-scram", "auth", &["random"]),
         ("bridge-map", "bridge", &[]),
         ("filter-json", "filter", &[]),
-        ("influx", "connector", &["http"]),
-        ("kafka", "connector", &["random", "tcp"]),
-        ("postgres", "connector", &["tcp", "random"]),
+        ("influx", "connector", &["http", "metadata"]),
+        ("kafka", "connector", &["random", "tcp", "metadata"]),
+        ("postgres", "connector", &["tcp", "random", "metadata"]),
     ] {
         let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../plugins/dist");
         let component = fs::read(file.join(format!("{plugin}.wasm"))).expect("it is built");
@@ -34,14 +34,14 @@ fn built_plugins_export_their_world() {
         let always = ["types", "log", "metrics", "clock"];
         let allowed: BTreeSet<String> = always
             .iter()
-            .chain(grants)
+            .chain(used)
             .map(|name| format!("dunlin:plugin/{name}@0.1.0"))
             .collect();
         let imports = names(&resolve, world.imports.iter());
         assert!(imports.is_subset(&allowed), "{plugin} imports {imports:?}");
-        for grant in grants {
-            let name = format!("dunlin:plugin/{grant}@0.1.0");
-            assert!(imports.contains(&name), "{plugin} does not use {grant}");
+        for import in used {
+            let name = format!("dunlin:plugin/{import}@0.1.0");
+            assert!(imports.contains(&name), "{plugin} does not use {import}");
         }
     }
 }

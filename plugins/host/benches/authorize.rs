@@ -86,6 +86,11 @@ fn deliver(test_host: &TestHost) {
     let message = ConnectorMessage {
         message: BridgeMessage::new("plant/hall/7/temperature", &[b'x'; 200]),
         timestamp_ms: 1,
+        metadata: dunlin_plugins::MessageMetadata {
+            message_id: Some("0123456789abcdef0123456789abcdef"),
+            client_id: Some("sensor-7"),
+            username: None,
+        },
     };
     let messages = vec![message; 1_000];
     let batch = ConnectorBatch {

@@ -61,7 +61,7 @@ impl PluginClass {
             "types" | "log" | "metrics" | "clock" | "random" | "crypto" => true,
             "broker" => self != Self::Connector,
             "http" => matches!(self, Self::Auth | Self::Connector),
-            "tcp" => self == Self::Connector,
+            "tcp" | "metadata" => self == Self::Connector,
             _ => false,
         }
     }

@@ -1,5 +1,6 @@
 //! Running instance of a plugin's component.
 
+pub(crate) mod batch_metadata;
 pub(crate) mod call;
 pub(crate) mod context;
 pub(crate) mod effects;

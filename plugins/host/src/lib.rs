@@ -62,6 +62,7 @@ pub use error::LoadError;
 pub use fault::FaultKind;
 pub use host::inspect::{Inspection, inspect};
 pub use host::{Host, HostSettings};
+pub use instance::batch_metadata::MessageMetadata;
 pub use instance::effects::Broker;
 pub use plugin::Plugin;
 pub use plugin::acl::AclPlugin;

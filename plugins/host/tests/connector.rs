@@ -15,8 +15,8 @@ use std::{
 use common::{Guest, TestHost, fault_count};
 use dunlin_plugins::{
     BreakerState, BridgeMessage, Cancellation, ConnectorBatch, ConnectorDirection, ConnectorError,
-    ConnectorInstance, ConnectorMessage, ConnectorPlugin, FaultKind, Outcome, Plugin,
-    PluginSettings, PollLimits, Polled, parse_cases, replay,
+    ConnectorInstance, ConnectorMessage, ConnectorPlugin, FaultKind, MessageMetadata, Outcome,
+    Plugin, PluginSettings, PollLimits, Polled, parse_cases, replay,
 };
 
 /// Returns `Ok` without a value, because the memory at this address is zero.
@@ -140,12 +140,17 @@ fn guest(bodies: &Bodies<'_>, port: u16) -> Guest {
     );
     let tcp = r#"import "dunlin:plugin/tcp@0.1.0""#;
     let five = "(param i32 i32 i32 i32 i32)";
-    let imports = format!(
+    let mut imports = format!(
         r#"({tcp} "[static]connection.connect" (func $connect {five}))
         ({tcp} "[method]connection.write" (func $write {five}))
         ({tcp} "[method]connection.read" (func $read (param i32 i32 i32 i32)))
         ({tcp} "[resource-drop]connection" (func $drop (param i32)))"#
     );
+    // The other guests have only the imports of Dunlin 0.2.0.
+    if deliver.contains("$metadata") {
+        imports +=
+            r#"(import "dunlin:plugin/metadata@0.1.0" "get" (func $metadata (param i32 i32 i32)))"#;
+    }
     Guest::new("connector-plugin", body)
         .with_imports(&imports)
         .with_manifest(r#","grants":["tcp"]"#)
@@ -158,6 +163,7 @@ fn deliver(
     let message = |payload| ConnectorMessage {
         message: BridgeMessage::new("a", payload),
         timestamp_ms: 1,
+        metadata: MessageMetadata::default(),
     };
     let messages: Vec<_> = payloads.iter().copied().map(message).collect();
     instance.deliver(&ConnectorBatch {
@@ -446,5 +452,33 @@ fn included_connectors_pass_their_cases() {
             .host
             .load(name, &settings)
             .expect("the cases pass");
+    }
+}
+
+#[test]
+fn connectors_and_their_test_cases_get_the_metadata_of_messages() {
+    // Rejects the first three messages with the ID, the client ID and the user name, respectively.
+    let reject = |index: u32| {
+        let at = 4096 + 12 * index;
+        format!(
+            "(call $metadata (i32.const {index}) (i32.const {index}) (i32.const {at}))
+            (i32.store8 (i32.const {at}) (i32.mul (i32.load8_u (i32.const {at})) (i32.const 2)))"
+        )
+    };
+    let deliver = [0, 1, 2].map(reject).concat() + "(call $list (i32.const 3))";
+    let (plugin, _) = Fixture::new(Bodies {
+        deliver: &deliver,
+        ..DEFAULT
+    })
+    .load();
+    let cases = r#"
+        {"deliver": {"batch": [{"topic": "a", "message_id": "0a"}, {"topic": "a", "client_id": "pump"}, {"topic": "a", "username": "alice"}]}, "expect": {"outcomes": [{"rejected": "0a"}, {"rejected": "pump"}, {"rejected": "alice"}]}}
+        {"deliver": {"batch": [{"topic": "a"}, {"topic": "a"}, {"topic": "a"}]}, "expect": {"outcomes": [{"rejected": "00000000000000000000000000000001"}, "done", "done"]}}
+        {"deliver": {"batch": [{"topic": "a", "message_id": null}, {"topic": "a"}, {"topic": "a"}]}, "expect": {"outcomes": ["done", "done", "done"]}}"#;
+    let cases = parse_cases(cases).expect("valid cases");
+    assert_eq!(cases.len(), 3);
+    for case in &cases {
+        let result = replay(&plugin, case).expect("a connector");
+        assert!(result.passed, "{}", result.actual);
     }
 }

@@ -11,6 +11,7 @@ use std::{ops::Range, time::Duration};
 use dunlin_sdk::{
     Connector, Import, Manifest, Plugin, clock,
     connector::{Batch, Direction, Outcome},
+    template::Input,
 };
 use serde::Deserialize;
 
@@ -81,12 +82,13 @@ impl Connector for Influx {
         };
         let timestamps = self.sequence.timestamps(batch);
         let mut points = Vec::with_capacity(batch.messages.len());
-        for (index, message) in batch.pending() {
+        for (index, _) in batch.pending() {
             let start = self.lines.bytes.len();
-            match self
-                .mapping
-                .append(message, timestamps[index], &mut self.lines)
-            {
+            match self.mapping.append(
+                &Input::from_batch(batch, index),
+                timestamps[index],
+                &mut self.lines,
+            ) {
                 Ok(()) => points.push(Point {
                     index,
                     line: start..self.lines.bytes.len(),

@@ -120,12 +120,12 @@ impl Mapping {
     /// If the message doesn't fit the mapping. The lines are then unchanged.
     pub fn append(
         &self,
-        message: &Message,
+        input: &Input<'_>,
         queued_ns: u64,
         lines: &mut Lines,
     ) -> Result<(), String> {
         lines.start = lines.bytes.len();
-        let written = self.write(&Input::new(message), queued_ns, lines);
+        let written = self.write(input, queued_ns, lines);
         written.inspect_err(|_| lines.bytes.truncate(lines.start))
     }
 

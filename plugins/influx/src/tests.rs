@@ -1,6 +1,11 @@
 use std::{cell::RefCell, rc::Rc};
 
-use dunlin_sdk::{cases, connector::Message, http::Response, mock};
+use dunlin_sdk::{
+    cases,
+    connector::{Message, Metadata},
+    http::Response,
+    mock,
+};
 use serde_json::{Value, json};
 
 use super::*;
@@ -54,7 +59,7 @@ fn line(config: Value, payload: &str) -> Result<String, String> {
     let mut lines = Lines::default();
     configure(config)?
         .mapping
-        .append(&Message::new("a/b", payload), 7, &mut lines)?;
+        .append(&Input::new(&Message::new("a/b", payload)), 7, &mut lines)?;
     Ok(String::from_utf8(lines.bytes).unwrap().trim_end().into())
 }
 
@@ -64,6 +69,16 @@ fn test_cases_pass() {
         include_str!("../config.json"),
         include_str!("../cases.jsonl"),
     );
+}
+
+#[test]
+fn tags_can_name_the_publisher() {
+    let bodies = serve(|_| (204, ""));
+    mock::metadata([(0, Metadata::ClientId, "pump")]);
+    let mut influx = configure(json!({"tags": {"device": "{client_id}"}})).unwrap();
+    assert_eq!(deliver(&mut influx, &batch(["1"])), "d");
+    let bodies = bodies.borrow().concat();
+    assert!(bodies.contains(",device=pump "), "{bodies}");
 }
 
 #[test]

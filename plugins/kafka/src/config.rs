@@ -185,6 +185,7 @@ impl Consume {
         }
         check_name("consume.group", self.group.as_deref())?;
         let checked = self.mqtt_topic.check(Escape::Topic);
+        let checked = checked.and_then(|()| self.mqtt_topic.check_no_metadata());
         checked.map_err(|error| format!("consume.mqtt_topic: {error}"))
     }
 }

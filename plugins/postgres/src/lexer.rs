@@ -2,7 +2,7 @@
 //!
 //! Security doesn't depend on this module: values are always sent as parameters.
 
-use dunlin_sdk::template::Template;
+use dunlin_sdk::{log, template::Template};
 
 pub struct Token<'a> {
     pub kind: Kind,
@@ -38,11 +38,8 @@ pub fn tokens(sql: &str) -> Result<Vec<Token<'_>>, String> {
         let (kind, length) =
             next(&sql[start..]).map_err(|(offset, reason)| error(sql, start + offset, &reason))?;
         let text = &sql[start..start + length];
-        if matches!(kind, Kind::Quoted | Kind::Comment)
-            && let Some(offset) = find_placeholder(text)
-        {
-            let reason = "a placeholder cannot be inside quotes or a comment; write {topic} or 'text' || {topic}";
-            return Err(error(sql, start + offset, reason));
+        if matches!(kind, Kind::Quoted | Kind::Comment) {
+            check_quoted(sql, start, text)?;
         }
         if !matches!(kind, Kind::Comment) && !text.trim_ascii().is_empty() {
             tokens.push(Token { kind, text, start });
@@ -135,11 +132,28 @@ fn placeholder(sql: &str) -> Result<(Kind, usize), (usize, String)> {
     Err(failure)
 }
 
+/// Refuses placeholders in a quoted text or a comment, which starts at an offset of the statement.
+fn check_quoted(sql: &str, start: usize, text: &str) -> Result<(), String> {
+    for offset in find_placeholders(text) {
+        // These names are also common in JSON paths, as in `#>> '{client_id}'`.
+        let mut paths = ["message_id", "client_id", "username"].into_iter();
+        let Some(name) = paths.find(|name| text[offset + 1..].starts_with(name)) else {
+            let reason = "a placeholder cannot be inside quotes or a comment; write {topic} or 'text' || {topic}";
+            return Err(error(sql, start + offset, reason));
+        };
+        log::warn(format!(
+            "statement: {{{name}}} is not replaced inside quotes or a comment; remove the quotes, or \
+            write '{{\"{name}\"}}' for a JSON path"
+        ));
+    }
+    Ok(())
+}
+
 /// Finds text that is meant as a placeholder, unlike the array `{a,b}` or JSON.
-fn find_placeholder(text: &str) -> Option<usize> {
+fn find_placeholders(text: &str) -> impl Iterator<Item = usize> {
     text.match_indices('{')
         .map(|(offset, _)| offset)
-        .find(|offset| {
+        .filter(move |offset| {
             let rest = &text[offset + 1..];
             let (name, rest) =
                 rest.split_at(rest.bytes().take_while(|&byte| is_word(byte)).count());

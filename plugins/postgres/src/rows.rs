@@ -2,10 +2,7 @@
 
 use std::ops::Range;
 
-use dunlin_sdk::{
-    connector::Message,
-    template::{Input, Template, Value},
-};
+use dunlin_sdk::template::{Input, Template, Value};
 
 use crate::wire::{self, Oid, Parameters};
 
@@ -56,11 +53,10 @@ impl<'a> Rows<'a> {
     }
 
     /// Adds the row for a message, or returns the reason why the message is invalid.
-    pub fn push(&mut self, index: usize, message: &Message) -> Result<(), String> {
-        let input = Input::new(message);
+    pub fn push(&mut self, index: usize, input: &Input<'_>) -> Result<(), String> {
         let (formats_end, values_end) = (self.formats.len(), self.values.len());
         for (template, &oid) in self.templates.iter().zip(self.types) {
-            match encode(template, oid, &input, &mut self.values) {
+            match encode(template, oid, input, &mut self.values) {
                 Ok(format) => self.formats.extend_from_slice(&[0, format as u8]),
                 Err(reason) => {
                     self.formats.truncate(formats_end);

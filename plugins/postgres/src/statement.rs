@@ -189,6 +189,14 @@ mod tests {
     }
 
     #[test]
+    fn json_paths_may_have_the_names_of_metadata() {
+        let text = r#"SELECT data #>> '{client_id}', data #>> '{"username"}' FROM t"#;
+        assert_eq!(parse(text).unwrap().sql(1), text);
+        let lines = dunlin_sdk::mock::lines();
+        assert!(matches!(&lines[..], [(_, line)] if line.contains("{client_id} is not replaced")));
+    }
+
+    #[test]
     fn errors_have_a_position() {
         for (text, reason, position) in [
             ("SELECT 'é{topic.1}'", "inside quotes", "line 1, column 10"),

@@ -10,7 +10,10 @@
 //! If a row is invalid, the transaction is repeated once with isolated rows. Describing the statement locks its tables,
 //! so the types cannot change before the commit.
 
-use dunlin_sdk::connector::{Batch, Outcome};
+use dunlin_sdk::{
+    connector::{Batch, Outcome},
+    template::Input,
+};
 
 use crate::{
     config::Config,
@@ -127,12 +130,12 @@ impl Writer<'_> {
         let mut rows = Rows::new(self.config.statement.templates(), &base_types);
         let max_rows = self.history.max_rows.unwrap_or(usize::MAX);
         let first = std::mem::replace(&mut progress.messages, self.batch.messages.len());
-        for (index, message) in self.batch.pending().filter(|&(index, _)| index >= first) {
+        for (index, _) in self.batch.pending().filter(|&(index, _)| index >= first) {
             if rows.count() >= max_rows || rows.encoded_bytes() >= MAX_TRANSACTION_BYTES {
                 progress.messages = index;
                 break;
             }
-            if let Err(reason) = rows.push(index, message) {
+            if let Err(reason) = rows.push(index, &Input::from_batch(self.batch, index)) {
                 progress.rejected.insert(index, reason);
             }
         }

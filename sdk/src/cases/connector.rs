@@ -12,11 +12,19 @@ use super::{
 };
 use crate::{
     Connector, bridge,
-    connector::{Batch, Direction, Message, Outcome, PollLimits},
+    connector::{Batch, Direction, Message, Metadata, Outcome, PollLimits},
+    mock,
 };
 
 /// Time of messages without `timestamp_ms`: 2026-01-01T00:00:00Z.
 const DEFAULT_TIMESTAMP_MS: u64 = 1_767_225_600_000;
+
+/// Fields of a message that aren't part of [`Message`].
+const METADATA: [(&str, Metadata); 3] = [
+    ("message_id", Metadata::MessageId),
+    ("client_id", Metadata::ClientId),
+    ("username", Metadata::Username),
+];
 
 /// Runs a test case and returns the plugin's answer.
 ///
@@ -30,7 +38,11 @@ pub(super) fn run(plugin: &mut impl Connector, case: &Value) -> Result<Value, St
     )?;
     let network = Network::install(case)?;
     let mut answer = match (&case["deliver"], &case["poll"]) {
-        (input @ Value::Object(_), Value::Null) => deliver(plugin, &batch(input)?)?,
+        (input @ Value::Object(_), Value::Null) => {
+            let batch = batch(input)?;
+            mock::metadata(metadata(&input["batch"])?);
+            deliver(plugin, &batch)?
+        }
         (Value::Null, input @ Value::Object(_)) => poll(plugin, limits(input)?)?,
         _ => {
             return Err("a test case needs exactly one of the objects `deliver` and `poll`".into());
@@ -121,6 +133,22 @@ fn batch(json: &Value) -> Result<Batch, String> {
     })
 }
 
+/// Reads the metadata of a batch. The default ID of a message is its position, from 1.
+fn metadata(batch: &Value) -> Result<Vec<(usize, Metadata, String)>, String> {
+    let mut values = Vec::new();
+    for (index, message) in batch.as_array().into_iter().flatten().enumerate() {
+        for (name, field) in METADATA {
+            let value = if field == Metadata::MessageId && message.get(name).is_none() {
+                Some(format!("{:032x}", index + 1))
+            } else {
+                optional(message, name, None)?
+            };
+            values.extend(value.map(|value| (index, field, value)));
+        }
+    }
+    Ok(values)
+}
+
 fn limits(json: &Value) -> Result<PollLimits, String> {
     read::fields(json, "poll", &["max_messages", "max_bytes", "wait_ms"])?;
     let default = PollLimits::default();
@@ -142,6 +170,9 @@ fn message(json: &Value) -> Result<Message, String> {
     let mut common = json.clone();
     if let Some(fields) = common.as_object_mut() {
         fields.remove("timestamp_ms");
+        for (name, _) in METADATA {
+            fields.remove(name);
+        }
     }
     let message = read::bridge_message(&common)?;
     Ok(Message {

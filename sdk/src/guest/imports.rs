@@ -2,7 +2,7 @@
 
 use crate::{
     Qos,
-    calls::{Error, Level, Request, Response, TcpError, TokenError},
+    calls::{Error, Level, Metadata, Request, Response, TcpError, TokenError},
     guest::bindings::dunlin::plugin as host,
 };
 
@@ -83,6 +83,15 @@ pub fn disconnect(client_id: &str) {
 
 pub fn invalidate() {
     host::broker::invalidate();
+}
+
+pub fn metadata(index: usize, field: Metadata) -> Option<String> {
+    let field = match field {
+        Metadata::MessageId => host::metadata::Field::MessageId,
+        Metadata::ClientId => host::metadata::Field::ClientId,
+        Metadata::Username => host::metadata::Field::Username,
+    };
+    host::metadata::get(index.try_into().ok()?, field)
 }
 
 /// Open TCP connection of the broker.

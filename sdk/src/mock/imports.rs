@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     Qos,
-    calls::{Error, Level, Request, Response, TcpError, TokenError},
+    calls::{Error, Level, Metadata, Request, Response, TcpError, TokenError},
 };
 
 pub(crate) fn log(level: Level, line: &str) {
@@ -23,6 +23,10 @@ pub(crate) fn add(name: &str, amount: u64) {
 
 pub(crate) fn set(name: &str, value: f64) {
     with(|broker| broker.gauges.insert(name.to_owned(), value));
+}
+
+pub(crate) fn metadata(index: usize, field: Metadata) -> Option<String> {
+    with(|broker| broker.metadata.get(&(index, field)).cloned())
 }
 
 pub(crate) fn wall_ms() -> u64 {

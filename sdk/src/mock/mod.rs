@@ -20,7 +20,7 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-use crate::calls::{Error, Level, Request, Response, TokenError};
+use crate::calls::{Error, Level, Metadata, Request, Response, TokenError};
 use state::{HTTP, TOKENS, with};
 
 pub(crate) mod imports;
@@ -84,6 +84,14 @@ pub fn tokens(answer: impl FnMut(&str, &str) -> Result<String, TokenError> + 'st
 /// [`crypto::verify_password`](crate::crypto::verify_password).
 pub fn password(hash: impl Into<String>, password: impl Into<Vec<u8>>) {
     with(|broker| broker.passwords.insert(hash.into(), password.into()));
+}
+
+/// Sets the values that [`Batch::metadata`](crate::connector::Batch::metadata) returns, each for the
+/// message at an index. Replaces all earlier values.
+pub fn metadata<V: Into<String>>(values: impl IntoIterator<Item = (usize, Metadata, V)>) {
+    let entry = |(index, field, value): (_, _, V)| ((index, field), value.into());
+    let values = values.into_iter().map(entry).collect();
+    with(|broker| broker.metadata = values);
 }
 
 /// Returns all logged lines.

@@ -9,7 +9,7 @@ use std::{
 use super::peer::Peer;
 use crate::{
     Qos,
-    calls::{Error, Level, Request, Response, TcpError, TokenError},
+    calls::{Error, Level, Metadata, Request, Response, TcpError, TokenError},
 };
 
 /// Initial time: 2026-01-01T00:00:00Z.
@@ -35,6 +35,7 @@ pub(super) struct Broker {
     pub random: u64,
     pub keys: BTreeMap<String, Vec<u8>>,
     pub passwords: BTreeMap<String, Vec<u8>>,
+    pub metadata: BTreeMap<(usize, Metadata), String>,
     pub lines: Vec<(Level, String)>,
     pub counters: BTreeMap<String, u64>,
     pub gauges: BTreeMap<String, f64>,
@@ -52,6 +53,7 @@ impl Default for Broker {
             random: 0,
             keys: BTreeMap::new(),
             passwords: BTreeMap::new(),
+            metadata: BTreeMap::new(),
             lines: Vec::new(),
             counters: BTreeMap::new(),
             gauges: BTreeMap::new(),

@@ -4,7 +4,7 @@ use super::{
     error::ParseError,
     escape::{Escape, IN_ESCAPE_SEQUENCE},
     scan,
-    syntax::{JsonContext, Part, Placeholder},
+    syntax::{Filter, JsonContext, Part, Placeholder},
 };
 
 /// Returns the first error in a template's text for a kind of result.
@@ -26,6 +26,10 @@ pub fn check(text: &str, parts: &[Part], escape: Escape) -> Result<(), ParseErro
         if in_sequence {
             return error(span.start, IN_ESCAPE_SEQUENCE);
         }
+        if escape == Escape::Url && placeholder.filters.contains(&Filter::UrlEncode) {
+            let reason = "values in a URL are always percent-encoded, so remove urlencode";
+            return error(span.start, reason);
+        }
         undouble_braces(&mut sample[literal_start..span.start], escape);
         sample[span.clone()].fill(b'x');
         if escape == Escape::Json && *json == JsonContext::Value {
@@ -40,7 +44,10 @@ pub fn check(text: &str, parts: &[Part], escape: Escape) -> Result<(), ParseErro
     let find = |is_invalid: fn(&u8) -> bool| sample.iter().position(is_invalid);
     let (position, reason) = match escape {
         Escape::None => return Ok(()),
-        Escape::Json => (json_error(&sample), "invalid JSON"),
+        Escape::Json => {
+            let invalid = json_error(&sample).map(|it| it.explain("invalid JSON"));
+            return invalid.map_or(Ok(()), |(at, reason)| error(at, reason));
+        }
         Escape::Url => (
             find(|byte| *byte <= b' ' || *byte == 0x7f),
             "spaces and control characters in a URL must be percent-encoded",
@@ -70,20 +77,20 @@ fn undouble_braces(literal: &mut [u8], escape: Escape) {
     }
 }
 
-/// Returns the offset of the first error in one or more JSON values that are separated by whitespace.
-fn json_error(json: &[u8]) -> Option<usize> {
+/// Returns the first error in one or more JSON values that are separated by whitespace.
+fn json_error(json: &[u8]) -> Option<scan::Invalid> {
     let mut at = 0;
     loop {
         let end = match scan::validate(json, at) {
             Ok(end) => end,
-            Err(at) => return Some(at),
+            Err(invalid) => return Some(invalid),
         };
         at = scan::skip_space(json, end);
         if at == json.len() {
             return None;
         }
         if at == end {
-            return Some(at);
+            return Some(scan::Invalid::Syntax(at));
         }
     }
 }

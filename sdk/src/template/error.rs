@@ -2,6 +2,8 @@
 
 use std::{error::Error, fmt};
 
+use super::scan::TOO_DEEP;
+
 /// Number of characters that an error shows before and after its position.
 const EXCERPT_CHARS: usize = 60;
 
@@ -84,12 +86,18 @@ pub struct RenderError {
 pub enum Reason {
     /// The message doesn't have the topic level, field or property.
     Missing,
-    /// The payload is not JSON, or is nested more than 128 levels deep.
+    /// The payload is not JSON.
     NotJson,
+    /// The payload is nested more than 128 levels deep.
+    TooDeep,
     /// Binary data is used as text.
     NotUtf8,
     /// The input of a time filter is not an integer in the range of the years 1970 to 9999.
     NotTime,
+    /// The input of the filter `from_seconds` is not a number in the range of the years 1970 to 9999.
+    NotSeconds,
+    /// The [`Input`](super::Input) was created without the ID and the publisher of the message.
+    NoMetadata,
     /// The result exceeds this number of bytes.
     TooLong(usize),
     /// The value could change the structure of the result. Contains a description.
@@ -114,7 +122,14 @@ impl fmt::Display for RenderError {
             Reason::Missing => f.write_str("the value is missing"),
             Reason::NotJson => f.write_str("the payload is not valid JSON"),
             Reason::NotUtf8 => f.write_str("the value is not valid UTF-8"),
-            Reason::NotTime => f.write_str("the value is not a time in milliseconds since 1970"),
+            Reason::TooDeep => f.write_str(TOO_DEEP),
+            Reason::NotTime => f.write_str(
+                "the value is not a time in milliseconds since 1970; for seconds, apply from_seconds first",
+            ),
+            Reason::NotSeconds => f.write_str("the value is not a time in seconds since 1970"),
+            Reason::NoMetadata => f.write_str(
+                "the plugin doesn't support this placeholder, which needs Input::from_batch",
+            ),
             Reason::TooLong(limit) => write!(f, "the result is longer than {limit} bytes"),
             Reason::Forbidden(description) => f.write_str(description),
         }

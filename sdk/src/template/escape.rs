@@ -2,7 +2,7 @@
 
 use super::{
     error::Reason,
-    format::hex_digits,
+    format::{hex_digits, is_unreserved, percent_digits},
     syntax::{JsonContext, Placeholder, Source},
     value::Value,
 };
@@ -153,11 +153,10 @@ impl<'b> Output<'b> {
             self.unchecked_segment.get_or_insert(offset);
         }
         for &byte in bytes {
-            if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~') {
+            if is_unreserved(byte) {
                 self.push(&[byte])?;
             } else {
-                let [high, low] = hex_digits(byte).map(|digit| digit.to_ascii_uppercase());
-                self.push(&[b'%', high, low])?;
+                self.push(&percent_digits(byte))?;
             }
         }
         Ok(())

@@ -56,6 +56,11 @@ pub fn evaluate<'a, 'm: 'a>(
     let converted = filters.iter().any(|f| !matches!(f, Filter::Default(_)));
     let expected = if converted { Expected::Any } else { expected };
     let mut result: Result<Evaluated<'a>, _> = lookup(&placeholder.source, input, expected);
+    if let Err(reason) = result
+        && !may_use_default(reason, &placeholder.source, input)
+    {
+        return Err(reason);
+    }
     for filter in filters {
         result = match (filter, result) {
             (Filter::Default(json), Err(_) | Ok(Evaluated::Value(Value::Null))) => {
@@ -65,6 +70,10 @@ pub fn evaluate<'a, 'm: 'a>(
             | (_, result @ (Err(_) | Ok(Evaluated::Value(Value::Null)))) => result,
             (Filter::Base64, Ok(value)) => Ok(encode(&value, format::base64)?),
             (Filter::Hex, Ok(value)) => Ok(encode(&value, format::hex)?),
+            (Filter::UrlEncode, Ok(value)) => Ok(encode(&value, format::percent)?),
+            (Filter::FromSeconds, Ok(value)) => {
+                time_in_seconds(&value).map(|ms| Evaluated::Number(Short::integer(ms)))
+            }
             (Filter::Rfc3339, Ok(value)) => time(&value).map(Short::rfc3339).map(Evaluated::Time),
             (Filter::Date, Ok(value)) => time(&value).map(Short::date).map(Evaluated::Time),
             (Filter::Seconds, Ok(value)) => {
@@ -73,6 +82,23 @@ pub fn evaluate<'a, 'm: 'a>(
         };
     }
     result
+}
+
+/// Returns whether a default may replace a value whose lookup has failed. It must not hide a value
+/// that the message may have, such as a field of a damaged JSON object. A payload such as `ON` has
+/// no fields.
+fn may_use_default(reason: Reason, source: &Source, input: &Input<'_>) -> bool {
+    match (reason, source) {
+        (Reason::NoMetadata, _) => false,
+        (Reason::NotJson | Reason::TooDeep, Source::Field(path)) => {
+            let opening: &[u8] = match path.first() {
+                Some(Step::Element(_)) => b"[",
+                _ => b"{",
+            };
+            !input.json_bytes().trim_ascii_start().starts_with(opening)
+        }
+        _ => true,
+    }
 }
 
 fn lookup<'a>(
@@ -106,6 +132,7 @@ fn lookup<'a>(
             json.map(Value::from_json).ok_or(Reason::Missing)
         }
         Source::Timestamp => return fields.timestamp_ms.map(integer).ok_or(Reason::Missing),
+        Source::Metadata(field) => input.metadata(*field).map(Value::Text),
         Source::Qos => return Ok(integer(fields.qos as u64)),
         Source::Retain => Ok(Value::Bool(fields.retain)),
         Source::ContentType => text(fields.content_type),
@@ -162,4 +189,12 @@ fn encode(
 fn time(value: &Evaluated<'_>) -> Result<u64, Reason> {
     let ms = value.with_value(|value| value.as_str()?.parse().ok());
     ms.filter(|ms| *ms <= MAX_TIME_MS).ok_or(Reason::NotTime)
+}
+
+/// Converts seconds since 1970, which may have a fraction, to the nearest millisecond.
+fn time_in_seconds(value: &Evaluated<'_>) -> Result<u64, Reason> {
+    let seconds = value.with_value(|value| value.as_str()?.parse::<f64>().ok());
+    let ms = seconds.map(|seconds| (seconds * 1_000.0).round());
+    let ms = ms.filter(|ms| (0.0..=MAX_TIME_MS as f64).contains(ms));
+    ms.map(|ms| ms as u64).ok_or(Reason::NotSeconds)
 }

@@ -72,6 +72,30 @@ pub fn hex(bytes: &[u8]) -> String {
     text
 }
 
+/// Returns whether a byte needs no percent-encoding (RFC 3986, section 2.3).
+pub fn is_unreserved(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~')
+}
+
+/// Returns the percent-encoding of a byte, such as `%2F`.
+pub fn percent_digits(byte: u8) -> [u8; 3] {
+    let [high, low] = hex_digits(byte).map(|digit| digit.to_ascii_uppercase());
+    [b'%', high, low]
+}
+
+/// Percent-encodes bytes for a URL or a form.
+pub fn percent(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for &byte in bytes {
+        if is_unreserved(byte) {
+            text.push(char::from(byte));
+        } else {
+            text.extend(percent_digits(byte).map(char::from));
+        }
+    }
+    text
+}
+
 /// Encodes bytes as padded Base64 with the standard alphabet (RFC 4648, section 4).
 pub fn base64(bytes: &[u8]) -> String {
     const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";

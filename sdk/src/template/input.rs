@@ -1,19 +1,35 @@
 //! Message from which templates take their values.
 
-use std::cell::OnceCell;
+use std::{borrow::Cow, cell::OnceCell};
 
 use super::{
     error::{Reason, RenderError},
-    scan,
+    scan::{self, Invalid},
     value::Value,
 };
-use crate::{Property, Qos, connector::Message};
+use crate::{
+    Property, Qos,
+    connector::{Batch, Message, Metadata},
+    host,
+};
 
 /// Message for rendering templates. Validates a JSON payload on first use, and only once.
 pub struct Input<'a> {
     pub(super) fields: Fields<'a>,
     pub(super) named: &'a [Option<&'a [u8]>],
-    document: OnceCell<Option<&'a str>>,
+    metadata: MetadataSource<'a>,
+    document: OnceCell<Result<&'a str, Reason>>,
+}
+
+/// Source of the ID and the publisher of a message.
+#[derive(Clone, Copy)]
+enum MetadataSource<'a> {
+    None,
+    /// Values in the order of [`Metadata`].
+    Given([Option<&'a str>; 3]),
+    /// Function of the broker, and the index of the message in its batch. With a direct call, every
+    /// plugin with templates would import the function, which only connectors may do.
+    Broker(fn(usize, Metadata) -> Option<String>, usize),
 }
 
 /// Borrowed parts of a message, for creating an [`Input`] from other types than [`Message`].
@@ -53,7 +69,19 @@ impl Properties for Vec<Property> {
 }
 
 impl<'a> Input<'a> {
-    /// Creates the input for a message of a connector.
+    /// Creates the input for the message at an index of the batch that a connector delivers.
+    ///
+    /// # Panics
+    /// If the batch has no such message.
+    pub fn from_batch(batch: &'a Batch, index: usize) -> Self {
+        Input {
+            metadata: MetadataSource::Broker(host::metadata, index),
+            ..Input::new(&batch.messages[index])
+        }
+    }
+
+    /// Creates the input for a message on its own. Unlike [`Input::from_batch`], it doesn't support
+    /// `{message_id}`, `{client_id}` and `{username}`.
     pub fn new(message: &'a Message) -> Self {
         Input::from(Fields {
             topic: &message.topic,
@@ -75,6 +103,18 @@ impl<'a> Input<'a> {
         Input { named, ..self }
     }
 
+    /// Adds the values for `{message_id}`, `{client_id}` and `{username}`. `None` is a missing value.
+    #[must_use]
+    pub fn with_metadata(
+        self,
+        message_id: Option<&'a str>,
+        client_id: Option<&'a str>,
+        username: Option<&'a str>,
+    ) -> Self {
+        let metadata = MetadataSource::Given([message_id, client_id, username]);
+        Input { metadata, ..self }
+    }
+
     /// Returns the whole payload as a JSON value.
     ///
     /// # Errors
@@ -85,8 +125,28 @@ impl<'a> Input<'a> {
 
     /// Returns the validated JSON payload without surrounding whitespace.
     pub(super) fn document(&self) -> Result<&'a str, Reason> {
-        let validate = || scan::document(str::from_utf8(self.fields.payload).ok()?);
-        self.document.get_or_init(validate).ok_or(Reason::NotJson)
+        *self.document.get_or_init(|| {
+            let text = str::from_utf8(self.json_bytes()).map_err(|_| Reason::NotJson)?;
+            scan::document(text).map_err(|invalid| match invalid {
+                Invalid::Syntax(_) => Reason::NotJson,
+                Invalid::TooDeep(_) => Reason::TooDeep,
+            })
+        })
+    }
+
+    /// Returns the payload without a byte order mark, which parsers may ignore (RFC 8259, section 8.1).
+    pub(super) fn json_bytes(&self) -> &'a [u8] {
+        let payload = self.fields.payload;
+        payload.strip_prefix(b"\xef\xbb\xbf").unwrap_or(payload)
+    }
+
+    pub(super) fn metadata(&self, field: Metadata) -> Result<Cow<'a, str>, Reason> {
+        let value = match self.metadata {
+            MetadataSource::None => return Err(Reason::NoMetadata),
+            MetadataSource::Given(values) => values[field as usize].map(Cow::Borrowed),
+            MetadataSource::Broker(get, index) => get(index, field).map(Cow::Owned),
+        };
+        value.ok_or(Reason::Missing)
     }
 }
 
@@ -95,6 +155,7 @@ impl<'a> From<Fields<'a>> for Input<'a> {
         Input {
             fields,
             named: &[],
+            metadata: MetadataSource::None,
             document: OnceCell::new(),
         }
     }

@@ -7,6 +7,7 @@ use super::{
     scan,
     syntax::{Filter, JsonContext, Part, Placeholder, Source, Step},
 };
+use crate::connector::Metadata;
 
 /// Parses a template. `{1}` and `{#}` refer to the wildcards of the topic filter.
 pub fn parts(
@@ -85,17 +86,22 @@ impl<'t> Parser<'t> {
                 self.expect(".")?;
                 Source::Property(self.name("")?)
             }
-            word => {
-                let Some(index) = self.names.iter().position(|name| *name == word) else {
+            // A plugin may have its own placeholder with the name of some metadata.
+            word => match (self.names.iter().position(|name| *name == word), word) {
+                (Some(index), _) => Source::Named(index),
+                (None, "message_id") => Source::Metadata(Metadata::MessageId),
+                (None, "client_id") => Source::Metadata(Metadata::ClientId),
+                (None, "username") => Source::Metadata(Metadata::Username),
+                (None, _) => {
                     let names: String = self.names.iter().flat_map(|name| [name, ", "]).collect();
                     let reason = format!(
-                        "unknown placeholder (expected {names}topic, payload, timestamp, qos, retain, \
-                        content_type, response_topic, correlation_data or property; write {{{{ for a literal {{)"
+                        "unknown placeholder (expected {names}topic, payload, timestamp, message_id, \
+                        client_id, username, qos, retain, content_type, response_topic, correlation_data \
+                        or property; write {{{{ for a literal {{)"
                     );
                     return Err(self.error(start, reason));
-                };
-                Source::Named(index)
-            }
+                }
+            },
         })
     }
 
@@ -161,6 +167,8 @@ impl<'t> Parser<'t> {
         Ok(match self.word() {
             "base64" => Filter::Base64,
             "hex" => Filter::Hex,
+            "urlencode" => Filter::UrlEncode,
+            "from_seconds" => Filter::FromSeconds,
             "rfc3339" => Filter::Rfc3339,
             "date" => Filter::Date,
             "seconds" => Filter::Seconds,
@@ -169,8 +177,8 @@ impl<'t> Parser<'t> {
                 Filter::Default(self.json()?.to_owned())
             }
             _ => {
-                let reason =
-                    "unknown filter (expected base64, hex, default, rfc3339, date or seconds)";
+                let reason = "unknown filter (expected base64, hex, urlencode, default, rfc3339, date, \
+                    seconds or from_seconds)";
                 return Err(self.error(start, reason));
             }
         })
@@ -197,8 +205,11 @@ impl<'t> Parser<'t> {
     fn json(&mut self) -> Result<&'t str, ParseError> {
         let start = scan::skip_space(self.text.as_bytes(), self.at);
         let end = scan::validate(self.text.as_bytes(), start);
-        let reason = "expected a JSON value, such as \"text\", 0 or null";
-        self.at = end.map_err(|at| self.error(at, reason))?;
+        self.at = end.map_err(|invalid| {
+            let (at, reason) =
+                invalid.explain("expected a JSON value, such as \"text\", 0 or null");
+            self.error(at, reason)
+        })?;
         Ok(&self.text[start..self.at])
     }
 

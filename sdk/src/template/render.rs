@@ -101,17 +101,31 @@ impl Template {
         check::check(&self.text, &self.parts, escape)
     }
 
-    /// Checks that the template can be used for messages that have no timestamp.
+    /// Checks that the template can be used for messages that have no timestamp, and therefore no
+    /// [`Metadata`](crate::connector::Metadata) either.
     ///
     /// # Errors
-    /// If it contains `{timestamp}`.
+    /// If it contains `{timestamp}`, or fails [`Template::check_no_metadata`].
     pub fn check_no_timestamp(&self) -> Result<(), ParseError> {
-        let mut placeholders = self.placeholders();
-        match placeholders.find(|placeholder| placeholder.source == Source::Timestamp) {
-            Some(Placeholder { span, .. }) => {
-                let reason = "{timestamp} is only available in connectors and webhooks";
-                Err(ParseError::new(&self.text, span.start, reason))
-            }
+        let reason = "{timestamp} is only available in connectors and webhooks";
+        self.refuse(|source| *source == Source::Timestamp, reason)?;
+        self.check_no_metadata()
+    }
+
+    /// Checks that the template can be used for messages without an ID and a publisher, such as
+    /// those from a remote system.
+    ///
+    /// # Errors
+    /// If it contains `{message_id}`, `{client_id}` or `{username}`.
+    pub fn check_no_metadata(&self) -> Result<(), ParseError> {
+        let reason =
+            "this placeholder is only available for messages that connectors and webhooks send";
+        self.refuse(|source| matches!(source, Source::Metadata(_)), reason)
+    }
+
+    fn refuse(&self, is_refused: fn(&Source) -> bool, reason: &str) -> Result<(), ParseError> {
+        match self.placeholders().find(|it| is_refused(&it.source)) {
+            Some(Placeholder { span, .. }) => Err(ParseError::new(&self.text, span.start, reason)),
             None => Ok(()),
         }
     }

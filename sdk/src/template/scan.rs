@@ -7,19 +7,48 @@ use std::borrow::Cow;
 /// Maximum nesting of arrays and objects: the number of bits in the scanner's stack.
 const MAX_DEPTH: u32 = u128::BITS;
 
+/// Description of JSON that exceeds [`MAX_DEPTH`].
+pub const TOO_DEEP: &str = "JSON must not be nested more than 128 levels deep";
+
+/// Reason why the scanner refuses a text, with the offset of the error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Invalid {
+    Syntax(usize),
+    TooDeep(usize),
+}
+
+impl Invalid {
+    /// Returns the offset and a description. `syntax` describes [`Invalid::Syntax`].
+    pub fn explain(self, syntax: &'static str) -> (usize, &'static str) {
+        match self {
+            Invalid::Syntax(at) => (at, syntax),
+            Invalid::TooDeep(at) => (at, TOO_DEEP),
+        }
+    }
+}
+
+impl From<usize> for Invalid {
+    fn from(at: usize) -> Self {
+        Invalid::Syntax(at)
+    }
+}
+
 /// Offset after the scanned item, or offset of the error.
 type Scanned = Result<usize, usize>;
 
 /// Returns the text without surrounding whitespace if it is exactly one JSON value.
-pub fn document(text: &str) -> Option<&str> {
+pub fn document(text: &str) -> Result<&str, Invalid> {
     let json = text.as_bytes();
     let start = skip_space(json, 0);
-    let end = validate(json, start).ok()?;
-    (skip_space(json, end) == json.len()).then(|| &text[start..end])
+    let end = validate(json, start)?;
+    if skip_space(json, end) < json.len() {
+        return Err(Invalid::Syntax(end));
+    }
+    Ok(&text[start..end])
 }
 
-/// Validates the value that starts at an offset.
-pub fn validate(json: &[u8], mut at: usize) -> Scanned {
+/// Validates the value that starts at an offset, and returns the offset after it.
+pub fn validate(json: &[u8], mut at: usize) -> Result<usize, Invalid> {
     // One bit for each open container, which is set for objects.
     let (mut objects, mut depth) = (0_u128, 0);
     loop {
@@ -29,7 +58,8 @@ pub fn validate(json: &[u8], mut at: usize) -> Scanned {
             at = skip_space(json, word(json, at, b":")?);
         }
         at = match json.get(at) {
-            Some(&open @ (b'{' | b'[')) if depth < MAX_DEPTH => {
+            Some(b'{' | b'[') if depth == MAX_DEPTH => return Err(Invalid::TooDeep(at)),
+            Some(&open @ (b'{' | b'[')) => {
                 let next = skip_space(json, at + 1);
                 let close = if open == b'{' { b'}' } else { b']' };
                 if json.get(next) != Some(&close) {
@@ -55,7 +85,7 @@ pub fn validate(json: &[u8], mut at: usize) -> Scanned {
                 (Some(b'}'), 1) | (Some(b']'), 0) => {
                     (objects, depth, at) = (objects >> 1, depth - 1, at + 1);
                 }
-                _ => return Err(at),
+                _ => return Err(Invalid::Syntax(at)),
             }
         }
         at += 1;

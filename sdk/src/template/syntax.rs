@@ -2,6 +2,8 @@
 
 use std::ops::Range;
 
+use crate::connector::Metadata;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Part {
     Literal(String),
@@ -36,6 +38,7 @@ pub enum Source {
     /// Value within a JSON payload.
     Field(Vec<Step>),
     Timestamp,
+    Metadata(Metadata),
     Qos,
     Retain,
     ContentType,
@@ -56,11 +59,13 @@ pub enum Step {
 pub enum Filter {
     Base64,
     Hex,
+    UrlEncode,
     /// Replacement for a missing value, as valid JSON.
     Default(String),
     Rfc3339,
     Date,
     Seconds,
+    FromSeconds,
 }
 
 /// State of a JSON parser after the literal text so far.

@@ -1,7 +1,8 @@
 //! Placeholders, filters, errors and limits.
 
 use dunlin_sdk::{
-    connector::Message,
+    connector::{Batch, Message, Metadata},
+    mock,
     template::{Escape, Input, Reason, Segment, Template, Value, split},
 };
 
@@ -91,9 +92,17 @@ fn messages_that_do_not_fit_are_errors() {
         ("{payload}", b"", Reason::NotJson),
         ("{payload}", b"1 2", Reason::NotJson),
         ("{payload}", b"\"\\ud800\"", Reason::NotJson),
-        ("{payload}", &deep, Reason::NotJson),
+        ("{payload}", &deep, Reason::TooDeep),
         ("\"{payload}\"", b"\xff", Reason::NotUtf8),
         ("{payload|date}", b"253402300800000", Reason::NotTime),
+        ("{payload|from_seconds}", b"-1", Reason::NotSeconds),
+        ("{payload|from_seconds}", b"nan", Reason::NotSeconds),
+        (
+            "{payload|from_seconds}",
+            b"1798300000000",
+            Reason::NotSeconds,
+        ),
+        ("{client_id|default:null}", b"", Reason::NoMetadata),
         ("\"{payload}\"", &large, Reason::TooLong(16 << 20)),
     ] {
         let error = render(template, Escape::Json, &Message::new("t", payload)).unwrap_err();
@@ -110,7 +119,9 @@ fn json_may_be_nested_128_levels_deep() {
             "]".repeat(depth - 1)
         );
         let result = render("{payload}", Escape::Json, &Message::new("t", payload));
-        assert_eq!(result.is_ok(), is_valid);
+        let error = result.err().map(|error| error.to_string());
+        let expected = "{payload}: JSON must not be nested more than 128 levels deep";
+        assert_eq!(error.as_deref(), (!is_valid).then_some(expected));
     }
 }
 
@@ -132,6 +143,7 @@ fn errors_point_to_their_position() {
         ("1{qos}", Escape::Json, 2),
         ("{ {topic}: 1}", Escape::Json, 3),
         ("/%2{topic}", Escape::Url, 4),
+        ("/{topic|urlencode}", Escape::Url, 2),
         ("a/+/{topic}", Escape::Topic, 3),
     ] {
         let result = Template::parse(text).and_then(|template| template.check(escape));
@@ -147,4 +159,71 @@ fn statements_are_split_at_placeholders() {
         Segment::Literal(")".into()),
     ];
     assert_eq!(split("VALUES ('{{a}', {topic.1})").unwrap(), expected);
+}
+
+#[test]
+fn a_default_does_not_hide_the_fields_of_damaged_json() {
+    let deep = format!("{{\"a\": 1, \"b\": {}", "[".repeat(200));
+    for (payload, expected) in [
+        (r#" {"a":17.1,"b":nan}"#, Err(Reason::NotJson)),
+        (r#"{"a":17.1"#, Err(Reason::NotJson)),
+        (&deep, Err(Reason::TooDeep)),
+        ("\u{feff}{\"a\":17.1}", Ok("17.1")),
+        ("{}", Ok("null")),
+        ("ON", Ok("null")),
+        ("[INFO] started", Ok("null")),
+        ("", Ok("null")),
+    ] {
+        let message = Message::new("t", payload);
+        let result = render("{payload.a|default:null}", Escape::Json, &message);
+        let result = result.as_deref().map_err(|error| error.reason);
+        assert_eq!(result, expected, "{payload}");
+    }
+}
+
+#[test]
+fn seconds_are_converted_to_milliseconds() {
+    for (payload, expected) in [
+        ("1798300000", "1798300000000 2026-12-26T15:46:40.000Z"),
+        ("1798300000.52", "1798300000520 2026-12-26T15:46:40.520Z"),
+        ("1.7983e9", "1798300000000 2026-12-26T15:46:40.000Z"),
+    ] {
+        let template = "{payload|from_seconds} {payload|from_seconds|rfc3339}";
+        let result = render(template, Escape::None, &Message::new("t", payload));
+        assert_eq!(result.unwrap(), expected);
+    }
+}
+
+#[test]
+fn values_in_forms_can_be_percent_encoded() {
+    let message = Message::new("t", &b"Tank A&B=1+\xff~"[..]);
+    let form = render("message={payload|urlencode}", Escape::None, &message);
+    assert_eq!(form.unwrap(), "message=Tank%20A%26B%3D1%2B%FF~");
+}
+
+#[test]
+fn messages_of_a_batch_have_their_id_and_publisher() {
+    mock::metadata([
+        (0, Metadata::MessageId, "0a"),
+        (1, Metadata::MessageId, "0b"),
+        (1, Metadata::ClientId, "pump"),
+        (1, Metadata::Username, "alice"),
+    ]);
+    let batch = Batch::new([message(), message()]);
+    let text = r#"{message_id} {client_id|default:"-"} {username|default:"-"}"#;
+    let template = Template::parse(text).unwrap();
+    let rendered = [0, 1].map(|index| template.text(&Input::from_batch(&batch, index)).unwrap());
+    assert_eq!(rendered, ["0a - -", "0b pump alice"]);
+    let given = Input::new(&batch.messages[0]).with_metadata(Some("1"), Some("c"), Some("u"));
+    assert_eq!(template.text(&given).unwrap(), "1 c u");
+    assert_eq!(template.check_no_timestamp().unwrap_err().column, 1);
+}
+
+#[test]
+fn own_placeholders_of_a_plugin_hide_metadata() {
+    let template = Template::parse_with_names("{client_id}", &["client_id"]).unwrap();
+    let (message, values) = (message(), [Some(&b"own"[..])]);
+    let input = Input::new(&message).with_named(&values);
+    assert_eq!(template.text(&input).unwrap(), "own");
+    assert_eq!(template.check_no_metadata(), Ok(()));
 }

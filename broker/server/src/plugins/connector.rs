@@ -8,7 +8,7 @@ use dunlin_bridge::{
 };
 use dunlin_plugins::{
     Cancellation, ConnectorBatch, ConnectorDirection, ConnectorError, ConnectorInstance,
-    ConnectorMessage, ConnectorPlugin, FaultKind, Outcome, Polled,
+    ConnectorMessage, ConnectorPlugin, FaultKind, MessageMetadata, Outcome, Polled,
 };
 
 use super::mapper::{added, message};
@@ -74,6 +74,11 @@ impl Instance for PluginInstance {
         let messages = delivery.messages.iter().map(|transit| ConnectorMessage {
             message: message(transit),
             timestamp_ms: transit.timestamp,
+            metadata: MessageMetadata {
+                message_id: transit.id.as_deref(),
+                client_id: transit.client_id.as_deref(),
+                username: transit.user_name.as_deref(),
+            },
         });
         let outcomes = self.0.deliver(&ConnectorBatch {
             id: delivery.id,

@@ -8,8 +8,8 @@ use serde_json::{Map, Value, json};
 use wasmtime::Store;
 
 use crate::{
-    ConnectorBatch, ConnectorDirection, ConnectorMessage, ConnectorPlugin, Outcome, PollLimits,
-    Polled,
+    ConnectorBatch, ConnectorDirection, ConnectorMessage, ConnectorPlugin, MessageMetadata,
+    Outcome, PollLimits, Polled,
     bindings::exports::dunlin::plugin::connector::Guest,
     cases::{
         bridge_batch::{JsonMessage, message_json},
@@ -49,12 +49,16 @@ pub(crate) struct Deliver {
     attempt: u32,
 }
 
-/// Message with the fields for bridges and `timestamp_ms`.
+/// Message with the fields for bridges, `timestamp_ms` and metadata.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(try_from = "Map<String, Value>")]
 struct TimedMessage {
     message: JsonMessage,
     timestamp_ms: u64,
+    /// `None` if the field is omitted, which stands for the position of the message from 1.
+    message_id: Option<Option<String>>,
+    client_id: Option<String>,
+    username: Option<String>,
 }
 
 /// Arguments of `poll`.
@@ -91,7 +95,16 @@ impl TryFrom<Map<String, Value>> for TimedMessage {
 
     fn try_from(mut fields: Map<String, Value>) -> Result<Self, Self::Error> {
         let timestamp_ms = fields.remove("timestamp_ms");
+        let mut text = |name: &str| {
+            let value = fields.remove(name);
+            value
+                .map(serde_json::from_value::<Option<String>>)
+                .transpose()
+        };
         Ok(TimedMessage {
+            message_id: text("message_id")?,
+            client_id: text("client_id")?.flatten(),
+            username: text("username")?.flatten(),
             timestamp_ms: timestamp_ms.map_or(Ok(DEFAULT_TIMESTAMP_MS), serde_json::from_value)?,
             message: serde_json::from_value(Value::Object(fields))?,
         })
@@ -145,10 +158,24 @@ impl ConnectorCall {
 
 impl Deliver {
     fn run(&self, store: &mut Store<InstanceState>, guest: &Guest) -> GuestAnswer<Value> {
-        let messages = self.batch.iter().map(|timed| ConnectorMessage {
-            message: timed.message.0.as_message(),
-            timestamp_ms: timed.timestamp_ms,
-        });
+        let id = |(timed, position): (&TimedMessage, usize)| {
+            let given = timed.message_id.clone();
+            given.unwrap_or_else(|| Some(format!("{position:032x}")))
+        };
+        let ids: Vec<_> = self.batch.iter().zip(1..).map(id).collect();
+        let messages = self
+            .batch
+            .iter()
+            .zip(&ids)
+            .map(|(timed, id)| ConnectorMessage {
+                message: timed.message.0.as_message(),
+                timestamp_ms: timed.timestamp_ms,
+                metadata: MessageMetadata {
+                    message_id: id.as_deref(),
+                    client_id: timed.client_id.as_deref(),
+                    username: timed.username.as_deref(),
+                },
+            });
         let batch = ConnectorBatch {
             id: 1,
             attempt: self.attempt,

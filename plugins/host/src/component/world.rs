@@ -86,8 +86,8 @@ fn import(class: PluginClass, name: &str) -> Result<&str, String> {
             "imports http, which is only available to auth plugins and connectors, not in the world {}",
             class.world()
         )),
-        Some("tcp") => Err(format!(
-            "imports tcp, which is only available to connectors, not in the world {}",
+        Some(interface @ ("tcp" | "metadata")) => Err(format!(
+            "imports {interface}, which is only available to connectors, not in the world {}",
             class.world()
         )),
         _ if name.starts_with("wasi:") => Err(format!(
@@ -170,6 +170,10 @@ mod tests {
         for (name, expected) in [
             ("dunlin:plugin/http@0.1.0", "only available to auth plugins"),
             ("dunlin:plugin/tcp@0.1.0", "only available to connectors"),
+            (
+                "dunlin:plugin/metadata@0.1.0",
+                "only available to connectors",
+            ),
             ("dunlin:plugin/log@0.2.0", "log@0.2.0"),
             ("dunlin:plugin/files@0.1.0", "files"),
             ("wasi:cli/environment@0.2.6", "WASI is not available"),

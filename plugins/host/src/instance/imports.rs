@@ -9,6 +9,7 @@ mod clock;
 mod crypto;
 mod http;
 mod log;
+mod metadata;
 mod metrics;
 mod random;
 mod tcp;
@@ -20,7 +21,8 @@ use wasmtime::{
 
 use self::{
     broker::BrokerImport, clock::ClockImport, crypto::CryptoImport, http::HttpImport,
-    log::LogImport, metrics::MetricsImport, random::RandomImport, tcp::TcpImport,
+    log::LogImport, metadata::MetadataImport, metrics::MetricsImport, random::RandomImport,
+    tcp::TcpImport,
 };
 use crate::{
     PluginClass, bindings::dunlin::plugin as contract, fault::error_chain,
@@ -76,6 +78,14 @@ fn define(linker: &mut Linker<InstanceState>, class: PluginClass) -> wasmtime::R
         contract::tcp::add_to_linker::<_, TcpImport<'static>>(linker, |state| TcpImport {
             call: &state.call,
             network: state.network.as_mut(),
+        })?;
+    }
+    if class.may_import("metadata") {
+        contract::metadata::add_to_linker::<_, MetadataImport<'static>>(linker, |state| {
+            MetadataImport {
+                call: &state.call,
+                batch: &state.batch_metadata,
+            }
         })?;
     }
     Ok(())

@@ -5,6 +5,7 @@ use std::{collections::VecDeque, sync::Arc};
 use dunlin_plugin_services::Response;
 
 use crate::instance::{
+    batch_metadata::BatchMetadata,
     call::{Phase, PluginCall},
     context::PluginContext,
     effects::Effects,
@@ -25,6 +26,8 @@ pub(crate) struct InstanceState {
     /// Network of a connector instance. `None` for other plugins, and while a connector is
     /// configured or checked.
     pub(crate) network: Option<Network>,
+    /// Metadata of the messages in the running call of `deliver`. Empty in all other calls.
+    pub(crate) batch_metadata: BatchMetadata,
 }
 
 impl InstanceState {
@@ -36,6 +39,7 @@ impl InstanceState {
             effects: Effects::default(),
             recorded_responses: None,
             network: None,
+            batch_metadata: BatchMetadata::default(),
         }
     }
 }

@@ -8,7 +8,10 @@ use crate::{
     BridgeMessage, FaultKind, MappedMessage,
     bindings::exports::dunlin::plugin::{bridge, connector as contract},
     fault::shorten,
-    instance::state::InstanceState,
+    instance::{
+        batch_metadata::{BatchMetadata, MessageMetadata},
+        state::InstanceState,
+    },
     plugin::{
         bridge_convert::{check_message, mapped_message},
         plugin_core::GuestError,
@@ -33,8 +36,10 @@ pub enum ConnectorDirection {
 pub struct ConnectorMessage<'a> {
     /// Topic, payload and properties.
     pub message: BridgeMessage<'a>,
-    /// Time at which the broker queued the message, in milliseconds since 1970.
+    /// Time at which the broker accepted the message, in milliseconds since 1970.
     pub timestamp_ms: u64,
+    /// ID and publisher.
+    pub metadata: MessageMetadata<'a>,
 }
 
 /// Messages to send in one call.
@@ -151,7 +156,11 @@ pub(crate) fn call_deliver(
         messages: &messages,
         settled: batch.settled,
     };
-    match guest.call_deliver(store, request)? {
+    let metadata = batch.messages.iter().map(|queued| queued.metadata);
+    store.data_mut().batch_metadata = BatchMetadata::new(metadata);
+    let answer = guest.call_deliver(&mut *store, request);
+    store.data_mut().batch_metadata = BatchMetadata::default();
+    match answer? {
         Ok(outcomes) if outcomes.len() != messages.len() => {
             Err(GuestError::InvalidAnswer(format!(
                 "`deliver` returned {} outcomes for {} messages",

@@ -85,9 +85,9 @@ impl Work {
             queues: BTreeMap::new(),
         };
         let mut scratch = Vec::new();
-        for (index, message) in batch.pending() {
+        for (index, _) in batch.pending() {
             let start = work.bodies.len();
-            let added = work.add(config, topic, index, message, &mut scratch);
+            let added = work.add(config, topic, batch, index, &mut scratch);
             work.outcomes[index] = added.err().map(|reason| {
                 work.bodies.truncate(start);
                 Outcome::Rejected(reason)
@@ -141,11 +141,11 @@ impl Work {
         &mut self,
         config: &Config,
         topic: &Template,
+        batch: &Batch,
         index: usize,
-        message: &Message,
         scratch: &mut Vec<u8>,
     ) -> Result<(), String> {
-        let input = Input::new(message);
+        let (message, input) = (&batch.messages[index], Input::from_batch(batch, index));
         let topic = topic
             .text(&input)
             .map_err(|error| format!("topic: {error}"))?;

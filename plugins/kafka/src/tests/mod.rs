@@ -72,6 +72,10 @@ fn invalid_configurations_name_the_option() {
             json!({"consume": {"topics": ["a"], "mqtt_topic": "{ky}"}}),
             "expected key, partition, offset",
         ),
+        (
+            json!({"consume": {"topics": ["a"], "mqtt_topic": "{client_id}"}}),
+            "only available for messages that connectors and webhooks send",
+        ),
     ] {
         let error = configure(config).err().unwrap();
         assert!(error.contains(expected), "{error}");

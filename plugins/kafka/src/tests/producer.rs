@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dunlin_sdk::{
     Connector,
-    connector::{Batch, Direction, Message, Outcome},
+    connector::{Batch, Direction, Message, Metadata, Outcome},
     mock,
 };
 use serde_json::{Value, json};
@@ -33,6 +33,15 @@ fn deliver(kafka: &mut Kafka, id: u64, topics: &[&str]) -> String {
         .into_iter()
         .map(letter)
         .collect()
+}
+
+#[test]
+fn headers_can_contain_the_message_id() {
+    let _fake = fake::start();
+    let mut kafka = open(json!({"topic": "t", "headers": {"id": "{message_id}"}}));
+    mock::metadata([(1, Metadata::MessageId, "0b")]);
+    // The first message has no ID.
+    assert_eq!(deliver(&mut kafka, 1, &["a", "b"]), "xd");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Types, hostile payloads and invalid rows.
 
-use dunlin_sdk::Connector;
+use dunlin_sdk::{Connector, connector::Metadata, mock};
 use serde_json::json;
 
 use crate::server::{Server, assert_outcomes, batch};
@@ -54,6 +54,22 @@ fn values_fit_the_types_of_their_columns() {
         server.sql("SELECT string_agg(n, '' ORDER BY n) FROM t WHERE a IS NULL"),
         "123"
     );
+}
+
+#[test]
+fn a_unique_message_id_removes_only_repeated_messages() {
+    let server = Server::start();
+    server.define("CREATE TABLE t (id uuid UNIQUE, client text, value integer)");
+    let mut connector = server.connector(
+        "INSERT INTO t VALUES ({message_id|default:null}, {client_id|default:null}, {payload}) ON CONFLICT (id) DO NOTHING",
+    );
+    let id = |index, number: u32| (index, Metadata::MessageId, format!("{number:032x}"));
+    mock::metadata([id(0, 1), (0, Metadata::ClientId, "pump".into())]);
+    assert_outcomes(connector.deliver(&batch(["1", "2"])), &["done"; 2]);
+    mock::metadata([id(0, 1), id(1, 3)]);
+    assert_outcomes(connector.deliver(&batch(["1", "3", "4"])), &["done"; 3]);
+    let rows = server.sql("SELECT value, client FROM t ORDER BY value");
+    assert_eq!(rows, "1|pump\n2|\n3|\n4|");
 }
 
 #[test]
