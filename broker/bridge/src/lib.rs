@@ -51,6 +51,7 @@ pub use dunlin_codec::{PropertiesBuf, Qos, Version};
 pub use dunlin_net::client::TlsSettings;
 pub use mqtt::settings::{BridgeSettings, StartMode};
 pub use session::dead_letters::check_dead_letter_topic;
+pub use system::blocking::{BlockingMessage, SkipOutcome};
 #[doc(hidden)]
 pub use system::kind::tracing;
 pub use system::kind::{Kind, LogEvent, SystemId};

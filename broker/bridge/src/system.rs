@@ -1,5 +1,6 @@
 //! Interface between remote systems and the program that runs them.
 
+pub(crate) mod blocking;
 pub(crate) mod kind;
 pub(crate) mod life_cycle;
 pub(crate) mod local_broker;

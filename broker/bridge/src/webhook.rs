@@ -16,11 +16,10 @@
 //! | Response | Effect |
 //! |---|---|
 //! | 2xx | The batch is delivered. For Elasticsearch, the body has a result for each message. |
-//! | 401, 408, 409, 425, 429, 5xx, timeout, connection error | The batch is sent again after a delay. |
-//! | 400, 413, 422, if the batch has several messages | The batch is sent again in two halves. |
-//! | Others, including redirects | The messages are skipped: counted, logged, and published as dead letters. |
+//! | 400, 413, 422 | The batch is sent again in two halves. A single message is skipped: counted, logged, and published as a dead letter. |
+//! | Others, including redirects, timeouts and connection errors | The batch is sent again after a delay. |
 //!
-//! With templates, `outcome.rs` treats 403, 404 and 409 differently.
+//! If the URL or the headers depend on the message, `outcome.rs` also skips messages after statuses such as 404.
 //!
 //! Messages are duplicated if the server accepts a batch but its response is lost. The duplicate has the same
 //! `Idempotency-Key`, unless this process has restarted in between.

@@ -10,6 +10,7 @@ use super::settings::BatchSettings;
 use super::source::BatchSource;
 use crate::backoff::Backoff;
 use crate::client::link::LinkEvent;
+use crate::system::blocking::{BlockingMessage, SkipOutcome};
 use crate::system::kind::LogEvent;
 use crate::system::life_cycle::{Context, GaveUp, Task};
 use crate::system::mapper::TransitMessage;
@@ -40,6 +41,10 @@ pub(super) struct BatchTask<P: BatchProtocol> {
     retry_at: Monotonic,
     /// Whether the last request failed and will be sent again.
     is_failing: bool,
+    /// Error of the last request, if it will be sent again and one of its messages can be the cause.
+    blocking_error: Option<String>,
+    /// Set while an operator waits for a message to be skipped: the number of batches behind the one that has failed.
+    search: Option<usize>,
     is_stopping: bool,
 }
 
@@ -60,6 +65,8 @@ impl<P: BatchProtocol> BatchTask<P> {
             backoff: Backoff::new(settings.restart),
             retry_at: Monotonic(0),
             is_failing: false,
+            blocking_error: None,
+            search: None,
             is_stopping: false,
             source: BatchSource::new(&context, settings, topics),
             context,
@@ -146,18 +153,26 @@ impl<P: BatchProtocol> BatchTask<P> {
         let Some(batch) = batch else {
             return;
         };
-        self.is_failing = matches!(outcome, Outcome::Retry { .. });
+        (self.is_failing, self.blocking_error) = (false, None);
         match outcome {
             Outcome::Delivered => self.on_delivered(batch.messages),
             Outcome::Retry { error, after } => {
                 self.batches.push_front(batch);
-                self.schedule_retry(now, &error, after);
+                self.on_failed(now, &error, after);
+            }
+            Outcome::Unreachable(error) => {
+                self.batches.push_front(batch);
+                self.schedule_retry(now, &error, None);
+                self.end_search(&SkipOutcome::Unreachable(error));
             }
             Outcome::Rejected { error, divisible } => {
                 self.backoff.reset();
                 self.on_rejected(now, batch.messages, &error, divisible);
             }
             Outcome::PerMessage(outcomes) => self.on_each_answered(now, batch.messages, &outcomes),
+        }
+        if self.search.is_some_and(|later| self.batches.len() <= later) {
+            self.end_search(&SkipOutcome::NotBlocked);
         }
     }
 
@@ -173,16 +188,17 @@ impl<P: BatchProtocol> BatchTask<P> {
                     retry = (error, *after);
                     remaining.push(message);
                 }
-                Some(Outcome::PerMessage(_)) | None => remaining.push(message),
+                Some(Outcome::PerMessage(_) | Outcome::Unreachable(_)) | None => {
+                    remaining.push(message)
+                }
             }
         }
         if !delivered.is_empty() {
             self.on_delivered(delivered);
         }
         if !remaining.is_empty() {
-            self.is_failing = true;
             self.add_batch(now, remaining);
-            self.schedule_retry(now, retry.0, retry.1);
+            self.on_failed(now, retry.0, retry.1);
         }
     }
 
@@ -198,8 +214,45 @@ impl<P: BatchProtocol> BatchTask<P> {
         }
     }
 
+    /// Handles a failure of the first batch that one of its messages may have caused. In a search for that message, it
+    /// splits the batch or skips its only message.
+    fn on_failed(&mut self, now: Now, error: &str, after: Option<Duration>) {
+        self.blocking_error = Some(error.to_owned());
+        let is_searched = self.search.is_some_and(|later| self.batches.len() > later);
+        let Some(blocking) = self.blocking_batch().filter(|_| is_searched) else {
+            return self.schedule_retry(now, error, after);
+        };
+        if let Some(batch) = self.batches.pop_front() {
+            self.on_rejected(now, batch.messages, &blocking.skip_reason(), true);
+        }
+        if blocking.messages == 1 {
+            self.blocking_error = None;
+            self.backoff.reset();
+            self.end_search(&SkipOutcome::Skipped(blocking));
+        }
+    }
+
+    fn blocking_batch(&self) -> Option<BlockingMessage> {
+        let (messages, error) = (
+            &self.batches.front()?.messages,
+            self.blocking_error.as_ref()?,
+        );
+        Some(BlockingMessage::new(
+            messages.first()?,
+            messages.len(),
+            error,
+        ))
+    }
+
+    fn end_search(&mut self, outcome: &SkipOutcome) {
+        if self.search.take().is_some() {
+            self.context.status.answer_skip(outcome);
+        }
+    }
+
     /// Schedules another attempt after a failed request.
     fn schedule_retry(&mut self, now: Now, error: &str, after: Option<Duration>) {
+        self.is_failing = true;
         let pause = match after {
             Some(after) => after.max(self.min_pause),
             None => self.backoff.next(),
@@ -211,6 +264,7 @@ impl<P: BatchProtocol> BatchTask<P> {
             server,
             error,
             pause,
+            blocking: self.blocking_batch().as_ref(),
         });
         self.context.status.set_remote_error(server, error);
     }
@@ -266,6 +320,27 @@ impl<P: BatchProtocol> Task for BatchTask<P> {
             BatchEvent::Answered(outcome) => self.on_answered(now, outcome),
         }
         Ok(())
+    }
+
+    fn taken(&mut self) -> usize {
+        self.source.intake.acknowledgements().unacknowledged()
+    }
+
+    fn blocking(&self, _: Monotonic) -> Option<BlockingMessage> {
+        let batch = self.blocking_batch();
+        batch.or_else(|| self.source.intake.blocking())
+    }
+
+    fn skip_blocking(&mut self, now: Now) -> Option<SkipOutcome> {
+        if self.search.is_none() && !self.is_failing {
+            let skipped = self.source.intake.skip_blocking(now.monotonic);
+            return skipped.or(Some(SkipOutcome::NotBlocked));
+        }
+        // The unchanged request comes first, because the remote system may have recovered.
+        let later = self.batches.len().saturating_sub(1);
+        self.search.get_or_insert(later);
+        self.retry_at = now.monotonic;
+        None
     }
 
     fn start_draining(&mut self) {

@@ -1,5 +1,5 @@
 //! The batch in progress: its attempts, the outcomes of its messages, and the search for a message on which instances
-//! trap.
+//! trap or that blocks the others.
 
 use std::collections::VecDeque;
 use std::hash::{BuildHasher, RandomState};
@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use super::plugin::{Delivery, MessageOutcome};
 use super::thread::Call;
+use crate::system::blocking::BlockingMessage;
 use crate::system::mapper::TransitMessage;
 
 /// Number of traps after which a batch is split. Its parts are split after one trap.
@@ -23,6 +24,8 @@ pub(super) struct Batch {
     messages: Arc<Vec<TransitMessage>>,
     /// Final outcome of each message, or `None` if it must still be sent.
     outcomes: Vec<Option<MessageOutcome>>,
+    /// Number of messages at the start that [`Batch::take_settled`] has returned.
+    taken: usize,
     /// Consecutive ranges of messages that are delivered one after the other. Each has a message without an outcome.
     parts: VecDeque<Part>,
     memory_bytes: usize,
@@ -69,6 +72,7 @@ impl Batch {
             outcomes: vec![None; messages.len()],
             memory_bytes: messages.iter().map(TransitMessage::memory_bytes).sum(),
             messages: Arc::new(messages),
+            taken: 0,
             parts,
             has_trapped: false,
             was_split: false,
@@ -85,10 +89,45 @@ impl Batch {
         self.parts.is_empty()
     }
 
-    /// Returns the messages with their final outcomes.
+    /// Returns the number of deliveries that still have to succeed.
+    pub fn parts_left(&self) -> usize {
+        self.parts.len()
+    }
+
+    /// Returns the messages with their final outcomes, except those from [`Batch::take_settled`].
     pub fn outcomes(&self) -> impl Iterator<Item = (&TransitMessage, Option<&MessageOutcome>)> {
         let outcomes = self.outcomes.iter().map(Option::as_ref);
-        self.messages.iter().zip(outcomes)
+        self.messages.iter().zip(outcomes).skip(self.taken)
+    }
+
+    /// Returns the messages before the next attempt with their outcomes, each only once.
+    pub fn take_settled(&mut self) -> impl Iterator<Item = (&TransitMessage, &MessageOutcome)> {
+        let end = self
+            .parts
+            .front()
+            .map_or(self.messages.len(), |it| it.range.start);
+        let range = std::mem::replace(&mut self.taken, end)..end;
+        let outcomes = self.outcomes[range.clone()].iter().flatten();
+        self.messages[range].iter().zip(outcomes)
+    }
+
+    /// Describes the messages of the next attempt, after the last one has failed with `error`.
+    pub fn blocking(&self, error: &str) -> Option<BlockingMessage> {
+        let unsettled = self.unsettled();
+        let first = &self.messages[*unsettled.first()?];
+        Some(BlockingMessage::new(first, unsettled.len(), error))
+    }
+
+    /// Continues the search for the blocking message after a failed attempt: splits its messages, or rejects and returns
+    /// the only one.
+    pub fn narrow(&mut self, error: &str) -> Option<BlockingMessage> {
+        let (blocking, unsettled) = (self.blocking(error)?, self.unsettled());
+        if let [alone] = unsettled[..] {
+            self.reject_last(alone, blocking.skip_reason());
+            return Some(blocking);
+        }
+        self.split(&unsettled);
+        None
     }
 
     /// Returns the call for the next attempt and the number of its unsettled messages, unless the batch is finished.
@@ -148,29 +187,43 @@ impl Batch {
         };
         part.traps = part.traps.saturating_add(1);
         self.has_trapped = true;
-        let (traps, range) = (part.traps, part.range.clone());
-        let unsettled = range.clone().filter(|at| self.outcomes[*at].is_none());
-        let unsettled: Vec<_> = unsettled.collect();
+        let traps = part.traps;
+        let unsettled = self.unsettled();
         if let [alone] = unsettled[..] {
             let is_guilty = self.has_evidence && traps >= TRAPS_WITH_EVIDENCE
                 || keeps_dead_letters && traps >= TRAPS_WITHOUT_EVIDENCE;
             if !is_guilty {
                 return false;
             }
-            let reason = format!("the plugin fails on this message: {error}");
-            self.outcomes[alone] = Some(MessageOutcome::Rejected(reason));
+            self.reject_last(alone, format!("the plugin fails on this message: {error}"));
             // The next message needs new evidence, because the plugin may now trap on all messages.
             self.has_evidence = false;
-            self.parts.pop_front();
         } else if self.was_split || traps >= TRAPS_BEFORE_SPLIT {
-            let middle = unsettled[unsettled.len() / 2];
-            self.parts[0] = Part::new(middle..range.end);
-            self.parts.push_front(Part::new(range.start..middle));
+            self.split(&unsettled);
             self.was_split = true;
         } else {
             return false;
         }
         true
+    }
+
+    /// Returns the indexes of the messages that the next attempt has to deliver.
+    fn unsettled(&self) -> Vec<usize> {
+        let range = self.parts.front().map_or(0..0, |part| part.range.clone());
+        range.filter(|at| self.outcomes[*at].is_none()).collect()
+    }
+
+    /// Rejects the only unsettled message of the first part, which ends that part.
+    fn reject_last(&mut self, index: usize, reason: String) {
+        self.outcomes[index] = Some(MessageOutcome::Rejected(reason));
+        self.parts.pop_front();
+    }
+
+    /// Replaces the first part by two, each with half of its `unsettled` messages.
+    fn split(&mut self, unsettled: &[usize]) {
+        let (range, middle) = (self.parts[0].range.clone(), unsettled[unsettled.len() / 2]);
+        self.parts[0] = Part::new(middle..range.end);
+        self.parts.push_front(Part::new(range.start..middle));
     }
 }
 

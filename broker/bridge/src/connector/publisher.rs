@@ -14,6 +14,7 @@ use super::plugin::PolledMessage;
 use crate::client::connection::Connection;
 use crate::client::handshake::Established;
 use crate::session::intake::Intake;
+use crate::system::blocking::{BlockingMessage, SkipOutcome};
 use crate::system::life_cycle::Context;
 use crate::system::mapper::TransitMessage;
 use crate::topics::{BrokerSide, Topics};
@@ -33,6 +34,10 @@ pub(super) struct Publisher {
     /// Time before which nothing is published, because the local broker has refused a message. Until it accepts one,
     /// messages are published one at a time.
     retry_at: Option<Monotonic>,
+    /// Name of the reason code of the last refusal.
+    refusal: &'static str,
+    /// Position of the message that an operator wants to skip if the local broker refuses it again.
+    to_skip: Option<u64>,
     /// Number of the PINGREQ that follows the last QoS 0 message. Its answer limits the speed of these messages.
     ping: Option<u64>,
     scratch: Vec<u8>,
@@ -55,6 +60,8 @@ impl Publisher {
             in_flight: HashMap::default(),
             last_position: 0,
             retry_at: None,
+            refusal: "",
+            to_skip: None,
             ping: None,
             scratch: Vec::new(),
         }
@@ -79,6 +86,35 @@ impl Publisher {
         self.retry_at.is_some()
     }
 
+    /// Returns the message that the local broker keeps refusing, or on which the mapper plugin fails.
+    pub fn blocking(&self) -> Option<BlockingMessage> {
+        let refused = self.refused().map(|(_, message)| self.describe(message));
+        refused.or_else(|| self.intake.blocking())
+    }
+
+    /// Handles an operator's request to skip the blocking message. Returns `None` if the outcome follows later.
+    pub fn skip_blocking(&mut self, now: Monotonic) -> Option<SkipOutcome> {
+        self.to_skip = self.refused().map(|(position, _)| position);
+        if self.to_skip.is_some() {
+            return None;
+        }
+        let skipped = self.intake.skip_blocking(now);
+        skipped.or(Some(SkipOutcome::NotBlocked))
+    }
+
+    /// Returns the oldest message and its position, if the local broker has refused it.
+    fn refused(&self) -> Option<(u64, &TransitMessage)> {
+        self.retry_at?;
+        let waiting = self.waiting.first_key_value().map(|(at, it)| (*at, it));
+        let in_flight = self.in_flight.values().map(|it| (it.position, &it.message));
+        in_flight.chain(waiting).min_by_key(|(at, _)| *at)
+    }
+
+    fn describe(&self, refused: &TransitMessage) -> BlockingMessage {
+        let reason = format!("the local broker refused it: {}", self.refusal);
+        BlockingMessage::new(refused, 1, &reason)
+    }
+
     /// Whether the local broker has stored all messages, or their dead letters.
     pub fn is_finished(&mut self) -> bool {
         let has_messages = self.intake.queued() + self.waiting.len() + self.in_flight.len() > 0;
@@ -99,6 +135,10 @@ impl Publisher {
         }
         if let Some(local) = local.as_deref_mut() {
             self.publish_waiting(now, local);
+        }
+        if self.to_skip.is_some() && self.to_skip != self.refused().map(|(at, _)| at) {
+            self.to_skip = None;
+            self.context.status.answer_skip(&SkipOutcome::NotBlocked);
         }
         self.intake.publish_dead_letters(now, local);
         // No message has a packet ID at its source, so this only empties the list of finished messages.
@@ -186,6 +226,16 @@ impl Publisher {
         };
         self.intake.traffic().record_latency(now - sent_at);
         if let ReasonCode::QuotaExceeded | ReasonCode::ImplementationSpecificError = reason {
+            self.refusal = reason.name();
+            if self.to_skip.take_if(|it| *it == position).is_some() {
+                let blocking = self.describe(&message);
+                self.skip(now, &message, &blocking.skip_reason());
+                self.retry_at = None;
+                return self
+                    .context
+                    .status
+                    .answer_skip(&SkipOutcome::Skipped(blocking));
+            }
             if self.retry_at.is_none() {
                 let (topic, reason) = (&message.topic, reason.name());
                 let connector = self.context.id.name();

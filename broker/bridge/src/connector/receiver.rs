@@ -122,7 +122,7 @@ impl Receiver {
                 (self.step, self.poll_at) = (Step::Publish, now);
             }
             Some(Err(error)) => {
-                self.runner.on_failure(now, error.text());
+                self.runner.on_failure(now, error.text(), None);
                 if error.is_fatal() {
                     self.step = Step::Poll;
                 }

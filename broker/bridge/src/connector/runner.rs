@@ -10,6 +10,7 @@ use tokio::time::timeout;
 use super::plugin::{CallError, ConnectorPlugin, Role};
 use super::thread::{Call, EndingThread, InstanceThread, Reply, Request};
 use crate::backoff::{Backoff, RestartDelay};
+use crate::system::blocking::BlockingMessage;
 use crate::system::kind::LogEvent;
 use crate::system::life_cycle::Context;
 
@@ -100,9 +101,19 @@ impl<T: Send + 'static> Runner<T> {
             return false;
         };
         self.plugin = plugin;
+        self.restart();
+        true
+    }
+
+    /// Replaces the instance by a new one without a delay.
+    pub fn restart(&mut self) {
         self.end_thread();
         self.reset_delay();
-        true
+    }
+
+    /// Reports that the message is gone on which calls have failed, so the next successful `open` shows a recovery.
+    pub fn on_skipped(&mut self) {
+        self.health = Health::Closed;
     }
 
     /// Returns whether the instance can be called now. Starts to open it if that is due.
@@ -120,7 +131,9 @@ impl<T: Send + 'static> Runner<T> {
         if self.thread.is_none() {
             match InstanceThread::start(self.plugin.factory(), self.previous.take()) {
                 Ok(thread) => self.thread = Some(thread),
-                Err(error) => self.retry_later(now, &format!("cannot start a thread: {error}")),
+                Err(error) => {
+                    self.retry_later(now, &format!("cannot start a thread: {error}"), None)
+                }
             }
         }
         if let Some(thread) = &mut self.thread {
@@ -165,7 +178,7 @@ impl<T: Send + 'static> Runner<T> {
             }
             Reply::Opened(Err(error)) => {
                 self.health = self.health.min(Health::Closed);
-                self.retry_later(now, error.text());
+                self.retry_later(now, error.text(), None);
                 None
             }
             Reply::Called(result) => {
@@ -180,19 +193,20 @@ impl<T: Send + 'static> Runner<T> {
         self.backoff.reset();
     }
 
-    /// Reports a failed call, and delays the next one.
-    pub fn on_failure(&mut self, now: Monotonic, error: &str) {
+    /// Reports a failed call, and delays the next one. `blocking` describes the messages of the call.
+    pub fn on_failure(&mut self, now: Monotonic, error: &str, blocking: Option<&BlockingMessage>) {
         self.health = Health::CallFailed;
-        self.retry_later(now, error);
+        self.retry_later(now, error, blocking);
     }
 
-    fn retry_later(&mut self, now: Monotonic, error: &str) {
+    fn retry_later(&mut self, now: Monotonic, error: &str, blocking: Option<&BlockingMessage>) {
         let (pause, server) = (self.backoff.next(), &self.plugin.address());
         self.retry_at = now + pause;
         self.context.id.log(&LogEvent::DeliveryFailed {
             server,
             error,
             pause,
+            blocking,
         });
         self.context.status.set_remote_error(server, error);
     }

@@ -8,6 +8,7 @@ use super::plugin::{CallError, MessageOutcome};
 use super::runner::Runner;
 use super::thread::Reply;
 use crate::batches::source::BatchSource;
+use crate::system::blocking::{BlockingMessage, SkipOutcome};
 use crate::system::life_cycle::Context;
 
 /// The sending direction of a connector.
@@ -22,6 +23,20 @@ pub(super) struct Sender {
     barrier: Barrier,
     /// Whether only the barrier delays the next batch.
     waits_for_barrier: bool,
+    blocking: Option<BlockingMessage>,
+    search: Option<Search>,
+}
+
+/// Search for the message that an operator wants to skip, by delivering halves of the failed messages.
+///
+/// It never starts by itself, because the halves are new batches for the plugin, which therefore can't recognize
+/// messages that an attempt without an answer has stored.
+#[derive(Clone, Copy)]
+struct Search {
+    /// Number of parts of the batch behind the failed messages.
+    later_parts: usize,
+    /// Whether the instance was opened during the search, which shows that the remote system is reachable.
+    has_new_instance: bool,
 }
 
 /// Event that a [`Sender`] waits for.
@@ -41,6 +56,8 @@ impl Sender {
             // A previous connector of this process may have sent acknowledgements.
             barrier: Barrier::Closed,
             waits_for_barrier: false,
+            blocking: None,
+            search: None,
         }
     }
 
@@ -134,35 +151,92 @@ impl Sender {
         let SenderEvent::Replied(reply) = event else {
             return;
         };
+        if let Reply::Opened(Err(error)) = &reply {
+            self.end_search(&SkipOutcome::Unreachable(error.text().into()));
+        }
         let (Some(result), Some(batch)) = (self.runner.on_reply(now, reply), &mut self.batch)
         else {
             return;
         };
-        self.in_flight = 0;
+        (self.in_flight, self.blocking) = (0, None);
         source.intake.traffic().record_latency(now - self.sent_at);
+        let mut skipped = None;
         match result.and_then(|it| batch.on_outcomes(it).map_err(CallError::Returned)) {
             Ok(()) => self.runner.on_success(),
-            Err(error) => {
-                let keeps_dead_letters = self.context.dead_letter_topic.is_some();
-                if matches!(error, CallError::Trapped(_))
-                    && batch.on_trap(error.text(), keeps_dead_letters)
-                {
-                    self.runner.reset_delay();
-                }
-                self.runner.on_failure(now, error.text());
-            }
+            Err(error) => skipped = self.on_failure(now, &error),
         }
-        let Some(batch) = self.batch.take_if(|batch| batch.is_finished()) else {
+        let Some(batch) = &mut self.batch else {
             return;
         };
-        for (message, outcome) in batch.outcomes() {
-            let intake = &mut source.intake;
-            match outcome {
-                Some(MessageOutcome::Rejected(reason)) => {
-                    intake.skip_message(now, message.into(), reason);
+        // A skipped message leaves the queue at once, because another message may block the rest of its batch.
+        if batch.is_finished() || skipped.is_some() {
+            for (message, outcome) in batch.take_settled() {
+                let intake = &mut source.intake;
+                match outcome {
+                    MessageOutcome::Rejected(reason) => {
+                        intake.skip_message(now, message.into(), reason);
+                    }
+                    _ => intake.deliver_message(message.origin, message.content_bytes()),
                 }
-                _ => intake.deliver_message(message.origin, message.content_bytes()),
             }
+        }
+        let parts_left = batch.parts_left();
+        self.batch.take_if(|batch| batch.is_finished());
+        if let Some(skipped) = skipped {
+            self.blocking = None;
+            self.runner.on_skipped();
+            self.end_search(&SkipOutcome::Skipped(skipped));
+        } else if self.search.is_some_and(|it| parts_left <= it.later_parts) {
+            self.end_search(&SkipOutcome::NotBlocked);
+        }
+    }
+
+    /// Handles a failed delivery. Returns the message that a search has found and rejected.
+    fn on_failure(&mut self, now: Monotonic, error: &CallError) -> Option<BlockingMessage> {
+        let (batch, text) = (self.batch.as_mut()?, error.text());
+        let blocking = batch.blocking(text);
+        let keeps_dead_letters = self.context.dead_letter_topic.is_some();
+        let has_other_messages = self.search.is_none()
+            && matches!(error, CallError::Trapped(_))
+            && batch.on_trap(text, keeps_dead_letters);
+        if has_other_messages {
+            self.runner.reset_delay();
+        }
+        self.runner.on_failure(now, text, blocking.as_ref());
+        self.blocking = blocking.filter(|_| !has_other_messages);
+        let search = self.search.as_mut()?;
+        // An instance may expect the identical messages after a failure.
+        self.runner.restart();
+        if std::mem::replace(&mut search.has_new_instance, true) {
+            batch.narrow(text)
+        } else {
+            None
+        }
+    }
+
+    /// Returns the first message of the last delivery, if that has failed.
+    pub fn blocking(&self) -> Option<&BlockingMessage> {
+        self.blocking.as_ref()
+    }
+
+    /// Starts the search for the message that an operator wants to skip. Returns `false` if no delivery has failed.
+    pub fn start_search(&mut self) -> bool {
+        if let (None, Some(_), Some(batch)) = (self.search, &self.blocking, &self.batch) {
+            let has_new_instance = !self.runner.is_calling();
+            if has_new_instance {
+                self.runner.restart();
+            }
+            self.search = Some(Search {
+                later_parts: batch.parts_left() - 1,
+                has_new_instance,
+            });
+        }
+        self.search.is_some()
+    }
+
+    fn end_search(&mut self, outcome: &SkipOutcome) {
+        if self.search.take().is_some() {
+            self.context.status.answer_skip(outcome);
         }
     }
 

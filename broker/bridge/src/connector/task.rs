@@ -4,7 +4,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_time::Now;
+use dunlin_time::{Monotonic, Now};
 use tokio::sync::watch;
 
 use super::plugin::{ConnectorPlugin, PolledMessage, Role};
@@ -16,6 +16,7 @@ use super::thread::Reply;
 use crate::batches::settings::BatchSettings;
 use crate::batches::source::BatchSource;
 use crate::client::link::LinkEvent;
+use crate::system::blocking::{BlockingMessage, SkipOutcome};
 use crate::system::kind::LogEvent;
 use crate::system::life_cycle::{Context, GaveUp, Task};
 use crate::topics::Topics;
@@ -175,6 +176,27 @@ impl Task for ConnectorTask {
             _ => debug_assert!(false, "only directions that exist have events"),
         }
         Ok(())
+    }
+
+    fn taken(&mut self) -> usize {
+        self.source.intake.acknowledgements().unacknowledged()
+    }
+
+    fn blocking(&self, _: Monotonic) -> Option<BlockingMessage> {
+        let sent = self.sender.as_ref().and_then(Sender::blocking).cloned();
+        sent.or_else(|| self.source.intake.blocking())
+            .or_else(|| self.receiver.as_ref()?.publisher.blocking())
+    }
+
+    fn skip_blocking(&mut self, now: Now) -> Option<SkipOutcome> {
+        if self.sender.as_mut().is_some_and(Sender::start_search) {
+            return None;
+        }
+        let skipped = self.source.intake.skip_blocking(now.monotonic);
+        match (skipped, &mut self.receiver) {
+            (None, Some(receiver)) => receiver.publisher.skip_blocking(now.monotonic),
+            (skipped, _) => skipped.or(Some(SkipOutcome::NotBlocked)),
+        }
     }
 
     fn start_draining(&mut self) {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dunlin_codec::{PacketId, PropertiesBuf, Property, PublishParts, Qos};
+use dunlin_codec::{PacketId, PropertiesBuf, Property, PublishParts, Qos, ReasonCode};
 use dunlin_session::{BRIDGE_PROPERTY, Message, MessageParts, SessionId};
 use dunlin_time::{Monotonic, Now};
 
@@ -22,12 +22,18 @@ pub(super) struct OutboundMessage {
     /// Time when the message was last published.
     pub sent_at: Monotonic,
     pub attempts: u8,
+    /// Reason code with which the destination broker has last refused the message temporarily.
+    pub refusal: Option<ReasonCode>,
+    /// Number of connections that have ended while the message was in flight.
+    pub lost_connections: u8,
     /// Number of messages that the destination broker had accepted when it first refused this one.
     pub accepted_before: Option<u64>,
     /// Whether the message is a notification about the connection status of the bridge.
     pub is_status: bool,
     /// Whether the message was counted as dropped while it was in flight. A resumed session still has to complete it.
     pub is_discarded: bool,
+    /// Whether an operator has skipped the message while it was in flight. It is discarded, and not retransmitted.
+    pub is_skipped: bool,
 }
 
 impl OutboundMessage {
@@ -51,8 +57,11 @@ impl OutboundMessage {
             message: Message::new(parts, scratch),
             source_topic: mapped.source_topic,
             is_discarded: false,
+            is_skipped: false,
             sent_at: Monotonic::default(),
             attempts: 0,
+            refusal: None,
+            lost_connections: 0,
             accepted_before: None,
             is_status: false,
         }
@@ -75,9 +84,12 @@ impl OutboundMessage {
             origin: MessageOrigin::default(),
             source_topic: None,
             is_discarded: false,
+            is_skipped: false,
             message: Message::new(parts, scratch),
             sent_at: Monotonic::default(),
             attempts: 0,
+            refusal: None,
+            lost_connections: 0,
             accepted_before: None,
             is_status: true,
         }
@@ -138,6 +150,7 @@ impl OutboundMessage {
             topic: self.source_topic.as_deref().unwrap_or(self.message.topic()),
             properties: self.message.properties(),
             payload: self.message.payload(),
+            metadata: None,
         }
     }
 }

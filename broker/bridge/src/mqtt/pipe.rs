@@ -6,6 +6,7 @@
 //!     └─PUBACK, PUBREC─┴──────────── finished ◀───────PUBACK, PUBCOMP
 //! ```
 
+mod blocking;
 mod publishing;
 mod refusals;
 #[cfg(test)]
@@ -58,6 +59,8 @@ pub(super) struct Pipe {
     /// Time when the messages in `deferred` are published again.
     retry_at: Monotonic,
     refusals: Refusals,
+    /// Time at which the destination broker has last accepted a connection.
+    connected_at: Monotonic,
     last_sequence: u64,
     scratch: Vec<u8>,
 }
@@ -73,6 +76,7 @@ impl Pipe {
             deferred: Vec::new(),
             retry_at: Monotonic::default(),
             refusals: Refusals::default(),
+            connected_at: Monotonic::default(),
             last_sequence: 0,
             scratch: Vec::new(),
         }
@@ -183,7 +187,8 @@ impl Pipe {
         Some(answer)
     }
 
-    fn defer(&mut self, now: Now, outbound: OutboundMessage, reason: ReasonCode) {
+    fn defer(&mut self, now: Now, mut outbound: OutboundMessage, reason: ReasonCode) {
+        outbound.refusal = Some(reason);
         if outbound.attempts == 1 {
             tracing::info!(
                 topic = outbound.message.topic(),
@@ -201,6 +206,10 @@ impl Pipe {
     /// resends the messages in flight, except those in `too_large`, which are skipped. Otherwise all messages in flight
     /// are published again, including QoS 2 messages that were answered with PUBREC.
     pub fn destination_connected(&mut self, now: Now, resumed: bool, too_large: &[u64]) {
+        self.connected_at = now.monotonic;
+        for outbound in self.in_flight.values_mut() {
+            outbound.lost_connections = outbound.lost_connections.saturating_add(1);
+        }
         if !resumed {
             return self.resend_in_flight();
         }

@@ -30,6 +30,7 @@ use crate::client::handshake::Established;
 use crate::client::link::LinkEvent;
 use crate::session::local::LocalSession;
 use crate::session::retained::REQUESTED;
+use crate::system::blocking::{BlockingMessage, SkipOutcome};
 use crate::system::kind::LogEvent;
 use crate::system::life_cycle::{Context, GaveUp, Task};
 use crate::topics::{BrokerSide, Topics};
@@ -287,6 +288,21 @@ impl Task for BridgeTask {
             }
         }
         Ok(())
+    }
+
+    fn taken(&mut self) -> usize {
+        self.egress.acknowledgements().unacknowledged()
+    }
+
+    fn blocking(&self, now: Monotonic) -> Option<BlockingMessage> {
+        let outgoing = self.egress.blocking(now, self.remote.is_up());
+        outgoing.or_else(|| self.ingress.blocking(now, self.local.is_up()))
+    }
+
+    fn skip_blocking(&mut self, now: Now) -> Option<SkipOutcome> {
+        let outgoing = self.egress.skip_blocking(now, self.remote.is_up());
+        let skipped = outgoing.or_else(|| self.ingress.skip_blocking(now, self.local.is_up()));
+        skipped.or(Some(SkipOutcome::NotBlocked))
     }
 
     fn start_draining(&mut self) {

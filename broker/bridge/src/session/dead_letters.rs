@@ -31,6 +31,14 @@ const NAME_PROPERTY: &str = "dunlin-dead-letter-bridge";
 const TOPIC_PROPERTY: &str = "dunlin-dead-letter-topic";
 /// User property of a dead letter with the reason why the message was skipped.
 const REASON_PROPERTY: &str = "dunlin-dead-letter-reason";
+/// User property of a dead letter with the ID of the skipped message.
+const ID_PROPERTY: &str = "dunlin-dead-letter-message-id";
+/// User property of a dead letter with the time at which the skipped message was accepted.
+const TIMESTAMP_PROPERTY: &str = "dunlin-dead-letter-timestamp";
+/// User property of a dead letter with the client ID of the skipped message's publisher.
+const CLIENT_ID_PROPERTY: &str = "dunlin-dead-letter-client-id";
+/// User property of a dead letter with the user name of the skipped message's publisher.
+const USER_NAME_PROPERTY: &str = "dunlin-dead-letter-username";
 
 /// Maximum time for which dead letters wait while the local broker accepts none of them.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -71,6 +79,8 @@ pub(crate) struct Skipped<'m> {
     pub topic: &'m str,
     pub properties: Properties<'m>,
     pub payload: &'m [u8],
+    /// Message with the ID, the timestamp and the publisher. `None` for MQTT bridges, which don't keep them.
+    pub metadata: Option<&'m TransitMessage>,
 }
 
 impl<'m> From<&'m TransitMessage> for Skipped<'m> {
@@ -80,6 +90,7 @@ impl<'m> From<&'m TransitMessage> for Skipped<'m> {
             topic: message.source_topic.as_deref().unwrap_or(&message.topic),
             properties: message.properties.as_properties(),
             payload: &message.payload,
+            metadata: Some(message),
         }
     }
 }
@@ -302,8 +313,26 @@ fn encode(topic: &str, name: &str, skipped: Skipped<'_>, reason: &str) -> Messag
         Property::UserProperty(TOPIC_PROPERTY, skipped.topic),
         Property::UserProperty(REASON_PROPERTY, reason),
     ];
+    let source = skipped.metadata;
+    let timestamp = source.filter(|it| it.timestamp > 0);
+    let timestamp = timestamp.map(|it| it.timestamp.to_string());
+    let metadata = [
+        (ID_PROPERTY, source.and_then(|it| it.id.as_deref())),
+        (TIMESTAMP_PROPERTY, timestamp.as_deref()),
+        (
+            CLIENT_ID_PROPERTY,
+            source.and_then(|it| it.client_id.as_deref()),
+        ),
+        (
+            USER_NAME_PROPERTY,
+            source.and_then(|it| it.user_name.as_deref()),
+        ),
+    ];
+    let metadata = metadata.into_iter();
+    let metadata = metadata.filter_map(|(name, value)| Some(Property::UserProperty(name, value?)));
+    let kept = skipped.properties.iter().filter(is_kept);
     let mut properties = PropertiesBuf::new();
-    for property in skipped.properties.iter().filter(is_kept).chain(added) {
+    for property in kept.chain(metadata).chain(added) {
         // Fails only for an invalid topic of a message that a plugin has added. The reason then says so.
         let _ = properties.push(property);
     }
@@ -318,4 +347,27 @@ fn encode(topic: &str, name: &str, skipped: Skipped<'_>, reason: &str) -> Messag
         payload: skipped.payload,
     };
     Message::new(parts, &mut Vec::new())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dead_letter_names_the_id_and_the_publisher() {
+        let mut message = TransitMessage::new("t".into(), Vec::new());
+        (message.id, message.timestamp) = (Some("0a".into()), 7);
+        message.client_id = Some("pump".into());
+        let letter = encode("dead", "db", (&message).into(), "bad");
+        let properties: Vec<_> = letter.properties().user_properties().collect();
+        let expected = [
+            (ID_PROPERTY, "0a"),
+            (TIMESTAMP_PROPERTY, "7"),
+            (CLIENT_ID_PROPERTY, "pump"),
+            (NAME_PROPERTY, "db"),
+            (TOPIC_PROPERTY, "t"),
+            (REASON_PROPERTY, "bad"),
+        ];
+        assert_eq!(properties, expected);
+    }
 }

@@ -10,6 +10,7 @@
 //! were dropped. So they are never only in this process's memory. The Receive Maximum announced to the source and
 //! `pending_bytes` limit the memory use.
 
+mod added;
 mod mapping;
 
 use std::collections::VecDeque;

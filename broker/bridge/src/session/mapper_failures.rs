@@ -32,6 +32,8 @@ pub(super) struct MapperFailures {
     alone_through: u64,
     /// Number of failures in a row.
     failures: u32,
+    /// Error of the last failure.
+    fault: String,
     /// Number of failures in a row after which the plugin has accepted the control message.
     confirmed_failures: u32,
     /// Copy of a message that the plugin has accepted, and the time of the copy.
@@ -43,6 +45,11 @@ impl MapperFailures {
     /// Returns when to call the plugin again, if its last call has failed.
     pub fn retry_at(&self) -> Option<Monotonic> {
         self.retry_at
+    }
+
+    /// Returns the error if the plugin has failed on the oldest message alone.
+    pub fn message_fault(&self) -> Option<&str> {
+        (self.failures > 0).then_some(&self.fault)
     }
 
     /// Whether a message must be mapped without others.
@@ -99,9 +106,11 @@ impl MapperFailures {
     pub fn on_message_failed(
         &mut self,
         now: Monotonic,
+        fault: &str,
         accepted: Option<TransitMessage>,
         has_dead_letters: bool,
     ) -> bool {
+        fault.clone_into(&mut self.fault);
         let is_confirmed = accepted.is_some();
         self.failures = self.failures.saturating_add(1);
         if let Some(accepted) = accepted {

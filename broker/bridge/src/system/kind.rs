@@ -3,6 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
+use super::blocking::BlockingMessage;
+
 /// For the code that [`kind!`](crate::kind) generates.
 #[doc(hidden)]
 pub use tracing;
@@ -49,6 +51,8 @@ pub enum LogEvent<'e> {
         error: &'e str,
         /// Time until the next attempt.
         pause: Duration,
+        /// First message of the batch, unless the failure can't depend on messages.
+        blocking: Option<&'e BlockingMessage>,
     },
     /// A message is skipped, because its destination rejects it permanently or it can't be processed.
     MessageSkipped {
@@ -112,9 +116,17 @@ macro_rules! kind {
                     LogEvent::Delivering { server } => {
                         info!($kind = name, server, "{KIND} delivers messages");
                     }
-                    LogEvent::DeliveryFailed { server, error, pause } => {
-                        warn!($kind = name, server, error, ?pause, "{KIND} request failed, retrying");
-                    }
+                    LogEvent::DeliveryFailed { server, error, pause, blocking } => warn!(
+                        $kind = name,
+                        server,
+                        error,
+                        ?pause,
+                        topic = blocking.map(|it| it.topic.as_str()),
+                        message_id = blocking.and_then(|it| it.id.as_deref()),
+                        timestamp = blocking.and_then(|it| it.timestamp),
+                        messages = blocking.map(|it| it.messages),
+                        "{KIND} request failed, retrying"
+                    ),
                     LogEvent::MessageSkipped { topic, reason, dead_letter_topic } => {
                         warn!($kind = name, topic, reason, dead_letter_topic, "{KIND} skipped a message");
                     }

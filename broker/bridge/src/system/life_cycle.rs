@@ -6,9 +6,10 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_time::{Clock, Now};
+use dunlin_time::{Clock, Monotonic, Now};
 use tokio::time::{sleep, timeout};
 
+use super::blocking::{BlockingMessage, SkipOutcome};
 use super::kind::SystemId;
 use super::local_broker::LocalBroker;
 use super::mapper::Mapper;
@@ -16,6 +17,8 @@ use super::status::SystemStatus;
 
 /// Maximum time that a stopping remote system waits for answers to the messages in flight.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Minimum time between two searches for the blocking message, which would be too slow after every event.
+const BLOCKING_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Reason why a remote system has stopped without being told to. It is not restarted before its configuration is loaded
 /// again.
@@ -79,6 +82,16 @@ pub(crate) trait Task {
     /// The remote system gives up.
     fn on_event(&mut self, now: Now, event: Self::Event) -> Result<(), GaveUp>;
 
+    /// Returns the number of unacknowledged QoS 1 and 2 messages from the local broker.
+    fn taken(&mut self) -> usize;
+
+    /// Returns the message whose delivery has failed and is retried.
+    fn blocking(&self, now: Monotonic) -> Option<BlockingMessage>;
+
+    /// Handles an operator's request to skip the blocking message. Returns `None` if the task has to find the message
+    /// first, and calls [`SystemStatus::answer_skip`] later.
+    fn skip_blocking(&mut self, now: Now) -> Option<SkipOutcome>;
+
     /// Stops sending messages and opening connections.
     fn start_draining(&mut self);
 
@@ -106,6 +119,8 @@ pub(crate) async fn run(
     // After a timeout or another failure, unconfirmed QoS 1 and 2 messages remain in the session on their source.
     let _ = timeout(DRAIN_TIMEOUT, drained).await;
     task.disconnect().await;
+    status.set_taken(0);
+    status.answer_skip(&SkipOutcome::Unreachable("it has stopped".into()));
     ended
 }
 
@@ -117,16 +132,30 @@ async fn run_until(
     is_draining: bool,
 ) -> Result<(), GaveUp> {
     let mut stop = pin!(stop);
+    let mut search_at = Monotonic(0);
     loop {
         let now = clock.now();
-        let wait = task.advance(now);
+        let mut wait = task.advance(now);
         status.record_time(now.wall);
+        status.set_taken(task.taken());
+        if search_at <= now.monotonic {
+            status.set_blocking(task.blocking(now.monotonic));
+            search_at = now.monotonic + BLOCKING_INTERVAL;
+        } else {
+            wait = wait.min(search_at - now.monotonic);
+        }
         if is_draining && task.is_drained() {
             return Ok(());
         }
         let event = tokio::select! {
             () = &mut stop => return Ok(()),
             event = task.next_event() => event,
+            () = status.skip_requests.next() => {
+                if let Some(outcome) = task.skip_blocking(clock.now()) {
+                    status.answer_skip(&outcome);
+                }
+                continue;
+            }
             () = sleep(wait) => continue,
         };
         task.on_event(clock.now(), event)?;
@@ -161,6 +190,18 @@ mod tests {
 
         fn on_event(&mut self, _: Now, (): ()) -> Result<(), GaveUp> {
             Err(GaveUp("no answer".into()))
+        }
+
+        fn taken(&mut self) -> usize {
+            0
+        }
+
+        fn blocking(&self, _: Monotonic) -> Option<BlockingMessage> {
+            None
+        }
+
+        fn skip_blocking(&mut self, _: Now) -> Option<SkipOutcome> {
+            Some(SkipOutcome::NotBlocked)
         }
 
         fn start_draining(&mut self) {

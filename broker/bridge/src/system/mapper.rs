@@ -11,7 +11,7 @@ use dunlin_time::Monotonic;
 /// The bridge calls the mapper on its own task, so the mapper must return within milliseconds. A batch contains the
 /// messages that a bridge has received since the last call, or those of one webhook request. Messages that the mapper
 /// removes are acknowledged to their source like delivered ones. Messages that it adds with [`TransitMessage::new`]
-/// have no source to acknowledge.
+/// have no source to acknowledge, and get their timestamp and ID afterwards.
 ///
 /// After a failure, the mapper gets messages one at a time, and may get a message again whose result is not used. A
 /// message on which it keeps failing while it accepts another one is skipped.
@@ -158,7 +158,9 @@ impl TransitMessage {
 
     /// Returns the approximate memory use of the message in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
-        size_of::<TransitMessage>() + self.content_bytes()
+        let metadata = [&self.id, &self.client_id, &self.user_name];
+        let metadata: usize = metadata.into_iter().flatten().map(|it| it.len()).sum();
+        size_of::<TransitMessage>() + self.content_bytes() + metadata
     }
 
     /// Returns the size in bytes of the message's topic, properties and payload.

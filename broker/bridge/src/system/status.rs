@@ -7,6 +7,9 @@ use std::time::Duration;
 use dunlin_metrics::{Histogram, HistogramSnapshot};
 use dunlin_time::WallTime;
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use super::blocking::{BlockingMessage, SkipOutcome, SkipRequests};
 
 /// Status of a remote system since it was created. Only the running system changes it. Any thread can read it at any
 /// time with [`SystemStatus::snapshot`].
@@ -14,6 +17,8 @@ use parking_lot::Mutex;
 pub struct SystemStatus {
     links: Mutex<Links>,
     in_flight: AtomicU64,
+    taken: AtomicU64,
+    pub(super) skip_requests: SkipRequests,
     outgoing: Arc<TrafficCounters>,
     incoming: Arc<TrafficCounters>,
 }
@@ -28,6 +33,7 @@ struct Links {
     reconnects: u64,
     last_error: Option<String>,
     last_skipped: Option<SkippedMessage>,
+    blocking: Option<BlockingMessage>,
     fallbacks: Vec<&'static str>,
 }
 
@@ -44,6 +50,10 @@ pub struct StatusSnapshot {
     pub last_error: Option<String>,
     /// Last message that was skipped.
     pub last_skipped: Option<SkippedMessage>,
+    /// Message whose delivery has failed and is retried. Can be outdated by a fraction of a second.
+    pub blocking: Option<BlockingMessage>,
+    /// Number of QoS 1 and 2 messages that have left the queue of the local broker, but are not delivered yet.
+    pub taken: u64,
     /// Names of the MQTT features that a bridge currently does without, because the remote broker has rejected them.
     pub fallbacks: Vec<&'static str>,
     /// Number of messages that were sent to the remote system or to the local broker, and whose receiver still has to
@@ -114,11 +124,33 @@ impl SystemStatus {
             reconnects: links.reconnects,
             last_error: links.last_error.clone(),
             last_skipped: links.last_skipped.clone(),
+            blocking: links.blocking.clone(),
+            taken: self.taken.load(Ordering::Relaxed),
             fallbacks: links.fallbacks.clone(),
             in_flight: self.in_flight.load(Ordering::Relaxed),
             outgoing: self.outgoing.snapshot(),
             incoming: self.incoming.snapshot(),
         }
+    }
+
+    /// Asks the running system to skip the message that blocks it. If a batch has failed, the system first sends its
+    /// parts separately to find that message. Dropping the receiver doesn't cancel the request.
+    pub fn request_skip(&self) -> oneshot::Receiver<SkipOutcome> {
+        self.skip_requests.add()
+    }
+
+    /// Answers the open calls of [`SystemStatus::request_skip`].
+    pub(crate) fn answer_skip(&self, outcome: &SkipOutcome) {
+        self.set_blocking(None);
+        self.skip_requests.answer(outcome);
+    }
+
+    pub(super) fn set_blocking(&self, message: Option<BlockingMessage>) {
+        self.links.lock().blocking = message;
+    }
+
+    pub(super) fn set_taken(&self, messages: usize) {
+        self.taken.store(messages as u64, Ordering::Relaxed);
     }
 
     /// Returns the counters for messages from the local broker to the remote system.

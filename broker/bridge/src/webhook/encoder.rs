@@ -1,7 +1,6 @@
 //! Builds the URL, headers and body of webhook requests from messages.
 
 use super::body;
-use super::outcome::Templating;
 use super::settings::{BodyFormat, WebhookSettings};
 use super::target::Target;
 use super::templates::{Templates, with_input};
@@ -39,15 +38,9 @@ impl Encoder {
         })
     }
 
-    /// Returns which parts of a request come from templates.
-    pub fn templating(&self) -> Templating {
-        if self.templates.changes_target() {
-            Templating::Target
-        } else if self.templates.has_body() {
-            Templating::Body
-        } else {
-            Templating::None
-        }
+    /// Returns whether the URL or the headers depend on the message.
+    pub fn changes_target(&self) -> bool {
+        self.templates.changes_target()
     }
 
     /// Checks that a message fits all templates.
@@ -197,6 +190,19 @@ mod tests {
         assert_eq!(encoder.target(&messages[3]).unwrap().headers["x-site"], "7");
         let error = encoder.check(&message("..", "")).unwrap_err();
         assert!(error.starts_with("path_template: "), "{error}");
+    }
+
+    #[test]
+    fn templates_get_the_id_and_the_publisher() {
+        let encoder = encoder(|it| {
+            it.path_template = Some("/{message_id}".into());
+            it.body_template = Some("[{client_id}, {username}]".into());
+        });
+        let (encoder, mut message) = (encoder.unwrap(), message("t", ""));
+        message.id = Some("0a".into());
+        (message.client_id, message.user_name) = (Some("pump".into()), Some("alice".into()));
+        assert_eq!(encoder.target(&message).unwrap().url, "http://a/0a");
+        assert_eq!(encoder.body(&[message]).unwrap(), br#"[["pump", "alice"]]"#);
     }
 
     #[test]

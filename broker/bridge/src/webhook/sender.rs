@@ -15,7 +15,7 @@ use ureq::{Agent, Body};
 
 use super::bulk;
 use super::encoder::Encoder;
-use super::outcome::{Templating, interpret, no_response};
+use super::outcome::{failed, interpret, no_response};
 use super::request::{IdempotencyKeys, Request};
 use super::settings::{BodyFormat, HttpMethod, WebhookSettings};
 use super::target::{IDEMPOTENCY_KEY, Target};
@@ -105,8 +105,8 @@ impl BatchProtocol for HttpSender {
     /// Sends the request on a thread for blocking calls.
     fn send(&mut self, request: &Request) -> PendingOutcome {
         let (agent, method, request) = (self.agent.clone(), self.method.clone(), request.clone());
-        let templating = self.encoder.templating();
-        let open = spawn_blocking(move || exchange(&agent, method, request, templating));
+        let changes_target = self.encoder.changes_target();
+        let open = spawn_blocking(move || exchange(&agent, method, request, changes_target));
         Box::pin(async {
             open.await
                 .unwrap_or_else(|error| no_response(format!("the request was aborted: {error}")))
@@ -120,7 +120,7 @@ impl Drop for HttpSender {
     }
 }
 
-fn exchange(agent: &Agent, method: Method, contents: Request, templating: Templating) -> Outcome {
+fn exchange(agent: &Agent, method: Method, contents: Request, changes_target: bool) -> Outcome {
     let Target { url, headers } = contents.target;
     let mut request = http::Request::new(&contents.body[..]);
     *request.method_mut() = method;
@@ -131,15 +131,15 @@ fn exchange(agent: &Agent, method: Method, contents: Request, templating: Templa
         Err(error) => return no_response(error.to_string()),
     };
     match agent.run(request) {
-        Ok(response) => read_response(response, contents.bulk_items, templating),
-        Err(error) => no_response(error.to_string()),
+        Ok(response) => read_response(response, contents.bulk_items, changes_target),
+        Err(error) => failed(&error),
     }
 }
 
 fn read_response(
     response: Response<Body>,
     bulk_items: Option<usize>,
-    templating: Templating,
+    changes_target: bool,
 ) -> Outcome {
     let (head, mut body) = response.into_parts();
     if let Some(count) = bulk_items.filter(|_| head.status.is_success()) {
@@ -147,7 +147,7 @@ fn read_response(
     }
     let retry_after = head.headers.get(RETRY_AFTER);
     let retry_after = retry_after.and_then(|value| value.to_str().ok());
-    let outcome = interpret(head.status.as_u16(), retry_after, templating);
+    let outcome = interpret(head.status.as_u16(), retry_after, changes_target);
     // The status determines the outcome. The body is read only to reuse the connection.
     let rest = io::copy(&mut body.as_reader().take(MAX_BODY_BYTES), &mut io::sink());
     if let Err(error) = rest {

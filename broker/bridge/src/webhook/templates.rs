@@ -85,7 +85,8 @@ impl Templates {
 /// Calls a function with the input of templates for a message.
 pub(crate) fn with_input<T>(message: &TransitMessage, render: impl FnOnce(&Input<'_>) -> T) -> T {
     let properties = message.properties.as_properties();
-    render(&Input::from(Fields {
+    let user_properties = UserProperties(properties);
+    let input = Input::from(Fields {
         topic: &message.topic,
         payload: &message.payload,
         qos: match message.qos {
@@ -98,8 +99,13 @@ pub(crate) fn with_input<T>(message: &TransitMessage, render: impl FnOnce(&Input
         content_type: properties.content_type(),
         response_topic: properties.response_topic(),
         correlation_data: properties.correlation_data(),
-        user_properties: Some(&UserProperties(properties)),
-    }))
+        user_properties: Some(&user_properties),
+    });
+    render(&input.with_metadata(
+        message.id.as_deref(),
+        message.client_id.as_deref(),
+        message.user_name.as_deref(),
+    ))
 }
 
 struct UserProperties<'m>(Properties<'m>);

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use dunlin_bridge::{
     BatchSettings, ConnectorSettings, IdentityMapper, MessageOutcome, PluginSlot, PolledMessage,
-    Qos, RestartDelay, Role, StatusSnapshot, SystemSettings, SystemStatus,
+    Qos, RestartDelay, Role, SkipOutcome, StatusSnapshot, SystemSettings, SystemStatus,
 };
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
@@ -91,6 +91,22 @@ impl Fixture {
         let next = settings(self.role, plugin);
         assert!(self.settings == next);
         self.settings.update(&next);
+    }
+
+    /// Asks the connector to skip its blocking message. Returns a function that waits for the outcome.
+    pub fn request_skip(&self) -> impl FnOnce() -> SkipOutcome + use<> {
+        let outcome = self.status.request_skip();
+        move || {
+            let runtime = Builder::new_current_thread().enable_time().build();
+            let outcome = async { tokio::time::timeout(TIMEOUT, outcome).await };
+            let outcome = runtime.expect("a runtime").block_on(outcome);
+            outcome.expect("an outcome in time").expect("an outcome")
+        }
+    }
+
+    /// Returns the next call of any instance.
+    pub fn next_call_of_any(&self) -> (InstanceId, Call) {
+        self.calls.recv_timeout(TIMEOUT).expect("a call")
     }
 
     pub fn stop(&mut self) {

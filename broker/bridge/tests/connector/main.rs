@@ -6,3 +6,4 @@ mod plugin;
 mod receiving;
 mod replacing;
 mod sending;
+mod skipping;

@@ -70,3 +70,26 @@ async fn messages_keep_their_order_behind_a_temporarily_refused_one() {
     assert_eq!(published(&mut connection).0, [&b"open"[..], b"close"]);
     assert_eq!((pipe.queued(), pipe.queued_bytes()), (0, 0));
 }
+
+#[tokio::test]
+async fn a_message_without_an_answer_can_be_skipped_and_is_not_sent_again() {
+    let mut pipe = Pipe::new(&Context::for_tests(None), BrokerSide::Local);
+    let (mut now, mut first) = (Now::default(), connection().await);
+    for topic in ["bad", "good"] {
+        let mut mapped = TransitMessage::new(topic.into(), topic.into());
+        mapped.qos = Qos::AtLeastOnce;
+        pipe.enqueue(now, mapped);
+    }
+    pipe.publish_pending(now, &mut first, SendRules::default());
+    assert_eq!(pipe.skip_blocking(now, true), None);
+    now = now + Duration::from_secs(30);
+    assert_eq!(pipe.skip_blocking(now, false), None, "an outage");
+    assert_eq!(pipe.blocking(now.monotonic, true).unwrap().topic, "bad");
+    assert!(pipe.skip_blocking(now, true).is_some());
+    assert_eq!(pipe.intake.traffic().snapshot().skipped, 1);
+    let mut second = connection().await;
+    pipe.destination_connected(now, false, &[]);
+    pipe.publish_pending(now, &mut second, SendRules::default());
+    assert_eq!(published(&mut second).0, [b"good"]);
+    assert_eq!(pipe.blocking(now.monotonic, true), None);
+}

@@ -37,12 +37,13 @@ impl BridgeTask {
 
     fn on_remote_connected(&mut self, now: Now, established: Established) {
         let Established {
-            connection,
+            mut connection,
             resumed,
             too_large,
         } = established;
         self.ingress.acknowledgements().source_connected(resumed);
         self.egress.destination_connected(now, resumed, &too_large);
+        self.egress.forget_skipped(&mut connection.client);
         let is_fast = std::mem::take(&mut self.is_reconnecting_fast);
         let has_lost_session = std::mem::replace(&mut self.was_resumed, resumed) && !resumed;
         // A broker that never resumes sessions is not assumed to have restarted during a fast reconnect. Sending the

@@ -4,6 +4,8 @@ use dunlin_time::{Monotonic, Now};
 use dunlin_topic::{LEVELS_CEILING, TopicName};
 
 use super::Intake;
+use super::added::Anchor;
+use crate::system::blocking::{BlockingMessage, SkipOutcome};
 use crate::system::kind::LogEvent;
 use crate::system::mapper::{Mapper, MapperError, MessageOrigin, TransitMessage};
 use crate::topics::BrokerSide;
@@ -33,6 +35,22 @@ impl Intake {
             remaining -= taken;
         }
         mapped
+    }
+
+    /// Returns the oldest message if the mapper plugin fails on it.
+    pub fn blocking(&self) -> Option<BlockingMessage> {
+        let fault = self.mapper_failures.message_fault()?;
+        Some(BlockingMessage::new(self.queue.front()?, 1, fault))
+    }
+
+    /// Skips the message that [`Intake::blocking`] returns.
+    pub fn skip_blocking(&mut self, now: Monotonic) -> Option<SkipOutcome> {
+        let blocking = self.blocking()?;
+        self.mapper_failures.reset();
+        for message in self.take(1) {
+            self.skip_message(now, (&message).into(), &blocking.skip_reason());
+        }
+        Some(SkipOutcome::Skipped(blocking))
     }
 
     fn drop_expired(&mut self, now: Monotonic, batch: &mut Vec<TransitMessage>) {
@@ -76,15 +94,9 @@ impl Intake {
         }
         let before = batch.iter().map(|message| message.origin).collect();
         let control = self.mapper_failures.next_control(now, batch);
-        let mut timestamp = batch[0].timestamp;
+        let anchor = Anchor::new(&batch[0]);
         self.call_mapper(batch, map)?;
-        // A message that the plugin has added gets the timestamp of the message before it.
-        for message in batch.iter_mut() {
-            if message.timestamp == 0 {
-                message.timestamp = timestamp;
-            }
-            timestamp = message.timestamp;
-        }
+        anchor.complete_added(batch);
         self.mapper_failures.on_success(now, control);
         self.check_output(now, before, batch);
         Ok(())
@@ -149,7 +161,7 @@ impl Intake {
                 .filter(is_accepted);
             let has_dead_letters = self.dead_letters.topic().is_some();
             let failures = &mut self.mapper_failures;
-            if failures.on_message_failed(now, accepted, has_dead_letters) {
+            if failures.on_message_failed(now, fault, accepted, has_dead_letters) {
                 return self.skip_message(now, message.into(), fault);
             }
         } else {
@@ -302,6 +314,19 @@ mod tests {
         test.mapper.0.store(false, Ordering::Relaxed);
         assert_eq!(test.run(&["4"], 2), ["2", "3", "4"]);
         assert_eq!(test.skipped(), 0);
+    }
+
+    #[test]
+    fn an_operator_can_skip_a_message_on_which_the_plugin_fails() {
+        let mut test = Fixture::new(None);
+        assert_eq!(test.intake.skip_blocking(test.now.monotonic), None);
+        assert!(test.run(&["bad"], 15).is_empty());
+        let blocking = test.intake.blocking().unwrap();
+        assert_eq!((&*blocking.topic, &*blocking.reason), ("t", "trap"));
+        let outcome = test.intake.skip_blocking(test.now.monotonic);
+        assert_eq!(outcome, Some(SkipOutcome::Skipped(blocking)));
+        assert_eq!(test.run(&["1"], 1), ["1"]);
+        assert_eq!((test.skipped(), test.intake.blocking()), (1, None));
     }
 
     #[test]

@@ -113,38 +113,26 @@ fn only_the_rejected_message_of_a_batch_is_dropped() {
 }
 
 #[test]
-fn permanently_rejected_messages_are_dropped() {
-    let near = Dunlin::start();
-    for status in [402, 404, 410] {
-        let server = Server::start(move |number, _| match number {
-            0 => Reply::Status(status),
-            _ => Reply::Status(200),
-        });
-        let settings = named_settings(format!("refused{status}"), server.url(), Qos::AtLeastOnce);
-        subscribe(&settings, &near);
-        publish(&near, Qos::AtLeastOnce, numbers(20));
-        let running = start(&settings, &near);
-        wait_until("its end", || dropped(&running) == 20);
-        publish(&near, Qos::AtLeastOnce, ["end"]);
-        assert_eq!(server.wait_for_payloads(1), ["end"]);
-        running.stop().expect("no error");
-    }
-}
-
-#[test]
-fn redirects_are_not_followed() {
+fn a_deployment_loses_no_message_and_redirects_are_not_followed() {
     let (near, elsewhere) = (Dunlin::start(), Server::accepting());
-    for status in [301, 302, 303, 307, 308] {
-        let location = format!("location: {}", elsewhere.url());
-        let server = Server::start(move |_, _| Reply::StatusWithHeader(status, location.clone()));
-        let settings = named_settings(format!("redirect{status}"), server.url(), Qos::AtLeastOnce);
-        subscribe(&settings, &near);
-        publish(&near, Qos::AtLeastOnce, ["1"]);
-        let running = start(&settings, &near);
-        wait_until("its end", || dropped(&running) == 1);
-        running.stop().expect("no error");
-        assert_eq!(server.requests().len(), 1);
-    }
+    let statuses = [402, 403, 404, 405, 410, 301, 302, 303, 307, 308];
+    let location = format!("location: {}", elsewhere.url());
+    let server = Server::start(move |number, _| match statuses.get(number) {
+        Some(status) => Reply::StatusWithHeader(*status, location.clone()),
+        None => Reply::Status(200),
+    });
+    let settings = webhook_settings(server.url(), Qos::AtLeastOnce);
+    subscribe(&settings, &near);
+    publish(&near, Qos::AtLeastOnce, numbers(20));
+    let running = start(&settings, &near);
+    assert_eq!(server.wait_for_payloads(20), numbers(20));
+    assert!(
+        running
+            .wait_for_error()
+            .contains("redirects are not followed")
+    );
+    assert_eq!(dropped(&running), 0);
+    running.stop().expect("no error");
     assert!(elsewhere.requests().is_empty());
 }
 

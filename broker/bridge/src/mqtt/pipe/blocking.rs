@@ -1,0 +1,88 @@
+//! Finds and skips the message that blocks a pipe. Acknowledgements to the source broker are sent in order, so one
+//! message that the destination never accepts stops all others when the Receive Maximum is reached.
+
+use std::time::Duration;
+
+use dunlin_session::Client;
+use dunlin_time::{Monotonic, Now};
+
+use super::Pipe;
+use crate::mqtt::outbound::OutboundMessage;
+use crate::system::blocking::{BlockingMessage, SkipOutcome};
+
+/// Time after which a message without an answer on an open connection counts as blocking.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+/// Number of connections that must end at a message before it counts as blocking. Every outage ends one.
+const MIN_LOST_CONNECTIONS: u8 = 2;
+
+impl Pipe {
+    /// Returns the oldest message that the destination broker refuses or doesn't answer, or on which the mapper plugin
+    /// fails. `is_up` is set if the destination is connected.
+    pub fn blocking(&self, now: Monotonic, is_up: bool) -> Option<BlockingMessage> {
+        let failed = self.oldest_failed(now, is_up).map(|(_, blocking)| blocking);
+        failed.or_else(|| self.intake.blocking())
+    }
+
+    /// Skips the message that [`Pipe::blocking`] returns.
+    pub fn skip_blocking(&mut self, now: Now, is_up: bool) -> Option<SkipOutcome> {
+        let Some((sequence, blocking)) = self.oldest_failed(now.monotonic, is_up) else {
+            return self.intake.skip_blocking(now.monotonic);
+        };
+        let (intake, reason) = (&mut self.intake, blocking.skip_reason());
+        let mut stays = |outbound: &OutboundMessage| {
+            if outbound.sequence == sequence {
+                intake.skip_message(now.monotonic, outbound.skipped(), &reason);
+            }
+            outbound.sequence != sequence
+        };
+        self.pending.retain(&mut stays);
+        self.deferred.retain(&mut stays);
+        for outbound in self.in_flight.values_mut() {
+            if !stays(outbound) {
+                (outbound.is_discarded, outbound.is_skipped) = (true, true);
+            }
+        }
+        self.pending_bytes = self.pending.iter().map(OutboundMessage::bytes).sum();
+        // Later messages on the same topic may be deferred behind the skipped one.
+        self.retry_at = now.monotonic;
+        Some(SkipOutcome::Skipped(blocking))
+    }
+
+    /// Removes the skipped messages from the session of a new connection, before it retransmits them.
+    pub fn forget_skipped(&mut self, client: &mut Client) {
+        self.in_flight.retain(|id, outbound| {
+            let is_forgotten = outbound.is_skipped && client.is_unanswered(*id);
+            if is_forgotten {
+                client.remove_waiting(*id);
+            }
+            !is_forgotten
+        });
+    }
+
+    /// Returns the sequence number and a description of the oldest message that the destination hasn't accepted.
+    fn oldest_failed(&self, now: Monotonic, is_up: bool) -> Option<(u64, BlockingMessage)> {
+        let has_failed = |it: &&OutboundMessage| {
+            it.refusal.is_some() || it.lost_connections >= MIN_LOST_CONNECTIONS
+        };
+        let is_overdue = |it: &OutboundMessage| {
+            is_up && now - it.sent_at.max(self.connected_at) >= ANSWER_TIMEOUT
+        };
+        let waiting = self.pending.iter().chain(&self.deferred).filter(has_failed);
+        let in_flight = self.in_flight.values();
+        let failed = waiting.chain(in_flight.filter(|it| has_failed(it) || is_overdue(it)));
+        let oldest = failed
+            .filter(|it| it.is_counted())
+            .min_by_key(|it| it.sequence)?;
+        let reason = match oldest.refusal {
+            Some(reason) => format!("the broker refused the message: {}", reason.name()),
+            None => "the broker doesn't acknowledge the message".into(),
+        };
+        let blocking = BlockingMessage {
+            topic: oldest.skipped().topic.into(),
+            messages: 1,
+            reason,
+            ..BlockingMessage::default()
+        };
+        Some((oldest.sequence, blocking))
+    }
+}

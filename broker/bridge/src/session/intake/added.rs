@@ -1,0 +1,91 @@
+//! Gives the messages that a mapper plugin has added their timestamp and ID.
+
+use ring::digest::{Context, SHA256};
+
+use crate::system::mapper::TransitMessage;
+
+/// Timestamp and ID of a message from the source broker, from which those of added messages are derived.
+pub(super) struct Anchor {
+    timestamp: u64,
+    id: Option<Box<str>>,
+}
+
+impl Anchor {
+    pub fn new(message: &TransitMessage) -> Self {
+        Anchor {
+            timestamp: message.timestamp,
+            id: message.id.clone(),
+        }
+    }
+
+    /// Completes the added messages in the output of a plugin, whose input began with this anchor. Each one depends
+    /// only on the last message before it that the plugin has kept, so the boundaries of batches don't change its ID.
+    pub fn complete_added(self, output: &mut [TransitMessage]) {
+        let is_added = |message: &TransitMessage| message.origin.number == 0;
+        for group in output.chunk_by_mut(|_, next| is_added(next)) {
+            let (timestamp, id, added, first_position) = match group {
+                [kept, added @ ..] if !is_added(kept) => (kept.timestamp, &kept.id, added, 0),
+                // Separate positions, because other messages may be added after the same anchor.
+                added => (self.timestamp, &self.id, added, 1 << 63),
+            };
+            for (message, position) in added.iter_mut().zip(first_position..) {
+                message.timestamp = timestamp;
+                message.id = id.as_deref().map(|id| derive_id(id, position, message));
+            }
+        }
+    }
+}
+
+/// Returns the ID of an added message. The content is part of it, because a target that removes duplicates would lose a
+/// message if the plugin added a different one in the same position after a restart.
+fn derive_id(anchor: &str, position: u64, message: &TransitMessage) -> Box<str> {
+    let mut hash = Context::new(&SHA256);
+    hash.update(anchor.as_bytes());
+    hash.update(&position.to_be_bytes());
+    hash.update(message.topic.as_bytes());
+    // Topics don't contain U+0000.
+    hash.update(&[0]);
+    hash.update(&message.payload);
+    let mut id = [0; 16];
+    id.copy_from_slice(&hash.finish().as_ref()[..16]);
+    format!("{:032x}", u128::from_be_bytes(id)).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    /// Returns the IDs for an output in which digits are kept messages and letters are payloads of added ones.
+    fn ids(first_input: char, output: &str) -> Vec<Box<str>> {
+        let message = |name: char| {
+            let mut message = TransitMessage::new("t".into(), vec![name as u8]);
+            if let Some(number) = name.to_digit(10) {
+                message.origin.number = number.into();
+                message.id = Some(format!("{number:032x}").into());
+            }
+            message
+        };
+        let mut output: Vec<_> = output.chars().map(message).collect();
+        Anchor::new(&message(first_input)).complete_added(&mut output);
+        output.into_iter().map(|it| it.id.unwrap()).collect()
+    }
+
+    #[test]
+    fn added_messages_have_distinct_ids() {
+        let all = ids('1', "aa1aa2aa");
+        assert!(all.iter().all(|id| id.len() == 32));
+        assert_eq!(BTreeSet::from_iter(&all).len(), all.len());
+        assert_ne!(ids('1', "1a")[1], ids('1', "1b")[1]);
+    }
+
+    #[test]
+    fn ids_depend_neither_on_batches_nor_on_the_process() {
+        assert_eq!(
+            ids('1', "1ab2a"),
+            [ids('1', "1ab"), ids('2', "2a")].concat()
+        );
+        assert_eq!(&*ids('1', "1a")[1], "60db318f86dd79063260f00f8933913f");
+    }
+}
