@@ -17,7 +17,9 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use dunlin_auth::{AccessPolicy, AllowAnonymous, ManagedAccess};
+use dunlin_bridge::SkipOutcome;
 use dunlin_router::Router;
+use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use crate::cluster::Cluster;
@@ -203,6 +205,22 @@ impl Bridges {
         let mut running = self.running.iter_mut();
         let found = running.find(|running| running.spec.name == name);
         found.map(|running| running.needs_restart = true).is_some()
+    }
+
+    /// Asks a remote system to skip the message that blocks it. Returns `None` if it doesn't run on this node.
+    pub fn request_skip(&self, name: &str) -> Option<oneshot::Receiver<SkipOutcome>> {
+        self.find(name)?.request_skip()
+    }
+
+    /// Returns the statistics of a remote system, or `None` if it doesn't run on this node.
+    pub fn stats_of(&self, name: &str) -> Option<BridgeStats> {
+        self.find(name)?.stats()
+    }
+
+    fn find(&self, name: &str) -> Option<&RunningSystem> {
+        self.running
+            .iter()
+            .find(|running| running.spec.name == name)
     }
 
     /// Whether all stopping remote systems have ended.

@@ -165,6 +165,9 @@ pub enum Command {
         /// Restart this bridge, webhook or connector instead, so that it retries at once
         #[arg(long, value_name = "NAME")]
         reconnect: Option<String>,
+        /// Skip the one message that blocks this bridge, webhook or connector, and publish it as a dead letter
+        #[arg(long, value_name = "NAME", conflicts_with = "reconnect")]
+        skip: Option<String>,
         #[command(flatten)]
         api: ApiOptions,
     },

@@ -48,7 +48,11 @@ fn run(command: Command) -> Result<(), Failure> {
             api,
         } => live::explain(&api, &client, &topic, receive),
         Command::Drops { filter, api } => drops(&api, &filter),
-        Command::Bridges { reconnect, api } => bridges(&api, reconnect.as_deref()),
+        Command::Bridges {
+            reconnect,
+            skip,
+            api,
+        } => bridges(&api, reconnect.as_deref(), skip.as_deref()),
         Command::Trace { target, api } => live::trace(&api, &target),
         Command::Bench { scenario } => match scenario.run() {
             Ok(true) => Ok(()),

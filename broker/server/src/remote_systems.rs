@@ -9,13 +9,17 @@
 //!  registry                   list of all kinds ──▶ config, bridges
 //!  connector  mqtt  webhook   one folder for each kind
 //!  system_config              interface that each kind implements
+//!  foreign_placeholders       warnings about templates
 //! ```
 
 pub mod connector;
+pub mod foreign_placeholders;
 pub mod mqtt;
 mod registry;
 mod system_config;
 pub mod webhook;
 
 pub use registry::RemoteSystems;
-pub use system_config::{ConnectorPlugins, SessionLimits, SystemConfig, label, local_client_id};
+pub use system_config::{
+    ConnectorPlugins, DEFAULT_QUEUED_MESSAGES, SessionLimits, SystemConfig, label, local_client_id,
+};

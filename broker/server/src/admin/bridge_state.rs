@@ -1,16 +1,16 @@
 //! State of a bridge or webhook together with its queue in this broker.
 
-use std::time::Duration;
-
-use tokio::time::timeout;
+use dunlin_bridge::BlockingMessage;
+use dunlin_router::{BRIDGE_CLIENT_ID_PREFIX, Session};
 
 use crate::admin::context::Admin;
 use crate::bridges::BridgeStats;
 use crate::remote_systems::local_client_id;
-use crate::text::display::format_thousands;
+use crate::text::display::{format_bytes, format_thousands};
+use crate::text::timestamps::format_utc;
 
-/// Time limit for the local connection of a bridge to return its number of unacknowledged messages.
-const DETAILS_TIMEOUT: Duration = Duration::from_millis(300);
+/// Maximum number of characters of a topic in the description of a blocking message.
+const MAX_TOPIC_CHARS: usize = 200;
 
 /// Bridge or webhook that runs on this node.
 #[derive(Debug, Default)]
@@ -23,8 +23,10 @@ pub struct BridgeState {
     pub taken: usize,
     /// Maximum number of messages in the queue.
     pub queue_limit: usize,
-    /// Percentage of the queue's limit in bytes that is in use.
-    pub bytes_percent: usize,
+    /// Size of the messages in the queue, without those that have left it.
+    pub bytes: usize,
+    /// Maximum for `bytes`.
+    pub bytes_limit: usize,
     /// Whether the queue drops new messages.
     pub is_queue_full: bool,
     /// Number of messages that didn't fit into the queue.
@@ -32,55 +34,97 @@ pub struct BridgeState {
 }
 
 /// Returns the bridges and webhooks that run on this node.
-pub async fn all(admin: &Admin) -> Vec<BridgeState> {
-    let stats = admin.bridges.borrow().stats();
-    read_all(admin, stats).await
+pub fn all(admin: &Admin) -> Vec<BridgeState> {
+    let stats = admin.bridges.borrow().stats().into_iter();
+    stats.map(|it| BridgeState::read(admin, it)).collect()
 }
 
-/// Returns the bridges and webhooks on this node that have failed or have queued messages. Unlike [`all`], this doesn't
-/// wake the connections of idle bridges.
-pub async fn failing_or_busy(admin: &Admin) -> Vec<BridgeState> {
-    let mut stats = admin.bridges.borrow().stats();
-    stats.retain(|it| {
-        let has_failed = !it.status.connected && it.status.last_error.is_some();
-        has_failed || admin.router.pending_messages(&local_client_id(&it.name)) > 0
-    });
-    read_all(admin, stats).await
-}
-
-async fn read_all(admin: &Admin, stats: Vec<BridgeStats>) -> Vec<BridgeState> {
-    let mut states = Vec::new();
-    for stats in stats {
-        states.push(BridgeState::read(admin, stats).await);
-    }
+/// Returns the bridges and webhooks on this node that have failed or have queued messages.
+pub fn failing_or_busy(admin: &Admin) -> Vec<BridgeState> {
+    let mut states = all(admin);
+    states.retain(|it| it.condition() == "failing" || it.queued > it.taken);
     states
 }
 
+/// Returns the number of queued messages of a session for lists of clients. For a remote system, it is
+/// [`BridgeState::queued`], so that all pages show the same number.
+pub fn queued_messages(admin: &Admin, session: &Session) -> usize {
+    let name = session.client_id.strip_prefix(BRIDGE_CLIENT_ID_PREFIX);
+    match name.and_then(|name| admin.bridges.borrow().stats_of(name)) {
+        Some(stats) => BridgeState::read(admin, stats).queued,
+        None => session.queue_len(),
+    }
+}
+
+/// Names a message, such as `topic "a/b", ID 0a…, accepted 2026-12-24 08:06:57 UTC`.
+fn describe_message(message: &BlockingMessage) -> String {
+    let topic: String = message.topic.chars().take(MAX_TOPIC_CHARS).collect();
+    let id = message.id.as_ref().map(|id| format!(", ID {id}"));
+    let time = message.timestamp.map(format_utc);
+    let time = time.map(|time| format!(", accepted {time} UTC"));
+    format!(
+        "topic {topic:?}{}{}",
+        id.unwrap_or_default(),
+        time.unwrap_or_default()
+    )
+}
+
 impl BridgeState {
-    async fn read(admin: &Admin, stats: BridgeStats) -> Self {
+    fn read(admin: &Admin, stats: BridgeStats) -> Self {
         let (router, client_id) = (&admin.router, local_client_id(&stats.name));
         let limits = router.bridge_limits(&client_id);
         let mut state = BridgeState {
             stats,
             queue_limit: limits.messages,
+            bytes_limit: limits.bytes,
             queue_dropped: router.dropped_for_bridge(&client_id),
             ..BridgeState::default()
         };
         let Some(session) = router.session(&client_id) else {
             return state;
         };
-        let details = timeout(DETAILS_TIMEOUT, session.details()).await;
         let (messages, bytes) = session.queue_usage();
         // A queue refuses a message that would exceed its limit, so it is full before it has reached the limit.
         let average_bytes = bytes / messages.max(1);
         state.is_queue_full = messages >= limits.messages || bytes + average_bytes > limits.bytes;
-        state.bytes_percent = bytes.saturating_mul(100) / limits.bytes.max(1);
-        state.queued = match details {
-            Ok(Some(details)) if session.is_connected() => messages + details.inflight,
-            _ => router.pending_messages(&client_id),
+        state.bytes = bytes;
+        state.queued = if session.is_connected() {
+            messages + state.stats.status.taken as usize
+        } else {
+            router.pending_messages(&client_id)
         };
         state.taken = state.queued.saturating_sub(messages);
         state
+    }
+
+    /// Returns whether the queue reaches its limit in bytes before its limit in messages, if messages keep their size.
+    pub fn is_limited_by_bytes(&self) -> bool {
+        let messages = (self.queued - self.taken) as u128;
+        self.bytes as u128 * self.queue_limit as u128 > messages * self.bytes_limit as u128
+            && self.bytes_limit < usize::MAX
+    }
+
+    /// Returns how much of the nearer limit of the queue is in use.
+    pub fn queue_percent(&self) -> usize {
+        let percent = |used: usize, limit: usize| used.saturating_mul(100) / limit.max(1);
+        percent(self.queued, self.queue_limit).max(percent(self.bytes, self.bytes_limit))
+    }
+
+    /// Returns the last error. If it is about a message for which others wait, the text names that message.
+    pub fn error_text(&self) -> Option<String> {
+        let status = &self.stats.status;
+        let Some(blocking) = &status.blocking else {
+            return status.last_error.clone();
+        };
+        let error = status.last_error.as_ref().filter(|_| !status.connected);
+        let (error, message) = (
+            error.unwrap_or(&blocking.reason),
+            describe_message(blocking),
+        );
+        Some(match blocking.messages {
+            1 => format!("{error} (failed message: {message})"),
+            count => format!("{error} (first of {count} failed messages: {message})"),
+        })
     }
 
     /// Returns the client ID of the session that has the queue.
@@ -103,6 +147,7 @@ impl BridgeState {
     pub fn limit_keys(&self) -> &'static str {
         match self.stats.kind {
             "connector" => "queued_messages and queued_bytes of the connector",
+            "webhook" => "queued_messages and queued_bytes of the webhook",
             _ => "limits.queued_messages, limits.queued_bytes",
         }
     }
@@ -139,11 +184,19 @@ impl BridgeState {
         status.outgoing.dropped + status.incoming.dropped + self.queue_dropped
     }
 
-    /// Returns the use of the queue, such as "73 of 500".
+    /// Returns the use of the queue with the limit that applies, such as "73 of 500" or "73, with 1 MiB of 8 MiB".
     pub fn queue_text(&self) -> String {
+        let queued = format_thousands(self.queued as u64);
+        if self.is_limited_by_bytes() {
+            let [bytes, limit] = [self.bytes, self.bytes_limit].map(|it| format_bytes(it as u64));
+            return format!("{queued}, with {bytes} of {limit}");
+        }
+        if self.queue_limit == usize::MAX {
+            return queued;
+        }
         let limit = format_thousands(self.queue_limit as u64);
         match self.queued.checked_sub(self.queue_limit) {
-            None | Some(0) => format!("{} of {limit}", format_thousands(self.queued as u64)),
+            None | Some(0) => format!("{queued} of {limit}"),
             Some(more) => format!("{limit} of {limit}, and {more} in flight"),
         }
     }

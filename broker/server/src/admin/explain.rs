@@ -95,7 +95,7 @@ async fn explain(call: &Call) -> Reply {
 /// Describes a client that is a bridge or webhook whose remote system is down. Its session in this broker is connected
 /// nevertheless. Returns `None` for all other clients.
 async fn failing_bridge(admin: &Admin, client_id: &str) -> Option<Step> {
-    let bridges = bridge_state::failing_or_busy(admin).await;
+    let bridges = bridge_state::failing_or_busy(admin);
     let bridge = bridges
         .iter()
         .find(|it| it.client_id() == client_id && it.is_down())?;
@@ -142,7 +142,7 @@ async fn receive_steps(admin: &Admin, client: &Client, topic: &str) -> Vec<Step>
         return vec![Step::new("Topic", false, text)];
     };
     let mut steps = vec![permission::receive(client, topic).await];
-    let bridges = bridge_state::all(admin).await;
+    let bridges = bridge_state::all(admin);
     let session = &client.session;
     let bridge = bridges
         .iter()

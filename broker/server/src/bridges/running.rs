@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use dunlin_auth::ManagedAccess;
-use dunlin_bridge::{RemoteSystem, SystemStatus};
+use dunlin_bridge::{RemoteSystem, SkipOutcome, SystemStatus};
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
@@ -113,6 +113,12 @@ impl RunningSystem {
     /// Tells the remote system to stop. Returns its name and its thread.
     pub fn stop(self) -> (String, JoinHandle<()>) {
         (self.spec.name, self.thread)
+    }
+
+    /// Asks the remote system to skip the message that blocks it. Returns `None` if it doesn't run on this node.
+    pub fn request_skip(&self) -> Option<oneshot::Receiver<SkipOutcome>> {
+        let is_running = self.runs_here.load(Ordering::Relaxed) && !self.thread.is_finished();
+        is_running.then(|| self.status.request_skip())
     }
 
     /// Returns the statistics of the remote system, or `None` if another node runs it.

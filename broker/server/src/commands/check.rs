@@ -1,6 +1,7 @@
 //! `dunlin check`: validates a configuration without starting the broker.
 
 mod awaited;
+mod queues;
 mod report;
 
 use std::fs::File;

@@ -5,6 +5,7 @@ mod plugins;
 mod process;
 
 use super::broker::Config;
+use crate::remote_systems::foreign_placeholders;
 use crate::schema::checker::Checker;
 
 /// Checks a configuration whose individual values are valid. Errors and warnings are reported to
@@ -17,6 +18,14 @@ pub fn check(config: &Config, checker: &mut Checker<'_>) {
     listeners::check(config, checker);
     plugins::check(config, checker);
     config.remote_systems.check(checker);
+    // Only the plugins that map messages have templates.
+    for (index, plugin) in config.plugins.iter().enumerate() {
+        let mut systems = config.remote_systems.iter();
+        if systems.any(|(_, system)| system.map() == Some(&plugin.name)) {
+            let key = format!("plugins[{index}].config");
+            foreign_placeholders::check_table(&plugin.config, &key, checker);
+        }
+    }
     if let Err(problem) = config.opentelemetry.traces_url() {
         checker.report_error("opentelemetry.endpoint", problem);
     }

@@ -10,13 +10,12 @@ use dunlin_bridge::{
 };
 use dunlin_codec::MAX_PACKET_SIZE;
 
-use super::system_config::{ConnectorPlugins, SessionLimits, SystemConfig, local_client_id};
+use super::system_config::{
+    ConnectorPlugins, SessionLimits, SystemConfig, inflight_bytes, local_client_id,
+};
 use crate::schema::checker::Checker;
 
 pub use config::ConnectorConfig;
-
-/// Bytes that a message in flight is assumed to need in addition to its payload.
-const MESSAGE_OVERHEAD_BYTES: u64 = 1024;
 
 impl SystemConfig for ConnectorConfig {
     fn kind(&self) -> &'static str {
@@ -57,12 +56,11 @@ impl SystemConfig for ConnectorConfig {
     }
 
     fn session_limits(&self) -> Option<SessionLimits> {
-        let batch = self.batch_bytes.0 + u64::from(self.batch_messages) * MESSAGE_OVERHEAD_BYTES;
         Some(SessionLimits {
-            queued_messages: self.queued_messages,
+            queued_messages: Some(self.queued_messages),
             queued_bytes: self.queued_bytes.0.map(|size| size.0),
-            // One batch is being delivered while the next one arrives.
-            inflight_bytes: u32::try_from(2 * batch).unwrap_or(u32::MAX),
+            has_client_minimum: false,
+            inflight_bytes: inflight_bytes(self.batch_messages, self.batch_bytes.0),
         })
     }
 

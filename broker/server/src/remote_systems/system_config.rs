@@ -7,6 +7,11 @@ use dunlin_bridge::{ConnectorPlugin, SystemSettings};
 
 use crate::schema::checker::Checker;
 
+/// Default length of the queue of a connector or webhook.
+pub const DEFAULT_QUEUED_MESSAGES: u32 = 2_000_000;
+/// Bytes that a message in flight is assumed to need in addition to its payload.
+const MESSAGE_OVERHEAD_BYTES: u64 = 1024;
+
 /// Configuration of a remote system. Each kind implements this trait for its section of the configuration.
 pub trait SystemConfig {
     /// Returns the name of the kind, such as `webhook`.
@@ -61,12 +66,21 @@ pub trait ConnectorPlugins {
 /// Limits of a remote system's session in this broker that replace those of ordinary clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionLimits {
-    /// Maximum number of queued messages.
-    pub queued_messages: u32,
+    /// Maximum number of queued messages, or `None` for [`DEFAULT_QUEUED_MESSAGES`].
+    pub queued_messages: Option<u32>,
     /// Maximum bytes of queued messages, or `None` for a share of the broker's memory.
     pub queued_bytes: Option<u64>,
+    /// Whether limits that are `None` are at least those of ordinary clients.
+    pub has_client_minimum: bool,
     /// Bytes of unacknowledged messages that the broker must allow. Only the remote system limits their number.
     pub inflight_bytes: u32,
+}
+
+/// Returns [`SessionLimits::inflight_bytes`] for a remote system with these limits for a batch.
+pub fn inflight_bytes(batch_messages: u16, batch_bytes: u64) -> u32 {
+    let batch = batch_bytes + u64::from(batch_messages) * MESSAGE_OVERHEAD_BYTES;
+    // One batch is being delivered while the next one arrives.
+    u32::try_from(2 * batch).unwrap_or(u32::MAX)
 }
 
 /// Returns the listener name under which access rules, plugins and logs refer to the remote system with this name.

@@ -8,7 +8,8 @@ use std::path::PathBuf;
 
 use dunlin_bridge::SystemSettings;
 
-use super::system_config::{ConnectorPlugins, SystemConfig};
+use super::foreign_placeholders;
+use super::system_config::{ConnectorPlugins, SessionLimits, SystemConfig, inflight_bytes};
 use crate::schema::checker::Checker;
 
 pub use config::WebhookConfig;
@@ -44,6 +45,16 @@ impl SystemConfig for WebhookConfig {
         files
     }
 
+    fn session_limits(&self) -> Option<SessionLimits> {
+        Some(SessionLimits {
+            queued_messages: self.queued_messages.0,
+            queued_bytes: self.queued_bytes.0.map(|size| size.0),
+            // Configurations for Dunlin 0.2.0 raise the limits of clients to give a webhook a longer queue.
+            has_client_minimum: true,
+            inflight_bytes: inflight_bytes(self.batch_messages, self.batch_bytes.0),
+        })
+    }
+
     fn check(&self, path: &str, checker: &mut Checker<'_>) {
         if self.url.is_empty() {
             let text = "is missing; set the URL for requests, such as \"https://example.org/mqtt\"";
@@ -56,6 +67,15 @@ impl SystemConfig for WebhookConfig {
         for (at, authority) in self.authorities.iter().enumerate() {
             checker.check_file_or_directory(&format!("{path}.authorities[{at}]"), authority);
         }
+        for (key, template) in [
+            ("path_template", &self.path_template),
+            ("body_template", &self.body_template),
+        ] {
+            let text = template.as_deref().unwrap_or_default();
+            foreign_placeholders::check_text(text, &format!("{path}.{key}"), checker);
+        }
+        let key = format!("{path}.header_templates");
+        foreign_placeholders::check_table(&self.header_templates, &key, checker);
     }
 
     fn mask(&mut self) {

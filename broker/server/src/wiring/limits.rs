@@ -6,7 +6,7 @@ use dunlin_router::{QueueLimits, RetainedLimits, Settings};
 
 use crate::config::{ByteSize, Config, EffectiveLimits, WorkerCount};
 use crate::process::machine;
-use crate::remote_systems::SessionLimits;
+use crate::remote_systems::{DEFAULT_QUEUED_MESSAGES, SessionLimits};
 
 /// Minimum limit in bytes for the client IDs, filters and wills of all sessions. It is enough for 100,000 sessions with
 /// a few filters, also on machines with little memory. If memory still runs out, the stages of
@@ -46,15 +46,23 @@ pub fn router_settings(config: &Config) -> Settings {
 
 /// Returns the queue limits of a remote system that has its own.
 pub fn system_queue_limits(config: &Config, limits: SessionLimits) -> QueueLimits {
-    let share = || {
-        let connectors = config.remote_systems.connectors.iter();
-        let senders = connectors.filter(|it| !it.topics.is_empty()).count();
-        let memory = effective_limits(config).memory_bytes?;
-        Some(memory / 4 / senders.max(1) as u64)
-    };
+    let (systems, clients) = (&config.remote_systems, &config.limits);
+    let connectors = systems.connectors.iter().filter(|it| !it.topics.is_empty());
+    let senders = (connectors.count() + systems.webhooks.len()).max(1) as u64;
+    let memory = effective_limits(config).memory_bytes;
+    let mut auto_messages = DEFAULT_QUEUED_MESSAGES as usize;
+    let mut auto_bytes = bytes(memory.map(|memory| ByteSize(memory / 4 / senders)));
+    if limits.has_client_minimum {
+        auto_messages = auto_messages.max(count(clients.queued_messages));
+        auto_bytes = auto_bytes.max(bytes(clients.queued_bytes));
+    }
     QueueLimits {
-        messages: limits.queued_messages as usize,
-        bytes: bytes(limits.queued_bytes.or_else(share).map(ByteSize)),
+        messages: limits
+            .queued_messages
+            .map_or(auto_messages, |limit| limit as usize),
+        bytes: limits
+            .queued_bytes
+            .map_or(auto_bytes, |limit| bytes(Some(ByteSize(limit)))),
         keep_qos_0: config.sessions.queue_qos0,
     }
 }

@@ -19,6 +19,7 @@ mod rejections;
 mod reloading;
 mod restarts;
 mod retained;
+mod skipping;
 mod starting;
 mod status;
 mod strict_broker;

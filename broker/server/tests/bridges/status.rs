@@ -8,18 +8,19 @@ use dunlin_codec::Qos;
 use serde_json::{Value, json};
 
 use super::daemon::{BINARY, Daemon, LISTENER};
+use super::ports::free_port;
 use super::{bridge, bridged};
 
 const TOPICS: &str = "{ filter = \"home/#\", qos = 1 }";
 
-fn get(daemon: &Daemon, path: &str) -> Value {
+pub fn get(daemon: &Daemon, path: &str) -> Value {
     let (status, text) = daemon.http("GET", &format!("/api/v1/{path}"), "");
     assert_eq!(status, 200, "{text}");
     serde_json::from_str(&text).expect("JSON")
 }
 
 /// Waits until the status of the bridge meets a condition, and returns it.
-fn expect_status(daemon: &Daemon, condition: impl Fn(&Value) -> bool) -> Value {
+pub fn expect_status(daemon: &Daemon, condition: impl Fn(&Value) -> bool) -> Value {
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {
         let status = get(daemon, "bridges")["bridges"][0].take();
@@ -29,6 +30,15 @@ fn expect_status(daemon: &Daemon, condition: impl Fn(&Value) -> bool) -> Value {
         assert!(Instant::now() < deadline, "{status}");
         std::thread::sleep(Duration::from_millis(20));
     }
+}
+
+/// Runs `dunlin bridges`. Returns whether it has succeeded, and its output.
+pub fn bridges_command(daemon: &Daemon, arguments: &[&str]) -> (bool, String) {
+    let mut command = Command::new(BINARY);
+    command.args(["bridges", "--admin", &daemon.admin().to_string()]);
+    let output = command.args(arguments).output().expect("it runs");
+    let text = String::from_utf8([output.stdout, output.stderr].concat());
+    (output.status.success(), text.expect("text"))
 }
 
 #[test]
@@ -69,11 +79,8 @@ fn a_failed_bridge_reports_its_queue() {
     assert_eq!(partly["arrives"], true);
     assert_eq!(partly["steps"][4]["warning"], true, "{partly}");
 
-    let admin = near.admin().to_string();
-    let mut command = Command::new(BINARY);
-    let output = command.args(["bridges", "--admin", &admin]).output();
-    let output = String::from_utf8(output.expect("it runs").stdout).expect("text");
-    for part in ["cloud", "failing", "3 of 50", "never"] {
+    let (_, output) = bridges_command(&near, &[]);
+    for part in ["cloud", "failing", "3 of 50", "of 8 MiB", "never"] {
         assert!(output.contains(part), "{output}");
     }
 
@@ -85,8 +92,17 @@ fn a_failed_bridge_reports_its_queue() {
     });
     assert_eq!(full["queue_full"], true, "{full}");
     let problems = get(&near, "overview")["attention"].take();
-    assert_eq!(problems.as_array().map(Vec::len), Some(1), "{problems}");
-    assert_eq!(problems[0]["title"], "Bridge \"cloud\" is not connected");
+    let titles = problems.as_array().expect("a list").iter();
+    let mut titles: Vec<_> = titles.filter_map(|it| it["title"].as_str()).collect();
+    titles.sort_unstable();
+    let states = [
+        "is not connected",
+        "is running out of queue space",
+        "loses messages",
+    ];
+    assert_eq!(titles, states.map(|it| format!("Bridge \"cloud\" {it}")));
+    let listed = get(&near, "clients?state=queued")["clients"][0].take();
+    assert_eq!(listed["queued_messages"], full["queued_messages"]);
     assert_eq!(
         get(&near, "overview")["queued_messages"],
         full["queued_messages"]
@@ -98,6 +114,35 @@ fn a_failed_bridge_reports_its_queue() {
     expect_status(&near, |it| {
         it["dropped"] == dropped && get(&near, "overview")["dropped_today"] == dropped
     });
+}
+
+#[test]
+fn a_webhook_has_its_own_queue_and_shows_the_limit_that_applies() {
+    let webhook = |name: &str, keys: &str| {
+        let port = free_port();
+        format!(
+            "[[webhooks]]\nname = \"{name}\"\nurl = \"http://127.0.0.1:{port}\"\ntopics = [\"t\"]\nbatch_messages = 1\n{keys}\n"
+        )
+    };
+    let near = Daemon::start(&format!(
+        "limits.queued_messages = 5\nlimits.queued_bytes = \"1 GiB\"\nlimits.memory = \"2 GiB\"\n{LISTENER}{}{}",
+        webhook("small", "queued_bytes = \"16 KiB\""),
+        webhook("default", ""),
+    ));
+    near.expect_metric("subscriptions", 2);
+    let mut pump = near.client("pump");
+    (0..30).for_each(|_| pump.publish("t", &[0; 1000], Qos::AtLeastOnce));
+    let small = expect_status(&near, |it| it["queue_full"] == true);
+    assert_eq!(small["queue_limited_by"], "bytes");
+    let (_, output) = bridges_command(&near, &[]);
+    for part in ["(full)", "KiB of 16 KiB", "KiB of 1 GiB"] {
+        assert!(output.contains(part), "{output}");
+    }
+    let default = get(&near, "bridges")["bridges"][1].take();
+    assert_eq!(
+        [&default["queue_limit"], &default["dropped"]],
+        [2_000_000, 0]
+    );
 }
 
 #[test]

@@ -11,9 +11,9 @@ use super::daemon::{Daemon, LISTENER};
 use super::dead_letters::expect_dead_letter;
 
 /// An HTTP request that the webhook has sent.
-struct Request {
+pub struct Request {
     head: String,
-    body: String,
+    pub body: String,
 }
 
 /// Accepts one HTTP request, answers it with this status, and returns the request.
@@ -22,6 +22,15 @@ fn answer(server: &TcpListener, status: &str) -> Request {
 }
 
 fn answer_with_body(server: &TcpListener, status: &str, response: &str) -> Request {
+    answer_by_body(server, |_| status, response)
+}
+
+/// Accepts one HTTP request, and answers it with a status that depends on its body.
+pub fn answer_by_body<'s>(
+    server: &TcpListener,
+    status: impl FnOnce(&str) -> &'s str,
+    response: &str,
+) -> Request {
     let (stream, _) = server.accept().expect("a request");
     let mut reader = BufReader::new(stream);
     let mut head = String::new();
@@ -33,6 +42,8 @@ fn answer_with_body(server: &TcpListener, status: &str, response: &str) -> Reque
     let length = length.lines().next().and_then(|length| length.parse().ok());
     let mut body = vec![0; length.expect("a number")];
     reader.read_exact(&mut body).expect("a body");
+    let body = String::from_utf8(body).expect("JSON");
+    let status = status(&body);
     let text = format!(
         "HTTP/1.1 {status}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{response}",
         response.len()
@@ -41,10 +52,7 @@ fn answer_with_body(server: &TcpListener, status: &str, response: &str) -> Reque
         .get_mut()
         .write_all(text.as_bytes())
         .expect("it reads");
-    Request {
-        head,
-        body: String::from_utf8(body).expect("JSON"),
-    }
+    Request { head, body }
 }
 
 #[test]
@@ -128,8 +136,8 @@ fn conflicts_are_retried_and_refused_messages_become_dead_letters() {
     dead.subscribe("dead", Qos::AtLeastOnce);
     here.publish("a", b"one", Qos::AtLeastOnce);
     let first = answer(&server, "409 Conflict");
-    assert_eq!(answer(&server, "404 Not Found").head, first.head);
-    expect_dead_letter(&mut dead, "app", "a", b"one", "404");
+    assert_eq!(answer(&server, "400 Bad Request").head, first.head);
+    expect_dead_letter(&mut dead, "app", "a", b"one", "400");
     here.publish("a", b"two", Qos::AtLeastOnce);
     let expected = r#"[{"topic":"a","payload":"two","qos":1,"retain":false}]"#;
     assert_eq!(answer(&server, "204 No Content").body, expected);

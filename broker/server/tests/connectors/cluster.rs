@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use crate::daemon::{BINARY, Daemon, LISTENER};
-use crate::database::{Database, now_ms};
+use crate::database::{BLOCKING_NUMBER, Database, now_ms};
 use crate::ports::free_port;
-use crate::{BATCH, connector, publish};
+use crate::{BATCH, connector, publish, state};
 
 /// Starts three nodes with the same connector, and waits until each has a replica.
 fn three_nodes(connector: &str) -> [Daemon; 3] {
@@ -86,4 +86,17 @@ fn a_failover_repeats_at_most_one_batch_and_the_return_none() {
     publish(&second, 2100..2200);
     assert_eq!(database.expect_all(2200), duplicates);
     first.expect_metric("bridge_connected{bridge=\"db\"}", 1);
+
+    // Any node can skip a message that blocks the connector.
+    publish(&second, BLOCKING_NUMBER..BLOCKING_NUMBER + 1);
+    publish(&second, 2200..2210);
+    let start = Instant::now();
+    while state(&third)["blocking_message"]["topic"] != "t" {
+        assert!(start.elapsed() < Duration::from_secs(60), "not blocked");
+        sleep(Duration::from_millis(20));
+    }
+    let (status, body) = third.http("POST", "/api/v1/bridges/db/skip", "");
+    assert_eq!(status, 200, "{body}");
+    assert_eq!(database.expect_all(2210), duplicates);
+    assert_eq!(state(&third)["out"]["skipped"], 1);
 }

@@ -31,6 +31,24 @@ fn a_check_describes_the_connector_without_its_settings() {
 }
 
 #[test]
+fn a_check_warns_about_foreign_placeholders_and_queues_that_exceed_the_memory() {
+    let valid = format!(
+        "limits.memory = \"512 MiB\"\n{}",
+        connector(&Database::start())
+    );
+    let (is_valid, report) = check(&format!("{valid}queued_bytes = \"128 MiB\"\n"));
+    assert!(is_valid && !report.contains("warning"), "{report}");
+    let mustache = valid.replace("\"m\"", "\"{{topic.1}}\"");
+    let (is_valid, report) = check(&format!("{mustache}queued_bytes = \"4 GiB\"\n"));
+    for part in [
+        "connectors[0].config.measurement: {{topic}} is not a placeholder",
+        "connectors[0].queued_bytes: the queues of connectors and webhooks may grow to 4 GiB",
+    ] {
+        assert!(is_valid && report.contains(part), "{report}");
+    }
+}
+
+#[test]
 fn invalid_connectors_are_explained() {
     let valid = connector(&Database::start());
     let with = |more: &str| format!("{valid}{more}\n");

@@ -10,6 +10,9 @@ use parking_lot::{Condvar, Mutex};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Value at which every write fails like in an outage.
+pub const BLOCKING_NUMBER: u32 = 999_999_999;
+
 /// Value and timestamp of a stored line.
 #[derive(Clone, Copy, Debug)]
 pub struct Point {
@@ -105,6 +108,9 @@ impl Database {
         changed.notify_all();
         if contents.is_down && !lines.is_empty() {
             return "503 Service Unavailable";
+        }
+        if lines.contains(&format!("={BLOCKING_NUMBER} ")) {
+            return "500 Internal Server Error";
         }
         let points = lines.lines().map(|it| parse(it).expect(it));
         contents.points.extend(points);

@@ -11,7 +11,9 @@ use super::merge::merge_pages;
 use super::order::{self, Order};
 use super::page::{finish_page, insert_into_page};
 use super::summary::{field, state, summary};
+use crate::admin::bridge_state::queued_messages;
 use crate::admin::call::Call;
+use crate::admin::context::Admin;
 use crate::admin::http::parameter::{AFTER, LIMIT, NODE, Parameter, ParameterType};
 use crate::admin::http::reply::{self, Reply};
 use crate::admin::route::Route;
@@ -90,12 +92,12 @@ impl<'c> Search<'c> {
             && self.address.is_none()
     }
 
-    fn matches(&self, session: &Session, is_connected: bool) -> bool {
+    fn matches(&self, admin: &Admin, session: &Session, is_connected: bool) -> bool {
         let in_state = match self.state {
             None => true,
             Some("connected") => is_connected,
             Some("away") => !is_connected,
-            Some(_) => session.queue_len() > 0,
+            Some(_) => queued_messages(admin, session) > 0,
         };
         let asks_who = self.search.is_some() || self.user.is_some() || self.address.is_some();
         in_state && (!asks_who || self.matches_client(session, &session.client_info()))
@@ -151,7 +153,7 @@ async fn list(call: Call) -> Reply {
     let mut page = BTreeMap::new();
     let mut add = |session: Arc<Session>| {
         let is_connected = session.is_connected();
-        if !search.matches(&session, is_connected) {
+        if !search.matches(admin, &session, is_connected) {
             return;
         }
         total += 1;

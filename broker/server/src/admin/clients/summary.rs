@@ -6,12 +6,12 @@ use dunlin_router::Session;
 use dunlin_time::Monotonic;
 use serde_json::{Value, json};
 
+use crate::admin::bridge_state::queued_messages;
 use crate::admin::context::Admin;
 
 /// Describes a client whose session is on this node.
 pub fn summary(admin: &Admin, session: &Session, now: Monotonic) -> Value {
     let (info, rates) = (session.client_info(), session.traffic_rates(now));
-    let (queued_messages, queued_bytes) = session.queue_usage();
     json!({
         "client_id": &*session.client_id,
         "node": admin.name,
@@ -21,8 +21,8 @@ pub fn summary(admin: &Admin, session: &Session, now: Monotonic) -> Value {
         "address": info.address().map(|address| address.to_string()),
         "listener": info.listener.as_deref(),
         "version": info.version.map(version_name),
-        "queued_messages": queued_messages,
-        "queued_bytes": queued_bytes,
+        "queued_messages": queued_messages(admin, session),
+        "queued_bytes": session.queued_bytes(),
         "persistent": session.is_persistent(),
         "subscription_count": admin.router.subscription_count(session),
         "received_per_second": rate(rates.received),
@@ -41,7 +41,7 @@ pub fn field(admin: &Admin, session: &Session, now: Monotonic, name: &str) -> Va
         "version" => session.client_info().version.map(version_name).into(),
         "since_at" => session.client_info().since.0.into(),
         "subscription_count" => admin.router.subscription_count(session).into(),
-        "queued_messages" => session.queue_len().into(),
+        "queued_messages" => queued_messages(admin, session).into(),
         "queued_bytes" => session.queued_bytes().into(),
         "received_per_second" => rate(session.traffic_rates(now).received).into(),
         "received_bytes_per_second" => rate(session.traffic_rates(now).received_bytes).into(),
@@ -76,7 +76,6 @@ fn version_name(version: Version) -> &'static str {
 /// and for bridges that don't run on this node.
 fn is_remote_connected(admin: &Admin, session: &Session) -> Option<bool> {
     let name = session.client_id.strip_prefix(BRIDGE_CLIENT_ID_PREFIX)?;
-    let bridges = admin.bridges.borrow().stats();
-    let bridge = bridges.iter().find(|bridge| bridge.name == name)?;
+    let bridge = admin.bridges.borrow().stats_of(name)?;
     Some(bridge.status.connected)
 }

@@ -76,7 +76,7 @@ pub async fn list(call: &Call) -> Reply {
 
 /// Returns the recipients in a routing plan of this node.
 pub async fn on_this_node(admin: &Admin, plan: &RoutingPlan) -> Recipients {
-    Recipients::new(plan, &bridge_state::all(admin).await)
+    Recipients::new(plan, &bridge_state::all(admin))
 }
 
 /// Asks the other nodes that get a message for their recipients. Nodes that don't reply, such as those of version 0.1,

@@ -1,7 +1,11 @@
 //! `bridges`: state of bridges and webhooks.
 
-use dunlin_bridge::TrafficSnapshot;
+use std::time::Duration;
+
+use dunlin_bridge::{BlockingMessage, SkipOutcome, TrafficSnapshot};
+use hyper::StatusCode;
 use serde_json::{Value, json};
+use tokio::time::timeout;
 
 use crate::admin::bridge_state::{self, BridgeState};
 use crate::admin::call::Call;
@@ -10,13 +14,14 @@ use crate::admin::http::reply::{self, Reply};
 use crate::admin::peers::replies::NodeReplies;
 use crate::admin::route::Route;
 
+/// Time for which a request waits until the blocking message is found. Other nodes wait 30 s for the response.
+const SKIP_TIMEOUT: Duration = Duration::from_secs(25);
+
 pub const ROUTES: &[Route] = &[
     Route::get(
         "bridges",
         "Bridges, webhooks and connectors with their state and queue",
-        |call| {
-            Box::pin(async move { list(&call.admin.name, &bridge_state::all(&call.admin).await) })
-        },
+        |call| Box::pin(async move { list(&call.admin.name, &bridge_state::all(&call.admin)) }),
     )
     .with_parameters(&[NODE])
     .on_all_nodes(|answers| answers.merge_lists("bridges", None)),
@@ -27,7 +32,58 @@ pub const ROUTES: &[Route] = &[
     )
     .with_parameters(&[NODE])
     .on_all_nodes(NodeReplies::first_success),
+    Route::post(
+        "bridges/{name}/skip",
+        "Skip the message that blocks a bridge, webhook or connector",
+        |call| Box::pin(skip(call)),
+    )
+    .with_parameters(&[NODE])
+    .on_all_nodes(NodeReplies::first_success),
 ];
+
+async fn skip(call: Call) -> Reply {
+    let name = call.text("name").unwrap_or_default();
+    let request = {
+        let bridges = call.admin.bridges.borrow();
+        bridges.stats_of(name).zip(bridges.request_skip(name))
+    };
+    let Some((stats, outcome)) = request else {
+        return reply::not_found(&format!(
+            "no running bridge, webhook or connector is called {name}"
+        ));
+    };
+    let kind = stats.kind;
+    let refuse =
+        |why: String| reply::error(StatusCode::CONFLICT, &format!("nothing was skipped: {why}"));
+    let skipped = match timeout(SKIP_TIMEOUT, outcome).await {
+        Ok(Ok(SkipOutcome::Skipped(message))) => Some(message),
+        Ok(Ok(SkipOutcome::Unreachable(error))) => {
+            return refuse(format!(
+                "{kind} {name} fails even without a message: {error}"
+            ));
+        }
+        Ok(Ok(SkipOutcome::NotBlocked) | Err(_)) => {
+            return refuse(format!("no message blocks {kind} {name}"));
+        }
+        Err(_) => None,
+    };
+    reply::json(&json!({
+        "name": name,
+        "searching": skipped.is_none(),
+        "skipped": skipped.as_ref().map(message),
+        "dead_letter_topic": stats.dead_letter_topic,
+    }))
+}
+
+fn message(message: &BlockingMessage) -> Value {
+    json!({
+        "topic": message.topic,
+        "id": message.id,
+        "accepted_at": message.timestamp,
+        "messages": message.messages,
+        "reason": message.reason,
+    })
+}
 
 async fn reconnect(call: Call) -> Reply {
     let name = call.text("name").unwrap_or_default();
@@ -53,6 +109,9 @@ fn list(node: &str, bridges: &[BridgeState]) -> Reply {
             "state": state.condition(),
             "queued_messages": state.queued,
             "queue_limit": state.queue_limit,
+            "queued_bytes": state.bytes,
+            "queue_limit_bytes": (state.bytes_limit < usize::MAX).then_some(state.bytes_limit),
+            "queue_limited_by": if state.is_limited_by_bytes() { "bytes" } else { "messages" },
             "queue_full": state.is_queue_full,
             "queue_dropped": state.queue_dropped,
             "dropped": state.dropped(),
@@ -60,7 +119,8 @@ fn list(node: &str, bridges: &[BridgeState]) -> Reply {
             "address": bridge.address,
             "topics": bridge.topics,
             "connected": bridge.status.connected,
-            "last_error": bridge.status.last_error,
+            "last_error": state.error_text(),
+            "blocking_message": bridge.status.blocking.as_ref().map(message),
             "last_skipped_topic": skipped.map(|it| &it.topic),
             "last_skipped_reason": skipped.map(|it| &it.reason),
             "dead_letter_topic": bridge.dead_letter_topic,

@@ -23,11 +23,7 @@ pub async fn collect(admin: &Admin) -> Value {
     let attention = problems::current(admin, &sessions).await;
     let status = admin.cluster.status().await;
     let busiest_clients = busiest::collect(admin, &sessions).await;
-    let in_bridges: usize = bridge_state::all(admin)
-        .await
-        .iter()
-        .map(|it| it.taken)
-        .sum();
+    let in_bridges: usize = bridge_state::all(admin).iter().map(|it| it.taken).sum();
     let (retained, retained_system) = router.retained_counts();
     json!({
         "version": version::NUMBER,

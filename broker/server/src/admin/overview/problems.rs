@@ -42,8 +42,8 @@ pub async fn current(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
     problems.extend(certificates.iter().filter_map(|(listener, file, end)| {
         expiring_certificate(listener, file, end.duration_since(SystemTime::now()).ok())
     }));
-    let busy = bridge_state::failing_or_busy(admin).await;
-    problems.extend(busy.iter().filter_map(bridges::find));
+    let busy = bridge_state::failing_or_busy(admin);
+    problems.extend(busy.iter().flat_map(bridges::find));
     problems.extend(plugins(admin));
     let incidents = admin.router.metrics().incidents().recent(0);
     let is_partial = admin.cluster.has_live_peers();

@@ -3,20 +3,30 @@
 import { poll, post, query } from "./api.js";
 import { fill, h } from "./dom.js";
 import { facts, heading, icon, notify } from "./parts.js";
-import { count, nodeLabel, since } from "./words.js";
+import { bytes, count, nodeLabel, since } from "./words.js";
 
 /** Seconds between updates of the page, and the maximum number of message rates in a line chart. */
 const UPDATE_SECONDS = 2, MAX_RATES = 40;
 
 export async function bridges(signal) {
   const bridgeList = h("ul.works"), pluginList = h("ul.works"), bridgeRates = new Rates(), pluginRates = new Rates();
+  // The plugin of a connector shows the state of its connector, so both lists are drawn after each answer.
+  let systems = [], loaded = null;
+  const showPlugins = () => loaded && fill(pluginList, loaded.length
+    ? loaded.map(([one, rates]) => plugin(one, rates, systems.find((system) => idOf(system) === idOf(one))))
+    : h("li.nothing", "No plugins. Configure them with [[plugins]]."));
   await Promise.all([
-    poll(signal, UPDATE_SECONDS, () => "bridges", ({ bridges }) => fill(bridgeList, bridges.length
-      ? bridges.map((one) => bridge(one, bridgeRates.of(one, one.out.messages + one.in.messages)))
-      : h("li.nothing", "No bridges, webhooks or connectors. Configure them with [[bridges]], [[webhooks]] or [[connectors]].")))(),
-    poll(signal, UPDATE_SECONDS, () => "plugins", ({ plugins }) => fill(pluginList, plugins.length
-      ? plugins.map((one) => plugin(one, pluginRates.of(one, one.calls)))
-      : h("li.nothing", "No plugins. Configure them with [[plugins]].")))(),
+    poll(signal, UPDATE_SECONDS, () => "bridges", ({ bridges }) => {
+      systems = bridges;
+      fill(bridgeList, bridges.length
+        ? bridges.map((one) => bridge(one, bridgeRates.of(one, one.out.messages + one.in.messages)))
+        : h("li.nothing", "No bridges, webhooks or connectors. Configure them with [[bridges]], [[webhooks]] or [[connectors]]."));
+      showPlugins();
+    })(),
+    poll(signal, UPDATE_SECONDS, () => "plugins", ({ plugins }) => {
+      loaded = plugins.map((one) => [one, pluginRates.of(one, one.calls)]);
+      showPlugins();
+    })(),
   ]);
   return { body: [
     heading("Bridges and plugins", "State and throughput of bridges, webhooks, connectors and plugins"),
@@ -27,19 +37,16 @@ export async function bridges(signal) {
 /** Describes a remote system. Nodes of version 0.1 report no kind, state, queue or time of the last success. */
 function bridge(one, rates) {
   const isWebhook = one.kind === "webhook", isConnector = one.kind === "connector", { name, last_success_at: success } = one;
-  const [shape, state] = {
-    working: [one.queue_full ? "warn" : "on", one.queue_full ? "Queue full" : "Working"],
-    idle: ["away", "No request yet"], connecting: ["away", "Connecting"],
-    failing: ["bad", isWebhook ? "Requests fail" : isConnector ? "Failing" : "Not connected"],
-  }[one.state ?? (one.connected ? "working" : "failing")];
+  const [shape, state] = condition(one);
   const skipped = one.last_skipped_topic && `Last skipped: ${one.last_skipped_topic} (${one.last_skipped_reason})`;
   // The API replaces the path of a webhook's URL, because it may contain a secret.
   const hidePath = (text) => text?.replaceAll("/(secret)", "/…");
   return row(one, rates, {
     to: (isWebhook ? "Webhook to " : isConnector ? "Connector to " : "Bridge to ") + hidePath(one.address), shape,
-    state: state + ": " + one.topics.join(", "), error: one.connected ? skipped : hidePath(one.last_error),
+    state: state + ": " + one.topics.join(", "), error: one.connected && !one.blocking_message ? skipped : hidePath(one.last_error),
     figures: facts([
       ["Queued", one.queue_limit && queueText(one)],
+      ["Queue size", one.queue_limit_bytes && `${bytes(one.queued_bytes)} of ${bytes(one.queue_limit_bytes)}`],
       ["Dropped", count(one.dropped ?? one.out.dropped + one.in.dropped)],
       ["Last success", success ? since(success) + "\u00a0ago" : success === null ? "never" : null],
     ]),
@@ -48,15 +55,29 @@ function bridge(one, rates) {
   });
 }
 
-/** Formats the use of a queue. Messages that a bridge has taken from its queue don't count towards the limit. */
-const queueText = ({ queued_messages: queued, queue_limit: limit }) =>
-  `${count(Math.min(queued, limit))} of ${count(limit)}` + (queued > limit ? `, and ${count(queued - limit)} in flight` : "");
+/** Returns the icon and the label for the state of a remote system. */
+const condition = (one) => ({
+  working: one.queue_full ? ["warn", "Queue full"] : one.blocking_message ? ["warn", "Retrying a message"] : ["on", "Working"],
+  idle: ["away", "No request yet"], connecting: ["away", "Connecting"],
+  failing: ["bad", { webhook: "Requests fail", connector: "Failing" }[one.kind] ?? "Not connected"],
+})[one.state ?? (one.connected ? "working" : "failing")];
 
-function plugin(one, rates) {
+/**
+ * Formats the number of queued messages, and their limit if it is reached before the limit in bytes. Messages that a
+ * bridge has taken from its queue don't count towards the limit.
+ */
+function queueText({ queued_messages: queued, queue_limit: limit, queue_limited_by: limitedBy }) {
+  if (limitedBy === "bytes" || !Number.isSafeInteger(limit)) return count(queued);
+  return `${count(Math.min(queued, limit))} of ${count(limit)}` + (queued > limit ? `, and ${count(queued - limit)} in flight` : "");
+}
+
+/** Describes a plugin. `system` is the remote system with its name that runs on its node, if there is one. */
+function plugin(one, rates, system) {
   const faults = Object.entries(one.faults).filter(([, times]) => times > 0), open = one.breaker === "open";
+  const [shape, state] = one.class === "connector" ? (system ? condition(system) : ["away", "Standby"])
+    : open ? ["bad", "Paused after repeated failures"] : [faults.length ? "warn" : "on", "Working"];
   return row(one, rates, {
-    to: `${one.class} ${one.version}`, shape: open ? "bad" : faults.length ? "warn" : "on",
-    state: open ? "Paused after repeated failures" : "Working",
+    to: `${one.class} ${one.version}`, shape, state,
     error: faults.length > 0 && `Failed calls: ${faults.map(([kind, times]) => `${kind} ${count(times)}`).join(", ")}.`,
     verb: "Reload", path: "reload", done: `${one.name} was reloaded.`, kind: "plugins",
   });

@@ -30,6 +30,9 @@ pub fn report(loaded: &LoadedConfig, findings: &Findings, machine: &MachineResou
         // Writing to a String cannot fail.
         writeln!(out, "warning: {warning}").ok();
     }
+    if let Some(warning) = super::queues::memory_warning(&loaded.config, machine) {
+        writeln!(out, "warning: {warning}").ok();
+    }
     out.push_str("The configuration is valid. Listeners:\n");
     for (listener, anonymous) in loaded.config.listeners.iter().zip(&findings.anonymous) {
         let line = describe(&loaded.config, listener, *anonymous, findings);

@@ -3,6 +3,7 @@
 use dunlin_topic::{Subscription, TopicFilter};
 
 use super::config::{ConnectorConfig, ConnectorTls};
+use crate::remote_systems::foreign_placeholders;
 use crate::schema::checker::Checker;
 
 pub fn check(connector: &ConnectorConfig, path: &str, checker: &mut Checker<'_>) {
@@ -14,6 +15,7 @@ pub fn check(connector: &ConnectorConfig, path: &str, checker: &mut Checker<'_>)
     }
     checker.check_file(&format!("{path}.cases"), connector.cases.as_deref());
     check_topics(connector, path, checker);
+    foreign_placeholders::check_table(&connector.config, &format!("{path}.config"), checker);
     check_tls(&connector.tls, &format!("{path}.tls"), checker);
 }
 

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::remote_systems::system_config::DEFAULT_QUEUED_MESSAGES;
 use crate::schema::collection::Auto;
 use crate::schema::declare::section;
 use crate::schema::digest::Sha256Digest;
@@ -41,10 +42,10 @@ section! {
         pub qos: u8 = 1; 0..=2,
         /// Maximum number of queued messages, instead of `limits.queued_messages`. Further messages
         /// are dropped and counted.
-        pub queued_messages: u32 = 2_000_000; 1..=4_294_967_295,
+        pub queued_messages: u32 = DEFAULT_QUEUED_MESSAGES; 1..=4_294_967_295,
         /// Maximum bytes of queued messages, instead of `limits.queued_bytes`. The queue is also
         /// kept in memory. `"auto"` is a quarter of `limits.memory`, shared equally among all
-        /// connectors with `topics`.
+        /// webhooks and connectors with `topics`.
         pub queued_bytes: Auto<ByteSize> = Auto(None); 1024..=u64::MAX,
         /// Maximum number of messages per batch, in both directions. A crash or failover repeats at
         /// most one batch.

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::schema::collection::Auto;
 use crate::schema::declare::{choices, section};
 use crate::schema::freeform::FreeformTable;
 use crate::schema::quantity::ByteSize;
@@ -38,8 +39,8 @@ choices! {
 
 section! {
     /// A webhook sends messages to an HTTP server, by default as POST requests with batches in JSON.
-    /// Its persistent session queues messages that cannot be sent, up to
-    /// `limits.queued_messages` and `limits.queued_bytes`.
+    /// Its persistent session queues messages that cannot be sent, up to its `queued_messages` and
+    /// `queued_bytes`.
     pub struct WebhookConfig {
         /// Name of the webhook in logs, metrics and client IDs. Must differ from the names of all
         /// bridges. May contain letters, digits, `-`, `_` and `.`.
@@ -70,6 +71,13 @@ section! {
         pub content_type: Option<String> = None,
         /// Method of the requests.
         pub method: HttpMethod = HttpMethod::Post,
+        /// Maximum number of queued messages. Further messages are dropped and counted. `"auto"` is
+        /// 2,000,000, or `limits.queued_messages` if that is higher.
+        pub queued_messages: Auto<u32> = Auto(None); 1..=4_294_967_295,
+        /// Maximum bytes of queued messages. The queue is also kept in memory. `"auto"` is a quarter
+        /// of `limits.memory`, shared equally among all webhooks and connectors with `topics`, or
+        /// `limits.queued_bytes` if that is higher.
+        pub queued_bytes: Auto<ByteSize> = Auto(None); 1024..=u64::MAX,
         /// Maximum number of messages per request.
         pub batch_messages: u16 = 100; 1..=10_000,
         /// Maximum bytes of payload in a request with several messages.

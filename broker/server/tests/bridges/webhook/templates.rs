@@ -156,6 +156,29 @@ fn the_timestamp_survives_a_crash() {
 }
 
 #[test]
+fn templates_and_dead_letters_get_the_id_and_the_publisher() {
+    let keys = "name = \"app\"\ntopics = [\"a\"]\nbody_format = \"single\"\ndead_letter_topic = \"dead\"\n\
+        body_template = \"[{message_id}, {client_id}, {username|default:null}]\"";
+    let (server, near) = start("/", 1, keys);
+    let (mut here, mut dead) = (near.client("pump"), near.client("dead"));
+    dead.subscribe("dead", Qos::AtLeastOnce);
+    let ids = ["200 OK", "400 Bad Request"].map(|status| {
+        here.publish("a", b"x", Qos::AtLeastOnce);
+        let body = answer(&server, status).body;
+        let (id, client_id, username): (String, String, Value) =
+            serde_json::from_str(&body).expect("JSON");
+        assert_eq!((id.len(), &*client_id, username), (32, "pump", Value::Null));
+        id
+    });
+    assert_ne!(ids[0], ids[1]);
+    let frame = dead.expect_message("dead", b"x");
+    let publish = frame.publish();
+    let properties: Vec<_> = publish.properties.user_properties().collect();
+    assert_eq!(properties[0], ("dunlin-dead-letter-message-id", &*ids[1]));
+    assert_eq!(properties[2], ("dunlin-dead-letter-client-id", "pump"));
+}
+
+#[test]
 fn check_shows_the_position_of_errors_but_no_secrets() {
     for (key, expected) in [
         (
@@ -166,6 +189,10 @@ fn check_shows_the_position_of_errors_but_no_secrets() {
         (
             "header_templates = { X = { from_env = 'PATH' } }",
             "header_templates.X: needs text",
+        ),
+        (
+            "path_template = '/hunter2/${topic}'",
+            "path_template: ${topic} puts a \"$\" before the value",
         ),
         (
             "path_template = '/hunter2/{topic}'\nheader_templates = { X = 'hunter2 {qos}' }",
@@ -189,7 +216,7 @@ fn check_shows_the_position_of_errors_but_no_secrets() {
         );
         assert_eq!(
             output.status.success(),
-            expected.contains("(secret)"),
+            expected.contains("(secret)") || expected.contains('$'),
             "{text}"
         );
     }
