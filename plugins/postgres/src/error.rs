@@ -15,11 +15,20 @@ const MAX_FIELD_BYTES: usize = 300;
 const RETRIED_CLASSES: &str = "00 01 02 03 08 09 0A 0B 0F 0L 0P 0Z 10 20 24 25 26 27 28 2B 2D 2F 34 38 39 3B 3D 3F \
                              40 42 53 55 57 58 72 F0 HV TS XX";
 
+/// Classes and codes among the retried ones that both a value and a faulty statement can cause: a cast of NaN to an
+/// integer (0A), a CASE without a match (20), exceptions in functions of other languages (2F, 38, 39), the syntax of
+/// types such as `ltree` and `tsquery` (42601, 42602, 42622), and errors of extensions such as PostGIS (XX000).
+const AMBIGUOUS_CODES: &str = "0A 20 2F 38 39 42601 42602 42622 XX000";
+
+/// Function of the server that checks rows against policies. Unlike the message, its name is never translated.
+const ROW_SECURITY_ROUTINE: &str = "ExecWithCheckOptions";
+
 /// A data exception that isn't the row's fault.
 const SEQUENCE_EXHAUSTED: &str = "2200H";
 const QUERY_CANCELED: &str = "57014";
 pub const FEATURE_NOT_SUPPORTED: &str = "0A000";
 pub const INSUFFICIENT_PRIVILEGE: &str = "42501";
+pub const UNIQUE_VIOLATION: &str = "23505";
 
 #[derive(Debug)]
 pub enum Error {
@@ -37,6 +46,11 @@ pub struct ServerError {
     pub code: String,
     /// Whether the server closes the connection.
     pub is_fatal: bool,
+    /// Whether the server had accepted the parameters. Before that, it only converts them and plans the statement.
+    pub is_after_bind: bool,
+    /// Whether the error has a context, such as a line of a trigger function.
+    pub has_context: bool,
+    routine: String,
     message: String,
     detail: String,
 }
@@ -52,6 +66,10 @@ impl Error {
 
     pub fn is_timeout(&self) -> bool {
         matches!(self, Error::Network(_, tcp::Error::TimedOut)) || self.has_code(QUERY_CANCELED)
+    }
+
+    pub fn is_ambiguous(&self) -> bool {
+        matches!(self, Error::Server(error) if error.is_ambiguous())
     }
 
     /// Returns whether the values of a row have caused the error. `extra_codes` are further SQLSTATEs that count.
@@ -74,6 +92,14 @@ impl Error {
 }
 
 impl ServerError {
+    /// Returns whether the code doesn't tell if the row or the statement is at fault.
+    pub fn is_ambiguous(&self) -> bool {
+        let mut prefixes = AMBIGUOUS_CODES.split(' ');
+        let violates_policy =
+            self.code == INSUFFICIENT_PRIVILEGE && self.routine == ROW_SECURITY_ROUTINE;
+        !self.is_fatal && (violates_policy || prefixes.any(|prefix| self.code.starts_with(prefix)))
+    }
+
     /// Parses the body of an ErrorResponse, which may be truncated.
     pub fn parse(body: &[u8]) -> Self {
         let mut error = ServerError::default();
@@ -87,6 +113,8 @@ impl ServerError {
                 b'C' => error.code = printable(value),
                 b'M' => error.message = printable(value),
                 b'D' => error.detail = printable(value),
+                b'R' => error.routine = printable(value),
+                b'W' => error.has_context = true,
                 _ => {}
             }
         }

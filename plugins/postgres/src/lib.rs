@@ -3,6 +3,7 @@
 //! Start reading at `writer`, which turns a batch into transactions. It builds on these modules:
 //!
 //! - `statement` replaces placeholders with parameters, and `rows` encodes their values.
+//! - `pipeline` sends the rows and finds the invalid ones, if necessary with the help of `control`.
 //! - `progress` records each batch in the database, so that a retry doesn't write rows twice.
 //! - `login` opens a `session`, which exchanges the messages of `wire` (protocol version 3.0).
 #![forbid(unsafe_code)]
@@ -15,6 +16,7 @@ use dunlin_sdk::{
 use serde::Deserialize;
 
 mod config;
+mod control;
 mod error;
 mod lexer;
 mod login;

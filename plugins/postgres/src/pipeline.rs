@@ -1,12 +1,15 @@
 //! Two ways to send the rows of a transaction: all together, or isolated from each other's errors.
 
-use dunlin_sdk::clock;
+use std::collections::BTreeMap;
+
+use dunlin_sdk::{clock, connector::Batch, template::Input};
 
 use crate::{
     config::Config,
-    error::Error,
+    control::{Control, Passed},
+    error::{Error, ServerError},
     progress::Progress,
-    rows::Rows,
+    rows::{Rows, SavedRow},
     session::Session,
     wire::{Oid, Request},
 };
@@ -22,6 +25,22 @@ pub struct Pipeline<'a> {
     /// Parameter types for one row.
     pub types: &'a [Oid],
     pub rows: &'a Rows<'a>,
+    pub batch: &'a Batch,
+    /// Row that an earlier transaction has written.
+    pub written: Option<&'a SavedRow>,
+}
+
+/// Result of running rows in their own subtransactions.
+#[derive(Default)]
+struct Pass {
+    /// Number of rows that have been run.
+    rows: usize,
+    /// Reasons by row, for errors that only values cause.
+    invalid: BTreeMap<usize, String>,
+    /// Errors by row that can also be the fault of the statement.
+    suspects: BTreeMap<usize, ServerError>,
+    /// Whether a row has had an effect.
+    has_written: bool,
 }
 
 impl Pipeline<'_> {
@@ -43,17 +62,76 @@ impl Pipeline<'_> {
     /// Writes each row in its own subtransaction, and adds the invalid ones to `progress`. If that takes longer than
     /// the timeout, stops early and reduces the number of messages in `progress`.
     pub fn isolated(&self, session: &mut Session, progress: &mut Progress) -> Result<(), Error> {
+        let mut request = Request::default();
+        request
+            .run("SAVEPOINT batch", &[])
+            .run("SAVEPOINT message", &[]);
+        session.query(request.sync())?;
+        let first = self.pass(session, self.rows.count())?;
+        let pass = self.confirm(session, first)?;
+        if pass.rows < self.rows.count() {
+            progress.messages = self.rows.message_index(pass.rows);
+        }
+        let suspects = pass.suspects.into_iter();
+        let suspects = suspects.map(|(row, error)| (row, Error::Server(error).to_string()));
+        for (row, reason) in pass.invalid.into_iter().chain(suspects) {
+            progress
+                .rejected
+                .insert(self.rows.message_index(row), reason);
+        }
+        progress
+            .rejected
+            .retain(|&index, _| index < progress.messages);
+        Ok(())
+    }
+
+    /// Repeats a pass if it has suspects. Fails unless they fail again while the statement works for other values.
+    /// After one pass, a fault that has started or ended in its middle would look like invalid rows.
+    fn confirm(&self, session: &mut Session, first: Pass) -> Result<Pass, Error> {
+        let Some(&suspect) = first.suspects.keys().next() else {
+            return Ok(first);
+        };
+        let mut request = Request::default();
+        request
+            .run("ROLLBACK TO batch", &[])
+            .run("SAVEPOINT message", &[]);
+        session.query(request.sync())?;
+        let failed = Input::from_batch(self.batch, self.rows.message_index(suspect));
+        let message = |row| &self.batch.messages[self.rows.message_index(row)];
+        let control = Control {
+            statement: &self.config.statement,
+            types: self.types,
+            written: self.written,
+        };
+        let passed = if first.has_written {
+            Passed::Nothing
+        } else {
+            control.run(session, self.rows.empty(), &failed)?
+        };
+        let mut second = self.pass(session, first.rows)?;
+        let is_unproven = |row: &usize, error: &mut ServerError| {
+            !(first.suspects.contains_key(row) && (second.has_written || passed.covers(error)))
+        };
+        let unproven = second.suspects.extract_if(.., is_unproven).next();
+        match unproven {
+            None => Ok(second),
+            Some((row, error)) => Err(Error::Other(format!(
+                "cannot write the message on topic {:.200}: {}",
+                message(row).topic,
+                Error::Server(error)
+            ))),
+        }
+    }
+
+    /// Runs the first `count` rows, or as many as the timeout allows.
+    fn pass(&self, session: &mut Session, count: usize) -> Result<Pass, Error> {
         let stop = clock::monotonic() + self.config.timeout();
         let sql = self.config.statement.sql(1);
-        session.query(Request::default().run("SAVEPOINT message", &[]).sync())?;
+        let mut pass = Pass::default();
         let mut next = 0;
-        while next < self.rows.count() {
-            if next > 0 && clock::monotonic() >= stop {
-                progress.messages = self.rows.message_index(next);
-                break;
-            }
+        while next < count && (next == 0 || clock::monotonic() < stop) {
             let (first, mut request) = (next, Request::default());
-            while next < self.rows.count().min(first + MAX_ISOLATED_ROWS)
+            while next < count.min(first + MAX_ISOLATED_ROWS)
                 && request.as_bytes().len() < MAX_ISOLATED_BYTES
             {
                 // A valid row moves the savepoint behind itself, so that the rollback only undoes an invalid row. The
@@ -73,20 +151,19 @@ impl Pipeline<'_> {
             session.send(&request)?;
             for row in first..next {
                 match session.answer() {
-                    Ok(_) => {}
+                    Ok(answer) => pass.has_written |= !answer.has_no_effect,
                     Err(error) if error.is_caused_by_row(&self.config.reject_sqlstates) => {
-                        progress
-                            .rejected
-                            .insert(self.rows.message_index(row), error.to_string());
+                        pass.invalid.insert(row, error.to_string());
+                    }
+                    Err(Error::Server(error)) if error.is_ambiguous() => {
+                        pass.suspects.insert(row, error);
                     }
                     Err(error) => return Err(error),
                 }
                 session.answer()?;
             }
         }
-        progress
-            .rejected
-            .retain(|&index, _| index < progress.messages);
-        Ok(())
+        pass.rows = next;
+        Ok(pass)
     }
 }

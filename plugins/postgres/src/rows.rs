@@ -1,12 +1,15 @@
 //! Values of the statement's parameters, encoded for the types that the server expects.
 
-use std::ops::Range;
+use std::{borrow::Cow, ops::Range};
 
 use dunlin_sdk::template::{Input, Template, Value};
 
 use crate::wire::{self, Oid, Parameters};
 
 const BYTEA: Oid = 17;
+const INT8: Oid = 20;
+const INT2: Oid = 21;
+const INT4: Oid = 23;
 const JSON: Oid = 114;
 const DATE: Oid = 1082;
 const TIMESTAMP: Oid = 1114;
@@ -19,6 +22,9 @@ const MICROS_PER_DAY: i64 = 86_400_000_000;
 
 /// Limit for times in milliseconds, at about 250,000 years. It keeps the microseconds within an `i64`.
 const MAX_TIME_MS: f64 = 8e15;
+
+/// Largest range in which a float represents all integers.
+const MAX_EXACT_FLOAT: f64 = (1_u64 << 53) as f64;
 
 #[derive(Clone, Copy)]
 enum Format {
@@ -38,6 +44,13 @@ pub struct Rows<'a> {
     indexes: Vec<usize>,
 }
 
+/// Encoded parameters of one row, which can outlive its batch.
+pub struct SavedRow {
+    types: Vec<Oid>,
+    formats: Vec<u8>,
+    values: Vec<u8>,
+}
+
 impl<'a> Rows<'a> {
     /// `types` contains the type of each template, with domains replaced by their base types.
     pub fn new(templates: &'a [Template], types: &'a [Oid]) -> Self {
@@ -52,11 +65,32 @@ impl<'a> Rows<'a> {
         }
     }
 
+    /// Returns an empty list for the same parameters.
+    pub fn empty(&self) -> Self {
+        Rows::new(self.templates, self.types)
+    }
+
     /// Adds the row for a message, or returns the reason why the message is invalid.
     pub fn push(&mut self, index: usize, input: &Input<'_>) -> Result<(), String> {
+        self.push_replacing(index, input, |_| false)
+    }
+
+    /// Adds the row for a message, with the value `1` in all parameters whose type `is_replaced` selects.
+    pub fn push_replacing(
+        &mut self,
+        index: usize,
+        input: &Input<'_>,
+        is_replaced: impl Fn(Oid) -> bool,
+    ) -> Result<(), String> {
         let (formats_end, values_end) = (self.formats.len(), self.values.len());
         for (template, &oid) in self.templates.iter().zip(self.types) {
-            match encode(template, oid, input, &mut self.values) {
+            let format = if is_replaced(oid) {
+                wire::put_value(&mut self.values, b"1");
+                Ok(Format::Text)
+            } else {
+                encode(template, oid, input, &mut self.values)
+            };
+            match format {
                 Ok(format) => self.formats.extend_from_slice(&[0, format as u8]),
                 Err(reason) => {
                     self.formats.truncate(formats_end);
@@ -81,6 +115,23 @@ impl<'a> Rows<'a> {
     /// Returns the index of a row's message in the batch.
     pub fn message_index(&self, row: usize) -> usize {
         self.indexes[row]
+    }
+
+    pub fn save(&self, row: usize) -> SavedRow {
+        let Parameters { formats, values } = self.parameters(row..row + 1);
+        SavedRow {
+            types: self.types.to_vec(),
+            formats: formats.to_vec(),
+            values: values.to_vec(),
+        }
+    }
+
+    /// Returns the parameters of a saved row, unless their types have changed.
+    pub fn restore<'s>(&self, row: &'s SavedRow) -> Option<Parameters<'s>> {
+        (row.types == self.types).then_some(Parameters {
+            formats: &row.formats,
+            values: &row.values,
+        })
     }
 
     pub fn parameters(&self, rows: Range<usize>) -> Parameters<'_> {
@@ -137,9 +188,25 @@ fn encode(
                 "the value contains a NUL byte, which only bytea can store",
             ));
         }
+        (INT2 | INT4 | INT8, Value::Number(text) | Value::Text(text)) => {
+            let integer = whole_number(text.trim_ascii());
+            wire::put_value(values, integer.as_deref().unwrap_or(text).as_bytes());
+        }
         _ => wire::put_value(values, value.as_bytes()),
     }
     Ok(Format::Text)
+}
+
+/// Converts a whole number in a form that the server refuses for integers, such as `21.0` or `1e3`.
+fn whole_number(text: &str) -> Option<Cow<'_, str>> {
+    if text.contains(['e', 'E']) {
+        let number: f64 = text.parse().ok()?;
+        let is_exact = number.fract() == 0.0 && number.abs() < MAX_EXACT_FLOAT;
+        return is_exact.then(|| (number as i64).to_string().into());
+    }
+    let (whole, fraction) = text.split_once('.')?;
+    let is_whole = whole.parse::<i64>().is_ok() && fraction.bytes().all(|digit| digit == b'0');
+    is_whole.then_some(whole.into())
 }
 
 /// Converts a JSON number of milliseconds since 1970.

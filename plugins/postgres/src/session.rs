@@ -51,6 +51,8 @@ pub struct Answer {
     pub parameter_types: Vec<Oid>,
     /// Whether the last statement has committed a transaction. COMMIT can also roll back without an error.
     pub is_committed: bool,
+    /// Whether the first statement has reported a count of 0 rows.
+    pub has_no_effect: bool,
 }
 
 impl Session {
@@ -160,22 +162,29 @@ impl Session {
         };
         let mut answer = Answer::default();
         let mut failure = None;
+        let (mut is_bound, mut is_first) = (false, true);
         loop {
             match self.read_message(max_bytes)? {
                 b'Z' => return failure.map_or(Ok(answer), |error| Err(Error::Server(error))),
                 b'E' => {
-                    let error = ServerError::parse(&self.body);
+                    let mut error = ServerError::parse(&self.body);
+                    error.is_after_bind = is_bound;
                     if error.is_fatal {
                         return Err(Error::Server(error));
                     }
                     failure.get_or_insert(error);
                 }
-                b'C' => answer.is_committed = self.body == b"COMMIT\0",
+                b'2' => is_bound = true,
+                b'C' => {
+                    answer.is_committed = self.body == b"COMMIT\0";
+                    answer.has_no_effect |= is_first && self.body.ends_with(b" 0\0");
+                    is_first = false;
+                }
                 b'D' if keep_row => answer.row = wire::columns(&self.body)?,
                 b't' => answer.parameter_types = wire::parameter_types(&self.body)?,
-                // ParseComplete, BindComplete, DataRow, RowDescription, NoData, BackendKeyData, and the messages that
+                // ParseComplete, DataRow, RowDescription, NoData, BackendKeyData, and the messages that
                 // can arrive at any time: NoticeResponse, NotificationResponse and ParameterStatus.
-                b'1' | b'2' | b'D' | b'T' | b'n' | b'K' | b'N' | b'A' | b'S' => {}
+                b'1' | b'D' | b'T' | b'n' | b'K' | b'N' | b'A' | b'S' => {}
                 _ => return Err(Error::malformed()),
             }
         }

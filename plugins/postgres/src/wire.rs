@@ -82,11 +82,15 @@ impl Request {
         self.message(b'D', &[b"S\0"])
     }
 
-    /// Runs the prepared statement, with results in text format.
-    pub fn execute(&mut self, Parameters { formats, values }: Parameters<'_>) -> &mut Self {
+    /// Lets the server convert the parameters and plan the prepared statement, without running it.
+    pub fn bind(&mut self, Parameters { formats, values }: Parameters<'_>) -> &mut Self {
         let count = count(formats.len() / 2);
-        self.message(b'B', &[b"\0\0", &count, formats, &count, values, &[0; 2]]);
-        self.message(b'E', &[b"\0", &[0; 4]])
+        self.message(b'B', &[b"\0\0", &count, formats, &count, values, &[0; 2]])
+    }
+
+    /// Runs the prepared statement, with results in text format.
+    pub fn execute(&mut self, parameters: Parameters<'_>) -> &mut Self {
+        self.bind(parameters).message(b'E', &[b"\0", &[0; 4]])
     }
 
     /// Prepares and runs a statement with parameters in text format.

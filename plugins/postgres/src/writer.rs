@@ -7,7 +7,7 @@
 //!   rows, update the progress row, COMMIT                 ->
 //! ```
 //!
-//! If a row is invalid, the transaction is repeated once with isolated rows. Describing the statement locks its tables,
+//! If a row is invalid, the transaction is repeated with isolated rows. Describing the statement locks its tables,
 //! so the types cannot change before the commit.
 
 use dunlin_sdk::{
@@ -20,13 +20,16 @@ use crate::{
     error::{Error, FEATURE_NOT_SUPPORTED},
     pipeline::Pipeline,
     progress::{self, Progress},
-    rows::Rows,
+    rows::{Rows, SavedRow},
     session::Session,
     wire::{Oid, Request},
 };
 
 /// Size of the encoded rows at which a transaction ends. It limits the memory for statements that repeat the payload.
 const MAX_TRANSACTION_BYTES: usize = 8 << 20;
+
+/// Maximum size of a row that is kept as a control row.
+const MAX_CONTROL_BYTES: usize = 256 << 10;
 
 /// Settings for one transaction. With `synchronous_commit = off`, a crash would lose confirmed rows.
 const SETTINGS: &str = "SELECT set_config('statement_timeout', $1, true), set_config('lock_timeout', $2, true), \
@@ -42,6 +45,18 @@ pub struct History {
     max_rows: Option<usize>,
     /// Whether the server has refused the statement with several rows, as it does with set-returning functions.
     needs_single_rows: bool,
+    /// Recently written row, which serves as a control row.
+    written: Option<SavedRow>,
+}
+
+/// Way to send the rows of a transaction, from the fastest to the slowest.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    /// Several rows in each execution.
+    Combined,
+    Single,
+    /// Each row in a subtransaction.
+    Isolated,
 }
 
 /// One attempt to write a batch.
@@ -59,22 +74,29 @@ impl Writer<'_> {
         if self.batch.attempt > 0 {
             progress::end_earlier_attempts(self.session, self.batch.id)?;
         }
-        let mut isolate = false;
+        let mut mode = if self.history.needs_single_rows {
+            Mode::Single
+        } else {
+            Mode::Combined
+        };
         while outcomes.len() < self.batch.messages.len() {
             let (mut progress, types) = self.begin()?;
             progress.messages = progress.messages.max(outcomes.len());
-            match self.finish(&mut progress, &types, isolate) {
+            match self.finish(&mut progress, &types, mode) {
                 Ok(()) => {
+                    self.history.needs_single_rows |= mode == Mode::Single;
                     outcomes.extend(progress.outcomes().skip(outcomes.len()));
                     continue;
                 }
-                Err(error)
-                    if error.has_code(FEATURE_NOT_SUPPORTED) && !self.history.needs_single_rows =>
-                {
-                    self.history.needs_single_rows = true;
+                Err(error) if mode == Mode::Isolated => return Err(error),
+                Err(error) if mode == Mode::Combined && error.has_code(FEATURE_NOT_SUPPORTED) => {
+                    mode = Mode::Single;
                 }
-                Err(error) if error.is_caused_by_row(&self.config.reject_sqlstates) && !isolate => {
-                    isolate = true
+                Err(error)
+                    if error.is_ambiguous()
+                        || error.is_caused_by_row(&self.config.reject_sqlstates) =>
+                {
+                    mode = Mode::Isolated;
                 }
                 Err(error) => return Err(error),
             }
@@ -117,12 +139,7 @@ impl Writer<'_> {
     }
 
     /// Writes the messages that follow `progress`, advances it, and commits.
-    fn finish(
-        &mut self,
-        progress: &mut Progress,
-        types: &[Oid],
-        isolate: bool,
-    ) -> Result<(), Error> {
+    fn finish(&mut self, progress: &mut Progress, types: &[Oid], mode: Mode) -> Result<(), Error> {
         let base_types = types
             .iter()
             .map(|&oid| self.session.base_type(oid))
@@ -139,15 +156,25 @@ impl Writer<'_> {
                 progress.rejected.insert(index, reason);
             }
         }
+        let mut written = self.history.written.take();
         let pipeline = Pipeline {
             config: self.config,
             types,
             rows: &rows,
+            batch: self.batch,
+            written: written.as_ref(),
         };
-        let result = self.commit(&pipeline, progress, isolate);
+        let result = self.commit(&pipeline, progress, mode);
         match &result {
             Ok(()) => {
                 self.history.committed_batch = Some(self.batch.id);
+                let latest = (0..rows.count()).rfind(|&row| {
+                    let index = rows.message_index(row);
+                    index < progress.messages
+                        && !progress.rejected.contains_key(&index)
+                        && rows.parameters(row..row + 1).values.len() <= MAX_CONTROL_BYTES
+                });
+                written = latest.map(|row| rows.save(row)).or(written);
                 // Slow growth keeps further timeouts rare.
                 if rows.count() == max_rows {
                     self.history.max_rows = Some(max_rows + max_rows.div_ceil(8));
@@ -158,6 +185,7 @@ impl Writer<'_> {
             }
             Err(_) => {}
         }
+        self.history.written = written;
         result
     }
 
@@ -165,15 +193,13 @@ impl Writer<'_> {
         &mut self,
         pipeline: &Pipeline<'_>,
         progress: &mut Progress,
-        isolate: bool,
+        mode: Mode,
     ) -> Result<(), Error> {
         let mut request = Request::default();
-        if isolate {
-            pipeline.isolated(self.session, progress)?;
-        } else if self.history.needs_single_rows {
-            pipeline.together(&mut request, 1);
-        } else {
-            pipeline.together(&mut request, self.config.statement.max_rows());
+        match mode {
+            Mode::Combined => pipeline.together(&mut request, self.config.statement.max_rows()),
+            Mode::Single => pipeline.together(&mut request, 1),
+            Mode::Isolated => pipeline.isolated(self.session, progress)?,
         }
         if self.config.deduplicate {
             let table = &self.config.progress_table;

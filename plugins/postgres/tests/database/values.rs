@@ -39,6 +39,32 @@ fn values_fit_the_types_of_their_columns() {
 |||||5"#
     );
 
+    server.define("CREATE TABLE whole (id serial, n bigint)");
+    let numbers = [
+        "21.0",
+        "-3.00\n",
+        "1.5e3",
+        "9007199254740993.0",
+        "21.5",
+        "1e-1",
+        "1e30",
+    ];
+    for placeholder in ["{payload}", "{payload.n}"] {
+        let payloads = numbers.iter().map(|n| match placeholder {
+            "{payload}" => (*n).to_owned(),
+            _ => format!(r#"{{"n": {n}}}"#),
+        });
+        let insert = format!("INSERT INTO whole (n) VALUES ({placeholder})");
+        assert_outcomes(
+            server.connector(&insert).deliver(&batch(payloads)),
+            &["done", "done", "done", "done", "22P02", "22P02", "22P02"],
+        );
+    }
+    assert_eq!(
+        server.sql("SELECT string_agg(n || ';', '' ORDER BY id) FROM whole"),
+        "21;-3;1500;9007199254740993;".repeat(2)
+    );
+
     // The types follow a change of the table.
     server.define("ALTER TABLE t ALTER i TYPE text");
     assert_outcomes(

@@ -1,0 +1,117 @@
+//! Control rows, which show that the statement works if no row of the batch does.
+//!
+//! The first control row is that of a message that has been written before. The others are the failed row with plain
+//! values. These are only planned and never run, so no trigger sees data that no client has sent.
+
+use dunlin_sdk::template::Input;
+
+use crate::{
+    error::{Error, ServerError, UNIQUE_VIOLATION},
+    rows::{Rows, SavedRow},
+    session::{Answer, Session},
+    statement::Statement,
+    wire::{Oid, Request},
+};
+
+/// `bigint`, `smallint`, `integer`, `text`, `real`, `double precision`, `character`, `varchar` and `numeric`.
+const NUMBERS_AND_TEXTS: [Oid; 9] = [20, 21, 23, 25, 700, 701, 1042, 1043, 1700];
+
+/// `date`, `timestamp`, `timestamptz` and `uuid`, for which `1` is not a valid value.
+const TIMES_AND_IDS: [Oid; 4] = [1082, 1114, 1184, 2950];
+
+/// Furthest step that a control row has passed.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Passed {
+    Nothing,
+    /// The server has converted the parameters, and evaluated the expressions that only depend on them.
+    Bind,
+    /// The row has passed all checks, but exists already. Later triggers have not run.
+    Checks,
+    Everything,
+}
+
+impl Passed {
+    /// Returns whether the control row has passed the step at which another row has failed.
+    pub fn covers(self, error: &ServerError) -> bool {
+        let needed = if !error.is_after_bind {
+            Passed::Bind
+        } else if error.has_context {
+            Passed::Everything
+        } else {
+            Passed::Checks
+        };
+        self >= needed
+    }
+}
+
+/// Statement to try with control rows.
+pub struct Control<'a> {
+    pub statement: &'a Statement,
+    /// Parameter types for one row.
+    pub types: &'a [Oid],
+    /// Row that an earlier transaction has written.
+    pub written: Option<&'a SavedRow>,
+}
+
+impl Control<'_> {
+    /// Tries the control rows for a failed message, and rolls back to the savepoint `message` after each of them.
+    /// `rows` must be empty.
+    pub fn run(
+        &self,
+        session: &mut Session,
+        mut rows: Rows<'_>,
+        failed: &Input<'_>,
+    ) -> Result<Passed, Error> {
+        let mut passed = Passed::Nothing;
+        if let Some(written) = self.written.and_then(|row| rows.restore(row)) {
+            let result = self.attempt(session, |request| {
+                request
+                    .execute(written)
+                    .run("SET CONSTRAINTS ALL IMMEDIATE", &[]);
+            })?;
+            passed = match result {
+                Ok(answer) if !answer.has_no_effect => Passed::Everything,
+                // A plain INSERT has no condition, so the row has met ON CONFLICT DO NOTHING.
+                Ok(_) if self.statement.max_rows() > 1 => Passed::Checks,
+                Ok(_) => Passed::Bind,
+                Err(error) if error.code == UNIQUE_VIOLATION && !error.has_context => {
+                    Passed::Checks
+                }
+                Err(error) if error.is_after_bind => Passed::Bind,
+                Err(_) => Passed::Nothing,
+            };
+        }
+        let selections: [fn(Oid) -> bool; 2] = [
+            |oid| NUMBERS_AND_TEXTS.contains(&oid),
+            |oid| !TIMES_AND_IDS.contains(&oid),
+        ];
+        for is_replaced in selections {
+            let row = rows.count();
+            if passed == Passed::Nothing && rows.push_replacing(0, failed, is_replaced).is_ok() {
+                let result = self.attempt(session, |request| {
+                    request.bind(rows.parameters(row..row + 1));
+                })?;
+                passed = result.map_or(Passed::Nothing, |_| Passed::Bind);
+            }
+        }
+        Ok(passed)
+    }
+
+    /// Prepares the statement, continues the request with `steps`, and undoes them.
+    fn attempt(
+        &self,
+        session: &mut Session,
+        steps: impl FnOnce(&mut Request),
+    ) -> Result<Result<Answer, ServerError>, Error> {
+        let mut request = Request::default();
+        steps(request.parse(&self.statement.sql(1), self.types));
+        session.send(request.sync().run("ROLLBACK TO message", &[]).sync())?;
+        let result = match session.answer() {
+            Ok(answer) => Ok(answer),
+            Err(Error::Server(error)) if !error.is_fatal => Err(error),
+            Err(error) => return Err(error),
+        };
+        session.answer()?;
+        Ok(result)
+    }
+}
