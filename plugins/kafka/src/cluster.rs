@@ -28,7 +28,9 @@ pub struct Cluster {
     pub pool: Pool,
     bootstrap: Vec<Address>,
     brokers: BTreeMap<i32, Address>,
-    topics: BTreeMap<String, Topic>,
+    /// ID from the latest metadata.
+    pub id: String,
+    topics: BTreeMap<String, Result<Topic, Code>>,
     refresh_interval: Duration,
     /// Monotonic time at which `topics` is cleared.
     expires: Duration,
@@ -44,6 +46,7 @@ impl Cluster {
             pool: Pool::new(config, name),
             bootstrap: config.brokers.clone(),
             brokers: BTreeMap::new(),
+            id: String::new(),
             topics: BTreeMap::new(),
             refresh_interval: config.metadata_refresh(),
             expires: Duration::ZERO,
@@ -67,14 +70,15 @@ impl Cluster {
         if missing.is_empty() && !self.brokers.is_empty() {
             return Ok(());
         }
-        let response = self.ask_any(METADATA, |out| {
-            metadata::encode(out, &missing, create_topics)
+        let response = self.ask_any(METADATA, |out, version| {
+            metadata::encode(out, version, &missing, create_topics)
         })?;
         let metadata = metadata::decode(&mut response.reader(), response.version)?;
         if metadata.brokers.is_empty() {
             return Err("Kafka reports no available brokers".into());
         }
         self.brokers = metadata.brokers.into_iter().collect();
+        self.id = metadata.cluster_id;
         self.topics.extend(metadata.topics);
         let known = |address: &Address| {
             self.bootstrap.contains(address) || self.brokers.values().any(|it| it == address)
@@ -94,10 +98,14 @@ impl Cluster {
         self.failures.insert(address.clone(), clock::monotonic());
     }
 
+    pub fn topic(&self, name: &str) -> Result<&Topic, Code> {
+        let topic = self.topics.get(name).ok_or(Code::LEADER_NOT_AVAILABLE)?;
+        topic.as_ref().map_err(|code| *code)
+    }
+
     /// Returns the leaders of a topic by partition. There is at least one.
     pub fn leaders(&self, topic: &str) -> Result<&[Leader], Code> {
-        let topic = self.topics.get(topic).ok_or(Code::LEADER_NOT_AVAILABLE)?;
-        topic.as_deref().map_err(|code| *code)
+        Ok(&self.topic(topic)?.leaders)
     }
 
     /// Returns the address and the epoch of a partition's leader.
@@ -109,10 +117,14 @@ impl Cluster {
     }
 
     /// Sends a request to the known brokers and then to the configured ones, until one of them answers.
-    pub fn ask_any(&mut self, api: Api, body: impl Fn(&mut Vec<u8>)) -> Result<Response, String> {
+    pub fn ask_any(
+        &mut self,
+        api: Api,
+        body: impl Fn(&mut Vec<u8>, i16),
+    ) -> Result<Response, String> {
         let mut errors = Vec::new();
         for address in self.candidates() {
-            match self.pool.call(&address, api, |out, _| body(out)) {
+            match self.pool.call(&address, api, &body) {
                 Ok(response) => {
                     self.failures.remove(&address);
                     return Ok(response);

@@ -20,6 +20,9 @@ pub const RECORD_PLACEHOLDERS: [&str; 3] = ["key", "partition", "offset"];
 /// Maximum length of client IDs and group names.
 const MAX_NAME_BYTES: usize = 255;
 
+/// Maximum duration of a call into the plugin. The host ends it after 60 s at most.
+pub const MAX_CALL_TIME: Duration = Duration::from_secs(55);
+
 #[derive(Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
@@ -40,6 +43,7 @@ pub struct Config {
     pub headers: BTreeMap<String, Template>,
     pub user_properties: bool,
     pub tombstones: bool,
+    pub timestamp: Timestamp,
     pub compression: Compression,
     pub idempotent: bool,
     pub create_topics: bool,
@@ -47,6 +51,16 @@ pub struct Config {
     unknown_topic_timeout_ms: u32,
 
     consume: Option<Consume>,
+}
+
+/// Source of the timestamps of produced records.
+#[derive(Clone, Copy, Deserialize, PartialEq, Eq)]
+#[serde(rename_all = "lowercase")]
+pub enum Timestamp {
+    /// The time of the message, or the current time if Kafka refuses that.
+    Auto,
+    Message,
+    Now,
 }
 
 #[derive(Clone, Deserialize)]
@@ -102,6 +116,7 @@ impl Default for Config {
             headers: BTreeMap::new(),
             user_properties: false,
             tombstones: false,
+            timestamp: Timestamp::Auto,
             compression: Compression::default(),
             idempotent: true,
             create_topics: true,
@@ -160,7 +175,7 @@ impl Config {
     }
 
     pub fn timeout(&self) -> Duration {
-        Duration::from_millis(self.timeout_ms.into())
+        Duration::from_millis(self.timeout_ms.into()).min(MAX_CALL_TIME)
     }
 
     pub fn metadata_refresh(&self) -> Duration {

@@ -113,6 +113,10 @@ impl Connection {
         self.expires.is_none_or(|time| clock::monotonic() < time) && !self.stream.is_closed()
     }
 
+    pub fn supports(&self, api: Api) -> bool {
+        self.versions.choose(api).is_ok()
+    }
+
     /// Returns how long the broker still ignores requests.
     pub fn throttle_time(&self) -> Duration {
         self.throttled_until.saturating_sub(clock::monotonic())
@@ -142,6 +146,9 @@ impl Connection {
         request.i16(version);
         request.i32(self.correlation_id);
         request.string(&self.client_id);
+        if api.is_flexible(version) {
+            request.push(0); // Tagged fields
+        }
         body(&mut request, version);
         let length = request.len() as i32 - 4;
         request[..4].copy_from_slice(&length.to_be_bytes());
@@ -161,7 +168,14 @@ impl Connection {
         } else {
             ""
         };
-        let body = body.map_err(|error| format!("{} request failed: {error}{advice}", api.name))?;
+        let mut body =
+            body.map_err(|error| format!("{} request failed: {error}{advice}", api.name))?;
+        if api.is_flexible(version) {
+            let mut reader = Reader(&body);
+            reader.tagged_fields()?;
+            let header_bytes = body.len() - reader.0.len();
+            body.drain(..header_bytes);
+        }
         let throttle_time = api.throttle_time(version, &body);
         if !throttle_time.is_zero() {
             metrics::add("throttled_ms", throttle_time.as_millis() as u64);

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use dunlin_sdk::{clock, metrics};
 
 use crate::{
-    config::{Config, Sasl},
+    config::{Config, MAX_CALL_TIME, Sasl},
     connection::{Budget, Connection, Response},
     protocol::{api::Api, metadata::Address},
     sasl,
@@ -45,7 +45,14 @@ impl Pool {
 
     /// Starts the time limit of a call into the plugin.
     pub fn start_call(&mut self) {
-        self.budget.deadline = clock::monotonic() + self.budget.timeout * TIMEOUTS_PER_CALL;
+        let limit = MAX_CALL_TIME.min(self.budget.timeout * TIMEOUTS_PER_CALL);
+        self.budget.deadline = clock::monotonic() + limit;
+    }
+
+    /// Returns whether a broker supports a type of request.
+    pub fn supports(&mut self, address: &Address, api: Api) -> Result<bool, String> {
+        self.ensure_connection(address)?;
+        self.with(address, |it| Ok(it.supports(api)))
     }
 
     /// Sends a request. If this succeeds, the caller must call [`Pool::receive`] before it sends another one there.
@@ -65,12 +72,7 @@ impl Pool {
         if self.throttle_time(address) > Duration::ZERO {
             self.with(address, |it| it.pause(it.throttle_time(), budget))?;
         }
-        let existing = self.connections.get_mut(address);
-        if !existing.is_some_and(Connection::is_usable) {
-            self.connections.remove(address);
-            let connection = self.connect(address).map_err(|error| at(address, &error))?;
-            self.connections.insert(address.clone(), connection);
-        }
+        self.ensure_connection(address)?;
         let throttled_ms = self.throttle_time(address).as_millis();
         if throttled_ms > TIMER_TOLERANCE_MS {
             let reason = format!("a quota is exceeded, waiting for another {throttled_ms} ms");
@@ -116,6 +118,16 @@ impl Pool {
     fn throttle_time(&self, address: &Address) -> Duration {
         let connection = self.connections.get(address);
         connection.map_or(Duration::ZERO, Connection::throttle_time)
+    }
+
+    fn ensure_connection(&mut self, address: &Address) -> Result<(), String> {
+        let existing = self.connections.get_mut(address);
+        if !existing.is_some_and(Connection::is_usable) {
+            self.connections.remove(address);
+            let connection = self.connect(address).map_err(|error| at(address, &error))?;
+            self.connections.insert(address.clone(), connection);
+        }
+        Ok(())
     }
 
     fn connect(&self, address: &Address) -> Result<Connection, String> {

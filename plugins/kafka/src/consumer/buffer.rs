@@ -4,6 +4,7 @@ use std::{cmp::Reverse, collections::BTreeSet, ops::ControlFlow};
 
 use crate::protocol::{
     fetch::{Aborted, Fetched},
+    offsets::Mark,
     records::{Header, Record},
     wire::Reader,
 };
@@ -40,28 +41,35 @@ impl Buffer {
         }
     }
 
-    /// Passes the records from `offset` on to `accept`, and advances `offset`. Skips transaction markers and aborted
+    /// Passes the records from `next` on to `accept`, and advances `next`. Skips transaction markers and aborted
     /// records. If `accept` breaks, its record stays in the buffer.
     pub fn read(
         &mut self,
-        offset: &mut i64,
+        next: &mut Mark,
         mut accept: impl FnMut(&Record) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, String> {
         loop {
             if let Some(current) = &mut self.current {
+                let epoch = current.header.leader_epoch;
                 while current.consumed < current.records.len() {
                     let mut reader = Reader(&current.records[current.consumed..]);
                     let record = current.header.record(&mut reader)?;
                     // A response starts with the whole batch that contains the requested offset.
-                    if record.offset >= *offset {
+                    if record.offset >= next.offset {
                         if accept(&record).is_break() {
                             return Ok(ControlFlow::Break(()));
                         }
-                        *offset = record.offset + 1;
+                        *next = Mark {
+                            offset: record.offset + 1,
+                            epoch,
+                        };
                     }
                     current.consumed = current.records.len() - reader.0.len();
                 }
-                *offset = current.header.next_offset.max(*offset);
+                let offset = current.header.next_offset;
+                if offset >= next.offset {
+                    *next = Mark { offset, epoch };
+                }
                 self.current = None;
             }
             let data = &self.batches[self.consumed..];

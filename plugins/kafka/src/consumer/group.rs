@@ -9,7 +9,7 @@ use crate::{
         api::{Api, FIND_COORDINATOR, OFFSET_COMMIT, OFFSET_FETCH},
         code::Code,
         metadata::{self, Address},
-        offsets,
+        offsets::{self, Commit, Mark},
     },
 };
 
@@ -30,13 +30,13 @@ impl Group {
         }
     }
 
-    /// Returns the committed offsets of a topic's partitions. Partitions without an offset are left out.
+    /// Returns the committed offsets of a topic's partitions with their metadata. Partitions without one are left out.
     pub fn fetch(
         &mut self,
         cluster: &mut Cluster,
         topic: &str,
         count: i32,
-    ) -> Result<BTreeMap<i32, i64>, String> {
+    ) -> Result<BTreeMap<i32, (Mark, String)>, String> {
         let partitions: Vec<_> = (0..count).map(|partition| (topic, partition, ())).collect();
         let body =
             |out: &mut Vec<u8>, _, group: &str| offsets::encode_fetch(out, group, &partitions);
@@ -45,9 +45,10 @@ impl Group {
             code.check("")?;
             check_complete(entries.len(), partitions.len())?;
             let mut committed = BTreeMap::new();
-            for (_, partition, (code, offset)) in entries {
+            for (_, partition, (code, (mark, metadata))) in entries {
                 code.check(topic)?;
-                committed.extend((offset >= 0).then_some((partition, offset)));
+                committed
+                    .extend((mark.offset >= 0).then(|| (partition, (mark, metadata.to_owned()))));
             }
             Ok(committed)
         });
@@ -58,7 +59,7 @@ impl Group {
     pub fn commit(
         &mut self,
         cluster: &mut Cluster,
-        offsets: &[(&str, i32, i64)],
+        offsets: &[(&str, i32, Commit)],
     ) -> Result<Vec<(String, i32)>, String> {
         let body = |out: &mut Vec<u8>, version, group: &str| {
             offsets::encode_commit(out, version, group, offsets);
@@ -112,7 +113,7 @@ impl Group {
 }
 
 fn find_coordinator(cluster: &mut Cluster, group: &str) -> Result<Address, String> {
-    let response = cluster.ask_any(FIND_COORDINATOR, |out| {
+    let response = cluster.ask_any(FIND_COORDINATOR, |out, _| {
         metadata::encode_find_coordinator(out, group)
     })?;
     metadata::decode_find_coordinator(&mut response.reader())?

@@ -14,8 +14,11 @@ use dunlin_sdk::{
 
 mod buffer;
 mod group;
+mod leaders;
 mod message;
+mod origin;
 mod positions;
+mod topic;
 
 use crate::{
     cluster::Cluster,
@@ -38,6 +41,10 @@ const SHARED_WAIT: Duration = Duration::from_millis(100);
 /// Minimum interval between warnings about problems that only affect some partitions.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
+/// Time without a fetch after which the metadata is requested again. A fetch only names its topic, so it wouldn't
+/// notice if that has been deleted and created again in the meantime.
+const MAX_UNWATCHED_TIME: Duration = Duration::from_secs(1);
+
 pub struct Consumer {
     cluster: Cluster,
     positions: Positions,
@@ -51,6 +58,8 @@ pub struct Consumer {
     turn: usize,
     /// Monotonic time until which warnings are suppressed.
     quiet_until: Duration,
+    /// Monotonic time at which the last fetch has ended.
+    fetched: Duration,
 }
 
 impl Consumer {
@@ -67,6 +76,7 @@ impl Consumer {
             busy: false,
             turn: 0,
             quiet_until: Duration::ZERO,
+            fetched: Duration::ZERO,
         }
     }
 
@@ -84,6 +94,9 @@ impl Consumer {
         let mut problem = None;
         let mut messages = self.drain(consume, limits, &mut problem);
         if messages.is_empty() && self.buffers.is_empty() {
+            if clock::monotonic() > self.fetched + MAX_UNWATCHED_TIME {
+                self.cluster.invalidate();
+            }
             let prepared = self.prepare().inspect_err(|_| self.cluster.invalidate())?;
             problem = problem.or(prepared);
             let answered = self.fetch(limits.wait, &mut problem);
@@ -130,8 +143,10 @@ impl Consumer {
         for topic in &self.positions.topics {
             for (partition, position) in (0..).zip(&topic.partitions) {
                 match self.cluster.leader(&topic.name, partition) {
+                    // `prepare` has reported why the check has failed.
+                    Ok((_, leader_epoch)) if position.may_be_truncated(leader_epoch) => {}
                     Ok((address, leader_epoch)) => {
-                        let offset = position.next;
+                        let offset = position.next.offset;
                         let entry = (
                             topic.name.as_str(),
                             partition,
@@ -179,6 +194,7 @@ impl Consumer {
             }
         }
         self.busy = buffered > 0;
+        self.fetched = clock::monotonic();
         answered
     }
 
@@ -234,8 +250,8 @@ impl Consumer {
         let (mut messages, mut bytes) = (Vec::new(), 0);
         while let Some((topic, partition, buffer)) = self.buffers.front_mut() {
             let topic = &mut self.positions.topics[*topic];
-            let offset = &mut topic.partitions[*partition].next;
-            let result = buffer.read(offset, |record| {
+            let next = &mut topic.partitions[*partition].next;
+            let result = buffer.read(next, |record| {
                 if record.value.is_none() && consume.skip_tombstones {
                     return ControlFlow::Continue(());
                 }
@@ -260,7 +276,7 @@ impl Consumer {
                 Ok(ControlFlow::Break(())) => break,
                 Ok(ControlFlow::Continue(())) => {}
                 Err(error) => {
-                    let name = &topic.name;
+                    let (name, offset) = (&topic.name, next.offset);
                     *problem = Some(format!(
                         "cannot read topic {name}, partition {partition} at offset {offset}: {error}"
                     ));

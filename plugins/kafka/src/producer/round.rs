@@ -7,11 +7,11 @@ use dunlin_sdk::{connector::Outcome, log, metrics};
 use super::{
     sequences::Sequences,
     unknown::Unknown,
-    work::{Partition, Record, Sealed, Work},
+    work::{Partition, Queue, Record, Sealed, Work, now_ms},
 };
 use crate::{
     cluster::Cluster,
-    config::Config,
+    config::{Config, Timestamp},
     protocol::{
         api::PRODUCE,
         code::Code,
@@ -131,6 +131,7 @@ impl Round<'_> {
             records: count,
             sequence,
             attempts: 0,
+            is_restamped: false,
         });
         Ok(sealed.bytes.len())
     }
@@ -206,6 +207,23 @@ impl Round<'_> {
                     self.work.outcomes[record.index] = Some(Outcome::Rejected(reason()));
                 }
             }
+            // The records would only get older.
+            Code::INVALID_TIMESTAMP if self.config.timestamp != Timestamp::Message => {
+                if sealed.is_restamped {
+                    self.error.get_or_insert_with(reason);
+                } else {
+                    log::warn(format!(
+                        "{}; sending the records with the current time",
+                        reason()
+                    ));
+                    metrics::add("replaced_timestamps", sealed.records as u64);
+                }
+                queue.sealed = Some(sealed);
+                if let Err(error) = self.restamp(partition) {
+                    self.error.get_or_insert(error);
+                }
+                return;
+            }
             // Kafka has not written the batch, and never will with this producer ID.
             Code::OUT_OF_ORDER_SEQUENCE_NUMBER
             | Code::UNKNOWN_PRODUCER_ID
@@ -236,6 +254,29 @@ impl Round<'_> {
         if queue.records.is_empty() {
             self.work.queues.remove(partition);
         }
+    }
+
+    /// Encodes the record batch of a partition again, with the current time. It keeps its sequence numbers, so Kafka
+    /// still recognizes it if it has written an earlier attempt.
+    fn restamp(&mut self, partition: &Partition) -> Result<(), String> {
+        let Some(Queue {
+            records,
+            sealed: Some(sealed),
+            ..
+        }) = self.work.queues.get_mut(partition)
+        else {
+            return Ok(());
+        };
+        sealed.is_restamped = true;
+        let (now, bodies) = (now_ms(), &mut self.work.bodies);
+        for record in records.range_mut(..sealed.records) {
+            record.restamp(now, bodies)?;
+        }
+        let bodies = &*bodies;
+        let stamped = records.range(..sealed.records);
+        let stamped = stamped.map(|record| (now, &bodies[record.body.clone()]));
+        sealed.bytes = records::encode(stamped, sealed.sequence, self.config.compression)?;
+        Ok(())
     }
 
     /// Handles a partition for which the metadata has no leader.

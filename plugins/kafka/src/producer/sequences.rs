@@ -31,7 +31,9 @@ impl Sequences {
         if let Some(sequence) = self.next.get(partition).copied().or(self.first) {
             return Ok(sequence);
         }
-        let response = cluster.ask_any(INIT_PRODUCER_ID, produce::encode_init_producer_id)?;
+        let response = cluster.ask_any(INIT_PRODUCER_ID, |out, _| {
+            produce::encode_init_producer_id(out)
+        })?;
         let (code, first) = produce::decode_init_producer_id(&mut response.reader())?;
         code.check("")
             .map_err(|error| format!("cannot get a producer ID: {error}"))?;

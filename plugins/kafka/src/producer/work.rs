@@ -6,20 +6,30 @@ use std::{
 };
 
 use dunlin_sdk::{
+    clock,
     connector::{Batch, Message, Outcome},
     template::{Input, Template},
 };
 
 use crate::{
-    config::{Config, check_topic, escape, parse_partition},
-    protocol::{checksum::key_hash, records::Sequence, wire::Writer},
+    config::{Config, Timestamp, check_topic, escape, parse_partition},
+    protocol::{
+        checksum::key_hash,
+        records::Sequence,
+        wire::{Malformed, Reader, Writer},
+    },
 };
+
+/// Header with the time of a message whose record has a later timestamp.
+const TIME_HEADER: &[u8] = b"dunlin-timestamp";
 
 /// Name of a topic and number of a partition.
 pub type Partition = (String, i32);
 
 pub struct Work {
     pub batch_id: u64,
+    /// Timestamp for all records, if they don't get the times of their messages.
+    timestamp: Option<i64>,
     /// Final outcome of each message, once it has one.
     pub outcomes: Vec<Option<Outcome>>,
     /// Encoded keys, values and headers of all records.
@@ -34,6 +44,8 @@ pub struct Record {
     /// Index of the message in the batch.
     pub index: usize,
     pub timestamp: i64,
+    /// Whether `timestamp` is the time of the message.
+    has_message_time: bool,
     /// Place in [`Work::bodies`].
     pub body: Range<usize>,
     placement: Placement,
@@ -60,6 +72,8 @@ pub struct Sealed {
     pub sequence: Sequence,
     /// Number of times that it has been sent.
     pub attempts: u32,
+    /// Whether Kafka has refused its timestamps, so that they have been replaced.
+    pub is_restamped: bool,
 }
 
 impl Record {
@@ -70,6 +84,24 @@ impl Record {
             Placement::Hash(hash) => (hash as usize % count) as i32,
         }
     }
+
+    /// Replaces the timestamp. The time of the message moves to a header, in a new body at the end of `bodies`.
+    pub fn restamp(&mut self, timestamp: i64, bodies: &mut Vec<u8>) -> Result<(), Malformed> {
+        if self.has_message_time {
+            let mut reader = Reader(&bodies[self.body.clone()]);
+            let mut body = Vec::new();
+            body.varbytes(reader.varbytes()?); // Key
+            body.varbytes(reader.varbytes()?); // Value
+            body.varint(reader.varint()? + 1); // Number of headers
+            body.extend_from_slice(reader.0);
+            body.varbytes(Some(TIME_HEADER));
+            body.varbytes(Some(self.timestamp.to_string().as_bytes()));
+            self.body = bodies.len()..bodies.len() + body.len();
+            bodies.append(&mut body);
+        }
+        (self.timestamp, self.has_message_time) = (timestamp, false);
+        Ok(())
+    }
 }
 
 impl Work {
@@ -79,6 +111,7 @@ impl Work {
         let size = |message: &Message| message.topic.len() + message.payload.len() + 8;
         let mut work = Work {
             batch_id: batch.id,
+            timestamp: (config.timestamp == Timestamp::Now).then(now_ms),
             outcomes: vec![Some(Outcome::Done); batch.messages.len()],
             bodies: Vec::with_capacity(batch.messages.iter().map(size).sum()),
             unassigned: BTreeMap::new(),
@@ -168,9 +201,11 @@ impl Work {
                 Placement::Partition(parse_partition(&text)?)
             }
         };
+        let message_time = message.timestamp_ms.try_into().unwrap_or(i64::MAX);
         let record = Record {
             index,
-            timestamp: message.timestamp_ms.try_into().unwrap_or(i64::MAX),
+            timestamp: self.timestamp.unwrap_or(message_time),
+            has_message_time: self.timestamp.is_none(),
             body,
             placement,
         };
@@ -182,6 +217,11 @@ impl Work {
         }
         Ok(())
     }
+}
+
+/// Returns the current time as the timestamp of a record.
+pub fn now_ms() -> i64 {
+    clock::wall().as_millis().try_into().unwrap_or(i64::MAX)
 }
 
 /// Appends the key, the value and the headers of a record. Returns the hash that selects its partition.

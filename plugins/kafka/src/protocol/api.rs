@@ -21,13 +21,15 @@ pub struct Api {
 pub const PRODUCE: Api = Api::new("Produce", 0, 3, 8, 6);
 pub const FETCH: Api = Api::new("Fetch", 1, 4, 11, 8);
 pub const LIST_OFFSETS: Api = Api::new("ListOffsets", 2, 2, 5, 3);
-pub const METADATA: Api = Api::new("Metadata", 3, 4, 7, 6);
+pub const METADATA: Api = Api::new("Metadata", 3, 4, 10, 6);
 pub const OFFSET_COMMIT: Api = Api::new("OffsetCommit", 8, 3, 7, 4);
 pub const OFFSET_FETCH: Api = Api::new("OffsetFetch", 9, 3, 5, 4);
 pub const FIND_COORDINATOR: Api = Api::new("FindCoordinator", 10, 1, 2, 2);
 pub const SASL_HANDSHAKE: Api = Api::new("SaslHandshake", 17, 1, 1, i16::MAX);
 pub const API_VERSIONS: Api = Api::new("ApiVersions", 18, 0, 0, i16::MAX);
 pub const INIT_PRODUCER_ID: Api = Api::new("InitProducerId", 22, 0, 1, 1);
+/// Older versions need a permission that only brokers have.
+pub const OFFSET_FOR_LEADER_EPOCH: Api = Api::new("OffsetForLeaderEpoch", 23, 3, 3, i16::MAX);
 pub const SASL_AUTHENTICATE: Api = Api::new("SaslAuthenticate", 36, 0, 1, i16::MAX);
 
 impl Api {
@@ -39,6 +41,12 @@ impl Api {
             newest,
             client_waits_since: waits,
         }
+    }
+
+    /// Returns whether a version has tagged fields and compact lengths (KIP-482). The plugin only needs such versions
+    /// for the IDs of topics.
+    pub fn is_flexible(self, version: i16) -> bool {
+        self == METADATA && version >= 9
     }
 
     /// Returns how long the client has to wait after a response before it sends the next request.

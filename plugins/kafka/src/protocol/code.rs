@@ -50,7 +50,7 @@ codes! {
     29 TOPIC_AUTHORIZATION_FAILED,
     30 GROUP_AUTHORIZATION_FAILED,
     31 CLUSTER_AUTHORIZATION_FAILED: "allow IdempotentWrite, or set idempotent = false",
-    32 INVALID_TIMESTAMP: "check the clocks and the topic's message.timestamp settings",
+    32 INVALID_TIMESTAMP: "check the clocks, the option timestamp and the topic's message.timestamp settings",
     33 UNSUPPORTED_SASL_MECHANISM,
     34 ILLEGAL_SASL_STATE: "the listener doesn't use SASL",
     35 UNSUPPORTED_VERSION,

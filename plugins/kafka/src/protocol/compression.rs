@@ -11,8 +11,14 @@ use super::wire::Reader;
 /// Start of the framing that Java clients use for Snappy. Two 32-bit version numbers follow.
 const XERIAL_MAGIC: &[u8] = b"\x82SNAPPY\0";
 
-/// Maximum window of a Zstandard frame, which the decoder allocates. Levels up to 19 need at most this size.
-const MAX_ZSTD_WINDOW_BYTES: u64 = 8 << 20;
+/// Maximum size of the decompressed records of a received batch. A power of two.
+pub const MAX_RECORDS_BYTES: usize = 32 << 20;
+
+/// Flag in the fifth byte of a Zstandard frame. Without it, the sixth byte is the size of the window (RFC 8878, 3.1.1.1).
+const ZSTD_SINGLE_SEGMENT: u8 = 0x20;
+
+/// Window descriptor for [`MAX_RECORDS_BYTES`].
+const MAX_ZSTD_WINDOW: u8 = (MAX_RECORDS_BYTES.ilog2() as u8 - 10) << 3;
 
 /// Codec, with its number in the attributes of a record batch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -75,9 +81,16 @@ impl Compression {
             Self::Lz4 => output.read(FrameDecoder::new(input))?,
             Self::Zstd => {
                 while !input.is_empty() {
+                    let mut header = [0; 6];
+                    input.read_exact(&mut header)?;
+                    // The highest levels declare up to 128 MiB even for a few bytes, and the decoder would fill that
+                    // before it returns any. No frame within the size limit can use more than the limit.
+                    if header[4] & ZSTD_SINGLE_SEGMENT == 0 {
+                        header[5] = header[5].min(MAX_ZSTD_WINDOW);
+                    }
                     let frame = StreamingDecoder::new_with_max_window_size(
-                        &mut input,
-                        MAX_ZSTD_WINDOW_BYTES,
+                        header.as_slice().chain(&mut input),
+                        MAX_RECORDS_BYTES as u64,
                     );
                     output.read(frame.map_err(io::Error::other)?)?;
                 }
@@ -136,6 +149,16 @@ mod tests {
             assert!(codec.decompress(&compressed, 200_000).unwrap() == input);
             let error = codec.decompress(&compressed, 199_999).unwrap_err();
             assert_eq!(error.to_string(), "more than 199999 bytes", "{codec:?}");
+        }
+    }
+
+    #[test]
+    fn zstd_frames_of_the_highest_levels_are_read() {
+        // The output of `zstd --ultra --no-check` for the levels 20 to 22 differs only in the window.
+        for window in [0x78, 0x80, 0x88] {
+            let frame = [&b"\x28\xb5\x2f\xfd\0"[..], &[window], b"\x19\0\0abc"].concat();
+            let twice = Compression::Zstd.decompress(&frame.repeat(2), 6);
+            assert_eq!(twice.unwrap(), b"abcabc");
         }
     }
 

@@ -1,12 +1,24 @@
-//! ListOffsets, OffsetFetch and OffsetCommit requests.
+//! ListOffsets, OffsetForLeaderEpoch, OffsetFetch and OffsetCommit requests.
 
 use super::{
     code::Code,
     wire::{Malformed, Reader, Writer},
 };
 
-/// Topic, partition, error code and offset of each partition. A negative offset means that there is none.
-pub type Offsets<'a> = Vec<(&'a str, i32, (Code, i64))>;
+/// Place in the log of a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Mark {
+    /// Offset of the next record. Negative in a response if there is none.
+    pub offset: i64,
+    /// Leader epoch of the record before `offset`, or -1 if it is unknown.
+    pub epoch: i32,
+}
+
+/// Offset of a group with the text that its consumer has attached.
+pub type Commit<'a> = (Mark, &'a str);
+
+/// Topic, partition, error code and result of each partition.
+pub type Results<'a, T> = Vec<(&'a str, i32, (Code, T))>;
 
 /// End of a partition, with the timestamp that stands for it in a request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize)]
@@ -29,17 +41,39 @@ pub fn encode_list(out: &mut Vec<u8>, version: i16, partitions: &[(&str, i32, i3
     });
 }
 
-pub fn decode_list<'a>(reader: &mut Reader<'a>, version: i16) -> Result<Offsets<'a>, Malformed> {
+pub fn decode_list<'a>(
+    reader: &mut Reader<'a>,
+    version: i16,
+) -> Result<Results<'a, Mark>, Malformed> {
     reader.skip(4)?; // Throttle time
     reader.partitions(|reader| {
         let code = Code(reader.i16()?);
         reader.skip(8)?; // Timestamp
-        let offset = reader.i64()?;
-        if version >= 4 {
-            reader.skip(4)?; // Leader epoch
-        }
-        Ok((code, offset))
+        Ok((code, decode_mark(reader, version >= 4)?))
     })
+}
+
+/// Encodes an OffsetForLeaderEpoch request. Each partition has its expected leader epoch, and the epoch to look up.
+pub fn encode_epoch_end(out: &mut Vec<u8>, partitions: &[(&str, i32, (i32, i32))]) {
+    out.i32(-1); // Replica ID
+    out.partitions(partitions, |out, (leader_epoch, wanted)| {
+        out.i32(*leader_epoch);
+        out.i32(*wanted);
+    });
+}
+
+/// Returns the end of each requested epoch, or of the last one before it that the leader has.
+pub fn decode_epoch_end<'a>(reader: &mut Reader<'a>) -> Result<Results<'a, Mark>, Malformed> {
+    reader.skip(4)?; // Throttle time
+    let topics = reader.array(|reader| {
+        let topic = reader.string()?;
+        reader.array(|reader| {
+            let (code, partition) = (Code(reader.i16()?), reader.i32()?);
+            let (epoch, offset) = (reader.i32()?, reader.i64()?);
+            Ok((topic, partition, (code, Mark { offset, epoch })))
+        })
+    })?;
+    Ok(topics.concat())
 }
 
 pub fn encode_fetch(out: &mut Vec<u8>, group: &str, partitions: &[(&str, i32, ())]) {
@@ -51,21 +85,22 @@ pub fn encode_fetch(out: &mut Vec<u8>, group: &str, partitions: &[(&str, i32, ()
 pub fn decode_fetch<'a>(
     reader: &mut Reader<'a>,
     version: i16,
-) -> Result<(Code, Offsets<'a>), Malformed> {
+) -> Result<(Code, Results<'a, Commit<'a>>), Malformed> {
     reader.skip(4)?; // Throttle time
     let offsets = reader.partitions(|reader| {
-        let offset = reader.i64()?;
-        if version >= 5 {
-            reader.skip(4)?; // Leader epoch
-        }
-        reader.string()?; // Metadata
-        Ok((Code(reader.i16()?), offset))
+        let commit = (decode_mark(reader, version >= 5)?, reader.string()?);
+        Ok((Code(reader.i16()?), commit))
     })?;
     Ok((Code(reader.i16()?), offsets))
 }
 
 /// Encodes an OffsetCommit request of a client that isn't a member of the group.
-pub fn encode_commit(out: &mut Vec<u8>, version: i16, group: &str, offsets: &[(&str, i32, i64)]) {
+pub fn encode_commit(
+    out: &mut Vec<u8>,
+    version: i16,
+    group: &str,
+    offsets: &[(&str, i32, Commit)],
+) {
     out.string(group);
     out.i32(-1); // Generation
     out.string(""); // Member ID
@@ -75,16 +110,23 @@ pub fn encode_commit(out: &mut Vec<u8>, version: i16, group: &str, offsets: &[(&
     if version <= 4 {
         out.i64(-1); // Retention time
     }
-    out.partitions(offsets, |out, offset| {
-        out.i64(*offset);
+    out.partitions(offsets, |out, (mark, metadata)| {
+        out.i64(mark.offset);
         if version >= 6 {
-            out.i32(-1); // Leader epoch
+            out.i32(mark.epoch);
         }
-        out.string(""); // Metadata
+        out.string(metadata);
     });
 }
 
 pub fn decode_commit<'a>(reader: &mut Reader<'a>) -> Result<Vec<(&'a str, i32, Code)>, Malformed> {
     reader.skip(4)?; // Throttle time
     reader.partitions(|reader| reader.i16().map(Code))
+}
+
+fn decode_mark(reader: &mut Reader, has_epoch: bool) -> Result<Mark, Malformed> {
+    Ok(Mark {
+        offset: reader.i64()?,
+        epoch: if has_epoch { reader.i32()? } else { -1 },
+    })
 }

@@ -2,12 +2,9 @@
 
 use super::{
     checksum::crc32c,
-    compression::Compression,
+    compression::{Compression, MAX_RECORDS_BYTES},
     wire::{Malformed, Reader, Writer, varint_bytes},
 };
-
-/// Maximum size of the decompressed records of a received batch.
-const MAX_RECORDS_BYTES: usize = 32 << 20;
 
 /// Maximum number of headers that are read from a record.
 const MAX_HEADERS: i64 = 1000;
@@ -15,7 +12,7 @@ const MAX_HEADERS: i64 = 1000;
 /// Size of the base offset and the length, which the length doesn't include.
 const PREFIX_BYTES: usize = 12;
 const MAGIC_AT: usize = 16;
-const CRC_AT: usize = 17;
+const CRC_AT: usize = MAGIC_AT + 1;
 const ATTRIBUTES_AT: usize = 21;
 const HEADER_BYTES: usize = 61;
 
@@ -99,6 +96,8 @@ pub struct Header {
     pub bytes: usize,
     /// Offset after the batch. Compaction may have removed the records before it.
     pub next_offset: i64,
+    /// Epoch of the leader that has written the batch.
+    pub leader_epoch: i32,
     pub sequence: Sequence,
     pub count: i32,
     base_offset: i64,
@@ -130,7 +129,8 @@ impl Header {
             return Ok(None);
         };
         let mut reader = Reader(batch);
-        reader.skip(MAGIC_AT)?;
+        reader.skip(PREFIX_BYTES)?;
+        let leader_epoch = reader.i32()?;
         let magic = reader.i8()?;
         if magic != 2 {
             return Err(format!("message format {magic} is not supported"));
@@ -145,6 +145,7 @@ impl Header {
             next_offset: base_offset
                 .checked_add(i64::from(span) + 1)
                 .ok_or(Malformed)?,
+            leader_epoch,
             base_offset,
             attributes,
             base_timestamp: reader.i64()?,

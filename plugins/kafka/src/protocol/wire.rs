@@ -43,10 +43,19 @@ impl<'a> Reader<'a> {
         self.fixed().map(i64::from_be_bytes)
     }
 
+    pub fn uuid(&mut self) -> Result<u128, Malformed> {
+        self.fixed().map(u128::from_be_bytes)
+    }
+
     /// Reads a string. Null is returned as an empty string.
     pub fn string(&mut self) -> Result<&'a str, Malformed> {
         let length = self.i16()?;
-        str::from_utf8(self.nullable(length.into())?.unwrap_or_default()).map_err(|_| Malformed)
+        self.text(length.into())
+    }
+
+    /// Reads a string whose length has been read.
+    pub fn text(&mut self, length: i64) -> Result<&'a str, Malformed> {
+        str::from_utf8(self.nullable(length)?.unwrap_or_default()).map_err(|_| Malformed)
     }
 
     /// Reads bytes with a 32-bit length. Null is returned as an empty slice.
@@ -58,9 +67,35 @@ impl<'a> Reader<'a> {
     /// Reads an array with a function for its elements. Null is returned as an empty array.
     pub fn array<T>(
         &mut self,
+        element: impl FnMut(&mut Self) -> Result<T, Malformed>,
+    ) -> Result<Vec<T>, Malformed> {
+        let count = self.i32()?;
+        self.elements(count.into(), element)
+    }
+
+    /// Reads the length of a string or an array in a flexible version. Null is -1.
+    pub fn compact_length(&mut self) -> Result<i64, Malformed> {
+        let length = u32::try_from(self.unsigned()?).map_err(|_| Malformed)?;
+        Ok(i64::from(length) - 1)
+    }
+
+    /// Skips the tagged fields that end each structure in a flexible version.
+    pub fn tagged_fields(&mut self) -> Result<(), Malformed> {
+        for _ in 0..self.unsigned()? {
+            self.unsigned()?; // Tag
+            let length = usize::try_from(self.unsigned()?).map_err(|_| Malformed)?;
+            self.skip(length)?;
+        }
+        Ok(())
+    }
+
+    /// Reads the elements of an array whose length has been read.
+    pub fn elements<T>(
+        &mut self,
+        count: i64,
         mut element: impl FnMut(&mut Self) -> Result<T, Malformed>,
     ) -> Result<Vec<T>, Malformed> {
-        let count = match self.i32()? {
+        let count = match count {
             -1 => 0,
             count => usize::try_from(count).map_err(|_| Malformed)?,
         };
@@ -91,12 +126,17 @@ impl<'a> Reader<'a> {
 
     /// Reads a zigzag-encoded integer of variable length.
     pub fn varint(&mut self) -> Result<i64, Malformed> {
+        let value = self.unsigned()?;
+        Ok((value >> 1) as i64 ^ -((value & 1) as i64))
+    }
+
+    fn unsigned(&mut self) -> Result<u64, Malformed> {
         let mut value = 0_u64;
         for shift in (0..64).step_by(7) {
             let [byte] = self.fixed()?;
             value |= u64::from(byte & 0x7f) << shift;
             if byte < 0x80 {
-                return Ok((value >> 1) as i64 ^ -((value & 1) as i64));
+                return Ok(value);
             }
         }
         Err(Malformed)
@@ -132,6 +172,7 @@ pub trait Writer {
     fn null_string(&mut self);
     fn bytes(&mut self, bytes: &[u8]);
     fn varint(&mut self, value: i64);
+    fn unsigned(&mut self, value: u64);
     fn varbytes(&mut self, bytes: Option<&[u8]>);
     /// Appends an array of topics with their partitions. Consecutive entries of a topic are grouped.
     fn partitions<T>(&mut self, entries: &[(&str, i32, T)], entry: impl Fn(&mut Self, &T));
@@ -167,7 +208,11 @@ impl Writer for Vec<u8> {
 
     #[inline]
     fn varint(&mut self, value: i64) {
-        let mut rest = zigzag(value);
+        self.unsigned(zigzag(value));
+    }
+
+    #[inline]
+    fn unsigned(&mut self, mut rest: u64) {
         while rest >= 0x80 {
             self.push(rest as u8 | 0x80);
             rest >>= 7;

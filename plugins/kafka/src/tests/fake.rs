@@ -29,6 +29,10 @@ pub struct Fake {
     pub throttle_ms: i32,
     /// Record batches that Fetch returns for offset 0.
     pub log: Vec<u8>,
+    /// End of the log, beyond which offsets are out of range. Without one, the end is reported as 0.
+    pub end: Option<i64>,
+    /// Time limit in the last Produce request.
+    pub produce_timeout_ms: i32,
     pub committed: Option<i64>,
     /// Error with which the coordinator refuses commits.
     pub commit_error: Option<Code>,
@@ -133,14 +137,16 @@ impl Fake {
                 request.skip(17)?;
                 let offsets = request.partitions(|it| Ok((it.i64()?, it.i32()?).0))?;
                 out.partitions(&offsets, |out, offset| {
-                    out.extend([0; 22]);
+                    out.i16(self.end.is_some_and(|end| *offset > end).into());
+                    out.extend([0; 20]);
                     out.bytes(if *offset == 0 { &self.log } else { &[] });
                 });
             }
             2 => {
                 request.skip(5)?;
-                out.partitions(&request.partitions(Reader::i64)?, |out, _| {
-                    out.extend([0; 18])
+                out.partitions(&request.partitions(Reader::i64)?, |out, edge| {
+                    out.extend([0; 10]);
+                    out.i64(self.end.filter(|_| *edge == -1).unwrap_or(0));
                 });
             }
             3 => self.metadata(&request.array(Reader::string)?, &mut out),
@@ -221,7 +227,7 @@ impl Fake {
 
     fn produce(&mut self, broker: u16, request: &mut Reader) -> Result<Option<Vec<u8>>, Malformed> {
         assert_eq!((request.i16()?, request.i16()?), (-1, -1), "acks=all");
-        request.skip(4)?;
+        self.produce_timeout_ms = request.i32()?;
         let mut results = Vec::new();
         for (topic, partition, batch) in request.partitions(Reader::bytes)? {
             self.produced

@@ -140,6 +140,42 @@ fn commit_for_an_unknown_partition_is_repeated() {
 }
 
 #[test]
+fn a_missing_topic_is_read_again_only_if_its_offsets_are_gone() {
+    let fake = fake::start();
+    fake.borrow_mut().log = log();
+    let mut kafka = consumer();
+    kafka.open("test", Direction::Receive).unwrap();
+    assert_eq!(kafka.poll(LIMITS).unwrap().len(), 3);
+    kafka.commit().unwrap();
+    fake.borrow_mut().end = Some(3);
+    for (committed, expected) in [(Some(3), 0), (None, 3)] {
+        fake.borrow_mut().topic_errors = [("in", Code::UNKNOWN_TOPIC_OR_PARTITION)].into();
+        fake.borrow_mut().committed = committed;
+        mock::pass(Duration::from_secs(2));
+        assert!(kafka.poll(LIMITS).unwrap_err().contains("UNKNOWN_TOPIC"));
+        fake.borrow_mut().topic_errors.clear();
+        assert_eq!(kafka.poll(LIMITS).unwrap().len(), expected);
+    }
+}
+
+#[test]
+fn a_shorter_log_is_read_again_only_if_its_offsets_are_gone() {
+    for (committed, expected) in [(Some(4), 0), (None, 3)] {
+        let fake = fake::start();
+        (fake.borrow_mut().log, fake.borrow_mut().end) = (log(), Some(3));
+        fake.borrow_mut().committed = Some(4);
+        let mut kafka = consumer();
+        kafka.open("test", Direction::Receive).unwrap();
+        fake.borrow_mut().committed = committed;
+        assert_eq!(kafka.poll(LIMITS).unwrap(), []);
+        assert_eq!(kafka.poll(LIMITS).unwrap().len(), expected);
+        kafka.commit().unwrap();
+        assert_eq!(fake.borrow().committed, Some(3));
+    }
+    assert_eq!(mock::counter("offset_resets"), 2);
+}
+
+#[test]
 fn connection_errors_name_the_operation_and_each_address_once() {
     let refused = tcp::Error::Failed("cannot connect to 127.0.0.1:1: refused".into());
     for (address, error, expected) in [

@@ -3,14 +3,17 @@
 use std::time::Duration;
 
 use dunlin_sdk::{
-    Connector,
+    Connector, clock,
     connector::{Batch, Direction, Message, Metadata, Outcome},
     mock,
 };
 use serde_json::{Value, json};
 
 use super::{configure, fake};
-use crate::{Kafka, protocol::code::Code};
+use crate::{
+    Kafka,
+    protocol::{code::Code, records::Header, wire::Reader},
+};
 
 fn open(config: Value) -> Kafka {
     let mut kafka = configure(config).unwrap();
@@ -126,6 +129,64 @@ fn errors_that_an_operator_can_fix_are_never_final() {
         fake.borrow_mut().answers.clear();
         assert_eq!(deliver(&mut kafka, 1, &["a"]), "d");
     }
+}
+
+#[test]
+fn refused_timestamps_are_replaced_unless_the_option_forbids_it() {
+    for (timestamp, is_replaced, has_header) in [
+        ("auto", true, true),
+        ("now", true, false),
+        ("message", false, false),
+    ] {
+        let fake = fake::start();
+        let mut kafka = open(json!({"topic": "t", "timestamp": timestamp}));
+        let refused = Some(Code::INVALID_TIMESTAMP);
+        fake.borrow_mut().answers = [None, refused, refused].into();
+        let batch = Batch::new([Message {
+            timestamp_ms: 7,
+            ..Message::new("a", "1")
+        }]);
+        assert!(matches!(
+            kafka.deliver(&batch).unwrap()[..],
+            [Outcome::Retry(_)]
+        ));
+        mock::pass(Duration::from_secs(3600));
+        let now = clock::wall().as_millis() as i64;
+        assert_eq!(kafka.deliver(&batch), Ok(vec![Outcome::Done]));
+
+        // Kafka may have written the first attempt, and recognizes it by these numbers.
+        let fake = fake.borrow();
+        assert_eq!(fake.sequences(), [(1, 0, 1); 4]);
+        let bytes = &fake.produced[3].2;
+        let header = Header::decode(bytes).unwrap().unwrap();
+        let records = header.records(bytes).unwrap();
+        let record = header.record(&mut Reader(&records)).unwrap();
+        assert_eq!(record.timestamp, if is_replaced { now } else { 7 });
+        assert_eq!(
+            (record.key, record.value),
+            (Some(&b"a"[..]), Some(&b"1"[..]))
+        );
+        let original = (&b"dunlin-timestamp"[..], &b"7"[..]);
+        assert_eq!(
+            record.headers,
+            Vec::from_iter(has_header.then_some(original))
+        );
+    }
+}
+
+#[test]
+fn a_long_timeout_reaches_kafka_and_stays_within_the_deadline() {
+    let fake = fake::start();
+    let mut kafka = open(json!({"topic": "t", "timeout_ms": 30_000}));
+    assert_eq!(deliver(&mut kafka, 1, &["a"]), "d");
+    assert_eq!(fake.borrow().produce_timeout_ms, 24_000);
+
+    // Each address drops all packets.
+    mock::tcp(|_, _| Ok(mock::Server::answering(|_| Vec::new()).accept()));
+    let mut kafka = configure(json!({"topic": "t", "timeout_ms": 30_000})).unwrap();
+    let start = clock::monotonic();
+    assert!(kafka.open("test", Direction::Send).is_err());
+    assert_eq!((clock::monotonic() - start).as_secs(), 55);
 }
 
 #[test]

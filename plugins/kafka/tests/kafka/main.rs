@@ -5,6 +5,7 @@
 
 use std::thread;
 
+mod changed_logs;
 mod client;
 mod consume;
 mod failures;
@@ -35,6 +36,7 @@ fn connector_works_with_apache_kafka() {
             produce::payloads_arrive_unchanged_with_each_codec,
             produce::keys_get_the_partitions_of_other_clients,
             produce::refused_records_do_not_affect_others,
+            produce::old_messages_get_the_current_time,
             produce::sasl_works_beyond_the_session_lifetime,
             failures::lost_response_causes_no_duplicates,
         ]
@@ -48,9 +50,12 @@ fn connector_works_with_apache_kafka() {
             consume::latest_loses_nothing_after_the_first_start,
             consume::deleted_records_are_skipped,
             consume::aborted_transactions_are_skipped,
+            changed_logs::a_topic_that_is_created_again_is_read_from_its_beginning,
             versions::each_supported_version_works,
         ]
     );
+    let consumer = changed_logs::lose_records_at_the_next_crash(&server);
     failures::killed_broker_causes_no_loss_and_no_duplicates(&mut server);
+    changed_logs::records_at_the_offsets_of_lost_ones_are_read(&server, consumer);
     failures::leader_change_causes_no_loss_and_no_duplicates(&server);
 }

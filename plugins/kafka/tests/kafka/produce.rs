@@ -144,3 +144,18 @@ pub fn sasl_works_beyond_the_session_lifetime(server: &Server) {
     }
     assert_eq!(server.read("sasl", "%s"), mechanisms.repeat(2));
 }
+
+pub fn old_messages_get_the_current_time(server: &Server) {
+    let limit = [("message.timestamp.before.max.ms", "3600000")];
+    server.create_topic("old", &[&[1]], &limit);
+    let mut old = message("a", "old");
+    old.timestamp_ms -= 7_200_000;
+    let expected = [
+        format!("old dunlin-timestamp={}", old.timestamp_ms),
+        "new ".into(),
+    ];
+    let mut client = Client::producer(server, json!({"topic": "old"}));
+    client.send([old]);
+    client.send([message("a", "new")]);
+    assert_eq!(server.read("old", "%s %h"), expected);
+}

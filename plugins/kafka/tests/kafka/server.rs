@@ -143,6 +143,18 @@ impl Server {
         self.wait_for_partitions(topic, total);
     }
 
+    pub fn delete_topic(&self, topic: &str) {
+        self.admin(20, 1, topic, &int(60_000), 0);
+        self.wait_for_partitions(topic, 0);
+    }
+
+    /// Returns the file with the first records of partition 0.
+    pub fn segment(&self, topic: &str) -> File {
+        let path = format!("data/{topic}-0/{:020}.log", 0);
+        let path = self.directory.path().join(path);
+        File::options().write(true).open(path).unwrap()
+    }
+
     /// Deletes the records before an offset in partition 0.
     pub fn delete_records(&self, topic: &str, before: i32) {
         self.admin(
