@@ -10,6 +10,7 @@ use serde::Deserialize;
 #[serde(deny_unknown_fields)]
 pub struct Config {
     pub url: String,
+    pub api: Option<Api>,
     pub database: Option<String>,
     pub retention_policy: Option<String>,
     pub bucket: Option<String>,
@@ -24,9 +25,20 @@ pub struct Config {
     pub fields: BTreeMap<String, String>,
     pub fields_from: Option<String>,
     #[serde(default)]
+    pub value_per_type: bool,
+    #[serde(default)]
     pub types: BTreeMap<String, FieldType>,
     pub timestamp: Option<String>,
     pub timestamp_unit: Option<TimeUnit>,
+}
+
+/// Version of the API for writing.
+#[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq)]
+#[serde(rename_all = "lowercase")]
+pub enum Api {
+    V1,
+    V2,
+    V3,
 }
 
 /// Type to which the values of a field are converted.

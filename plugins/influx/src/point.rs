@@ -9,6 +9,7 @@ use dunlin_sdk::{
 
 use crate::{
     config::{Config, FieldType, TimeUnit, template},
+    response::Additions,
     syntax::{self, Name},
     time,
 };
@@ -30,6 +31,7 @@ pub struct Mapping {
     tags: Vec<Column>,
     fields: Vec<Column>,
     fields_from: Option<Template>,
+    value_per_type: bool,
     types: BTreeMap<String, FieldType>,
     timestamp: Option<(Template, TimeUnit)>,
 }
@@ -79,11 +81,25 @@ impl Mapping {
             fields_from: source
                 .map(|text| template("fields_from", text))
                 .transpose()?,
+            value_per_type: config.value_per_type,
             types: config.types.clone(),
             timestamp: timestamp.transpose()?.map(|template| (template, unit)),
         };
         mapping.check(config)?;
         Ok(mapping)
+    }
+
+    pub fn additions(&self) -> Additions {
+        Additions {
+            tables: !self.measurement.is_constant(),
+            columns: self.fields_from.is_some(),
+        }
+    }
+
+    /// Returns whether the configuration names a tag or a field.
+    pub fn is_configured(&self, name: &str) -> bool {
+        let mut columns = self.tags.iter().chain(&self.fields);
+        self.types.contains_key(name) || columns.any(|column| column.name == name)
     }
 
     fn check(&self, config: &Config) -> Result<(), String> {
@@ -106,6 +122,11 @@ impl Mapping {
             .find(|name| !config.fields.contains_key(*name));
         if let (Some(name), None) = (unused, &self.fields_from) {
             return Err(format!("types.{name}: there is no such field"));
+        }
+        if self.value_per_type && (self.fields_from.is_none() || self.types.contains_key("value")) {
+            return Err(
+                "value_per_type needs fields_from, and cannot be combined with types.value".into(),
+            );
         }
         if config.timestamp_unit.is_some() && self.timestamp.is_none() {
             return Err("timestamp_unit needs timestamp".into());
@@ -174,7 +195,11 @@ impl Mapping {
         lines.path.clear();
         let value = source.json(input)?;
         if value.members().is_none() {
-            lines.path.push_str("value");
+            lines.path.push_str(match value {
+                Value::Bool(_) if self.value_per_type => "value_boolean",
+                Value::Text(_) | Value::Json(_) if self.value_per_type => "value_string",
+                _ => "value",
+            });
         }
         self.write_member(&value, lines)
     }

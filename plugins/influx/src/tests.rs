@@ -10,6 +10,8 @@ use serde_json::{Value, json};
 
 use super::*;
 
+mod refusals;
+
 fn configure(mut config: Value) -> Result<Influx, String> {
     if config["url"].is_null() {
         config["url"] = "http://db:8086".into();
@@ -26,8 +28,8 @@ fn batch<P: Into<Vec<u8>>>(payloads: impl IntoIterator<Item = P>) -> Batch {
 }
 
 /// Answers requests by their body, and returns the list of all bodies.
-fn serve(
-    mut answer: impl FnMut(&str) -> (u16, &'static str) + 'static,
+fn serve<T: Into<Vec<u8>>>(
+    mut answer: impl FnMut(&str) -> (u16, T) + 'static,
 ) -> Rc<RefCell<Vec<String>>> {
     let bodies = Rc::new(RefCell::new(Vec::new()));
     let recorded = Rc::clone(&bodies);
@@ -120,6 +122,20 @@ fn payloads_become_fields() {
 }
 
 #[test]
+fn plain_values_can_have_a_field_per_type() {
+    let config = json!({"tags": {}, "value_per_type": true});
+    for (payload, field) in [
+        ("12.5", "value=12.5"),
+        ("true", "value_boolean=true"),
+        ("[]", r#"value_string="[]""#),
+        (r#""on""#, r#"value_string="on""#),
+        (r#"{"value": true}"#, "value=true"),
+    ] {
+        assert_eq!(line(config.clone(), payload), Ok(format!("mqtt {field} 7")));
+    }
+}
+
+#[test]
 fn templates_and_types_select_the_values() {
     let config = json!({
         "measurement": "{topic.1}",
@@ -164,6 +180,12 @@ fn invalid_configurations_are_explained() {
             json!({"bucket": "b", "database": "d"}),
             "cannot be combined",
         ),
+        (json!({"api": "v3"}), "needs database"),
+        (json!({"api": "v2", "database": "d"}), "needs bucket"),
+        (
+            json!({"value_per_type": true, "types": {"value": "float"}}),
+            "types.value",
+        ),
         (json!({"org": "o"}), "org needs bucket"),
         (json!({"username": "u"}), "username and password"),
         (json!({"token": "t\n"}), "line break"),
@@ -195,6 +217,11 @@ fn the_configuration_selects_the_api() {
             json!({"url": "https://db/x/", "bucket": "b", "org": "o o", "token": "t"}),
             "https://db/x/api/v2/write?bucket=b&org=o%20o",
             "Token t",
+        ),
+        (
+            json!({"api": "v3", "database": "d", "token": "t"}),
+            "http://db:8086/api/v3/write_lp?db=d&precision=nanosecond",
+            "Bearer t",
         ),
     ] {
         mock::http(move |request| {

@@ -2,11 +2,13 @@
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 use std::{
+    cell::Cell,
     fs::{self, File},
     io::{self, Read, Write},
     net::{TcpListener, TcpStream},
     path::Path,
     process::{Child, Command},
+    rc::Rc,
     thread,
     time::{Duration, Instant},
 };
@@ -232,10 +234,7 @@ fn influxdb_stores_each_message_once() {
         assert_done(&mut influx, &batch);
     }
     let conflicts = batch(now, ["400", "\"x\"", "401", "402.0", "true", "403"]);
-    assert_eq!(
-        rejected(&mut influx, &conflicts, "field type conflict"),
-        [1, 4]
-    );
+    assert_done(&mut influx, &conflicts);
     let large = batch(now, [json!({"s": "x".repeat(4000)}), json!(404)]);
     assert_eq!(rejected(&mut influx, &large, "413"), [0]);
 
@@ -249,12 +248,65 @@ fn influxdb_stores_each_message_once() {
     assert_eq!(values, (0..405).map(Value::from).collect::<Vec<_>>());
     assert_eq!(rows[404][0].as_u64().unwrap() / 1_000_000, now);
 
-    server.query("CREATE RETENTION POLICY hour ON d DURATION 1h REPLICATION 1");
-    let mut influx = server.connector("", json!({"database": "d", "retention_policy": "hour"}));
+    assert_eq!(server.query("SELECT value_string FROM mqtt")[0][1], "x");
+    assert_eq!(server.query("SELECT value_boolean FROM mqtt")[0][1], true);
+}
+
+#[test]
+fn influxdb_refuses_many_points_in_few_requests() {
+    let server = Server::start("influxdb", &[]);
+    server.query("CREATE DATABASE d WITH DURATION 30d SHARD DURATION 1d");
+    let requests = Rc::new(Cell::new(0));
+    let counter = requests.clone();
+    mock::http(move |request| {
+        counter.set(counter.get() + 1);
+        Ok(forward(request).unwrap())
+    });
+    let every_tenth = |odd: &'static str| {
+        batch(
+            now_ms(),
+            (0..1000).map(move |n| if n % 10 == 3 { odd } else { "1" }),
+        )
+    };
+    let tenths = Vec::from_iter((3..1000).step_by(10));
+    let count =
+        |field: &str| server.query(&format!("SELECT count({field}) FROM mqtt"))[0][1].clone();
+
+    let mut influx = server.connector("", json!({"database": "d"}));
+    assert_done(&mut influx, &batch(now_ms(), ["[]"]));
+    requests.set(0);
+    assert_done(&mut influx, &every_tenth("true"));
+    assert_eq!(requests.get(), 6);
     assert_eq!(
-        rejected(&mut influx, &batch(1, [1]), "retention policy"),
-        [0]
+        [count("value"), count("value_float"), count("value_boolean")],
+        [1, 900, 100]
     );
+
+    let mut influx = server.connector("", json!({"database": "d", "fields": {"v": "{payload}"}}));
+    assert_done(&mut influx, &batch(now_ms(), [1]));
+    requests.set(0);
+    assert_eq!(
+        rejected(&mut influx, &every_tenth("true"), "type conflict"),
+        tenths
+    );
+    assert_eq!(requests.take(), 3);
+
+    let mut old = every_tenth("2");
+    tenths
+        .iter()
+        .for_each(|&n| old.messages[n].timestamp_ms = 1);
+    assert_eq!(rejected(&mut influx, &old, "retention policy"), tenths);
+    assert_eq!(requests.take(), 3);
+    assert_eq!(count("v"), 1801);
+
+    // The first request for a measurement has the conflict within itself.
+    let mut fresh = server.connector("", json!({"database": "d", "measurement": "fresh"}));
+    assert_done(&mut fresh, &batch(now_ms(), ["[]", "12.5", "true"]));
+
+    // The field has no type yet in an older shard.
+    let mut shards = batch(now_ms(), [true; 4]);
+    shards.messages[2].timestamp_ms -= 3 * 86_400_000;
+    assert_eq!(rejected(&mut influx, &shards, "type conflict"), [0, 1, 3]);
 }
 
 #[test]
