@@ -49,7 +49,7 @@ pub use sections::cluster::ClusterConfig;
 pub use sections::limits::{EffectiveLimits, LimitsConfig, MachineResources, MemoryBudget};
 pub use sections::listener::{ListenerConfig, Protocol, ProxyTls, TlsConfig, WebSocketConfig};
 pub use sections::logging::{LogDestination, LogFormat, LogLevel, LoggingConfig};
-pub use sections::opentelemetry::OpenTelemetryConfig;
+pub use sections::opentelemetry::{OpenTelemetryConfig, OtlpProtocol};
 pub use sections::plugin::{KeySetConfig, OnFailure, PluginConfig, PluginGrants, PluginLimits};
 pub use sections::storage::{Durability, StoreKind};
 pub use snapshot::{ConfigSnapshot, FileCopies};

@@ -1,13 +1,14 @@
 //! Export of spans to an OpenTelemetry collector.
 //!
 //! ```text
-//!  workers ─▶ SpanBuffer ─▶ batch ─▶ OTLP as JSON ─▶ POST /v1/traces
+//!  workers ─▶ SpanBuffer ─▶ batch ─▶ OTLP as JSON or Protocol Buffers ─▶ POST /v1/traces
 //! ```
 //!
 //! The OpenTelemetry SDK isn't used: workers already create the spans, and its exporters would add a second HTTP client.
 
 mod collector;
 mod otlp;
+mod protobuf;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,10 +18,10 @@ use dunlin_connection::SpanBuffer;
 use dunlin_metrics::{Counter, WorkerCounters};
 use dunlin_time::Clock;
 use tokio::task::spawn_local;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 pub use collector::Collector;
-use collector::ExportError;
+use collector::{ExportError, Rejected};
 pub use otlp::Resource;
 
 /// Time for which spans are collected before they are sent.
@@ -33,6 +34,8 @@ const RETRY_DELAYS: [Duration; 3] = [
     Duration::from_secs(4),
     Duration::from_secs(15),
 ];
+/// Minimum interval between warnings about rejected spans.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Starts the task that exports spans, and returns the buffer from which it takes them. `counters` are those of the
 /// current thread.
@@ -50,6 +53,7 @@ pub fn start_export(
         clock,
         counters,
         has_failed: false,
+        quiet_until: None,
     };
     spawn_local(exporter.run());
     spans
@@ -63,6 +67,8 @@ struct Exporter {
     counters: Arc<WorkerCounters>,
     /// Whether the last request has failed.
     has_failed: bool,
+    /// Time until which rejected spans are only counted.
+    quiet_until: Option<Instant>,
 }
 
 impl Exporter {
@@ -76,13 +82,10 @@ impl Exporter {
                 if batch.is_empty() {
                     break;
                 }
-                let body = otlp::encode(&self.resource, &batch, self.clock.now_us().1);
-                let counter = if self.export(body).await {
-                    Counter::SpansExported
-                } else {
-                    Counter::SpansDropped
-                };
-                self.counters.add(counter, batch.len() as u64);
+                let request = otlp::encode(&self.resource, &batch, self.clock.now_us().1);
+                let body = self.collector.encode(&request);
+                drop(request);
+                self.export(body, batch.len() as u64).await;
                 if batch.len() < MAX_BATCH {
                     break;
                 }
@@ -90,14 +93,18 @@ impl Exporter {
         }
     }
 
-    /// Sends a batch, and returns whether the collector has accepted it. Logs only the first of several failures.
-    async fn export(&mut self, body: Bytes) -> bool {
+    /// Sends a batch and counts its spans. Logs only the first of several failures.
+    async fn export(&mut self, body: Bytes, spans: u64) {
         let mut delays = RETRY_DELAYS.into_iter();
-        while let Err(ExportError {
-            message,
-            is_temporary,
-        }) = self.collector.send(body.clone()).await
-        {
+        loop {
+            let ExportError {
+                message,
+                is_temporary,
+                retry_after,
+            } = match self.collector.send(body.clone()).await {
+                Ok(rejected) => return self.count_accepted(spans, &rejected),
+                Err(error) => error,
+            };
             if !std::mem::replace(&mut self.has_failed, true) {
                 tracing::warn!(
                     collector = self.collector.authority(),
@@ -105,17 +112,32 @@ impl Exporter {
                     "cannot export traces; check opentelemetry.endpoint"
                 );
             }
-            match delays.next().filter(|_| is_temporary) {
-                Some(delay) => sleep(delay).await,
-                None => return false,
-            }
+            let Some(delay) = delays.next().filter(|_| is_temporary) else {
+                self.counters.add(Counter::SpansDropped, spans);
+                // The collector's delay also applies to the next batch.
+                return sleep(retry_after).await;
+            };
+            sleep(delay.max(retry_after)).await;
         }
+    }
+
+    fn count_accepted(&mut self, spans: u64, rejected: &Rejected) {
+        let dropped = rejected.spans.min(spans);
+        self.counters.add(Counter::SpansExported, spans - dropped);
+        self.counters.add(Counter::SpansDropped, dropped);
+        let (collector, now) = (self.collector.authority(), Instant::now());
         if std::mem::take(&mut self.has_failed) {
-            tracing::info!(
-                collector = self.collector.authority(),
-                "exporting traces again"
+            tracing::info!(collector, "exporting traces again");
+        }
+        let has_problem = dropped > 0 || !rejected.message.is_empty();
+        if has_problem && self.quiet_until.is_none_or(|time| now >= time) {
+            self.quiet_until = Some(now + WARNING_INTERVAL);
+            tracing::warn!(
+                collector,
+                dropped_spans = dropped,
+                error = rejected.message,
+                "collector reports a problem with exported spans"
             );
         }
-        true
     }
 }

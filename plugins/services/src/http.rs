@@ -92,7 +92,7 @@ impl HttpClient {
         trust: TrustedRoots,
         lookup: Lookup,
     ) -> Result<Self, String> {
-        let connector = TcpConnector::default().chain(TlsConnector(ClientTls::new(&trust, None)?));
+        let connector = TcpConnector::default().chain(TlsConnector(ClientTls::new(&trust)?));
         let resolver = CheckedResolver::new(
             Arc::clone(&grants),
             Arc::clone(&lookup),

@@ -273,6 +273,7 @@ impl TestCa {
             authorities: file("ca.pem", &self.root_pem),
             certificate: file("client.pem", &self.client_pem).filter(|_| has_certificate),
             key: file("key.pem", &self.client_key_pem).filter(|_| has_certificate),
+            ..TlsFiles::default()
         };
         ClientTls::load(&files).unwrap()
     }

@@ -39,7 +39,7 @@ struct LoadedPlugin {
     listeners: Vec<String>,
     settings: PluginSettings,
     /// Digests of the TLS files from which the plugin was loaded.
-    tls_digests: [Option<[u8; 32]>; 3],
+    tls_digests: [Option<[u8; 32]>; 4],
     plugin: Plugin,
     /// The plugin as the bridge crate calls it, if it is a connector. A running connector replaces its instances when it
     /// gets another `Arc`.
@@ -156,7 +156,12 @@ impl Plugins {
 
     fn reuse_or_load(&self, name: &str, settings: PluginSettings) -> Result<LoadedPlugin, String> {
         let (digest, tls) = (file_digest(&settings.path), &settings.tls);
-        let tls_files = [&tls.authorities, &tls.certificate, &tls.key];
+        let tls_files = [
+            &tls.authorities,
+            &tls.certificate,
+            &tls.key,
+            &tls.pinned_certificates,
+        ];
         let tls_digests = tls_files.map(|file| file_digest(file.as_ref()?));
         let same = |loaded: &&LoadedPlugin| {
             loaded.name == name

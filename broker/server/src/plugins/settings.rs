@@ -64,6 +64,8 @@ pub fn connector_settings(wanted: &config::ConnectorConfig) -> Result<PluginSett
             authorities: wanted.tls.authorities.first().cloned(),
             certificate: wanted.tls.certificate.clone(),
             key: wanted.tls.key.clone(),
+            pinned_certificates: wanted.tls.pinned_certificates.clone(),
+            server_name: wanted.tls.server_name.clone(),
         },
         key_sets: Vec::new(),
         limits: LimitSettings {

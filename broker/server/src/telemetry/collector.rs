@@ -2,7 +2,7 @@
 
 use std::error::Error;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use dunlin_net::client::{
@@ -10,25 +10,32 @@ use dunlin_net::client::{
 };
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1::{self, SendRequest};
-use hyper::header::{CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue};
-use hyper::{Request, StatusCode, Uri};
+use hyper::header::{CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
+use hyper::{Request, Response, Uri};
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use tokio::task::spawn_local;
 use tokio::time::timeout;
 
-use crate::config::OpenTelemetryConfig;
+use super::protobuf;
+use crate::config::{OpenTelemetryConfig, OtlpProtocol};
 
 /// Time limit for a request, including its connection.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of bytes read from a response body.
 const MAX_BODY_BYTES: usize = 64 << 10;
+/// Longest delay that a collector can ask for.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
+
+const JSON: &str = "application/json";
+const PROTOBUF: &str = "application/x-protobuf";
 
 type BoxError = Box<dyn Error + Send + Sync>;
 
 /// Collector that accepts OTLP over HTTP.
 pub struct Collector {
     url: Uri,
+    protocol: OtlpProtocol,
     headers: HeaderMap,
     tls: Option<Arc<ClientConfig>>,
     /// Connection of the last request, if it has succeeded.
@@ -40,6 +47,15 @@ pub struct ExportError {
     pub message: String,
     /// Whether OTLP allows to send the batch again.
     pub is_temporary: bool,
+    /// Time for which the collector wants no further request.
+    pub retry_after: Duration,
+}
+
+/// Part of an accepted batch that a collector has rejected. OTLP forbids to send it again.
+pub struct Rejected {
+    pub spans: u64,
+    /// Explanation, or a warning if no spans are rejected. May be empty.
+    pub message: String,
 }
 
 impl Collector {
@@ -62,6 +78,7 @@ impl Collector {
             .map_err(|error| format!("opentelemetry.authorities: {error}"))?;
         Ok(Some(Collector {
             url,
+            protocol: config.protocol,
             headers: headers(config)?,
             tls,
             connection: None,
@@ -75,48 +92,64 @@ impl Collector {
             .map_or("", |authority| authority.as_str())
     }
 
+    /// Returns the body for a request in its JSON form.
+    pub fn encode(&self, request: &Value) -> Bytes {
+        match self.protocol {
+            OtlpProtocol::Json => request.to_string().into(),
+            OtlpProtocol::Protobuf => protobuf::encode_request(request).into(),
+        }
+    }
+
     /// Sends a batch of spans.
     ///
     /// # Errors
     /// The collector is unreachable or has refused the batch.
-    pub async fn send(&mut self, body: Bytes) -> Result<(), ExportError> {
-        let (message, is_temporary) = match timeout(REQUEST_TIMEOUT, self.post(body)).await {
-            Ok(Ok(status)) if status.is_success() => return Ok(()),
-            Ok(Ok(status)) => (
-                format!("the collector responded with {status}"),
-                matches!(status.as_u16(), 429 | 502..=504),
-            ),
-            Ok(Err(error)) => (error.to_string(), true),
-            Err(_) => (format!("no response within {REQUEST_TIMEOUT:?}"), true),
-        };
-        Err(ExportError {
+    pub async fn send(&mut self, body: Bytes) -> Result<Rejected, ExportError> {
+        let unreachable = |message| ExportError {
             message,
-            is_temporary,
+            is_temporary: true,
+            retry_after: Duration::ZERO,
+        };
+        let response = timeout(REQUEST_TIMEOUT, self.post(body))
+            .await
+            .map_err(|_| unreachable(format!("no response within {REQUEST_TIMEOUT:?}")))?
+            .map_err(|error| unreachable(error.to_string()))?;
+        let status = response.status();
+        let advice = match (status.as_u16(), self.protocol) {
+            (200..300, _) => return Ok(rejected(&response)),
+            (400 | 415, OtlpProtocol::Json) => "; try opentelemetry.protocol = \"http/protobuf\"",
+            _ => "",
+        };
+        let delay = response.headers().get(RETRY_AFTER);
+        let delay = delay.and_then(|value| retry_after(value.to_str().ok()?, SystemTime::now()));
+        Err(ExportError {
+            message: format!("the collector responded with {status}{advice}"),
+            is_temporary: matches!(status.as_u16(), 429 | 502..=504),
+            retry_after: delay.unwrap_or_default(),
         })
     }
 
-    async fn post(&mut self, body: Bytes) -> Result<StatusCode, BoxError> {
+    async fn post(&mut self, body: Bytes) -> Result<Response<Bytes>, BoxError> {
         let mut connection = match self.connection.take().filter(|it| !it.is_closed()) {
             Some(connection) => connection,
             None => self.connect().await?,
         };
+        let content_type = match self.protocol {
+            OtlpProtocol::Json => JSON,
+            OtlpProtocol::Protobuf => PROTOBUF,
+        };
         let mut request = Request::post(self.url.path())
             .header(HOST, self.authority())
-            .header(CONTENT_TYPE, "application/json")
+            .header(CONTENT_TYPE, content_type)
             .body(Full::new(body))?;
         request.headers_mut().extend(self.headers.clone());
         connection.ready().await?;
-        let response = connection.send_request(request).await?;
-        let status = response.status();
-        // The status determines the outcome. The body is read only to reuse the connection.
-        if Limited::new(response.into_body(), MAX_BODY_BYTES)
-            .collect()
-            .await
-            .is_ok()
-        {
-            self.connection = Some(connection);
-        }
-        Ok(status)
+        let (head, body) = connection.send_request(request).await?.into_parts();
+        // Without the body, the status alone determines the outcome.
+        let body = Limited::new(body, MAX_BODY_BYTES).collect().await;
+        self.connection = body.is_ok().then_some(connection);
+        let body = body.map(|body| body.to_bytes()).unwrap_or_default();
+        Ok(Response::from_parts(head, body))
     }
 
     async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, BoxError> {
@@ -133,6 +166,39 @@ impl Collector {
         spawn_local(connection);
         Ok(requests)
     }
+}
+
+fn rejected(response: &Response<Bytes>) -> Rejected {
+    let content_type = response.headers().get(CONTENT_TYPE);
+    let (spans, message) =
+        if content_type.is_some_and(|it| it.as_bytes().starts_with(PROTOBUF.as_bytes())) {
+            protobuf::partial_success(response.body())
+        } else {
+            let json: Value = serde_json::from_slice(response.body()).unwrap_or_default();
+            let partial = &json["partialSuccess"];
+            let message = partial["errorMessage"].as_str().unwrap_or_default();
+            (protobuf::integer(&partial["rejectedSpans"]), message.into())
+        };
+    Rejected {
+        spans,
+        message: format!("{message:.300}"),
+    }
+}
+
+/// Parses the header Retry-After, which has seconds or a date (RFC 9110, 10.2.3).
+fn retry_after(text: &str, now: SystemTime) -> Option<Duration> {
+    let until_date = || {
+        httpdate::parse_http_date(text)
+            .ok()?
+            .duration_since(now)
+            .ok()
+    };
+    let delay = text
+        .parse()
+        .ok()
+        .map(Duration::from_secs)
+        .or_else(until_date)?;
+    Some(delay.min(MAX_RETRY_AFTER))
 }
 
 fn headers(config: &OpenTelemetryConfig) -> Result<HeaderMap, String> {
@@ -153,4 +219,22 @@ fn headers(config: &OpenTelemetryConfig) -> Result<HeaderMap, String> {
         .flatten()
         .map(header)
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retry_after_has_seconds_or_a_date_and_is_limited() {
+        for (text, expected) in [
+            ("30", Some(30)),
+            ("Thu, 01 Jan 1970 00:01:00 GMT", Some(60)),
+            ("86400", Some(300)),
+            ("-1", None),
+        ] {
+            let delay = retry_after(text, SystemTime::UNIX_EPOCH);
+            assert_eq!(delay, expected.map(Duration::from_secs), "{text}");
+        }
+    }
 }

@@ -3,7 +3,6 @@
 use std::hash::{BuildHasher, RandomState};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use bytes::Bytes;
 use dunlin_connection::{Span, SpanOperation};
 use serde_json::{Value, json};
 
@@ -17,8 +16,8 @@ pub struct Resource {
     pub node_name: String,
 }
 
-/// Returns the body of a request that exports spans. `now_us` is the current time of the process clock.
-pub fn encode(resource: &Resource, spans: &[Span], now_us: u64) -> Bytes {
+/// Returns a request that exports spans. `now_us` is the current time of the process clock.
+pub fn encode(resource: &Resource, spans: &[Span], now_us: u64) -> Value {
     let since_1970 = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();
@@ -32,11 +31,10 @@ pub fn encode(resource: &Resource, spans: &[Span], now_us: u64) -> Bytes {
         text("service.instance.id", &resource.node_name),
         text("service.version", env!("CARGO_PKG_VERSION")),
     ];
-    let request = json!({ "resourceSpans": [{
+    json!({ "resourceSpans": [{
         "resource": { "attributes": attributes },
         "scopeSpans": [{ "scope": { "name": "dunlin" }, "spans": spans }],
-    }] });
-    request.to_string().into()
+    }] })
 }
 
 fn encode_span(span: &Span, id: u64, clock_start_us: u128) -> Value {

@@ -1,9 +1,9 @@
 //! Export of traces to an OpenTelemetry collector.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::sync::mpsc::{Receiver, channel};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use dunlin_codec::{PropertiesBuf, Property, Publish, Qos};
 use serde_json::Value;
@@ -14,30 +14,36 @@ use crate::support::Client;
 const TRACE_ID: &str = "0123456789abcdef0123456789abcdef";
 const PARENT_ID: &str = "00000000000000ab";
 
-/// Collector that responds with the given statuses, and afterwards with 200.
+/// Status, further header lines and body of a response.
+type Reply = (u16, &'static str, &'static [u8]);
+
+/// Collector that sends the given replies, and afterwards accepts everything.
 struct Collector {
     config: String,
     /// Heads and bodies of the accepted requests.
-    accepted: Receiver<(String, Value)>,
+    accepted: Receiver<(String, Vec<u8>)>,
 }
 
 impl Collector {
-    fn start(failures: &'static [u16]) -> Self {
+    fn start(replies: &'static [Reply]) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("an address");
         let (sender, accepted) = channel();
         std::thread::spawn(move || {
-            let mut failures = failures.iter();
+            let mut replies = replies.iter();
             for stream in listener.incoming() {
                 let mut stream = BufReader::new(stream.expect("a connection"));
                 while let Some(request) = read_request(&mut stream) {
-                    let status = failures.next().unwrap_or(&200);
-                    let response = format!("HTTP/1.1 {status} X\r\ncontent-length: 2\r\n\r\n{{}}");
+                    let (status, headers, body) =
+                        replies.next().copied().unwrap_or((200, "", b"{}"));
+                    let length = body.len();
+                    let head =
+                        format!("HTTP/1.1 {status} X\r\n{headers}content-length: {length}\r\n\r\n");
                     stream
                         .get_mut()
-                        .write_all(response.as_bytes())
+                        .write_all(&[head.as_bytes(), body].concat())
                         .expect("the broker reads");
-                    if *status == 200 && sender.send(request).is_err() {
+                    if status == 200 && sender.send(request).is_err() {
                         return;
                     }
                 }
@@ -61,6 +67,7 @@ impl Collector {
                 head.starts_with("POST /v1/traces ") && head.contains("x-key: secret-key"),
                 "{head}"
             );
+            let body: Value = serde_json::from_slice(&body).expect("JSON");
             let of_broker = &body["resourceSpans"][0];
             assert_eq!(attribute(&of_broker["resource"], "service.name"), "dunlin");
             spans.extend_from_slice(
@@ -73,7 +80,7 @@ impl Collector {
     }
 }
 
-fn read_request(stream: &mut impl BufRead) -> Option<(String, Value)> {
+fn read_request(stream: &mut impl BufRead) -> Option<(String, Vec<u8>)> {
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
         stream
@@ -84,7 +91,8 @@ fn read_request(stream: &mut impl BufRead) -> Option<(String, Value)> {
     let length = head
         .lines()
         .find_map(|line| line.strip_prefix("content-length: "))?;
-    let body = serde_json::from_reader(stream.take(length.parse().ok()?)).ok()?;
+    let mut body = vec![0; length.parse().ok()?];
+    stream.read_exact(&mut body).ok()?;
     Some((head, body))
 }
 
@@ -189,7 +197,7 @@ fn sampled_messages_have_spans_for_publisher_and_subscribers() {
 
 #[test]
 fn refused_batches_are_dropped_and_postponed_ones_repeated() {
-    let collector = Collector::start(&[400, 503]);
+    let collector = Collector::start(&[(400, "", b""), (503, "retry-after: 3\r\n", b"")]);
     let mut daemon = Daemon::with(&collector.config);
     let mut sensor = daemon.client("sensor");
     publish_with_flags(&mut sensor, "refused", "01");
@@ -199,10 +207,51 @@ fn refused_batches_are_dropped_and_postponed_ones_repeated() {
             .contains("400 Bad Request")
     );
     daemon.expect_metric("spans_dropped_total", 1);
+    let start = Instant::now();
     publish_with_flags(&mut sensor, "postponed", "01");
     assert_eq!(
         attribute(&collector.spans(1)[0], "messaging.destination.name"),
         "postponed"
     );
+    assert!(start.elapsed() >= Duration::from_secs(3));
     daemon.expect_log("exporting traces again");
+}
+
+#[test]
+fn rejected_spans_count_as_dropped_in_both_encodings() {
+    const JSON: Reply = (
+        200,
+        "",
+        br#"{"partialSuccess": {"rejectedSpans": "1", "errorMessage": "too old"}}"#,
+    );
+    const PROTOBUF: Reply = (
+        200,
+        "content-type: application/x-protobuf\r\n",
+        b"\x0a\x0b\x08\x01\x12\x07too old",
+    );
+    for (protocol, replies, content_type, first_byte) in [
+        ("http/json", &[JSON], "application/json", b'{'),
+        ("http/protobuf", &[PROTOBUF], "application/x-protobuf", 0x0a),
+    ] {
+        let collector = Collector::start(replies);
+        let protocol = format!("protocol = \"{protocol}\", endpoint");
+        let mut daemon = Daemon::with(&collector.config.replace("endpoint", &protocol));
+        let mut sensor = daemon.client("sensor");
+        for topic in ["a", "b", "$SYS/refused"] {
+            publish_with_flags(&mut sensor, topic, "01");
+        }
+        let request = collector.accepted.recv_timeout(Duration::from_secs(30));
+        let (head, body) = request.expect("a request");
+        assert!(
+            head.contains(content_type) && body[0] == first_byte,
+            "{head}"
+        );
+        assert!(
+            daemon
+                .expect_log("collector reports a problem")
+                .contains("too old")
+        );
+        daemon.expect_metric("spans_dropped_total", 1);
+        daemon.expect_metric("spans_exported_total", 2);
+    }
 }

@@ -74,6 +74,16 @@ fn invalid_connectors_are_explained() {
         (with("grants.tcp = [\"no-port\"]"), "grants.tcp"),
         (with(&format!("sha256 = \"{:064}\"", 0)), "SHA-256"),
         (with("tls.key = \"dunlin.toml\""), "certificate and key"),
+        (
+            with("tls.pinned_certificates = \"dunlin.toml\""),
+            "contains no certificate",
+        ),
+        (
+            with(
+                "tls = { authorities = [\"dunlin.toml\"], pinned_certificates = \"dunlin.toml\" }",
+            ),
+            "either authorities or pinned_certificates",
+        ),
         (with("incoming_topics = [\"in\"]"), "incoming_topics is set"),
         (shared, "cannot be a shared subscription"),
         (no_connector, "is no connector"),

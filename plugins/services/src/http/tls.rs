@@ -31,7 +31,8 @@ impl TlsConnector {
         let mut session = self.0.session(&url.origin.host).map_err(io::Error::other)?;
         let mut socket = TransportAdapter::new(connection.boxed(), details.current_time.clone());
         socket.set_timeout(remaining(details));
-        session.complete_io(&mut socket).map_err(unwrap_error)?;
+        let completed = session.complete_io(&mut socket);
+        completed.map_err(|error| unwrap_error(self.0.explain(error)))?;
         let config = details.config;
         Ok(TlsTransport {
             buffers: LazyBuffers::new(config.input_buffer_size(), config.output_buffer_size()),

@@ -1,7 +1,7 @@
 //! TLS configuration of clients: trusted authorities and client certificate.
 
 use std::fs::File;
-use std::io::Read;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -11,11 +11,13 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore};
 
 use super::error::TcpError;
 use super::host::Host;
+use super::tls_error::explain;
+use super::verifier::{Trust, Verifier};
 
 /// Maximum size of a PEM file.
 const MAX_FILE_BYTES: u64 = 4 << 20;
 
-/// PEM files for the TLS connections of a connector.
+/// PEM files and server name for the TLS connections of a connector.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsFiles {
     /// Certificate authorities to trust instead of those of the system.
@@ -24,6 +26,10 @@ pub struct TlsFiles {
     pub certificate: Option<PathBuf>,
     /// Private key of the client certificate.
     pub key: Option<PathBuf>,
+    /// The only certificates that servers may have. Replaces the check of issuer, name and dates.
+    pub pinned_certificates: Option<PathBuf>,
+    /// Name to send and to verify instead of the host.
+    pub server_name: Option<String>,
 }
 
 /// TLS configuration of a client. Clones share the sessions that can be resumed.
@@ -31,6 +37,10 @@ pub struct TlsFiles {
 pub struct ClientTls {
     /// `None` if there are no trusted root certificates.
     config: Option<Arc<ClientConfig>>,
+    /// Name to send instead of the host.
+    server_name: Option<ServerName<'static>>,
+    /// Whether errors can refer to the settings of a connector.
+    has_settings: bool,
 }
 
 /// Certificate chain and private key of a client.
@@ -57,39 +67,53 @@ impl ClientTls {
             )),
             _ => return Err("a client certificate and its key must be set together".to_owned()),
         };
-        Self::new(&roots, identity)
-    }
-
-    pub(crate) fn new(roots: &TrustedRoots, identity: Option<Identity>) -> Result<Self, String> {
-        if roots.0.is_empty() {
-            return Ok(Self { config: None });
-        }
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let builder = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(|error| error.to_string())?
-            .with_root_certificates(roots.0.clone());
-        let config = match identity {
-            None => builder.with_no_client_auth(),
-            Some((chain, key)) => builder.with_client_auth_cert(chain, key).map_err(|error| {
-                format!("cannot use the client certificate with its key: {error}")
-            })?,
+        let trust = match (&files.pinned_certificates, &files.server_name) {
+            (Some(path), _) => Some(Trust::Pinned(parse_file(path, certificate_chain)?)),
+            (None, Some(name)) => Some(Trust::Name(roots.0.clone(), name.clone())),
+            (None, None) => None,
         };
+        let server_name = files.server_name.clone();
         Ok(Self {
-            config: Some(Arc::new(config)),
+            config: client_config(&roots, trust, identity)?,
+            // A common name need not be a host name.
+            server_name: server_name.and_then(|name| name.try_into().ok()),
+            has_settings: true,
         })
     }
 
-    /// Starts a TLS session that only accepts a certificate for `host`.
+    pub(crate) fn new(roots: &TrustedRoots) -> Result<Self, String> {
+        Ok(Self {
+            config: client_config(roots, None, None)?,
+            server_name: None,
+            has_settings: false,
+        })
+    }
+
+    /// Replaces an error of rustls with a text for operators. Returns other errors unchanged.
+    pub(crate) fn explain(&self, error: io::Error) -> io::Error {
+        let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
+        match inner.map(explain) {
+            Some((cause, Some(fix))) if self.has_settings => {
+                io::Error::other(format!("{cause}; {fix}"))
+            }
+            Some((cause, _)) => io::Error::other(cause),
+            None => error,
+        }
+    }
+
+    /// Starts a TLS session that only accepts a certificate for `host`, unless the settings name another one.
     pub(crate) fn session(&self, host: &Host) -> Result<ClientConnection, TcpError> {
         let config = self.config.clone().ok_or_else(|| {
             TcpError::failed(
                 "no trusted root certificates found; install the system's CA certificates",
             )
         })?;
-        let name = match host {
-            Host::Address(address) => ServerName::from(*address),
-            Host::Name(name) => ServerName::try_from(name.clone()).map_err(TcpError::failed)?,
+        let name = match (&self.server_name, host) {
+            (Some(name), _) => name.clone(),
+            (None, Host::Address(address)) => ServerName::from(*address),
+            (None, Host::Name(name)) => {
+                ServerName::try_from(name.clone()).map_err(TcpError::failed)?
+            }
         };
         ClientConnection::new(config, name).map_err(TcpError::failed)
     }
@@ -134,16 +158,49 @@ impl TrustedRoots {
     }
 }
 
+/// Returns `None` if no server could be trusted. Without `trust`, a certificate must name its host.
+fn client_config(
+    roots: &TrustedRoots,
+    trust: Option<Trust>,
+    identity: Option<Identity>,
+) -> Result<Option<Arc<ClientConfig>>, String> {
+    if roots.0.is_empty() && !matches!(trust, Some(Trust::Pinned(_))) {
+        return Ok(None);
+    }
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let algorithms = provider.signature_verification_algorithms;
+    let builder = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .map_err(|error| error.to_string())?;
+    let builder = match trust {
+        None => builder.with_root_certificates(roots.0.clone()),
+        Some(trust) => builder
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(Verifier { trust, algorithms })),
+    };
+    let config = match identity {
+        None => builder.with_no_client_auth(),
+        Some((chain, key)) => builder
+            .with_client_auth_cert(chain, key)
+            .map_err(|error| format!("cannot use the client certificate with its key: {error}"))?,
+    };
+    Ok(Some(Arc::new(config)))
+}
+
 fn parse_file<T>(path: &Path, parse: impl FnOnce(&str) -> Result<T, String>) -> Result<T, String> {
-    let mut pem = String::new();
+    let mut pem = Vec::new();
     let read =
-        File::open(path).and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_string(&mut pem));
+        File::open(path).and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut pem));
     let parsed = match read {
         Err(error) => Err(format!("cannot read file: {error}")),
         Ok(bytes) if bytes as u64 > MAX_FILE_BYTES => {
             Err(format!("larger than {} MiB", MAX_FILE_BYTES >> 20))
         }
-        Ok(_) => parse(&pem),
+        Ok(_) => {
+            // PEM is ASCII. This removes byte order marks, and the other half of UTF-16.
+            pem.retain(|byte| (1..0x80).contains(byte));
+            parse(&String::from_utf8_lossy(&pem))
+        }
     };
     parsed.map_err(|error| format!("{}: {error}", path.display()))
 }

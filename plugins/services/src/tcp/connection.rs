@@ -211,7 +211,10 @@ impl TcpConnection {
             (Ok(Some(count)), Some(tls)) => match decrypt(tls, &chunk[..count], &mut self.incoming)
             {
                 Ok(is_closed) => is_closed.then_some(Ok(())),
-                Err(error) => Some(Err(TcpError::Failed(format!("TLS: {error}")))),
+                Err(error) => {
+                    let error = self.tls_config.explain(error);
+                    Some(Err(TcpError::Failed(format!("TLS: {error}"))))
+                }
             },
             (Err(error), _) => Some(Err(error)),
         };

@@ -16,6 +16,8 @@ use crate::net::lookup::Lookup;
 use crate::net::tls::TlsFiles;
 use crate::test_server::{TEST_TIMEOUT, TestCa};
 
+mod certificates;
+
 fn deadline() -> Instant {
     Instant::now() + TEST_TIMEOUT
 }

@@ -4,11 +4,21 @@ use std::path::PathBuf;
 
 use hyper::Uri;
 
-use crate::schema::declare::section;
+use crate::schema::declare::{choices, section};
 use crate::schema::freeform::FreeformTable;
 
 /// Path to which OTLP sends traces, below the URL of a collector.
 const TRACES_PATH: &str = "/v1/traces";
+
+choices! {
+    /// Encoding of the requests to a collector.
+    pub enum OtlpProtocol {
+        /// JSON.
+        Json = "http/json",
+        /// Protocol Buffers, which every collector accepts.
+        Protobuf = "http/protobuf",
+    }
+}
 
 section! {
     /// Export of OpenTelemetry traces for messages with the user property `traceparent`.
@@ -16,6 +26,8 @@ section! {
         /// URL of a collector for OTLP over HTTP, such as `"http://localhost:4318"`. Without one,
         /// the broker records no spans.
         pub endpoint: Option<String> = None,
+        /// Encoding of the requests. Some collectors, such as Elastic APM Server, don't accept JSON.
+        pub protocol: OtlpProtocol = OtlpProtocol::Json,
         /// Name of the broker in traces.
         pub service_name: String = "dunlin".into(),
         /// Headers of the HTTP requests, such as `{ Authorization = "Bearer x" }`. A table with the

@@ -49,7 +49,14 @@ fn check_tls(tls: &ConnectorTls, path: &str, checker: &mut Checker<'_>) {
         let text = "has more than one file; put all certificates into one PEM file";
         checker.report_error(&format!("{path}.authorities"), text);
     }
+    if !tls.authorities.is_empty() && tls.pinned_certificates.is_some() {
+        checker.report_error(path, "set either authorities or pinned_certificates");
+    }
+    if tls.server_name.as_deref() == Some("") {
+        checker.report_error(&format!("{path}.server_name"), "must not be empty");
+    }
     let files = [
+        ("pinned_certificates", tls.pinned_certificates.as_ref()),
         ("authorities[0]", tls.authorities.first()),
         ("certificate", tls.certificate.as_ref()),
         ("key", tls.key.as_ref()),

@@ -104,6 +104,12 @@ section! {
         pub certificate: Option<PathBuf> = None,
         /// Private key of the client certificate, in a separate PEM file.
         pub key: Option<PathBuf> = None,
+        /// Name for which the servers' certificates must be valid, instead of their hosts. It can
+        /// be the common name of a certificate without subject alternative names.
+        pub server_name: Option<String> = None,
+        /// PEM file with the only certificates that the servers may have, such as self-signed
+        /// ones. Their issuers, names and dates are not checked.
+        pub pinned_certificates: Option<PathBuf> = None,
     }
 }
 
@@ -123,6 +129,7 @@ impl ConnectorTls {
     /// Returns all configured files.
     pub fn files(&self) -> impl Iterator<Item = &PathBuf> {
         let authorities = self.authorities.iter();
-        authorities.chain(&self.certificate).chain(&self.key)
+        let identity = self.certificate.iter().chain(&self.key);
+        authorities.chain(identity).chain(&self.pinned_certificates)
     }
 }
