@@ -1,5 +1,6 @@
 //! Access policy of one listener.
 
+mod logins;
 mod plugin_names;
 mod sources;
 
@@ -11,7 +12,7 @@ use tracing::debug;
 
 use crate::{
     AccessRequest, AccessResponse, AclFile, Action, Authenticator, AuthenticatorOutcome,
-    Authorizer, Certificate, ConnectRequest, Coverage, Decision, Denial, Explanation, Grant,
+    Authorizer, Certificate, ConnectRequest, Coverage, Decision, Denial, Explanation, Grant, Login,
     PasswordAuthenticator, PeerIdentity, Principal, PublishFilter, RequestedSubscription, Validity,
 };
 
@@ -95,7 +96,7 @@ pub enum CertificateUsername {
 pub enum AuthOutcome {
     /// The client is accepted.
     Granted(Grant),
-    /// The client is refused. The text names the plugins involved, if any, such as "refused by plugin jwt".
+    /// The client is refused. The text has details for operators, such as "unknown user" or "refused by plugin jwt".
     Denied(Denial, Option<String>),
     /// The client must send more authentication data.
     Continue(AuthExchange),
@@ -199,35 +200,29 @@ impl AccessPolicy {
         for authenticator in &self.authenticators {
             match authenticator.authenticate(request).await {
                 AuthenticatorOutcome::Next => {}
-                outcome => return AuthOutcome::from_authenticator(outcome, authenticator),
+                AuthenticatorOutcome::Denied(Denial::BadCredentials)
+                    if self.has_user_of(request) =>
+                {
+                    let cause = match request.password {
+                        Some(_) => "wrong password",
+                        None => "no password",
+                    };
+                    return AuthOutcome::Denied(Denial::BadCredentials, Some(cause.into()));
+                }
+                outcome => return AuthOutcome::from_authenticator(outcome, authenticator, request),
             }
         }
         match self.authenticate_anonymous(request) {
             Ok(grant) => AuthOutcome::Granted(grant),
             Err(denial) => {
-                let plugins = self.auth_plugins();
-                AuthOutcome::Denied(
-                    denial,
-                    plugins.map(|names| format!("not accepted by {names}")),
-                )
+                let is_unknown = denial == Denial::BadCredentials && self.has_passwords();
+                let cause = match (is_unknown, self.auth_plugins()) {
+                    (true, Some(names)) => Some(format!("unknown user, not accepted by {names}")),
+                    (true, None) => Some("unknown user".into()),
+                    (false, names) => names.map(|names| format!("not accepted by {names}")),
+                };
+                AuthOutcome::Denied(denial, cause)
             }
-        }
-    }
-
-    /// Returns whether this policy may still accept a connected client, judging only by its user name and whether it is
-    /// local. `username` is `None` for an anonymous client.
-    pub fn still_admits(&self, username: Option<&str>, is_local: bool) -> bool {
-        let mut authenticators = self.authenticators.iter();
-        if self.certificate_username.is_some()
-            || authenticators.any(|one| one.may_know_user(username))
-        {
-            return true;
-        }
-        match self.anonymous {
-            _ if username.is_some() && !self.authenticators.is_empty() => false,
-            AllowAnonymous::Yes => true,
-            AllowAnonymous::No => false,
-            AllowAnonymous::LoopbackOnly => is_local,
         }
     }
 
@@ -355,6 +350,11 @@ impl AccessPolicy {
         self.checks_retain_source && self.authorizers.iter().any(|rules| rules.is_name_based())
     }
 
+    /// Returns whether retained messages must name their publisher: rules check it, or the first managed rule will.
+    pub fn records_retain_source(&self) -> bool {
+        self.checks_retain_source() || self.checks_retain_source && self.sources.uses_managed_rules
+    }
+
     /// Returns whether the publisher of a retained message may still publish to its topic, judging by client ID and
     /// user name only.
     pub fn permits_retain_source(&self, principal: &Principal, topic: TopicName<'_>) -> bool {
@@ -443,6 +443,12 @@ impl AccessPolicy {
         self.authorizers.is_empty()
     }
 
+    /// Returns whether the password file or a managed user decides about a request.
+    fn has_user_of(&self, request: &ConnectRequest) -> bool {
+        let user = request.username.as_deref();
+        request.authentication.is_none() && user.is_some_and(|it| self.has_user(it))
+    }
+
     /// Applies [`AllowAnonymous`] to a client that no authenticator has accepted or refused.
     fn authenticate_anonymous(&self, request: &ConnectRequest) -> Result<Grant, Denial> {
         if request.authentication.is_some() {
@@ -452,7 +458,10 @@ impl AccessPolicy {
             return Err(Denial::BadCredentials);
         }
         if self.anonymous.admits(&request.peer) {
-            return Ok(Grant::for_user(request.username.clone()));
+            return Ok(Grant {
+                login: Login::Anonymous,
+                ..Grant::for_user(request.username.clone())
+            });
         }
         let local_only = self.anonymous == AllowAnonymous::LoopbackOnly;
         Err(if local_only && request.peer.is_forwarded {
@@ -479,7 +488,7 @@ impl AuthExchange {
     /// Passes the client's response to the authenticator that has requested it.
     pub async fn resume(self, request: &ConnectRequest, data: Bytes) -> AuthOutcome {
         let outcome = self.authenticator.resume(request, self.state, data).await;
-        AuthOutcome::from_authenticator(outcome, &self.authenticator)
+        AuthOutcome::from_authenticator(outcome, &self.authenticator, request)
     }
 }
 
@@ -487,6 +496,7 @@ impl AuthOutcome {
     fn from_authenticator(
         outcome: AuthenticatorOutcome,
         authenticator: &Arc<dyn Authenticator>,
+        request: &ConnectRequest,
     ) -> Self {
         let plugin = || {
             authenticator
@@ -494,7 +504,16 @@ impl AuthOutcome {
                 .map(|name| format!("refused by plugin {name}"))
         };
         match outcome {
-            AuthenticatorOutcome::Granted(grant) => Self::Granted(grant),
+            AuthenticatorOutcome::Granted(mut grant) => {
+                let is_password =
+                    request.authentication.is_none() && grant.username == request.username;
+                grant.login = match grant.login {
+                    Login::Unknown if is_password => Login::ExternalPassword,
+                    Login::Unknown => Login::ExternalToken,
+                    login => login,
+                };
+                Self::Granted(grant)
+            }
             AuthenticatorOutcome::Denied(denial) => Self::Denied(denial, plugin()),
             AuthenticatorOutcome::Continue { data, state } => Self::Continue(AuthExchange {
                 data,
@@ -518,9 +537,10 @@ fn certificate_outcome(
     });
     match name {
         // Ignores an empty name, and one with U+0000, which a user name can't contain [MQTT-1.5.4-2].
-        Some(name) if !name.is_empty() && !name.contains('\0') => {
-            AuthOutcome::Granted(Grant::for_user(Some(name.to_owned())))
-        }
+        Some(name) if !name.is_empty() && !name.contains('\0') => AuthOutcome::Granted(Grant {
+            login: Login::Certificate,
+            ..Grant::for_user(Some(name.to_owned()))
+        }),
         _ => {
             debug!(
                 ?part,

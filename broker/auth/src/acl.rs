@@ -46,7 +46,9 @@ const MAX_FILE_BYTES: u64 = 16 << 20;
 /// are denied. Mosquitto 2.0 uses the same order, although its manual documents only part of it.
 ///
 /// `%u` and `%c` stand for the user name and client ID, and can be a whole topic level or part of one. If the inserted
-/// name contains `/`, `+` or `#`, an allow pattern matches no topic, and a deny pattern matches any name at that level.
+/// name contains `/`, `+` or `#`, an allow pattern matches no topic, and a deny pattern matches any name at that level
+/// as well as the levels of the name. As in Mosquitto, no pattern of the file allows anything to a client with `+` or
+/// `#` in one of its names.
 /// An allow pattern with a placeholder in its first level never matches topics that start with `$`.
 ///
 /// Subscriptions are accepted unless a `subscribe` line refuses them. `read` rules apply when messages are delivered.
@@ -158,6 +160,11 @@ impl AclFile {
         })
     }
 
+    /// Returns whether the file has `topic` rules for this user.
+    pub fn has_rules_for(&self, user: &str) -> bool {
+        self.table.own_rules(Some(user)).is_some()
+    }
+
     /// Returns these rules followed by managed rules.
     pub(crate) fn with_managed(self, managed: Arc<RuleTable>) -> Self {
         let managed = Some(managed);
@@ -224,8 +231,11 @@ impl AclFile {
     /// Returns the rule that decides the request, or `None` if no rule matches.
     fn matching_rule(&self, principal: &Principal, request: &AccessRequest<'_>) -> Option<&Rule> {
         let (client, needed) = (principal.names(), RuleKind::allowing(request.action));
-        matching_rule(&self.own_rules(principal), client, needed, request.topic)
-            .or_else(|| matching_rule(&self.patterns(), client, needed, request.topic))
+        let first = |sets: &[_]| matching_rule(sets, client, needed, request.topic);
+        first(&self.own_rules(principal)).or_else(|| match first(&self.patterns()) {
+            Some(rule) if client.has_wildcard() && !rule.denies() => first(&self.patterns()[1..]),
+            rule => rule,
+        })
     }
 }
 
@@ -249,6 +259,14 @@ impl Authorizer for AclFile {
                 name_of(excluded, "this pattern")
             );
             return self.explanation(Some(excluded), &text);
+        }
+        let (patterns, needed) = (self.table.patterns(), RuleKind::allowing(request.action));
+        if matching_rule.is_none()
+            && let Some(excluded) = patterns.first_match(needed, principal.names(), request.topic)
+        {
+            let text = "this pattern does not apply, since the user name or client ID contains \"+\" or \"#\": write a \
+                        topic rule for this user";
+            return self.explanation(Some(excluded), text);
         }
         let has_file = self.file.is_some();
         let text = match (matching_rule, principal.username()) {
@@ -279,11 +297,21 @@ impl Authorizer for AclFile {
     }
 
     fn coverage(&self, principal: &Principal, filter: TopicFilter<'_>) -> Coverage {
-        coverage(
-            &[&self.own_rules(principal), &self.patterns()],
+        let (own, patterns, client) = (
+            self.own_rules(principal),
+            self.patterns(),
             principal.names(),
-            filter,
-        )
+        );
+        let all = coverage(&[&own, &patterns], client, filter);
+        if !client.has_wildcard() {
+            return all;
+        }
+        // The file's patterns can deny a topic to this client, but only managed ones can allow it.
+        match (all, coverage(&[&own, &patterns[1..]], client, filter)) {
+            (Coverage::None, _) | (_, Coverage::None) => Coverage::None,
+            (Coverage::All, Coverage::All) => Coverage::All,
+            _ => Coverage::Mixed,
+        }
     }
 
     fn is_name_based(&self) -> bool {

@@ -4,7 +4,7 @@ use std::{any::Any, borrow::Cow, fmt, future::Future, pin::Pin, time::Duration};
 
 use bytes::Bytes;
 
-use crate::{ConnectRequest, GrantedRules};
+use crate::{ConnectRequest, GrantedRules, Login};
 
 /// Future returned by an [`Authenticator`].
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -89,6 +89,8 @@ pub struct Grant {
     pub rules: Option<GrantedRules>,
     /// Authentication data for the CONNACK or the final AUTH packet (MQTT 5, 3.2.2.3.18).
     pub data: Option<Bytes>,
+    /// Source that has accepted the client. The [`AccessPolicy`](crate::AccessPolicy) sets it if the authenticator doesn't.
+    pub login: Login,
 }
 
 impl Grant {

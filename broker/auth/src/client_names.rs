@@ -10,11 +10,21 @@ pub(crate) struct ClientNames {
     username: Option<Arc<str>>,
     client_id_is_level: bool,
     username_is_level: bool,
+    has_separator: bool,
+    has_wildcard: bool,
 }
 
 impl ClientNames {
     pub(crate) fn new(client_id: Arc<str>, username: Option<Arc<str>>) -> Self {
+        let contains = |any: &[char]| {
+            username
+                .iter()
+                .chain([&client_id])
+                .any(|it| it.contains(any))
+        };
         Self {
+            has_separator: contains(&['/']),
+            has_wildcard: contains(&['+', '#']),
             client_id_is_level: is_level(&client_id),
             username_is_level: username.as_deref().is_some_and(is_level),
             client_id,
@@ -39,6 +49,16 @@ impl ClientNames {
     /// Returns whether the client has a user name that is valid as a single topic level.
     pub(crate) fn username_is_level(&self) -> bool {
         self.username_is_level
+    }
+
+    /// Returns whether the client ID or the user name contains `/`.
+    pub(crate) fn has_separator(&self) -> bool {
+        self.has_separator
+    }
+
+    /// Returns whether the client ID or the user name contains `+` or `#`.
+    pub(crate) fn has_wildcard(&self) -> bool {
+        self.has_wildcard
     }
 }
 

@@ -8,8 +8,8 @@ use std::{
 
 use bytes::Bytes;
 
-/// CONNECT as seen by authenticators, or an AUTH that starts a re-authentication. An AUTH has no password, certificate
-/// and user properties, and its peer never counts as local.
+/// CONNECT as seen by authenticators, or an AUTH that starts a re-authentication. An AUTH has no password and no
+/// user properties, and its peer never counts as local.
 ///
 /// All lengths were checked before: the protocol limits each field to 65,535 bytes, and the listener limits the packet.
 #[derive(Clone, Default)]

@@ -47,6 +47,7 @@ mod decision_cache;
 mod encoding;
 mod file;
 mod filter;
+mod login;
 mod managed;
 mod password;
 mod principal;
@@ -63,10 +64,11 @@ pub use decision_cache::{CachedDecision, DecisionCache};
 pub use encoding::DecodedText;
 pub use file::FileError;
 pub use filter::{FilterOutcome, PublishFilter, PublishedMessage, Replacement};
+pub use login::{Login, LoginStatus, UserGeneration};
 pub use managed::ManagedAccess;
 pub use password::{
-    HashError, HashingPool, PasswordAuthenticator, PasswordFile, PasswordFileChange, PasswordHash,
-    check_user_name, delete_user, hash_password, set_password,
+    HashError, HashingBacklog, HashingPool, PasswordAuthenticator, PasswordFile,
+    PasswordFileChange, PasswordHash, delete_user, hash_password, set_password,
 };
 pub use principal::{Principal, PrincipalDetails};
 pub use request::{AccessRequest, Action, RequestedSubscription};

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::acl::{RuleTable, RuleTableBuilder};
 use crate::{
     AclFile, AclRule, HashingPool, PasswordAuthenticator, PasswordFile, PasswordHash, RuleClients,
+    UserGeneration,
 };
 
 /// Managed users and rules, which [`AccessPolicy::with_managed`](crate::AccessPolicy::with_managed) adds to those of
@@ -26,23 +27,23 @@ impl ManagedAccess {
         }
     }
 
-    /// Sets the users, as pairs of name and password hash. Even without a user, user names are verified from now on.
+    /// Sets the users, each with name, password hash and generation. Even without a user, user names are verified from now on.
     ///
     /// # Errors
     /// A hash is invalid, or the operating system provides no random bytes.
     pub fn with_users<'a>(
         self,
-        users: impl Iterator<Item = (&'a str, &'a str)>,
+        users: impl Iterator<Item = (&'a str, &'a str, UserGeneration)>,
         pool: Arc<HashingPool>,
     ) -> Result<Self, String> {
-        let parse = |(name, hash)| match PasswordHash::parse(hash) {
-            Ok(hash) => Ok((name, hash)),
+        let parse = |(name, hash, generation)| match PasswordHash::parse(hash) {
+            Ok(hash) => Ok((name, hash, generation)),
             Err(problem) => Err(format!("user {name:?}: {problem}")),
         };
         let users = PasswordFile::from_hashes(users.map(parse).collect::<Result<_, _>>()?);
         let users = PasswordAuthenticator::new(users, pool).map_err(|error| error.to_string())?;
         Ok(Self {
-            users: Some(Arc::new(users)),
+            users: Some(Arc::new(users.into_managed())),
             ..self
         })
     }
@@ -76,17 +77,6 @@ impl ManagedAccess {
     pub fn has_users(&self) -> bool {
         let users = self.users.as_ref();
         users.is_some_and(|users| users.file().users().next().is_some())
-    }
-
-    /// Returns whether there is a managed user with this name.
-    pub fn has_user(&self, name: &str) -> bool {
-        let users = self.users.as_ref();
-        users.is_some_and(|users| users.file().contains_user(name))
-    }
-
-    /// Returns the names of the managed users, in no particular order.
-    pub fn user_names(&self) -> impl Iterator<Item = &str> {
-        self.users.iter().flat_map(|users| users.file().users())
     }
 
     /// Returns the rules of `file` followed by the managed rules, or `None` if there are no managed rules.

@@ -3,6 +3,7 @@
 mod authenticator;
 mod cache;
 mod combined;
+mod deletions;
 mod edit;
 mod file;
 mod hash;
@@ -10,7 +11,7 @@ mod pool;
 
 pub use authenticator::PasswordAuthenticator;
 pub(crate) use combined::CombinedPasswords;
-pub use edit::{PasswordFileChange, check_user_name, delete_user, set_password};
+pub use edit::{PasswordFileChange, delete_user, set_password};
 pub use file::PasswordFile;
 pub use hash::{HashError, PasswordHash, hash_password};
-pub use pool::HashingPool;
+pub use pool::{HashingBacklog, HashingPool};

@@ -4,7 +4,9 @@ mod abandoned;
 mod attach;
 mod authenticate;
 mod connecting;
+mod deadline;
 mod relay;
+mod verification;
 
 use std::pin::{Pin, pin};
 use std::rc::Rc;
@@ -15,7 +17,7 @@ use dunlin_codec::ReasonCode;
 use dunlin_metrics::{Counter, Incident};
 use dunlin_net::{AcceptedConnection, HandshakeError, Transport, handshake};
 use dunlin_router::MemoryPressure;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use crate::Admission;
 use crate::close_reason::CloseReason;
@@ -28,6 +30,7 @@ use crate::session_locator::PreAuthenticated;
 use crate::worker::Worker;
 use authenticate::ConnectOutcome;
 use connecting::{ConnectingClient, Refusal};
+use deadline::Deadline;
 
 /// Accepted socket, before any handshake.
 pub struct NewConnection {
@@ -120,7 +123,7 @@ async fn establish(worker: Rc<Worker>, connection: NewConnection) -> Option<Conn
     } = connection;
     worker.counters.add(Counter::SocketsAccepted, 1);
     let limits = listener.limits.load_full();
-    let deadline = Instant::now() + limits.connect_timeout;
+    let deadline = Deadline::new(Instant::now() + limits.connect_timeout);
     let plain = Transport::plain();
     let transport = match &pre_authenticated {
         // The relaying node has already handled TLS and WebSocket.
@@ -181,23 +184,23 @@ async fn establish(worker: Rc<Worker>, connection: NewConnection) -> Option<Conn
     // The timeout ends with the authentication, because attaching the client to its session must not be cancelled.
     let worker = connecting.worker.clone();
     let authenticated = {
-        let authenticate = pin!(connecting.authenticate(&limits, deadline));
+        let authenticate = pin!(connecting.authenticate(&limits, &deadline));
         tokio::select! {
             biased;
-            authenticated = timeout_at(deadline, authenticate) => authenticated,
+            authenticated = deadline.limit(authenticate) => authenticated,
             () = worker.router.wait_for_shutdown() => return None,
         }
     };
     let refusal = match authenticated {
-        Ok(Ok(ConnectOutcome::Local(authenticated))) => {
+        Some(Ok(ConnectOutcome::Local(authenticated))) => {
             return connecting.attach(*authenticated, &limits).await;
         }
-        Ok(Ok(ConnectOutcome::Remote(relay))) => {
+        Some(Ok(ConnectOutcome::Remote(relay))) => {
             Box::pin(connecting.relay(relay)).await;
             return None;
         }
-        Ok(Err(refusal)) => refusal,
-        Err(_) => {
+        Some(Err(refusal)) => refusal,
+        None => {
             worker.counters.add(Counter::ConnectTimeouts, 1);
             Refusal::silent(
                 ReasonCode::KeepAliveTimeout,

@@ -49,6 +49,7 @@ mod reauthentication;
 mod session_locator;
 mod spans;
 mod subscriber;
+mod will_rules;
 mod worker;
 
 pub use admission::bans::{Ban, BanList, BanRules, BanTarget, MAX_BANS, TooManyBans};
@@ -66,6 +67,7 @@ pub use read_access::listeners::apply_read_permissions;
 pub use read_access::session_principal;
 pub use session_locator::{PreAuthenticated, SessionLocation, SessionLocator, SessionRequest};
 pub use spans::{Span, SpanBuffer, SpanOperation, TraceParent};
+pub use will_rules::WillRules;
 pub use worker::samples::{SampleBatch, TopicSample};
 pub use worker::trace::{Trace, TraceFilter, TracedPacket, Traces};
 pub use worker::{Worker, WorkerSettings};

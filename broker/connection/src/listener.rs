@@ -31,8 +31,11 @@ pub struct ListenerContext {
 /// Limits and settings of a single connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectionLimits {
-    /// Maximum time from accept to the end of authentication, including TLS and WebSocket handshakes.
+    /// Maximum time from accept to the end of authentication, including TLS and WebSocket handshakes, but not the time
+    /// that the broker needs to verify credentials.
     pub connect_timeout: Duration,
+    /// Maximum time that a client waits for the verification of its credentials.
+    pub authentication_timeout: Duration,
     /// Maximum time that a client may stop reading while the broker has data to send.
     pub slow_consumer_timeout: Duration,
     /// Maximum rate of PUBLISH packets from the client.
@@ -94,6 +97,7 @@ impl Default for ConnectionLimits {
     fn default() -> Self {
         ConnectionLimits {
             connect_timeout: Duration::from_secs(10),
+            authentication_timeout: Duration::from_secs(120),
             slow_consumer_timeout: Duration::from_secs(30),
             messages: None,
             bytes: None,

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use dunlin_auth::{AccessPolicy, AccessRequest, Action, Decision, DecisionCache, Principal};
 use dunlin_metrics::{Incident, Recipient, WorkerCounters};
 use dunlin_router::ports::{PluginTime, ReadAccess, ReadDecision, ReadRequest, Urgency};
-use dunlin_router::{Attached, CheckScope, Router, Session, SessionAccess};
+use dunlin_router::{Attached, CheckScope, ClientInfo, Router, Session, SessionAccess};
 use dunlin_time::Monotonic;
 use dunlin_topic::{MountPoint, SubscriptionBuf, TopicName};
 use parking_lot::Mutex;
@@ -24,11 +24,18 @@ pub fn session_principal(session: &Session) -> Option<Principal> {
     Some(ReadPermissions::from_port(&*permissions)?.principal.clone())
 }
 
+/// Returns the listener of a session's current or last client, if its rules restrict the client.
+pub(crate) fn session_listener(session: &Session) -> Option<Arc<ListenerContext>> {
+    let permissions = SessionAccess::of(session)?;
+    ReadPermissions::from_port(&*permissions)?.listener.clone()
+}
+
 /// Stores the identity of a client with the session that it has just got, unless the store already has it. Call it
 /// while the session still has the information about its previous client.
 pub(crate) fn record_identity(
     router: &Router,
     attached: &mut Attached,
+    client: &ClientInfo,
     principal: &Principal,
     listener: &ListenerContext,
 ) {
@@ -39,9 +46,10 @@ pub(crate) fn record_identity(
     let previous = session.client_info();
     let is_unchanged = previous.listener.as_ref() == Some(&listener.name)
         && previous.user.as_deref() == principal.username()
+        && (previous.login, previous.is_local) == (client.login, client.is_local)
         && principal.details().is_none()
         && session_principal(session).is_none_or(|previous| previous.details().is_none());
-    let change = (!is_unchanged).then(|| identity::to_change(session, principal, listener));
+    let change = (!is_unchanged).then(|| identity::to_change(session, client, principal, listener));
     match change.flatten() {
         Some(change) if attached.state.is_some() => {
             attached.commit = router.record(&[change], Urgency::Now);

@@ -6,8 +6,8 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use dunlin_auth::{
-    AuthExchange, AuthOutcome, ConnectRequest, EnhancedAuthentication, Grant, PeerIdentity,
-    PrincipalDetails,
+    AuthExchange, AuthOutcome, Certificate, ConnectRequest, EnhancedAuthentication, Grant,
+    PeerIdentity, PrincipalDetails,
 };
 use dunlin_codec::ReasonCode;
 use dunlin_router::ports::Urgency;
@@ -27,6 +27,8 @@ pub(crate) struct Reauthentication(Option<Box<State>>);
 struct State {
     /// Time at which the client's authentication expires.
     expires_at: Option<Monotonic>,
+    /// Verified certificate of a client that can re-authenticate.
+    certificate: Option<Certificate>,
     /// Running check of the credentials that the client has sent for re-authentication.
     check: Option<Pin<Box<dyn Future<Output = AuthOutcome>>>>,
     /// State of a re-authentication that waits for the client's next AUTH packet.
@@ -35,10 +37,12 @@ struct State {
 
 impl Reauthentication {
     /// Creates the state of a client whose authentication expires at this time.
-    pub fn new(expires_at: Option<Monotonic>) -> Self {
-        Reauthentication(expires_at.map(|expires_at| {
+    pub fn new(expires_at: Option<Monotonic>, certificate: Option<Certificate>) -> Self {
+        let is_needed = expires_at.is_some() || certificate.is_some();
+        Reauthentication(is_needed.then(|| {
             Box::new(State {
-                expires_at: Some(expires_at),
+                expires_at,
+                certificate,
                 ..State::default()
             })
         }))
@@ -65,6 +69,7 @@ impl Reauthentication {
         let access = client.permissions.access.clone();
         let principal = &client.permissions.principal;
         let data = Bytes::copy_from_slice(data);
+        let state = self.0.get_or_insert_default();
         let request = ConnectRequest {
             client_id: principal.client_id().to_owned(),
             username: principal.username().map(str::to_owned),
@@ -75,7 +80,7 @@ impl Reauthentication {
                 is_forwarded: false,
                 is_cross_origin_page: false,
                 listener: client.listener.name.clone(),
-                certificate: None,
+                certificate: state.certificate.clone(),
             },
             authentication: client.mqtt.authentication_method().map(|method| {
                 EnhancedAuthentication {
@@ -85,7 +90,6 @@ impl Reauthentication {
             }),
             user_properties: Vec::new(),
         };
-        let state = self.0.get_or_insert_default();
         let exchange = state.exchange.take();
         state.check = Some(Box::pin(async move {
             match exchange {
@@ -158,7 +162,9 @@ fn apply_grant(client: &mut Client, grant: Grant, turn: &mut Turn<'_, '_>) {
         permissions.set_details(details);
         // The client's subscriptions and queued messages were checked against its old rules and attributes.
         permissions.recheck_deliveries();
-        let change = identity::to_change(&client.session, &permissions.principal, &client.listener);
+        let (session, principal) = (&client.session, &permissions.principal);
+        let change =
+            identity::to_change(session, &session.client_info(), principal, &client.listener);
         if let Some(change) = change {
             turn.record(change, Urgency::Now);
         }

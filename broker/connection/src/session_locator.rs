@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 
-use dunlin_auth::Grant;
+use dunlin_auth::{Certificate, Grant};
 use dunlin_net::{ByteStream, Peer};
 
 /// Finds the cluster node that has a client's session.
@@ -29,6 +29,8 @@ pub struct PreAuthenticated {
     pub address: Option<SocketAddr>,
     /// [Key](crate::ListenerContext::key) of the listener that accepted the client.
     pub listener: Arc<str>,
+    /// Verified certificate of a client that can re-authenticate.
+    pub certificate: Option<Certificate>,
 }
 
 /// Value of [`PreAuthenticated::address`] for a remote client without a known address. `None` means a unix socket, for
@@ -52,6 +54,7 @@ impl PreAuthenticated {
                 peer.address
             },
             listener,
+            certificate: None,
         }
     }
 

@@ -24,6 +24,10 @@ pub struct ClientIdentity {
     pub listener_key: String,
     /// Authenticated user name.
     pub user: Option<String>,
+    /// Encoded source of the login, which tells whether the user was deleted since. 0 if unknown.
+    pub login: u32,
+    /// Whether the client is known to have connected from another machine.
+    pub is_remote: bool,
     /// `None` if no access rule needed details, or if they were too large to be stored.
     pub details: Option<IdentityDetails>,
 }
@@ -47,6 +51,12 @@ impl ClientIdentity {
         put(&mut text, 'k', &self.listener_key);
         if let Some(user) = &self.user {
             put(&mut text, 'u', user);
+        }
+        if self.login != 0 {
+            put(&mut text, 'i', &self.login.to_string());
+        }
+        if self.is_remote {
+            put(&mut text, 'x', "");
         }
         let without_details = text.len();
         if let Some(details) = &self.details {
@@ -78,6 +88,8 @@ impl ClientIdentity {
             'l' => self.listener = value.into(),
             'k' => self.listener_key = value.into(),
             'u' => self.user = Some(value.into()),
+            'i' => self.login = value.parse().ok()?,
+            'x' => self.is_remote = true,
             'd' => self.details = Some(IdentityDetails::default()),
             'a' => details?.address = Some(value.parse().ok()?),
             'n' => details?.attributes.push((value.into(), String::new())),
@@ -150,6 +162,7 @@ mod tests {
                 attributes: vec![("site".into(), "1:\0".into())],
                 rules: Some(vec![('r', "a/#".into())]),
             }),
+            ..ClientIdentity::default()
         }
     }
 
@@ -162,6 +175,17 @@ mod tests {
             ClientIdentity::decode(&with_unknown_field),
             Some(identity())
         );
+    }
+
+    #[test]
+    fn a_login_has_a_fixed_encoding() {
+        let identity = ClientIdentity {
+            login: 21,
+            is_remote: true,
+            ..ClientIdentity::default()
+        };
+        assert!(identity.encode().ends_with("l0:k0:i2:21x0:"));
+        assert_eq!(ClientIdentity::decode(&identity.encode()), Some(identity));
     }
 
     #[test]

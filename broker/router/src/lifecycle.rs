@@ -3,3 +3,4 @@
 pub mod attach;
 pub mod detach;
 pub mod ending;
+mod revocation;

@@ -59,6 +59,8 @@ impl RestoredSession {
             session.set_client_info(ClientInfo {
                 user: identity.user.as_deref().map(Into::into),
                 listener: Some(identity.listener.as_str().into()),
+                login: identity.login,
+                is_local: !identity.is_remote,
                 ..ClientInfo::default()
             });
             let restored = Some(Box::new(identity));

@@ -13,6 +13,7 @@ use dunlin_metrics::{Counter, Registry, WorkerCounters};
 use dunlin_session::SessionId;
 use dunlin_time::{Clock, Monotonic, Now};
 use dunlin_topic::SubscriptionBuf;
+use parking_lot::Mutex;
 
 use crate::acceptance::SerialRanges;
 use crate::availability::{Availability, ServiceState};
@@ -32,6 +33,7 @@ use crate::settings::{QueueLimits, Settings};
 use crate::store_log::StoreLog;
 use crate::subscriptions::observe::ObserverHandle;
 use crate::subscriptions::subscribe::{SubscribeOutcome, SubscribeRequest, Subscriptions};
+use crate::will_access::WillAccess;
 
 /// Shared state of all connections: sessions, subscriptions and retained messages.
 pub struct Router {
@@ -49,6 +51,8 @@ pub struct Router {
     pub(crate) retained: Retained,
     pub(crate) large_fan_outs: LargeFanOuts,
     pub(crate) serials: SerialRanges,
+    /// Check for wills that no connection checks. Without it, they are all published.
+    pub(crate) will_access: Mutex<Option<Arc<dyn WillAccess>>>,
 }
 
 impl Router {
@@ -69,6 +73,7 @@ impl Router {
             retained: Retained::new(settings.retained, clock, store.clone()),
             large_fan_outs: LargeFanOuts::default(),
             serials: SerialRanges::new(settings.first_serial),
+            will_access: Mutex::default(),
             store,
             cluster_version: AtomicU16::new(u16::MAX),
             disconnects: DisconnectRecords::default(),

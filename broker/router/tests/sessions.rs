@@ -770,7 +770,7 @@ async fn mqtt_3_8_3_3_a_client_gets_no_retained_message_of_its_earlier_session()
         let publication = Publication {
             retain: true,
             publisher: SessionId::new(0, 1000),
-            forwarded: &Message::encode_source(client_id, None),
+            forwarded: &Message::encode_source(client_id, None, true),
             ..publication(topic, b"1")
         };
         broker.dispatch.borrow_mut().publish(publication).unwrap();

@@ -15,7 +15,7 @@ mod running;
 mod session_terms;
 mod staged;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -23,7 +23,7 @@ use std::time::SystemTime;
 
 use arc_swap::ArcSwap;
 use dunlin_auth::{AccessPolicy, HashingPool, ManagedAccess};
-use dunlin_connection::{ListenerContext, PreAuthenticated};
+use dunlin_connection::{ListenerContext, PreAuthenticated, WillRules};
 use dunlin_net::{AcceptedConnection, ListenAddress, ListenerSettings, QuicPort};
 use tokio::task::JoinHandle;
 
@@ -54,6 +54,8 @@ pub struct Listeners {
     /// Password and ACL files of the configuration in effect.
     files: AccessFiles,
     review: SessionReview,
+    /// Whether the managed users are known to be current. Until then, a missing user may not have been deleted.
+    has_current_users: bool,
     /// Last logged notice about clients without a user name.
     anonymous: Option<AnonymousNotice>,
     /// Number of configurations applied so far. Access decisions cached under an earlier configuration are invalid.
@@ -72,6 +74,7 @@ impl Listeners {
             plugins,
             logins: LoginState::default(),
             managed: ManagedPolicies::default(),
+            has_current_users: false,
             anonymous: None,
             generation: 0,
         }
@@ -134,7 +137,7 @@ impl Listeners {
     /// Replaces the managed users and rules of all listeners, with the same effects on clients as a reload. Reads no
     /// files, so an invalid file cannot delay the deletion of a user.
     pub fn set_managed(&mut self, managed: &ManagedAccess, have_rules_changed: bool) {
-        let users = self.managed.replace(managed, &self.shared.router);
+        self.managed.replace(managed);
         let running = self.running.iter().filter_map(RunningListener::context);
         let mut contexts: Vec<_> = running.collect();
         if self.generation == 0 {
@@ -145,11 +148,25 @@ impl Listeners {
         self.review.request(SessionTerms {
             listeners: Some(contexts).filter(|contexts| !contexts.is_empty()),
             policies: self.connection_policies(),
-            users: users.into_iter().collect(),
         });
         if have_rules_changed {
             self.withhold_unauthorized();
         }
+    }
+
+    /// Applies the users to the restored sessions, which may belong to users that were deleted while the broker was
+    /// stopped. Call it at startup, once the managed users are current.
+    pub fn review_restored_logins(&mut self) {
+        self.has_current_users = true;
+        self.review.request(SessionTerms {
+            listeners: None,
+            policies: self.connection_policies(),
+        });
+    }
+
+    /// Returns the users that `files` no longer have, compared to the password files in effect.
+    pub fn deleted_users(&self, files: &AccessFiles) -> BTreeSet<String> {
+        files.deleted_users(&self.files)
     }
 
     /// Returns a value that tells when all changes of users and access rules so far have reached all sessions.
@@ -281,11 +298,15 @@ impl Listeners {
         let opened = self.replace_running(staged)?;
         (self.plugins, self.files) = (plugins, files);
         self.update_closed(config);
+        self.shared.router.set_will_access(Arc::new(WillRules {
+            listeners: contexts.clone(),
+            is_clustered: self.shared.router.cluster().is_some(),
+            admissions: self.shared.admissions.clone(),
+        }));
         if needs_review {
             self.review.request(SessionTerms {
                 listeners: Some(contexts),
                 policies: self.connection_policies(),
-                users: Vec::new(),
             });
         }
         self.withhold_unauthorized();
@@ -355,6 +376,15 @@ impl Listeners {
 
     /// Returns the access policies of all connections, each with the listener name that its connections have.
     fn connection_policies(&self) -> Vec<(Arc<str>, Arc<AccessPolicy>)> {
+        if !self.has_current_users {
+            return Vec::new();
+        }
+        if self.generation == 0 {
+            let staged = self.managed.contexts().into_iter();
+            return staged
+                .map(|it| (it.name.clone(), it.access.load_full()))
+                .collect();
+        }
         let listeners = self.running.iter().chain(&self.closed);
         listeners.flat_map(RunningListener::rules).collect()
     }

@@ -1,6 +1,7 @@
 //! Users and access rules that operators manage through the dashboard, the API and the command line.
 //!
 //! ```text
+//!  leftovers   rules of users that were deleted from a password file
 //!  edit        validates a change and computes the next document
 //!  store       the document in effect: commits changes, and follows the metadata log of a cluster
 //!  file        `access.json` in the data directory
@@ -13,4 +14,5 @@
 pub mod document;
 pub mod edit;
 pub mod file;
+pub mod leftovers;
 pub mod store;

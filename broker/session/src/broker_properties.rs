@@ -9,9 +9,11 @@ use crate::Message;
 /// PUBLISH it names a bridge that the message has passed, once per bridge.
 pub const BRIDGE_PROPERTY: &str = "dunlin-bridge";
 
-/// User Property with the source of a retained message. It occurs twice: with the client ID, then with the user name or
-/// an empty string.
+/// User Property with the source of a retained message. It occurs with the client ID, then with the user name or an
+/// empty string, and then with [`UNCHECKED`] or an empty string. Messages of Dunlin 0.2 lack the third one.
 const SOURCE_PROPERTY: &str = "dunlin-source";
+/// Marks a source that could publish to all topics, because its listener had no rules.
+const UNCHECKED: &str = "*";
 
 /// First bytes of the encoded User Property [`BRIDGE_PROPERTY`]: identifier 0x26 and name. The value follows them.
 const BRIDGE: &[u8] = b"\x26\x00\x0ddunlin-bridge";
@@ -42,9 +44,12 @@ fn strip_leading<'p>(name: &[u8], mut properties: &'p [u8]) -> &'p [u8] {
 
 impl Message {
     /// Encodes the client ID and user name of a message's publisher as User Properties. They must precede all others.
-    pub fn encode_source(client_id: &str, username: Option<&str>) -> Vec<u8> {
+    /// `is_checked` tells whether access rules have allowed the message.
+    pub fn encode_source(client_id: &str, username: Option<&str>, is_checked: bool) -> Vec<u8> {
         let mut properties = PropertiesBuf::new();
-        for name in [client_id, username.unwrap_or_default()] {
+        // The last property is never left out, because the publisher's own first property would take its place.
+        let mark = if is_checked { "" } else { UNCHECKED };
+        for name in [client_id, username.unwrap_or_default(), mark] {
             // `push` can't fail, because a client ID or user name from a CONNECT packet is always short enough.
             let _ = properties.push(Property::UserProperty(SOURCE_PROPERTY, name));
         }
@@ -57,6 +62,13 @@ impl Message {
         let mut names = properties.take_while(|(name, _)| *name == SOURCE_PROPERTY);
         let ((_, client_id), (_, username)) = (names.next()?, names.next()?);
         Some((client_id, Some(username).filter(|name| !name.is_empty())))
+    }
+
+    /// Returns whether the message names a publisher whose listener had no access rules.
+    pub fn has_unchecked_source(&self) -> bool {
+        let properties = self.properties().user_properties();
+        let mut values = properties.take_while(|(name, _)| *name == SOURCE_PROPERTY);
+        values.nth(2).is_some_and(|(_, mark)| mark == UNCHECKED)
     }
 }
 
@@ -80,7 +92,7 @@ mod tests {
     fn broker_properties_are_hidden_from_clients() {
         let own = encode(&[("dunlin-bridges", "a"), ("unit", "C")]);
         let crossed = encode(&[(BRIDGE_PROPERTY, "one"), (BRIDGE_PROPERTY, "")]);
-        let source = Message::encode_source("pump", None);
+        let source = Message::encode_source("pump", None, true);
         let all = [&source[..], &crossed, &own].concat();
         assert_eq!(visible_properties(&all, false), own);
         assert_eq!(
@@ -96,9 +108,9 @@ mod tests {
 
     #[test]
     fn the_source_of_a_message_cannot_be_forged() {
-        let claimed = Message::encode_source("admin", Some("admin"));
+        let claimed = Message::encode_source("admin", Some("admin"), false);
         for username in [None, Some("ann")] {
-            let source = Message::encode_source("pump", username);
+            let source = Message::encode_source("pump", username, true);
             let parts = MessageParts {
                 publisher: SessionId::SERVER,
                 qos: Qos::AtMostOnce,
@@ -111,6 +123,7 @@ mod tests {
             };
             let message = Message::new(parts, &mut Vec::new());
             assert_eq!(message.source(), Some(("pump", username)));
+            assert!(!message.has_unchecked_source());
         }
     }
 }

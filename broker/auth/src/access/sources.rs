@@ -138,7 +138,7 @@ impl AccessPolicy {
     }
 
     /// Returns whether a client with this user name logs in with the password of a managed user, if there is one.
-    pub fn checks_managed_password(&self, user: &str) -> bool {
+    fn checks_managed_password(&self, user: &str) -> bool {
         let file = self.password_file();
         self.uses_managed_users()
             && !file.is_some_and(|(_, users)| users.file().contains_user(user))
@@ -272,7 +272,10 @@ mod tests {
         let hash = |salt: &str| format!("$6${salt}${}==", "A".repeat(86));
         let (first, second) = (hash("AAAAAAAAAAAAAAAA"), hash("BAAAAAAAAAAAAAAA"));
         let policy = |users: &[(&str, &str)]| {
-            let managed = ManagedAccess::new(1).with_users(users.iter().copied(), Arc::default());
+            let users = users
+                .iter()
+                .map(|(name, hash)| (*name, *hash, Default::default()));
+            let managed = ManagedAccess::new(1).with_users(users, Arc::default());
             let configured = AccessPolicy::allow_all().accepting_managed_users(false);
             configured.with_managed(&managed.expect("valid hashes"))
         };

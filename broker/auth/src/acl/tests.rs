@@ -273,7 +273,8 @@ fn invalid_level_name_keeps_denials() {
     let acl = acl("pattern deny home/%u/secret\npattern home/#\n");
     for name in ["a/b", "+", "#"] {
         let principal = client("c", Some(name));
-        assert!(acl.allows(&principal, Action::Receive, "home/x/open"));
+        let is_open = acl.allows(&principal, Action::Receive, "home/x/open");
+        assert_eq!(is_open, name == "a/b", "{name}");
         assert!(
             !acl.allows(&principal, Action::Receive, "home/x/secret"),
             "{name}"
@@ -284,6 +285,23 @@ fn invalid_level_name_keeps_denials() {
         );
     }
     assert!(acl.allows(&client("c", Some("x")), Action::Receive, "home/y/secret"));
+}
+
+#[test]
+fn special_names_get_no_more_than_in_mosquitto() {
+    let acl = acl("pattern readwrite dev/#\npattern deny dev/%c/config\n");
+    let allows = |id, topic| acl.allows(&client(id, None), Action::Publish, topic);
+    assert!(allows("site/pump", "dev/site/pump/state"));
+    assert!(!allows("site/pump", "dev/site/pump/config"));
+    assert!(!allows("a+b", "dev/x"));
+    let coverage = acl.coverage(&client("site/pump", None), filter("dev/site/pump/+"));
+    assert_eq!(coverage, Coverage::Mixed);
+    let request = AccessRequest::new(Action::Publish, TopicName::new("dev/x").expect("a name"));
+    let explained = acl.explain(&client("a+b", None), &request).to_string();
+    assert!(
+        explained.starts_with("acl:1: this pattern does not apply"),
+        "{explained}"
+    );
 }
 
 #[test]
@@ -500,6 +518,21 @@ fn naive_match(
     if keyword == "pattern" {
         if text.contains("%u") && principal.username().is_none() {
             return false;
+        }
+        let (id, user) = (principal.client_id(), principal.username().unwrap_or(""));
+        let names = format!("{id}{user}");
+        if !denying && names.contains(['+', '#']) {
+            return false;
+        }
+        let inserts = |it, value: &str| text.contains(it) && value.contains(['/', '+', '#']);
+        if denying && names.contains('/') && (inserts("%c", id) || inserts("%u", user)) {
+            let (spanning, name) = (
+                text.replace("%c", id).replace("%u", user),
+                TopicName::new(name),
+            );
+            if TopicFilter::new(&spanning).map_or(true, |it| it.matches(name.expect("a name"))) {
+                return true;
+            }
         }
         for (placeholder, value) in [
             ("%c", principal.client_id()),

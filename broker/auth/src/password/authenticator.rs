@@ -1,11 +1,6 @@
 //! Authenticator for password files.
 
-use std::{
-    borrow::Cow,
-    net::IpAddr,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{borrow::Cow, net::IpAddr, sync::Arc, time::Instant};
 
 use bytes::Bytes;
 
@@ -15,22 +10,22 @@ use super::{
     pool::Slot,
 };
 use crate::{
-    Authenticator, AuthenticatorOutcome, BoxFuture, ConnectRequest, Denial, Grant, network_of,
+    Authenticator, AuthenticatorOutcome, BoxFuture, ConnectRequest, Denial, Grant, Login,
+    UserGeneration, network_of,
 };
 
 /// Authenticates clients with the user names and passwords of a password file.
 ///
 /// Leaves the decision to the next authenticator if the client has no user name, an unknown one, or uses enhanced
-/// authentication. Create a new authenticator on each reload, so that no verified credentials remain cached.
+/// authentication.
 pub struct PasswordAuthenticator {
     file: Arc<PasswordFile>,
     pool: Arc<HashingPool>,
-    verified: VerifiedCache,
+    verified: Arc<VerifiedCache>,
     had_users: bool,
+    /// Creates the login of a verified user.
+    login: fn(UserGeneration) -> Login,
 }
-
-/// Time to cache verified credentials.
-const VERIFIED_LIFETIME: Duration = Duration::from_secs(600);
 
 impl PasswordAuthenticator {
     /// Creates an authenticator that verifies passwords against `file` and computes slow hashes in `pool`.
@@ -41,15 +36,19 @@ impl PasswordAuthenticator {
         file: impl Into<Arc<PasswordFile>>,
         pool: Arc<HashingPool>,
     ) -> Result<Self, HashError> {
-        let file: Arc<PasswordFile> = file.into();
-        // Has room for all users, so that a whole fleet can reconnect without hashing. An entry takes about 100 bytes.
-        let verified = VerifiedCache::new(file.users().count(), VERIFIED_LIFETIME)?;
         Ok(Self {
-            file,
+            file: file.into(),
+            verified: pool.verified()?,
             pool,
-            verified,
             had_users: false,
+            login: Login::PasswordFile,
         })
+    }
+
+    /// Marks the users as managed ones.
+    pub(crate) fn into_managed(self) -> Self {
+        let login = Login::Managed;
+        Self { login, ..self }
     }
 
     /// With `had_users`, [`has_users`](Authenticator::has_users) returns `true` even if the file is empty. Set it if
@@ -78,7 +77,10 @@ impl PasswordAuthenticator {
         };
         let network = request.peer.address.map(|from| network_of(from.ip()));
         match self.verify(username, password, network).await {
-            Ok(true) => AuthenticatorOutcome::Granted(Grant::for_user(Some(username.clone()))),
+            Ok(true) => AuthenticatorOutcome::Granted(Grant {
+                login: (self.login)(self.file.generation_of(username).unwrap_or_default()),
+                ..Grant::for_user(Some(username.clone()))
+            }),
             Ok(false) => refused,
             Err(lacking) => AuthenticatorOutcome::Denied(Denial::Unavailable(lacking)),
         }
@@ -96,11 +98,13 @@ impl PasswordAuthenticator {
             return candidate.verify(password).map_err(unavailable);
         }
         let tag = self.verified.tag(username, password, candidate.hash);
-        if self.verified.contains(&tag, Instant::now()) {
+        // An unknown name borrows the hash of another user, with which it may have been cached before it was deleted.
+        let tag = candidate.exists.then_some(tag);
+        if self.is_verified(tag) {
             return Ok(true);
         }
         let slot = self.pool.slot(network).await;
-        let slot = slot.ok_or("too many passwords are being verified")?;
+        let slot = slot.ok_or("too many clients are waiting for password verification")?;
         self.verify_slow_hash(username, password, tag, slot).await
     }
 
@@ -108,11 +112,11 @@ impl PasswordAuthenticator {
         &self,
         username: &str,
         password: &Bytes,
-        tag: CredentialsTag,
+        tag: Option<CredentialsTag>,
         slot: Slot<'_>,
     ) -> Result<bool, Cow<'static, str>> {
         // While this client waited, another client with the same user name and password may have been verified.
-        if self.verified.contains(&tag, Instant::now()) {
+        if self.is_verified(tag) {
             return Ok(true);
         }
         let file = Arc::clone(&self.file);
@@ -123,10 +127,14 @@ impl PasswordAuthenticator {
             .map_err(unavailable)?;
         // Only a client that is still waiting fills the cache. Otherwise, it could leave before a wrong password counts
         // towards a ban, and learn from the speed of its next attempt whether the password was right.
-        if matches {
+        if let Some(tag) = tag.filter(|_| matches) {
             self.verified.insert(tag, Instant::now());
         }
         Ok(matches)
+    }
+
+    fn is_verified(&self, tag: Option<CredentialsTag>) -> bool {
+        tag.is_some_and(|tag| self.verified.contains(&tag, Instant::now()))
     }
 }
 
@@ -139,10 +147,7 @@ impl Authenticator for PasswordAuthenticator {
     }
 
     fn may_know_user(&self, username: Option<&str>) -> bool {
-        // If the password file is empty, all users may stay connected. It may be empty because it was saved on a full
-        // disk.
-        let lists_nobody = self.file.users().next().is_none();
-        username.is_some_and(|username| lists_nobody || self.file.contains_user(username))
+        username.is_some_and(|username| self.file.contains_user(username))
     }
 
     fn has_users(&self) -> bool {

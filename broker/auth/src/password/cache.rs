@@ -36,6 +36,13 @@ struct Entries {
     by_age: VecDeque<(Instant, CredentialsTag)>,
 }
 
+/// Omits the key and the entries.
+impl std::fmt::Debug for VerifiedCache {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("VerifiedCache").finish_non_exhaustive()
+    }
+}
+
 impl VerifiedCache {
     pub(super) fn new(max_entries: usize, lifetime: Duration) -> Result<Self, HashError> {
         let mut key = [0; 32];

@@ -49,10 +49,7 @@ impl Authenticator for CombinedPasswords {
     }
 
     fn may_know_user(&self, username: Option<&str>) -> bool {
-        // A password file that never had users cannot have lost any on a full disk.
-        let configured = self.configured.as_ref().filter(|file| file.has_users());
-        username.is_some_and(|user| self.managed.file().contains_user(user))
-            || configured.is_some_and(|file| file.may_know_user(username))
+        username.is_some_and(|user| self.responsible(user).may_know_user(username))
     }
 
     fn may_log_usernames(&self) -> bool {

@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::{file::MAX_FILE_BYTES, hash_password};
+use super::{deletions, file::MAX_FILE_BYTES, hash_password};
 use crate::{FileError, file::read_text};
 
 /// Result of a change to a password file.
@@ -55,7 +55,8 @@ pub fn set_password(
     })
 }
 
-/// Deletes `user` from the password file, which is rewritten as by [`set_password`].
+/// Deletes `user` from the password file, which is rewritten as by [`set_password`]. A comment records the deletion,
+/// so that a later user with this name doesn't get the sessions of this one.
 ///
 /// # Errors
 /// If the file cannot be read or written.
@@ -64,7 +65,7 @@ pub fn delete_user(file: &Path, user: &str) -> Result<PasswordFileChange, FileEr
     if !found {
         return Ok(PasswordFileChange::Absent);
     }
-    replace(file, &new)?;
+    replace(file, &deletions::record(&new, user))?;
     Ok(PasswordFileChange::Deleted)
 }
 
@@ -72,7 +73,7 @@ pub fn delete_user(file: &Path, user: &str) -> Result<PasswordFileChange, FileEr
 ///
 /// # Errors
 /// Returns the requirement that the name violates.
-pub fn check_user_name(user: &str) -> Result<(), &'static str> {
+fn check_user_name(user: &str) -> Result<(), &'static str> {
     if user.is_empty() || user.len() > usize::from(u16::MAX) {
         return Err("a user name must have 1 to 65535 bytes");
     }

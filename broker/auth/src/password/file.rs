@@ -2,12 +2,14 @@
 
 use std::{hash::BuildHasher, mem::take, path::Path, sync::Arc};
 
-use hashbrown::HashMap;
+use foldhash::quality::RandomState;
+use hashbrown::{HashMap, HashSet};
 use sha2::{Digest, Sha256};
 
+use super::deletions;
 use super::hash::{HashError, PasswordHash};
 use crate::{
-    FileError,
+    FileError, LoginStatus, UserGeneration,
     background_drop::drop_in_background,
     file::{meaningful_lines, quote, read_text},
 };
@@ -25,9 +27,17 @@ const MAX_PROBLEMS: usize = 10;
 /// with hashes that are too expensive to verify, are skipped. Their users can't log in, but all others can.
 pub struct PasswordFile {
     /// For each user name, the index of its password hash in `hashes`.
-    users: HashMap<Box<str>, u32, foldhash::quality::RandomState>,
+    users: HashMap<Box<str>, u32, RandomState>,
     /// Password hashes. Contains a dummy hash if the file has no users, so it is never empty.
     hashes: Vec<PasswordHash>,
+    /// Generations of user names, unless they have the first one.
+    generations: HashMap<Box<str>, UserGeneration, RandomState>,
+    /// Users whose lines are invalid. They can't log in, but aren't deleted.
+    skipped: HashSet<Box<str>, RandomState>,
+    /// Whether the text is empty or ends within a line, as after a failed save. Missing users may then return.
+    is_truncated: bool,
+    /// Last complete version of a truncated file.
+    complete: Option<Arc<PasswordFile>>,
     problems: Vec<FileError>,
     /// SHA-256 of the file's text. `None` for managed users.
     digest: Option<[u8; 32]>,
@@ -38,7 +48,7 @@ pub(super) struct Candidate<'a> {
     pub(super) hash: &'a PasswordHash,
     /// Whether the user exists. If not, `hash` is that of another user or a dummy, and is computed so that the response
     /// time doesn't reveal which users exist.
-    exists: bool,
+    pub(super) exists: bool,
 }
 
 impl Drop for PasswordFile {
@@ -68,7 +78,24 @@ impl PasswordFile {
         if self.digest == Some(Sha256::digest(&text).into()) {
             return Ok(self.clone());
         }
-        Self::parse_usable(file, &text).map(Arc::new)
+        let mut new = Self::parse_usable(file, &text)?;
+        if let Some(complete) = &self.complete {
+            // The sessions of missing users were kept. Only those that return with their password get them back.
+            let missing = complete.users().filter(|user| !self.contains_user(user));
+            for user in missing {
+                if new
+                    .hash_of(user)
+                    .is_some_and(|hash| Some(hash) != complete.hash_of(user))
+                {
+                    let next = complete.generation(user).next().max(new.generation(user));
+                    new.generations.insert(user.into(), next);
+                }
+            }
+        }
+        if new.is_truncated {
+            new.complete = Some(self.complete.as_ref().unwrap_or(self).clone());
+        }
+        Ok(Arc::new(new))
     }
 
     /// Returns whether both values were parsed from the same text.
@@ -91,13 +118,16 @@ impl PasswordFile {
         let mut users = HashMap::default();
         let mut hashes = Vec::new();
         let mut problems = Vec::new();
+        let (mut skipped, mut is_last_invalid) = (HashSet::default(), false);
         let mut more = 0;
         let mut report = |number, problem| match problems.len() {
             MAX_PROBLEMS => more += 1,
             _ => problems.push(FileError::at_line(file, number, problem)),
         };
         for (number, line) in meaningful_lines(text) {
-            match parse_line(line) {
+            let parsed = parse_line(line);
+            is_last_invalid = parsed.is_err();
+            match parsed {
                 Ok((user, hash)) => {
                     // The index fits into 32 bits: each line has more than one byte, and the text has less than 4 GiB.
                     let earlier = users.insert(user.into(), hashes.len() as u32);
@@ -112,7 +142,10 @@ impl PasswordFile {
                     }
                     hashes.push(hash);
                 }
-                Err(problem) => report(number, problem),
+                Err(problem) => {
+                    skipped.extend(line.split_once(':').map(|(user, _)| Box::<str>::from(user)));
+                    report(number, problem);
+                }
             }
         }
         if more > 0 {
@@ -121,23 +154,37 @@ impl PasswordFile {
         if hashes.is_empty() {
             hashes.push(PasswordHash::dummy());
         }
+        let generations = text.lines().filter_map(deletions::parse);
         Self {
             users,
             hashes,
+            generations: generations.map(|(user, it)| (user.into(), it)).collect(),
+            skipped,
+            is_truncated: text.trim().is_empty() || is_last_invalid && !text.ends_with('\n'),
+            complete: None,
             problems,
             digest: Some(Sha256::digest(text).into()),
         }
     }
 
-    /// Creates a list of users from pairs of user name and password hash.
-    pub(crate) fn from_hashes(list: Vec<(&str, PasswordHash)>) -> Self {
-        let (names, mut hashes): (Vec<_>, Vec<_>) = list.into_iter().unzip();
+    /// Creates a list of users, each with name, password hash and generation.
+    pub(crate) fn from_hashes(list: Vec<(&str, PasswordHash, UserGeneration)>) -> Self {
+        let later = list
+            .iter()
+            .filter(|user| user.2 > UserGeneration::default());
+        let generations = later.map(|user| (user.0.into(), user.2)).collect();
+        let list = list.into_iter().map(|(name, hash, _)| (name, hash));
+        let (names, mut hashes): (Vec<_>, Vec<_>) = list.unzip();
         if hashes.is_empty() {
             hashes.push(PasswordHash::dummy());
         }
         Self {
             users: names.into_iter().map(Box::from).zip(0..).collect(),
             hashes,
+            generations,
+            skipped: HashSet::default(),
+            is_truncated: false,
+            complete: None,
             problems: Vec::new(),
             digest: None,
         }
@@ -162,6 +209,43 @@ impl PasswordFile {
     /// Returns whether the file contains `user`.
     pub fn contains_user(&self, user: &str) -> bool {
         self.users.contains_key(user)
+    }
+
+    /// Returns the generation of `user`, or `None` if the file doesn't contain it.
+    pub(crate) fn generation_of(&self, user: &str) -> Option<UserGeneration> {
+        self.contains_user(user).then(|| self.generation(user))
+    }
+
+    /// Returns whether the login of a user with this generation is still valid.
+    pub(crate) fn login_status(&self, user: &str, generation: UserGeneration) -> LoginStatus {
+        if self.generation(user) > generation {
+            LoginStatus::Deleted
+        } else if self.contains_user(user) {
+            LoginStatus::Valid
+        } else if self.is_truncated || self.skipped.contains(user) {
+            LoginStatus::Refused
+        } else {
+            LoginStatus::Deleted
+        }
+    }
+
+    /// Returns the users that were deleted since the `earlier` version of this file, even if their names are in use
+    /// again.
+    pub fn deleted_since<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = &'a str> {
+        let earlier = earlier.complete.as_deref().unwrap_or(earlier);
+        let status = move |user: &str| self.login_status(user, earlier.generation(user));
+        let users = earlier.users();
+        users.filter(move |user| status(user) == LoginStatus::Deleted)
+    }
+
+    /// Returns whether the file has lost users since it was last read, and looks as if saving it had failed.
+    pub fn has_lost_users(&self) -> bool {
+        let complete = self.complete.as_ref();
+        complete.is_some_and(|it| it.users.len() > self.users.len())
+    }
+
+    fn generation(&self, user: &str) -> UserGeneration {
+        self.generations.get(user).copied().unwrap_or_default()
     }
 
     pub(crate) fn hash_of(&self, user: &str) -> Option<&PasswordHash> {

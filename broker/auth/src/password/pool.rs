@@ -3,7 +3,8 @@
 use std::{
     collections::HashMap,
     net::IpAddr,
-    sync::{Arc, Weak},
+    sync::{Arc, OnceLock, Weak},
+    time::{Duration, Instant},
 };
 
 use parking_lot::Mutex;
@@ -11,6 +12,15 @@ use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit},
     task::spawn_blocking,
 };
+
+use super::{HashError, cache::VerifiedCache};
+
+/// Maximum number of clients that wait for a hash. A quarter of them may come from one network.
+const MAX_WAITING: usize = 16_384;
+/// Time to cache verified credentials.
+const VERIFIED_LIFETIME: Duration = Duration::from_secs(600);
+/// Maximum number of cached credentials, more than the largest password file has users. An entry takes about 100 bytes.
+const MAX_VERIFIED: usize = 400_000;
 
 /// Computes slow password hashes on blocking threads, with limited concurrency and a bounded queue.
 ///
@@ -24,12 +34,24 @@ pub struct HashingPool {
     slots: Arc<Semaphore>,
     /// One permit for each client whose password may be verified or wait for verification at the same time.
     queue_slots: Semaphore,
-    queue_slots_per_network: usize,
+    max_waiting: usize,
+    /// Recent duration of a hash.
+    hash_time: Mutex<Duration>,
+    /// Results of hashes. An entry depends on its user's hash, so it stays valid when other users or rules change.
+    verified: OnceLock<Arc<VerifiedCache>>,
     /// Queue of each network. Its number of permits is the number of hashes that may be computed at a time. Each client
-    /// that is being verified or waiting holds a reference. Queues without references are removed when a queue is
-    /// added.
+    /// that is being verified or waiting holds a reference. Queues without references are removed before the map
+    /// grows.
     // Locked only to look up the queue of a network.
     network_queues: Mutex<HashMap<Option<IpAddr>, Weak<Semaphore>>>,
+}
+
+/// Clients whose passwords are being verified or wait for it.
+#[derive(Clone, Copy, Debug)]
+pub struct HashingBacklog {
+    pub clients: usize,
+    /// Estimated time until all their passwords are verified.
+    pub duration: Duration,
 }
 
 /// Permission to compute one hash.
@@ -38,6 +60,7 @@ pub(super) struct Slot<'a> {
     slot: OwnedSemaphorePermit,
     network_permit: OwnedSemaphorePermit,
     _queue_slot: SemaphorePermit<'a>,
+    hash_time: &'a Mutex<Duration>,
 }
 
 impl HashingPool {
@@ -50,9 +73,24 @@ impl HashingPool {
             concurrent,
             slots: Arc::new(Semaphore::new(concurrent)),
             queue_slots: Semaphore::new(concurrent + max_waiting),
-            queue_slots_per_network: concurrent + max_waiting.div_ceil(4),
+            max_waiting,
+            hash_time: Mutex::default(),
+            verified: OnceLock::new(),
             network_queues: Mutex::default(),
         }
+    }
+
+    /// Returns the clients that are waiting now.
+    pub fn backlog(&self) -> HashingBacklog {
+        let clients = self.concurrent + self.max_waiting - self.queue_slots.available_permits();
+        let rounds = u32::try_from(clients / self.concurrent).unwrap_or(u32::MAX);
+        let duration = self.hash_time.lock().saturating_mul(rounds);
+        HashingBacklog { clients, duration }
+    }
+
+    pub(super) fn verified(&self) -> Result<Arc<VerifiedCache>, HashError> {
+        let unused = VerifiedCache::new(MAX_VERIFIED, VERIFIED_LIFETIME)?;
+        Ok(self.verified.get_or_init(|| Arc::new(unused)).clone())
     }
 
     /// Waits for permission to compute a hash. Returns `None` immediately if too many clients are waiting, in total or
@@ -65,16 +103,19 @@ impl HashingPool {
             slot,
             network_permit,
             _queue_slot: queue_slot,
+            hash_time: &self.hash_time,
         })
     }
 
     fn network_queues(&self, network: Option<IpAddr>) -> Option<Arc<Semaphore>> {
         let mut all = self.network_queues.lock();
         if let Some(network_queues) = all.get(&network).and_then(Weak::upgrade) {
-            return (Arc::strong_count(&network_queues) <= self.queue_slots_per_network)
-                .then_some(network_queues);
+            let limit = self.concurrent + self.max_waiting.div_ceil(4);
+            return (Arc::strong_count(&network_queues) <= limit).then_some(network_queues);
         }
-        all.retain(|_, network_queues| network_queues.strong_count() > 0);
+        if all.len() == all.capacity() {
+            all.retain(|_, network_queues| network_queues.strong_count() > 0);
+        }
         let network_queues = Arc::new(Semaphore::new(self.concurrent));
         all.insert(network, Arc::downgrade(&network_queues));
         Some(network_queues)
@@ -82,10 +123,10 @@ impl HashingPool {
 }
 
 impl Default for HashingPool {
-    /// Creates a pool that uses half of the CPUs. One CPU processes a full queue in about 20 s.
+    /// Creates a pool that uses half of the CPUs.
     fn default() -> Self {
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
-        Self::new(cpus / 2, 1024)
+        Self::new(cpus / 2, MAX_WAITING)
     }
 }
 
@@ -97,10 +138,19 @@ impl Slot<'_> {
     ) -> Option<T> {
         let (slot, network_permit) = (self.slot, self.network_permit);
         let result = spawn_blocking(move || {
+            let start = Instant::now();
             let result = task();
             drop((slot, network_permit));
-            result
+            (result, start.elapsed())
         });
-        result.await.ok()
+        let (result, duration) = result.await.ok()?;
+        // The average smooths out files with several kinds of hashes.
+        let mut average = self.hash_time.lock();
+        *average = if average.is_zero() {
+            duration
+        } else {
+            (*average * 7 + duration) / 8
+        };
+        Some(result)
     }
 }

@@ -70,6 +70,33 @@ impl RuleSet {
         }
     }
 
+    /// Returns the first deny pattern of this kind that matches `topic` if a name with `/` stands for several levels.
+    #[inline]
+    fn first_spanning_denial(
+        &self,
+        kind: RuleKind,
+        client: &ClientNames,
+        topic: TopicName<'_>,
+    ) -> Option<&Rule> {
+        if !client.has_separator() || self.deny_count == 0 {
+            return None;
+        }
+        self.first_excluded(kind, client, topic)
+    }
+
+    /// Returns the coverage by deny rules, including those that [`first_spanning_denial`](Self::first_spanning_denial)
+    /// finds.
+    fn deny_coverage(&self, client: &ClientNames, filter: TopicFilter<'_>) -> Coverage {
+        let kind = RuleKind::DenyRead;
+        let spanning = match TopicName::new(filter.as_str()) {
+            _ if !client.has_separator() || self.deny_count == 0 => Coverage::None,
+            Ok(topic) if self.first_spanning_denial(kind, client, topic).is_some() => Coverage::All,
+            Ok(_) => Coverage::None,
+            Err(_) => Coverage::Mixed,
+        };
+        greatest([spanning, self.coverage(kind, client, filter)].into_iter())
+    }
+
     fn coverage(&self, kind: RuleKind, client: &ClientNames, filter: TopicFilter<'_>) -> Coverage {
         match &self.index {
             Some(index) => index.coverage(&self.rules, kind, client, filter),
@@ -101,7 +128,13 @@ pub(crate) fn matching_rule<'r>(
         let mut sets = group.iter().flatten();
         sets.find_map(|rules| rules.first_match(kind, client, topic))
     };
-    first(needed.denying()).or_else(|| first(needed))
+    let spanning = || {
+        let mut sets = group.iter().flatten();
+        sets.find_map(|rules| rules.first_spanning_denial(needed.denying(), client, topic))
+    };
+    first(needed.denying())
+        .or_else(spanning)
+        .or_else(|| first(needed))
 }
 
 /// Returns the decision of a matching rule. Topics without a matching rule are denied.
@@ -122,17 +155,14 @@ pub(crate) fn coverage(
 ) -> Coverage {
     let (mut some_denied, mut some_allowed) = (false, false);
     for group in groups {
-        let coverage_by = |kind| {
-            let sets = group.iter().flatten();
-            greatest(sets.map(|rules| rules.coverage(kind, client, filter)))
-        };
-        match coverage_by(RuleKind::DenyRead) {
+        let sets = || group.iter().flatten();
+        match greatest(sets().map(|rules| rules.deny_coverage(client, filter))) {
             Coverage::All if some_allowed => return Coverage::Mixed,
             Coverage::All => return Coverage::None,
             Coverage::Mixed => some_denied = true,
             Coverage::None => {}
         }
-        match coverage_by(RuleKind::Read) {
+        match greatest(sets().map(|rules| rules.coverage(RuleKind::Read, client, filter))) {
             Coverage::All if some_denied => return Coverage::Mixed,
             Coverage::All => return Coverage::All,
             Coverage::Mixed => some_allowed = true,

@@ -188,11 +188,12 @@ impl Permissions {
         Ok(())
     }
 
-    /// Returns properties with the client ID and user name to store with a retained message. Empty if no access rule
-    /// needs the publisher of retained messages.
+    /// Returns properties with the client ID and user name to store with a retained message. Empty if no present or
+    /// future access rule checks the publisher.
     pub fn source_properties(&self) -> Vec<u8> {
-        if self.access.checks_retain_source() {
-            Message::encode_source(self.principal.client_id(), self.principal.username())
+        if self.access.records_retain_source() {
+            let (client, is_checked) = (&self.principal, self.access.checks_retain_source());
+            Message::encode_source(client.client_id(), client.username(), is_checked)
         } else {
             Vec::new()
         }

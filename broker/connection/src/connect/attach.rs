@@ -2,14 +2,16 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use dunlin_auth::{Decision, Grant, Principal};
+use dunlin_auth::{Certificate, Decision, Grant, Login, LoginStatus, Principal};
 use dunlin_codec::ReasonCode;
 use dunlin_metrics::{Counter, Incident};
 use dunlin_net::Peer;
 use dunlin_router::{
-    AttachError, AttachRequest, Attached, CheckScope, ClientInfo, NODE_ISOLATED, Router, Session,
+    AttachError, AttachRequest, Attached, CheckScope, ClientInfo, NODE_ISOLATED, Revocation,
+    Router, Session,
 };
 use dunlin_session::{AcceptOptions, Failure, Negotiated};
 
@@ -46,6 +48,7 @@ impl ConnectingClient {
             mut negotiated,
             principal,
             grant,
+            certificate,
             claim: _claimed,
         } = authenticated;
         let options = negotiated.options().clone();
@@ -70,6 +73,14 @@ impl ConnectingClient {
             mount_points: Some(&limits.mount_points),
         };
         let previous = worker.router.session(&negotiated.client_id);
+        // With several mount points, the same names may belong to another tenant.
+        let is_same_listener =
+            |it: &Session| it.client_info().listener.as_ref() == Some(&self.listener.name);
+        if let Some(session) = &previous
+            && (!limits.mount_points.has_others() || is_same_listener(session))
+        {
+            end_session_of_predecessor(&worker.router, session, &principal, grant.login);
+        }
         let previous = previous.map(|session| session.client_info());
         let mut attached = match worker.router.attach(request, &worker.dispatch).await {
             Ok(attached) => attached,
@@ -92,8 +103,14 @@ impl ConnectingClient {
         if let Some(previous) = previous {
             self.report_takeover(&previous, &principal);
         }
-        let client_info = self.client_info(&negotiated, &principal);
-        record_identity(&worker.router, &mut attached, &principal, &self.listener);
+        let client_info = self.client_info(&negotiated, &principal, grant.login);
+        record_identity(
+            &worker.router,
+            &mut attached,
+            &client_info,
+            &principal,
+            &self.listener,
+        );
         let session = &attached.session;
         session.set_client_info(client_info);
         // A shutdown tells only established connections to close, so a new connection must check for a shutdown itself.
@@ -104,17 +121,21 @@ impl ConnectingClient {
         let user = principal.username();
         if self.check_bans(&negotiated, user).is_err() {
             let message = "the client was banned while it connected";
-            session.disconnect(ReasonCode::AdministrativeAction, message);
+            worker
+                .router
+                .revoke(session, ReasonCode::AdministrativeAction, message);
         }
         // A configuration reload may have revoked the user's access during authentication. A relayed client was
         // authenticated by another node, which may have had an older configuration.
         let access = self.listener.access.load();
-        if !access.still_admits(user, self.peer.is_loopback) {
+        if access.login_status(grant.login, user, self.peer.is_loopback) != LoginStatus::Valid {
             let message = "the user has lost access";
-            session.disconnect(ReasonCode::NotAuthorized, message);
+            worker
+                .router
+                .revoke(session, ReasonCode::NotAuthorized, message);
         }
         wait_for_earlier_connections(&worker.router, session).await;
-        Some(self.connection(negotiated, principal, grant, attached, limits))
+        Some(self.connection(negotiated, principal, grant, certificate, attached, limits))
     }
 
     /// Logs a session takeover if the previous client with this client ID had another user name.
@@ -146,7 +167,12 @@ impl ConnectingClient {
         });
     }
 
-    fn client_info(&self, negotiated: &Negotiated, principal: &Principal) -> ClientInfo {
+    fn client_info(
+        &self,
+        negotiated: &Negotiated,
+        principal: &Principal,
+        login: Login,
+    ) -> ClientInfo {
         let address = self.peer.address;
         ClientInfo {
             user: principal.shared_username().cloned(),
@@ -156,6 +182,8 @@ impl ConnectingClient {
             is_relayed: self.is_relayed,
             is_local: self.peer.is_loopback,
             address: address.map(|address| (address.ip(), address.port())),
+            login: login.encode(),
+            revocation: None,
         }
     }
 
@@ -166,6 +194,7 @@ impl ConnectingClient {
         mut negotiated: Negotiated,
         principal: Principal,
         grant: Grant,
+        certificate: Option<Certificate>,
         attached: Attached,
         limits: &ConnectionLimits,
     ) -> Connection {
@@ -219,7 +248,7 @@ impl ConnectingClient {
             socket: Socket::new(self.stream, counters.traffic(&client.listener.name)),
             client,
             publisher,
-            reauthentication: Reauthentication::new(expires_at),
+            reauthentication: Reauthentication::new(expires_at, certificate),
             partial_packet: self.input.into(),
             output,
             timer: ConnectionTimer::default(),
@@ -229,6 +258,22 @@ impl ConnectingClient {
             worker,
         }
     }
+}
+
+/// Ends a session that a deleted user with the client's user name has left. The review of the deletion may not have
+/// reached it yet, or may have found no listener for it.
+fn end_session_of_predecessor(
+    router: &Router,
+    session: &Arc<Session>,
+    client: &Principal,
+    login: Login,
+) {
+    let message = "the user was deleted";
+    router.revoke_if(session, ReasonCode::NotAuthorized, message, |previous| {
+        let is_predecessor = previous.user.as_deref() == client.username()
+            && login.supersedes(Login::decode(previous.login));
+        is_predecessor.then_some(Revocation::Session)
+    });
 }
 
 /// Waits until the cluster has the wills and messages of the client's earlier connections, which the packets that follow

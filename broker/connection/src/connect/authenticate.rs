@@ -6,20 +6,21 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 use dunlin_auth::{
     AccessPolicy, AuthOutcome, Certificate, ConnectRequest, Denial, EnhancedAuthentication, Grant,
-    PeerIdentity, Principal, PrincipalDetails, network_of,
+    LoginStatus, PeerIdentity, Principal, PrincipalDetails, network_of,
 };
 use dunlin_codec::{Connect, Packet, ReasonCode, Version};
 use dunlin_metrics::{Counter, Timing};
 use dunlin_net::{ExpectedProtocol, Peer, detect_wrong_protocol};
 use dunlin_router::{MemoryPressure, NODE_CLIENT_ID_PREFIX};
 use dunlin_session::{Failure, Handshake, Negotiated};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use crate::ConnectionLimits;
 use crate::admission::bans::BanTarget;
 use crate::client::permissions::wants_details;
 use crate::close_reason::name_setting;
 use crate::connect::connecting::{ConnectingClient, Login, Refusal};
+use crate::connect::deadline::Deadline;
 use crate::connect::relay::{ReachedSession, Relay};
 use crate::listener::{BRIDGE_CLIENT_ID_PREFIX, is_reserved_client_id};
 
@@ -35,17 +36,19 @@ pub(crate) struct Authenticated {
     pub negotiated: Negotiated,
     pub principal: Principal,
     pub grant: Grant,
+    /// Verified certificate of a client that can re-authenticate.
+    pub certificate: Option<Certificate>,
     /// Claim for the client ID in the cluster: newer connections with the same ID wait until the claim is dropped. It
     /// is held until the client has its session.
     pub claim: Option<Box<dyn Send>>,
 }
 
 impl ConnectingClient {
-    /// Reads CONNECT, authenticates the client and finds its session. `deadline` is the end of `limits.connect_timeout`.
+    /// Reads CONNECT, authenticates the client and finds its session.
     pub async fn authenticate(
         &mut self,
         limits: &ConnectionLimits,
-        deadline: Instant,
+        deadline: &Deadline,
     ) -> Result<ConnectOutcome, Refusal> {
         let options = self.listener.options.load_full();
         // A relayed client counts as connected when its stream arrives, because it may give up while CONNECT follows.
@@ -78,7 +81,7 @@ impl ConnectingClient {
                     failure: name_setting(failure),
                     maximum_packet_size: maximum_packet_size.map_or(u32::MAX, |n| n.get()),
                     client_id: connect.client_id.into(),
-                    plugins: None,
+                    details: None,
                 })?;
                 Ok((negotiated, connect_request(connect, peer)))
             })
@@ -101,12 +104,16 @@ impl ConnectingClient {
         }
         let access = self.listener.access.load_full();
         let mut verdict = match self.pre_authenticated.take() {
-            Some(pre_authenticated) => AuthOutcome::Granted(pre_authenticated.grant),
+            Some(relayed) => {
+                let mut grant = relayed.grant;
+                grant.login = access.adopt_login(grant.login, grant.username.as_deref());
+                request.peer.certificate = relayed.certificate;
+                AuthOutcome::Granted(grant)
+            }
             None => {
-                let worker = self.worker.clone();
-                let response =
-                    worker.measure(Timing::Authentication, access.authenticate(&request));
-                self.unless_abandoned_in_queue(connect_at, response).await?
+                let limit = limits.authentication_timeout;
+                let verdict = self.verify(&access, &request, &negotiated, connect_at, limit);
+                deadline.pause_for(connect_at, verdict).await?
             }
         };
         loop {
@@ -124,10 +131,18 @@ impl ConnectingClient {
                         .check_connack_size(grant.data.as_deref())
                         .map_err(|failure| Refusal::new(&negotiated, failure))?;
                     self.find_slot(&negotiated).await?;
-                    let reached = self.reach_session(&negotiated, &grant, connect_at, deadline);
+                    let certificate = request.peer.certificate.take();
+                    let certificate = certificate.filter(|_| request.authentication.is_some());
+                    let reached = self.reach_session(
+                        &negotiated,
+                        &grant,
+                        certificate.as_ref(),
+                        connect_at,
+                        deadline.get(),
+                    );
                     let reached = reached.await?;
                     // The user may have changed meanwhile, for example if this node was cut off from its cluster.
-                    if self.has_lost_access(&access, username.as_deref()) {
+                    if self.has_lost_access(&access, &grant) {
                         let failure = denial_failure(&Denial::NotAuthorized);
                         return Err(Refusal::new(&negotiated, failure));
                     }
@@ -149,10 +164,13 @@ impl ConnectingClient {
                         negotiated,
                         principal,
                         grant,
+                        certificate,
                         claim,
                     })));
                 }
-                AuthOutcome::Denied(denial, plugins) => {
+                AuthOutcome::Denied(denial, details) => {
+                    // After a ban, wrong passwords must get the same answer as the right one.
+                    self.check_bans(&negotiated, request.username.as_deref())?;
                     self.worker.counters.add(Counter::AuthenticationsDenied, 1);
                     if denial == Denial::BadCredentials
                         && let Some(from) = self.peer.address
@@ -162,12 +180,14 @@ impl ConnectingClient {
                         bans.login_failed(from.ip(), user, password.as_deref(), self.worker.now());
                     }
                     return Err(Refusal {
-                        plugins,
+                        details,
                         ..Refusal::new(&negotiated, denial_failure(&denial))
                     });
                 }
                 AuthOutcome::Continue(exchange) => {
-                    let data = self.challenge(&negotiated, &exchange.data).await?;
+                    let challenge = self.challenge(&negotiated, &exchange.data);
+                    let data = timeout_at(deadline.get(), challenge).await;
+                    let data = data.map_err(|_| self.auth_timeout(&negotiated))??;
                     let response = exchange.resume(&request, data);
                     verdict = self.worker.measure(Timing::Authentication, response).await;
                 }
@@ -176,11 +196,22 @@ impl ConnectingClient {
     }
 
     /// Returns whether a login that the policy `earlier` has accepted is no longer valid.
-    fn has_lost_access(&self, earlier: &Arc<AccessPolicy>, user: Option<&str>) -> bool {
-        let current = self.listener.access.load();
+    fn has_lost_access(&self, earlier: &Arc<AccessPolicy>, grant: &Grant) -> bool {
+        let (current, user) = (self.listener.access.load(), grant.username.as_deref());
         !Arc::ptr_eq(&current, earlier)
-            && (!current.still_admits(user, self.peer.is_loopback)
+            && (current.login_status(grant.login, user, self.peer.is_loopback)
+                != LoginStatus::Valid
                 || user.is_some_and(|user| current.has_changed_password(earlier, user)))
+    }
+
+    /// Refuses a client that has not answered a challenge in time.
+    fn auth_timeout(&self, negotiated: &Negotiated) -> Refusal {
+        self.worker.counters.add(Counter::ConnectTimeouts, 1);
+        let cause = "no response to AUTH within limits.connect_timeout";
+        Refusal {
+            client_id: negotiated.client_id.to_string(),
+            ..Refusal::silent(ReasonCode::KeepAliveTimeout, cause)
+        }
     }
 
     /// Refuses a client whose address, client ID or user name is banned. Called before authentication, so that banned

@@ -61,8 +61,8 @@ pub(crate) struct Refusal {
     pub maximum_packet_size: u32,
     /// Client ID, or an empty string if unknown.
     pub client_id: String,
-    /// Names of the plugins that caused the refusal. They are logged, but not sent to the unauthenticated client.
-    pub plugins: Option<String>,
+    /// Details such as "unknown user" or the plugins involved. They are logged, but not sent to the client.
+    pub details: Option<String>,
 }
 
 impl Refusal {
@@ -72,7 +72,7 @@ impl Refusal {
             failure,
             maximum_packet_size: negotiated.maximum_packet_size(),
             client_id: negotiated.client_id.to_string(),
-            plugins: None,
+            details: None,
         }
     }
 
@@ -82,7 +82,7 @@ impl Refusal {
             failure: Failure::new(reason, message),
             maximum_packet_size: u32::MAX,
             client_id: String::new(),
-            plugins: None,
+            details: None,
         }
     }
 }
@@ -193,7 +193,7 @@ impl ConnectingClient {
         let Refusal {
             failure,
             client_id,
-            plugins,
+            details,
             ..
         } = refusal;
         if failure.reason == ReasonCode::UnspecifiedError && self.input.is_empty() {
@@ -221,8 +221,8 @@ impl ConnectingClient {
             address,
             listener: Some(self.listener.name.to_string()),
             topic: None,
-            cause: match plugins {
-                Some(plugins) => format!("{failure}; {plugins}"),
+            cause: match details {
+                Some(details) => format!("{failure}; {details}"),
                 None => failure.to_string(),
             },
             is_login_failure: is_login,

@@ -10,7 +10,7 @@ use std::future::pending;
 use std::io;
 use std::time::Duration;
 
-use dunlin_auth::Grant;
+use dunlin_auth::{Certificate, Grant};
 use dunlin_codec::ReasonCode;
 use dunlin_metrics::Counter;
 use dunlin_net::{ByteStream, Protocol};
@@ -59,6 +59,7 @@ impl ConnectingClient {
         &mut self,
         negotiated: &Negotiated,
         grant: &Grant,
+        certificate: Option<&Certificate>,
         connect_at: Instant,
         deadline: Instant,
     ) -> Result<ReachedSession, Refusal> {
@@ -70,8 +71,10 @@ impl ConnectingClient {
         if self.worker.router.is_shutting_down() {
             return pending().await;
         }
-        let pre_authenticated =
-            PreAuthenticated::new(&self.peer, grant.clone(), self.listener.key.clone());
+        let pre_authenticated = PreAuthenticated {
+            certificate: certificate.cloned(),
+            ..PreAuthenticated::new(&self.peer, grant.clone(), self.listener.key.clone())
+        };
         let request = SessionRequest {
             client_id: &negotiated.client_id,
             clean_start: negotiated.clean_start,

@@ -5,8 +5,8 @@ use std::task::{Context, Poll};
 
 use dunlin_auth::PrincipalDetails;
 use dunlin_net::Protocol;
+use dunlin_router::Router;
 use dunlin_router::ports::Urgency;
-use dunlin_router::{ClientInfo, Router};
 use dunlin_session::Failure;
 
 use crate::address_change::AddressChange;
@@ -49,10 +49,8 @@ fn move_client(connection: &mut Connection, to: SocketAddr) -> Result<(), Failur
         was_local: before.is_local,
     };
     // The session gets the address before the bans are checked, so that a ban added in between finds the client.
-    client.session.set_client_info(ClientInfo {
-        address: Some((to.ip(), to.port())),
-        is_local: change.is_local(),
-        ..before
+    client.session.update_client_info(|info| {
+        (info.address, info.is_local) = (Some((to.ip(), to.port())), change.is_local());
     });
     let outcome = change.apply(admission, &client.listener, worker);
     if !change.is_same_host() {
@@ -75,7 +73,8 @@ fn update_details(client: &mut Client, address: SocketAddr, router: &Router) {
     };
     permissions.set_details(details);
     permissions.recheck_deliveries();
-    let change = identity::to_change(&client.session, &permissions.principal, &client.listener);
+    let (session, principal) = (&client.session, &permissions.principal);
+    let change = identity::to_change(session, &session.client_info(), principal, &client.listener);
     if let Some(change) = change {
         router.record(&[change], Urgency::Later);
     }

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use dunlin_auth::{Login, LoginStatus};
 use dunlin_journal::Change;
 use dunlin_router::ports::Urgency;
 use dunlin_session::Will;
@@ -10,6 +11,7 @@ use dunlin_time::Monotonic;
 use crate::client::Client;
 use crate::close_reason::CloseReason;
 use crate::publisher::Publisher;
+use crate::read_access::identity;
 use crate::worker::Worker;
 use crate::worker::turn::Turn;
 
@@ -29,7 +31,10 @@ impl Publisher {
             // `client_connected` is called even without a will, because the cluster may still have the will of the
             // client's previous session.
             let will = will.take_if(|_| !is_stored);
-            let saved = cluster.client_connected(&client.session.client_id, will);
+            let (session, principal) = (&client.session, &client.permissions.principal);
+            let encode = || identity::encode(&session.client_info(), principal, &client.listener);
+            let identity = will.is_some().then(|| encode().into());
+            let saved = cluster.client_connected(&session.client_id, will, identity);
             turn.conditions.hold_for_acks(saved);
         }
         if let Some(will) = will {
@@ -55,8 +60,13 @@ impl Publisher {
             return None;
         }
         let user = client.permissions.principal.username();
-        let is_local = client.session.client_info().is_local;
-        if !client.listener.access.load().still_admits(user, is_local) {
+        let (info, access) = (
+            client.session.client_info(),
+            client.listener.access.load_full(),
+        );
+        // The review of a change marks the sessions one by one, and may not have reached this one yet.
+        let status = access.login_status(Login::decode(info.login), user, info.is_local);
+        if info.revocation.is_some() || status != LoginStatus::Valid {
             return None;
         }
         permitted(client, worker, worker.now().monotonic, *will)

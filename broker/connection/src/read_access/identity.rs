@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use dunlin_auth::{GrantedRules, Permission, Principal, PrincipalDetails};
 use dunlin_journal::{Change, ClientIdentity, IdentityDetails};
-use dunlin_router::Session;
+use dunlin_router::{ClientInfo, Session};
 
 use crate::listener::{ListenerContext, is_reserved_client_id};
 
@@ -20,26 +20,38 @@ const PERMISSIONS: [(Permission, char); 4] = [
 /// belongs to a bridge or node, whose identity follows from the configuration.
 pub(crate) fn to_change(
     session: &Session,
+    client: &ClientInfo,
     principal: &Principal,
     listener: &ListenerContext,
 ) -> Option<Change<'static>> {
     if !session.is_stored() || is_reserved_client_id(&session.client_id) {
         return None;
     }
+    Some(Change::Identified {
+        session: session.id,
+        identity: encode(client, principal, listener).into(),
+    })
+}
+
+/// Encodes the identity of a client for the store or for another node.
+pub(crate) fn encode(
+    client: &ClientInfo,
+    principal: &Principal,
+    listener: &ListenerContext,
+) -> String {
     let identity = ClientIdentity {
         listener: listener.name.to_string(),
         listener_key: listener.key.to_string(),
         user: principal.username().map(Into::into),
+        login: client.login,
+        is_remote: !client.is_local,
         details: principal.details().map(stored_details),
     };
-    Some(Change::Identified {
-        session: session.id,
-        identity: identity.encode().into(),
-    })
+    identity.encode()
 }
 
 /// Adds the stored details of a client to its principal. Adds none if they are invalid.
-pub(super) fn with_details(
+pub(crate) fn with_details(
     principal: Principal,
     stored: IdentityDetails,
     listener: Arc<str>,

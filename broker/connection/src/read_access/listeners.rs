@@ -28,9 +28,10 @@ pub fn apply_read_permissions(
     }
 }
 
-struct Listeners<'a> {
-    all: &'a [Arc<ListenerContext>],
-    is_clustered: bool,
+/// Listeners of a configuration.
+pub(crate) struct Listeners<'a> {
+    pub all: &'a [Arc<ListenerContext>],
+    pub is_clustered: bool,
 }
 
 impl Listeners<'_> {
@@ -65,6 +66,8 @@ impl Listeners<'_> {
             let listener = self.find(&name, Some(&restored.listener_key));
             if let Some(listener) = &listener {
                 listener.limits.load().mount_points.assign(session);
+                // The stored name may be another node's address, under which later checks would find no listener.
+                session.update_client_info(|info| info.listener = Some(listener.name.clone()));
             }
             let mount_point = listener.as_ref().map(|listener| {
                 restricting_mount_point(&listener.options.load().mount_point, filters)
@@ -88,7 +91,7 @@ impl Listeners<'_> {
 
     /// Returns the listener with this name. A listener without a configured name is named after its address, which may
     /// be ambiguous or belong to another node. Its position in the configuration, which `key` contains, decides then.
-    fn find(&self, name: &str, key: Option<&str>) -> Option<Arc<ListenerContext>> {
+    pub fn find(&self, name: &str, key: Option<&str>) -> Option<Arc<ListenerContext>> {
         let mut named = self.all.iter().filter(|listener| *listener.name == *name);
         if let (Some(only), None) = (named.next(), named.next()) {
             return Some(only.clone());

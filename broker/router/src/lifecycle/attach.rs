@@ -13,6 +13,7 @@ use crate::ports::{Commit, StoreError};
 use crate::publish::dispatch::Dispatch;
 use crate::router::Router;
 use crate::sessions::claim::{AttachError, AttachRequest, ClaimResult};
+use crate::sessions::client_info::Revocation;
 use crate::sessions::detached::DetachedSession;
 use crate::sessions::session::Session;
 
@@ -57,7 +58,7 @@ impl Router {
             ClaimResult::Detached(session, mut detached) => {
                 // The will delay or the session expiry may have passed although the timer hasn't run yet.
                 if let Some(will) = detached.take_due_will(self.now().monotonic) {
-                    dispatch.borrow_mut().publish_will(&will, &session);
+                    dispatch.borrow_mut().publish_delayed_will(&will, &session);
                 }
                 (session, detached)
             }
@@ -116,7 +117,9 @@ impl Router {
         let Some(detached) = session.hand_over(detached) else {
             return Err(AttachError::Superseded);
         };
-        if !request.clean_start && !detached.is_expired(self.now().monotonic) {
+        let is_over = session.revocation() == Some(Revocation::Session)
+            || detached.is_expired(self.now().monotonic);
+        if !request.clean_start && !is_over {
             drop(shard);
             return Ok(self.resume(session, detached.state, request));
         }

@@ -14,6 +14,7 @@ use crate::ports::{PendingAcks, Urgency};
 use crate::publish::dispatch::Dispatch;
 use crate::router::Router;
 use crate::sessions::claim::{AttachError, AttachRequest};
+use crate::sessions::client_info::Revocation;
 use crate::sessions::detached::DetachedSession;
 use crate::sessions::directory::SessionOwner;
 use crate::sessions::session::Session;
@@ -115,7 +116,7 @@ impl Router {
         let Some(mut detached) = session.hand_over(detached) else {
             return;
         };
-        if detached.is_expired(now.monotonic) {
+        if session.revocation() == Some(Revocation::Session) || detached.is_expired(now.monotonic) {
             shard.remove();
             drop(shard);
             dispatch.end_with_will(session, *detached);
@@ -229,7 +230,7 @@ impl Router {
             }
         };
         if let Some(will) = detached.take_due_will(now.monotonic) {
-            dispatch.publish_will(&will, session);
+            dispatch.publish_delayed_will(&will, session);
             self.sessions.memory.set_will(session, None);
         }
         if detached.is_expired(now.monotonic) {

@@ -3,17 +3,19 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use dunlin_journal::Change;
 use dunlin_metrics::Counter;
 use dunlin_session::{Delivery, SessionId, SessionState, Will};
 use dunlin_time::Now;
 
 use crate::memory::MemoryPressure;
-use crate::ports::Commit;
+use crate::ports::{Commit, Urgency};
 use crate::publication::{Origin, Published};
 use crate::publish::dispatch::Dispatch;
 use crate::router::Router;
 use crate::sessions::detached::DetachedSession;
 use crate::sessions::session::Session;
+use crate::will_access::WillOwner;
 
 /// Maximum length of a queue whose messages are freed by the thread that ends its session.
 const MAX_FREED_AT_ONCE: usize = 256;
@@ -49,6 +51,30 @@ impl Dispatch {
         } else if !published.is_complete() {
             self.limit_backlog();
         }
+    }
+
+    /// Publishes a will that has outlived its connection, unless its client has lost the permission since.
+    pub(crate) fn publish_delayed_will(&mut self, will: &Will, session: &Session) {
+        if session.revocation().is_none() && self.permits_will(will, WillOwner::Session(session)) {
+            self.publish_will(will, session);
+        } else if session.is_stored() {
+            let cleared = Change::WillCleared {
+                session: session.id,
+            };
+            self.router().store.record(&[cleared], Urgency::Now);
+        } else if let Some(cluster) = self.router().cluster() {
+            cluster.discard_will(&session.client_id);
+        }
+    }
+
+    /// Returns whether the current users and access rules permit a will.
+    pub fn permits_will(&mut self, will: &Will, owner: WillOwner<'_>) -> bool {
+        let access = self.router().will_access.lock().clone();
+        access.is_none_or(|access| {
+            let now = self.router().now().wall;
+            let (plugin_time, counters) = self.plugin_time();
+            access.permits(will, owner, now, plugin_time, counters)
+        })
     }
 
     /// Publishes a will that was passed to [`Cluster::publish_will`](crate::ports::Cluster::publish_will). Returns the
@@ -90,7 +116,7 @@ impl Dispatch {
     ) {
         // The will is published first, because recording the end of the session also deletes the will from the store.
         if let Some((_, will)) = &will {
-            self.publish_will(will, session);
+            self.publish_delayed_will(will, session);
         }
         self.end_session(session, state);
     }

@@ -46,11 +46,13 @@ pub trait Cluster: Send + Sync + 'static {
     fn message_queued(&self, store_id: u16, publisher: SessionId);
 
     /// Announces a connected client, and its will if the session isn't stored: if this node fails, another node
-    /// publishes this will. Returns the confirmations that CONNACK must wait for.
+    /// publishes this will, if the rules still permit it to the encoded `identity`.
+    /// Returns the confirmations that CONNACK must wait for.
     fn client_connected(
         &self,
         client_id: &Arc<str>,
         will: Option<Will>,
+        identity: Option<Arc<str>>,
     ) -> Option<Arc<PendingAcks>>;
 
     /// Publishes the will of a session that isn't stored, once it is certain that no other node does.

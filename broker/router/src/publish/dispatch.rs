@@ -260,6 +260,11 @@ impl Dispatch {
         retained.queue_for(session, limits, &mut turn)
     }
 
+    /// Returns this turn's budget for plugins, and the counters for their decisions.
+    pub(crate) fn plugin_time(&mut self) -> (&mut crate::ports::PluginTime, &WorkerCounters) {
+        (&mut self.fan_out.plugin_time, &self.fan_out.outbox.counters)
+    }
+
     /// Passes a delivery of a shared subscription to another member, because the client of `session` may not read it.
     /// Only the session's own connection may call this, after it has taken the delivery from the queue.
     pub fn pass_on_denied(&mut self, session: &Session, delivery: &Delivery) {

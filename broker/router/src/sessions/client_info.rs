@@ -1,4 +1,4 @@
-//! Information about a session's client, for display.
+//! Information about a session's client, for display and for checks of its access.
 
 use std::any::Any;
 use std::net::{IpAddr, SocketAddr};
@@ -15,8 +15,7 @@ pub struct ClientInfo {
     pub user: Option<Arc<str>>,
     /// Name of the client's listener. `None` if the session was restored from a store without the client's identity.
     pub listener: Option<Arc<str>>,
-    /// IP address and port of the client; `None` for a unix socket. This form saves twelve bytes per session compared
-    /// to a [`SocketAddr`].
+    /// IP address and port of the client; `None` for a unix socket.
     pub address: Option<(IpAddr, u16)>,
     /// Time of the last connect or disconnect.
     pub since: WallTime,
@@ -26,6 +25,84 @@ pub struct ClientInfo {
     /// Whether the client counts as local: it connected to its node through a loopback address or a Unix socket, and no
     /// proxy reports a remote client. Access rules can depend on this.
     pub is_local: bool,
+    /// Source of the client's login: an encoded `dunlin_auth::Login`, which has 28 bits. 0 if unknown.
+    pub login: u32,
+    /// Set if the client has lost its access since it connected.
+    pub revocation: Option<Revocation>,
+}
+
+/// Consequence of a client's loss of access, from mildest to hardest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Revocation {
+    /// The connection ends, and the will is discarded.
+    Connection,
+    /// The session ends as well.
+    Session,
+}
+
+/// [`ClientInfo`] as a session keeps it, eight bytes smaller.
+#[derive(Clone, Default)]
+pub(super) struct PackedClientInfo {
+    user: Option<Arc<str>>,
+    listener: Option<Arc<str>>,
+    pub since: WallTime,
+    ip: Option<IpAddr>,
+    port: u16,
+    version: Option<Version>,
+    /// The login, and above it the flags [`RELAYED`], [`LOCAL`], [`CONNECTION_REVOKED`] and [`SESSION_REVOKED`].
+    bits: u32,
+}
+
+const RELAYED: u32 = 1 << 31;
+const LOCAL: u32 = 1 << 30;
+const CONNECTION_REVOKED: u32 = 1 << 29;
+const SESSION_REVOKED: u32 = 1 << 28;
+const LOGIN: u32 = SESSION_REVOKED - 1;
+
+impl PackedClientInfo {
+    pub fn revocation(&self) -> Option<Revocation> {
+        if self.bits & SESSION_REVOKED != 0 {
+            Some(Revocation::Session)
+        } else {
+            (self.bits & CONNECTION_REVOKED != 0).then_some(Revocation::Connection)
+        }
+    }
+}
+
+impl From<ClientInfo> for PackedClientInfo {
+    fn from(info: ClientInfo) -> Self {
+        let revocation = match info.revocation {
+            None => 0,
+            Some(Revocation::Connection) => CONNECTION_REVOKED,
+            Some(Revocation::Session) => SESSION_REVOKED,
+        };
+        let flags = (u32::from(info.is_relayed) * RELAYED) | (u32::from(info.is_local) * LOCAL);
+        PackedClientInfo {
+            user: info.user,
+            listener: info.listener,
+            since: info.since,
+            ip: info.address.map(|(ip, _)| ip),
+            port: info.address.map_or(0, |(_, port)| port),
+            version: info.version,
+            bits: (info.login & LOGIN) | flags | revocation,
+        }
+    }
+}
+
+impl From<PackedClientInfo> for ClientInfo {
+    fn from(packed: PackedClientInfo) -> Self {
+        ClientInfo {
+            revocation: packed.revocation(),
+            address: packed.ip.map(|ip| (ip, packed.port)),
+            since: packed.since,
+            version: packed.version,
+            is_relayed: packed.bits & RELAYED != 0,
+            is_local: packed.bits & LOCAL != 0,
+            login: packed.bits & LOGIN,
+            user: packed.user,
+            listener: packed.listener,
+        }
+    }
 }
 
 /// Details of a client that only its connection knows.

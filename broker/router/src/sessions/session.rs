@@ -8,7 +8,7 @@ use dunlin_session::{Delivery, Message, SessionId};
 use dunlin_time::{Monotonic, WallTime};
 use parking_lot::Mutex;
 
-use super::client_info::ClientInfo;
+use super::client_info::{ClientInfo, PackedClientInfo, Revocation};
 use super::inbox::{Inbox, Phase};
 use super::subscriptions::SessionSubscriptions;
 use super::traffic::{Traffic, TrafficRates};
@@ -84,7 +84,7 @@ pub struct Session {
     // Locked briefly by any worker. No other lock is taken while it is held.
     pub(super) inbox: Mutex<Inbox>,
     // Locked when a client connects or disconnects, and to display it. No other lock is taken while it is held.
-    pub(super) client_info: Mutex<ClientInfo>,
+    pub(super) client_info: Mutex<PackedClientInfo>,
     // Locked by the session's own connection, by the thread that ends the session, to display the subscriptions, and
     // briefly by any thread that needs the session's read permissions.
     pub(crate) subscriptions: Mutex<SessionSubscriptions>,
@@ -186,12 +186,26 @@ impl Session {
 
     /// Returns information about the session's current or last client.
     pub fn client_info(&self) -> ClientInfo {
-        self.client_info.lock().clone()
+        self.client_info.lock().clone().into()
     }
 
     /// Sets the information about the client that has connected.
     pub fn set_client_info(&self, client_info: ClientInfo) {
-        *self.client_info.lock() = client_info;
+        *self.client_info.lock() = client_info.into();
+    }
+
+    /// Changes the information about the client, without losing concurrent changes. `change` must not use the session.
+    pub fn update_client_info<T>(&self, change: impl FnOnce(&mut ClientInfo) -> T) -> T {
+        let mut packed = self.client_info.lock();
+        let mut info = ClientInfo::from(std::mem::take(&mut *packed));
+        let result = change(&mut info);
+        *packed = info.into();
+        result
+    }
+
+    /// Returns whether the session's current or last client has lost its access.
+    pub fn revocation(&self) -> Option<Revocation> {
+        self.client_info.lock().revocation()
     }
 
     pub(crate) fn set_disconnected_at(&self, at: WallTime) {

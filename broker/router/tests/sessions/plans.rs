@@ -81,7 +81,12 @@ impl Cluster for OtherNodes {
 
     fn message_queued(&self, _: u16, _: SessionId) {}
 
-    fn client_connected(&self, _: &Arc<str>, _: Option<Will>) -> Option<Arc<PendingAcks>> {
+    fn client_connected(
+        &self,
+        _: &Arc<str>,
+        _: Option<Will>,
+        _: Option<Arc<str>>,
+    ) -> Option<Arc<PendingAcks>> {
         None
     }
 

@@ -11,6 +11,7 @@ mod flood;
 pub mod history;
 mod members;
 mod merge;
+mod password_queue;
 mod problem;
 mod problems;
 mod refusals;

@@ -13,7 +13,7 @@ pub enum UsersCommand {
     Add(PasswordOptions),
     /// Change the password of a managed user
     Passwd(PasswordOptions),
-    /// Delete a managed user and disconnect its clients
+    /// Delete a managed user with its connections, sessions and managed rules
     Delete {
         /// User name
         name: String,
@@ -90,6 +90,9 @@ pub struct PasswordOptions {
     /// Read the password from the first line of standard input instead of prompting for it
     #[arg(long)]
     pub password_stdin: bool,
+    /// Read a hash instead of the password from standard input, in a format of password files
+    #[arg(long, conflicts_with = "password_stdin")]
+    pub hash_stdin: bool,
     #[command(flatten)]
     pub change: ChangeOptions,
 }

@@ -13,6 +13,8 @@ use super::membership::Cluster;
 
 /// Cluster version that introduced managed users and rules.
 const ACCESS_VERSION: u16 = 3;
+/// Cluster version from which all nodes can read the generations of users.
+const GENERATIONS_VERSION: u16 = 4;
 /// Maximum time to wait for the result of a command.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Size in bytes at which a part of an import is complete.
@@ -44,6 +46,12 @@ impl AccessLog {
     pub fn document(&self) -> (u64, Arc<Entries>) {
         let document = self.document.borrow();
         (document.version, document.entries.clone())
+    }
+
+    /// Returns whether entries may contain the generations of users.
+    pub async fn stores_generations(&self) -> bool {
+        let view = self.node.view().await;
+        view.is_some_and(|view| view.state.version() >= GENERATIONS_VERSION)
     }
 
     /// Waits for another version. Returns `false` if the node has stopped.

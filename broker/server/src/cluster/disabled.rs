@@ -162,6 +162,10 @@ impl AccessLog {
         (0, Arc::default())
     }
 
+    pub async fn stores_generations(&self) -> bool {
+        false
+    }
+
     pub async fn changed(&mut self) -> bool {
         false
     }

@@ -5,9 +5,6 @@ use std::sync::{Arc, Weak};
 
 use dunlin_auth::{AccessPolicy, ManagedAccess};
 use dunlin_connection::ListenerContext;
-use dunlin_router::Router;
-
-use super::session_terms::UserChanges;
 
 /// The managed users and rules, and the listener contexts whose policies contain them.
 #[derive(Default)]
@@ -31,9 +28,9 @@ impl ManagedPolicies {
         contexts.iter().filter_map(Weak::upgrade).collect()
     }
 
-    /// Replaces the managed users and rules in all policies. Returns the users that were created or deleted, if any.
-    pub fn replace(&mut self, managed: &ManagedAccess, router: &Router) -> Option<UserChanges> {
-        let before = std::mem::replace(&mut self.managed, managed.clone());
+    /// Replaces the managed users and rules in all policies.
+    pub fn replace(&mut self, managed: &ManagedAccess) {
+        self.managed = managed.clone();
         let contexts = self.contexts();
         // Contexts that shared a policy share its replacement.
         let mut replaced: Vec<(Arc<AccessPolicy>, Arc<AccessPolicy>)> = Vec::new();
@@ -45,6 +42,5 @@ impl ManagedPolicies {
             context.access.store(new.clone());
             replaced.push((old, new));
         }
-        UserChanges::between(&before, managed, router.now().wall, contexts)
     }
 }

@@ -7,15 +7,20 @@ use dunlin_router::WithholdCheck;
 use dunlin_topic::TopicName;
 
 /// Returns a check that withholds retained messages from new subscribers if their publisher may no longer write their
-/// topic on any listener that checks this. Messages that were published without an access check are not affected.
-/// Returns `None` if no listener checks this.
+/// topic on any listener that checks this. Messages from listeners without rules stay visible as long as there is
+/// such a listener, and those without a publisher always do. Returns `None` if no listener checks this.
 pub fn check(policies: impl Iterator<Item = Arc<AccessPolicy>>) -> Option<WithholdCheck> {
-    let policies = policies.filter(|policy| policy.checks_retain_source());
-    let rules: Vec<_> = policies.map(|it| it.retain_source_rules()).collect();
+    let recording = policies.filter(|policy| policy.records_retain_source());
+    let (checking, open): (Vec<_>, Vec<_>) = recording.partition(|it| it.checks_retain_source());
+    let has_open_listener = !open.is_empty();
+    let rules: Vec<_> = checking.iter().map(|it| it.retain_source_rules()).collect();
     if rules.is_empty() {
         return None;
     }
     Some(Box::new(move |message| {
+        if has_open_listener && message.has_unchecked_source() {
+            return false;
+        }
         let topic = TopicName::new_bounded(message.topic(), usize::MAX);
         let (Some((client_id, username)), Ok(topic)) = (message.source(), topic) else {
             return false;

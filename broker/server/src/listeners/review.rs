@@ -100,7 +100,6 @@ impl Shared {
     async fn run(self: Rc<Self>) {
         loop {
             let change = self.progress.borrow().requested;
-            let user_changes = self.terms.borrow().as_ref().map_or(0, |it| it.users.len());
             sessions::for_each(&self.router, |session| {
                 if let Some(terms) = &*self.terms.borrow() {
                     terms.apply(&self.router, &session);
@@ -108,15 +107,9 @@ impl Shared {
             })
             .await;
             self.progress.send_modify(|it| it.completed = change);
-            let mut terms = self.terms.borrow_mut();
-            match &mut *terms {
-                Some(terms) if self.progress.borrow().requested > change => {
-                    terms.users.drain(..user_changes);
-                }
-                _ => {
-                    *terms = None;
-                    return;
-                }
+            if self.progress.borrow().requested == change {
+                self.terms.take();
+                return;
             }
         }
     }

@@ -1,13 +1,11 @@
 //! Effects of changed users and access rules on an existing session.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
-use dunlin_auth::{AccessPolicy, ManagedAccess};
+use dunlin_auth::{AccessPolicy, Login, LoginStatus};
 use dunlin_codec::ReasonCode;
-use dunlin_connection::{ListenerContext, apply_read_permissions};
-use dunlin_router::{ClientInfo, Router, Session};
-use dunlin_time::WallTime;
+use dunlin_connection::{ListenerContext, apply_read_permissions, is_reserved_client_id};
+use dunlin_router::{ClientInfo, Revocation, Router, Session};
 
 /// Users and access rules to apply to each session. Applying them twice has no further effect.
 #[derive(Default)]
@@ -16,100 +14,69 @@ pub struct SessionTerms {
     pub listeners: Option<Vec<Arc<ListenerContext>>>,
     /// Access policies that must still admit the clients, each with the listener name that its connections have.
     pub policies: Vec<(Arc<str>, Arc<AccessPolicy>)>,
-    /// Changes of the managed users, oldest first. A change is removed once it has reached all sessions.
-    pub users: Vec<UserChanges>,
-}
-
-/// Managed users that one change has created or deleted.
-pub struct UserChanges {
-    changes: HashMap<Box<str>, UserChange>,
-    at: WallTime,
-    /// Contexts of all listeners that clients may have used.
-    contexts: Vec<Arc<ListenerContext>>,
-}
-
-#[derive(Clone, Copy)]
-enum UserChange {
-    Created,
-    Deleted,
 }
 
 impl SessionTerms {
     /// Returns whether the terms can't affect any session.
     pub fn is_empty(&self) -> bool {
-        self.listeners.is_none() && self.policies.is_empty() && self.users.is_empty()
+        self.listeners.is_none() && self.policies.is_empty()
     }
 
-    /// Replaces the rules by newer ones. Earlier changes of users still apply: a user that was deleted and created again
-    /// must lose its old connections.
+    /// Replaces the terms by newer ones.
     pub fn supersede(&mut self, newer: SessionTerms) {
         self.listeners = newer.listeners.or(self.listeners.take());
         self.policies = newer.policies;
-        self.users.extend(newer.users);
     }
 
     /// Updates the read permissions of a session. If its client could not log in again, disconnects it without
-    /// publishing its will.
+    /// publishing its will. If its user was deleted, also ends the session.
     pub fn apply(&self, router: &Router, session: &Arc<Session>) {
         if let Some(listeners) = &self.listeners {
             apply_read_permissions(router, session, listeners);
         }
-        let client = session.client_info();
-        let mut policies = self.policies.iter();
-        let policy = policies.find(|(name, _)| is_listener_of(session, &client, name));
-        let user = client.user.as_deref();
-        if policy.is_some_and(|(_, policy)| !policy.still_admits(user, client.is_local))
-            || self.users.iter().any(|it| it.revokes(session, &client))
-        {
-            session.disconnect(ReasonCode::NotAuthorized, "the user has lost access");
-            router.discard_will(session);
+        if is_reserved_client_id(&session.client_id) {
+            return;
         }
-    }
-}
-
-impl UserChanges {
-    /// Compares two versions of the managed users. Returns `None` if both have the same user names.
-    pub fn between(
-        before: &ManagedAccess,
-        after: &ManagedAccess,
-        at: WallTime,
-        contexts: Vec<Arc<ListenerContext>>,
-    ) -> Option<Self> {
-        let created = after.user_names().filter(|name| !before.has_user(name));
-        let deleted = before.user_names().filter(|name| !after.has_user(name));
-        let created = created.map(|name| (name.into(), UserChange::Created));
-        let deleted = deleted.map(|name| (name.into(), UserChange::Deleted));
-        let changes: HashMap<_, _> = created.chain(deleted).collect();
-        (!changes.is_empty()).then_some(UserChanges {
-            changes,
-            at,
-            contexts,
-        })
+        let (is_connected, message) = (session.is_connected(), "the user has lost access");
+        router.revoke_if(
+            session,
+            ReasonCode::NotAuthorized,
+            message,
+            |client| match self.login_status(client, is_connected)? {
+                LoginStatus::Valid => None,
+                LoginStatus::Refused => Some(Revocation::Connection),
+                LoginStatus::Deleted => Some(Revocation::Session),
+            },
+        );
     }
 
-    /// Returns whether the client belongs to a deleted user, or uses the name of a new user without having sent its
-    /// password. [`AccessPolicy::still_admits`] can't tell this if an authentication plugin may know the user.
-    fn revokes(&self, session: &Session, client: &ClientInfo) -> bool {
-        let Some(user) = client.user.as_deref() else {
-            return false;
+    /// Returns `None` if no policy is responsible for the client. Completes the login of a session that an older release
+    /// has stored, so that a later deletion of its user is recognized.
+    fn login_status(&self, client: &mut ClientInfo, is_connected: bool) -> Option<LoginStatus> {
+        let (used, user) = (client.listener.as_ref()?, client.user.as_deref());
+        let (all, login) = (self.policies.iter(), Login::decode(client.login));
+        let best = |is_responsible: &dyn Fn(&Arc<str>, &AccessPolicy) -> bool| {
+            let policies = all.clone().filter(|(name, it)| is_responsible(name, it));
+            let judged = policies.map(|(_, policy)| {
+                let login = match login {
+                    Login::Unknown if !is_connected => policy.infer_login(user),
+                    known => known,
+                };
+                (policy.login_status(login, user, client.is_local), login)
+            });
+            judged.min_by_key(|(status, _)| *status)
         };
-        // A client that has connected after the change was checked against the new users.
-        let is_revoked = match self.changes.get(user) {
-            None => false,
-            Some(UserChange::Created) => session.is_connected() && client.since <= self.at,
-            Some(UserChange::Deleted) => !session.is_connected() || client.since <= self.at,
-        };
-        is_revoked
-            && self.contexts.iter().any(|context| {
-                is_listener_of(session, client, &context.name)
-                    && context.access.load().checks_managed_password(user)
-            })
+        let mut found = best(&|name, _| Arc::ptr_eq(name, used));
+        if !is_connected {
+            // An offline session can outlive its listener. It then belongs to those with the same name, and managed
+            // users are the same on all listeners.
+            let is_managed = matches!(login, Login::Managed(_));
+            found = found
+                .or_else(|| best(&|name, _| name == used))
+                .or_else(|| best(&|_, policy| is_managed && policy.uses_managed_users()));
+        }
+        let (status, login) = found?;
+        client.login = login.encode();
+        Some(status)
     }
-}
-
-/// Returns whether the listener `name` is responsible for a session. An offline session can outlive its listener, and
-/// then belongs to a listener with the same name.
-fn is_listener_of(session: &Session, client: &ClientInfo, name: &Arc<str>) -> bool {
-    let used = client.listener.as_ref();
-    used.is_some_and(|used| Arc::ptr_eq(used, name) || !session.is_connected() && used == name)
 }

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use dunlin_auth::{AclRule, HashingPool, ManagedAccess, RuleAccess, RuleClients};
+use dunlin_auth::{AclRule, HashingPool, ManagedAccess, RuleAccess, RuleClients, UserGeneration};
 use serde::{Deserialize, Serialize};
 
 /// Keys of the entries in the metadata log. A user name or rule ID follows the prefixes.
 const HEAD_KEY: &str = "head";
 const USER_PREFIX: &str = "user/";
+const GENERATION_PREFIX: &str = "generation/";
 const RULE_PREFIX: &str = "rule/";
 
 /// Entries of a document in the metadata log, by key.
@@ -22,6 +23,10 @@ pub struct Document {
     pub head: Head,
     /// Password hashes by user name.
     pub users: BTreeMap<String, String>,
+    /// Version that has created a user, which distinguishes it from deleted users of the same name. Missing for users
+    /// that were created before cluster version 4.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub generations: BTreeMap<String, u64>,
     /// Rules by ID.
     pub rules: BTreeMap<u32, RuleRecord>,
 }
@@ -111,8 +116,28 @@ impl Document {
             return Ok(managed);
         }
         let users = self.users.iter();
-        let users = users.map(|(name, hash)| (name.as_str(), hash.as_str()));
+        let users = users.map(|(name, hash)| {
+            let generation = self.generations.get(name).copied().unwrap_or_default();
+            (
+                name.as_str(),
+                hash.as_str(),
+                UserGeneration::new(generation),
+            )
+        });
         managed.with_users(users, pool.clone())
+    }
+
+    /// Returns the IDs of the rules for this user.
+    pub fn rules_of(&self, user: &str) -> Vec<u32> {
+        let rules = self.rules.iter();
+        let own = rules.filter(|(_, rule)| rule.user.as_deref() == Some(user));
+        own.map(|(id, _)| *id).collect()
+    }
+
+    /// Returns the document as nodes of cluster version 3 can read it.
+    pub fn without_generations(mut self) -> Self {
+        self.generations.clear();
+        self
     }
 
     /// Returns the entries that turn `older` into this document. Deleted entries have an empty value.
@@ -121,6 +146,10 @@ impl Document {
         for (name, hash) in changes(&older.users, &self.users) {
             let hash = hash.cloned().unwrap_or_default();
             entries.insert(format!("{USER_PREFIX}{name}"), hash);
+        }
+        for (name, version) in changes(&older.generations, &self.generations) {
+            let version = version.map(to_json).unwrap_or_default();
+            entries.insert(format!("{GENERATION_PREFIX}{name}"), version);
         }
         for (id, rule) in changes(&older.rules, &self.rules) {
             let rule = rule.map(to_json).unwrap_or_default();
@@ -143,6 +172,9 @@ impl Document {
             let rule_id = key.strip_prefix(RULE_PREFIX).and_then(|id| id.parse().ok());
             if let Some(name) = key.strip_prefix(USER_PREFIX) {
                 document.users.insert(name.into(), value.clone());
+            } else if let Some(name) = key.strip_prefix(GENERATION_PREFIX) {
+                let version = serde_json::from_str(value).map_err(invalid)?;
+                document.generations.insert(name.into(), version);
             } else if let Some(id) = rule_id {
                 let rule = serde_json::from_str(value).map_err(invalid)?;
                 document.rules.insert(id, rule);
@@ -192,6 +224,7 @@ pub(super) mod tests {
                 last_rule: 2,
             },
             users: [("ada".into(), "HASH".into())].into(),
+            generations: BTreeMap::new(),
             rules: [(2, rule)].into(),
         }
     }
@@ -212,6 +245,16 @@ pub(super) mod tests {
         let expected = Entries::from(expected.map(|(key, value)| (key.into(), value.into())));
         assert_eq!(example().entries_since(&Document::default()), expected);
         assert!(Document::from_entries(3, &expected) == Ok(example()));
+    }
+
+    #[test]
+    fn generations_have_the_bytes_of_cluster_version_4() {
+        let mut document = example();
+        document.generations.insert("ada".into(), 3);
+        let entries = document.entries_since(&Document::default());
+        assert_eq!(entries["generation/ada"], "3");
+        assert!(to_json(&document).contains(r#""generations":{"ada":3}"#));
+        assert!(Document::from_entries(3, &entries) == Ok(document));
     }
 
     #[test]

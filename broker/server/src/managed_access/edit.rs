@@ -1,6 +1,6 @@
 //! Changes of managed users and rules, and their validation.
 
-use dunlin_auth::check_user_name;
+use std::collections::BTreeSet;
 
 use super::document::{Document, RuleRecord};
 
@@ -13,13 +13,23 @@ const MAX_RULES_PER_GROUP: usize = 1_000;
 const MAX_NAME_BYTES: usize = 256;
 const MAX_TOPIC_BYTES: usize = 1_024;
 
+/// Topic of the rule that takes the place of the last rules of a deleted user. No client needs it.
+pub const DEFAULT_DENY_TOPIC: &str = "$default-deny";
+
 /// Change that an operator requests.
 pub enum Edit {
     CreateUser { name: String, hash: String },
     SetPassword { name: String, hash: String },
-    DeleteUser { name: String },
+    DeleteUser { name: String, rules: RuleRemoval },
     CreateRule(RuleRecord),
     DeleteRule(u32),
+}
+
+/// Removal of the rules of deleted users.
+pub struct RuleRemoval {
+    pub users: BTreeSet<String>,
+    /// Whether one rule must remain, because a listener without any would allow all topics to all clients.
+    pub needs_a_rule: bool,
 }
 
 /// Reason why a change is not possible.
@@ -48,8 +58,10 @@ impl Edit {
                 let stored = next.users.get_mut(name).ok_or_else(|| no_user(name))?;
                 stored.clone_from(hash);
             }
-            Edit::DeleteUser { name } => {
+            Edit::DeleteUser { name, rules } => {
                 next.users.remove(name).ok_or_else(|| no_user(name))?;
+                next.generations.remove(name);
+                rules.apply(&mut next)?;
             }
             Edit::CreateRule(rule) => create_rule(&mut next, rule)?,
             Edit::DeleteRule(id) => {
@@ -61,9 +73,38 @@ impl Edit {
     }
 }
 
+impl RuleRemoval {
+    /// Removes the rules from `document`.
+    ///
+    /// # Errors
+    /// No ID is left for the rule that must remain.
+    pub fn apply(&self, document: &mut Document) -> Result<(), EditError> {
+        let had_rules = !document.rules.is_empty();
+        document.rules.retain(|_, rule| !self.contains(rule));
+        if !(self.needs_a_rule && had_rules && document.rules.is_empty()) {
+            return Ok(());
+        }
+        let rule = RuleRecord {
+            clients: "all".into(),
+            user: None,
+            access: "deny".into(),
+            topic: DEFAULT_DENY_TOPIC.into(),
+        };
+        create_rule(document, &rule)
+    }
+
+    /// Returns whether a rule is one of those to remove.
+    pub fn contains(&self, rule: &RuleRecord) -> bool {
+        rule.user.as_ref().is_some_and(|it| self.users.contains(it))
+    }
+}
+
 fn create_user(document: &mut Document, name: &str, hash: &str) -> Result<(), EditError> {
-    let checked = check_name(name).and_then(|()| Ok(check_user_name(name)?));
-    checked.map_err(|problem| EditError::Invalid(format!("name: {problem}")))?;
+    check_name(name).map_err(|problem| EditError::Invalid(format!("name: {problem}")))?;
+    if name.trim() != name {
+        let problem = "name: must not begin or end with a space";
+        return Err(EditError::Invalid(problem.into()));
+    }
     // Browsers remove these segments from the path of a request, so the dashboard could not delete such a user.
     if matches!(name, "." | "..") {
         return Err(EditError::Invalid("name: must not be . or ..".into()));
@@ -77,6 +118,7 @@ fn create_user(document: &mut Document, name: &str, hash: &str) -> Result<(), Ed
         )));
     }
     document.users.insert(name.into(), hash.into());
+    document.generations.insert(name.into(), document.version);
     document.head.requires_logins = true;
     Ok(())
 }

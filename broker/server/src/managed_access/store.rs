@@ -10,7 +10,7 @@ use std::time::Duration;
 use dunlin_auth::{HashingPool, ManagedAccess};
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::task::{spawn_blocking, spawn_local};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::document::Document;
 use super::file;
@@ -21,6 +21,8 @@ use crate::config::{LoadedConfig, StoreKind};
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum time to wait until a version of the metadata log is in effect on this node.
 const APPLY_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// Time for which a change is repeated while changes of other nodes come first.
+const CONFLICT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Managed users and rules of this broker.
 pub struct AccessStore {
@@ -42,6 +44,8 @@ pub struct AccessStore {
     unsaved: Notify,
     /// Held during a change on a single broker, and during an import into the metadata log.
     writing: Mutex<()>,
+    /// Makes the changes of this node take turns, so that they don't conflict with each other.
+    changing: Mutex<()>,
 }
 
 /// Applies changed users and rules to a part of the broker. The flag is set if rules have changed.
@@ -86,6 +90,7 @@ impl AccessStore {
             is_caught_up: Cell::new(false),
             unsaved: Notify::new(),
             writing: Mutex::new(()),
+            changing: Mutex::new(()),
         });
         // A broker with `store = "memory"` can't change the file, but must not ignore its restrictions.
         let path = file::path(&config.data_dir);
@@ -150,11 +155,33 @@ impl AccessStore {
         self.path.is_some() || self.log.is_some()
     }
 
-    /// Stores `next`, the successor of `base`, and puts it into effect on this node.
+    /// Stores the successor that `prepare` returns for the newest document, and puts it into effect on this node. With a
+    /// `version`, the newest document must have it. Returns the document that was changed, and whether that succeeded.
     ///
     /// # Errors
-    /// Another change of `base` came first, or the change cannot be stored.
-    pub async fn commit(&self, base: &Document, mut next: Document) -> Result<(), CommitError> {
+    /// `prepare` refuses the change.
+    pub async fn change<E>(
+        &self,
+        version: Option<u64>,
+        prepare: impl Fn(&Document) -> Result<Document, E>,
+    ) -> Result<(Arc<Document>, Result<(), CommitError>), E> {
+        let _turn = self.changing.lock().await;
+        let deadline = Instant::now() + CONFLICT_TIMEOUT;
+        loop {
+            let base = self.document();
+            if version.is_some_and(|version| version != base.version) {
+                return Ok((base, Err(CommitError::Conflict)));
+            }
+            let outcome = self.commit(&base, prepare(&base)?).await;
+            let may_repeat = version.is_none() && Instant::now() < deadline;
+            if outcome != Err(CommitError::Conflict) || !may_repeat {
+                return Ok((base, outcome));
+            }
+            self.wait_for(base.version + 1).await;
+        }
+    }
+
+    async fn commit(&self, base: &Document, mut next: Document) -> Result<(), CommitError> {
         debug_assert!(self.is_writable() && next.version == base.version + 1);
         let unavailable = |error: String| CommitError::Unavailable(error);
         if next.head.origin.is_empty() {
@@ -165,10 +192,14 @@ impl AccessStore {
             self.import(log).await?;
             // The node may have replaced its own users and rules by those of the cluster, with the same version.
             self.adopt(log).map_err(unavailable)?;
-            if *self.document() != *base {
+            if !log.stores_generations().await {
+                next = next.without_generations();
+            }
+            let own = self.document();
+            if *own != *base && *own != base.clone().without_generations() {
                 return Err(CommitError::Conflict);
             }
-            log.edit(base.version, next.entries_since(base)).await?;
+            log.edit(base.version, next.entries_since(&own)).await?;
             self.wait_for(next.version).await;
             return Ok(());
         }
@@ -236,7 +267,8 @@ impl AccessStore {
         }
         let compiled = self.compile(&logged).map_err(invalid)?;
         let is_successor = version > own.version && logged.head.origin == own.head.origin;
-        if own.version > 0 && !is_successor {
+        let is_import = || logged == Document::clone(&own).without_generations();
+        if own.version > 0 && !is_successor && !is_import() {
             self.keep_replaced_file();
         }
         self.install(Arc::new(logged), compiled);
@@ -292,6 +324,10 @@ impl AccessStore {
         let own = self.document();
         if own.version == 0 || log.version() > 0 {
             return Ok(());
+        }
+        let mut own = Document::clone(&own);
+        if !log.stores_generations().await {
+            own = own.without_generations();
         }
         let entries = own.entries_since(&Document::default());
         log.import(own.version, entries).await

@@ -8,6 +8,7 @@ use crate::admin::{Admin, ReloadRequest, Reloaded};
 use crate::bridges;
 use crate::config::{AcceptedConfig, Config, LoadedConfig, SettingChange};
 use crate::listeners::ReviewCompletion;
+use crate::managed_access::leftovers;
 
 /// Applies a new configuration, and sends the result to the requester, if there is one. If the configuration is invalid
 /// or cannot be applied, the current one stays in effect. Returns whether the new configuration was accepted.
@@ -131,8 +132,17 @@ async fn apply(
     }
     let starting = {
         let mut listeners = listeners.borrow_mut();
+        let deleted = listeners.deleted_users(&files);
         listeners.apply(config, staged, plugins, files)?;
         listeners.plugins().set_limits(config);
+        if !deleted.is_empty() && !loaded.is_failover {
+            // A cluster without a majority must not delay the reload.
+            spawn_local(leftovers::clean_up(
+                admin.access.clone(),
+                listeners.policies(),
+                deleted,
+            ));
+        }
         listeners.log_anonymous(config);
         let mut bridges = bridges.borrow_mut();
         bridges.apply(config, listeners.plugins(), prepared)

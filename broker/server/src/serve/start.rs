@@ -156,6 +156,7 @@ pub async fn start(
     let mut ready = Box::pin(async {
         cluster.wait_until_ready(&loaded).await?;
         access.catch_up()?;
+        listeners.borrow_mut().review_restored_logins();
         review().wait().await;
         // Bridges must be subscribed before clients can publish, or they would miss messages.
         starting.wait_until_subscribed().await;

@@ -100,6 +100,13 @@ pub fn load_access_policy(
             for problem in users.problems() {
                 tracing::warn!("{problem}");
             }
+            if users.has_lost_users() {
+                tracing::warn!(
+                    file = %file.display(),
+                    "the password file is empty or cut off, disconnecting its missing users; their sessions are \
+                     kept until the file is complete again"
+                );
+            }
             users_to_check = Some(users.clone());
         }
         let mut with_users = logins.files_with_users.borrow_mut();

@@ -70,6 +70,7 @@ pub fn connection_limits(config: &Config, listener: &ListenerConfig) -> Connecti
     let rate = |per_second| NonZeroU32::new(per_second).map(|per_second| RateLimit { per_second });
     ConnectionLimits {
         connect_timeout: limits.connect_timeout,
+        authentication_timeout: limits.authentication_timeout,
         slow_consumer_timeout: limits.slow_consumer_timeout,
         messages: limits.messages_per_second.and_then(rate),
         bytes: limits

@@ -34,6 +34,8 @@ use crate::frames::clients::{NodeEpoch, WillFrame, WillId};
 
 /// Cluster version from which backup nodes confirm wills.
 const CONFIRMED_SINCE_VERSION: u16 = 2;
+/// Cluster version from which backups contain the identity of the client.
+const IDENTIFIED_SINCE_VERSION: u16 = 4;
 
 pub(crate) struct Wills {
     state: Mutex<WillState>,
@@ -67,14 +69,19 @@ impl Wills {
     }
 
     /// Sets the will of a client that has connected. Returns the confirmations that CONNACK waits for.
-    pub fn connected(&self, client_id: &Arc<str>, will: Option<Will>) -> Option<Arc<PendingAcks>> {
+    pub fn connected(
+        &self,
+        client_id: &Arc<str>,
+        will: Option<Will>,
+        identity: Option<Arc<str>>,
+    ) -> Option<Arc<PendingAcks>> {
         let own = &mut self.state.lock().own;
         if !own.nodes.are_confirming {
             self.version_1.set(client_id, will.clone());
         }
         own.discard(client_id);
         if let Some(will) = will {
-            own.add(client_id, will);
+            own.add(client_id, will, identity);
         }
         own.wait_for(client_id, Milestone::Accepted)
     }
@@ -181,7 +188,7 @@ impl Wills {
         let own = &mut self.state.lock().own;
         for (client_id, will) in self.version_1.node_down(node.node, node.epoch, members) {
             if let Some(id) = own.next_id() {
-                own.adopt(id, client_id.into(), will, Vec::new());
+                own.adopt(id, client_id.into(), will, None, Vec::new());
             }
         }
     }
@@ -191,9 +198,15 @@ impl Wills {
         let WillState { own, backups, .. } = &mut *self.state.lock();
         own.nodes.remove(node);
         own.update_backups();
-        for (id, client_id, will) in backups.node_down(node) {
+        for (id, backup) in backups.node_down(node) {
             // This node doesn't know which backup nodes come after it.
-            own.adopt(id, client_id, will, own.nodes.all());
+            own.adopt(
+                id,
+                backup.client_id,
+                backup.will,
+                backup.identity,
+                own.nodes.all(),
+            );
         }
     }
 
@@ -205,6 +218,7 @@ impl Wills {
     /// Switches to confirmed backups once the cluster version allows them.
     pub fn set_version(&self, version: u16) {
         let own = &mut self.state.lock().own;
+        own.nodes.take_identities = version >= IDENTIFIED_SINCE_VERSION;
         if version >= CONFIRMED_SINCE_VERSION && !own.nodes.are_confirming {
             own.nodes.are_confirming = true;
             own.update_backups();
@@ -228,7 +242,10 @@ impl Wills {
     pub fn receive(&self, from: NodeId, frame: WillFrame) {
         let WillState { own, backups, .. } = &mut *self.state.lock();
         let response = match frame {
-            WillFrame::Store { request } => backups.store(request, &own.nodes),
+            WillFrame::Store { request } => backups.store(request, None, &own.nodes),
+            WillFrame::StoreIdentified { request, identity } => {
+                backups.store(request, Some(identity.into()), &own.nodes)
+            }
             WillFrame::Remove { id } => backups.remove(from, id, &own.nodes),
             WillFrame::Stored { id, epoch } => {
                 return own.stored(id, NodeEpoch { node: from, epoch });

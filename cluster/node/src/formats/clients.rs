@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use dunlin_auth::{Grant, GrantedRules, Permission};
+use dunlin_auth::{Certificate, Grant, GrantedRules, Login, Permission};
 use dunlin_connection::PreAuthenticated;
 use dunlin_meta::{ClientHash, ClusterIdentity};
 use tokio::io::join;
@@ -27,15 +27,27 @@ async fn client_descriptions_match_version_1() {
             attributes: vec![("site".into(), "7".into())],
             rules: Some(GrantedRules::new(rules).expect("filters")),
             data: Some(vec![1, 2].into()),
+            login: Login::Unknown,
         },
         address: Some("192.0.2.7:1024".parse().expect("an address")),
         listener: "[::]:1883".into(),
+        certificate: None,
     };
     let nothing = PreAuthenticated {
         listener: "$node".into(),
         ..PreAuthenticated::default()
     };
+    let mut with_login = nothing.clone();
+    with_login.grant.login = Login::Certificate;
+    with_login.certificate = Some(Certificate {
+        common_name: Some("a".into()),
+        subject: "CN=a".into(),
+    });
     for (client, expected) in [
+        (
+            with_login,
+            r#"{"listener":"$node","address":null,"username":null,"expires":null,"attributes":[],"rules":null,"data":null,"login":2,"certificate":["a","CN=a"]}"#,
+        ),
         (
             all,
             r#"{"listener":"[::]:1883","address":"192.0.2.7:1024","username":"ada","expires":{"secs":1,"nanos":500000000},"attributes":[["site","7"]],"rules":[[0,"a"],[1,"b"],[2,"c"],[3,"d"]],"data":[1,2]}"#,

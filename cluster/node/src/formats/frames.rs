@@ -220,7 +220,9 @@ fn frames_about_wills_have_the_bytes_of_their_versions() {
         (WillFrame::Removed { client_id }, "19 'c'"),
         (WillFrame::Reset { epoch }, "1a ac 02"),
         (
-            WillFrame::Store { request },
+            WillFrame::Store {
+                request: request.clone(),
+            },
             "1b 02 ac 02 07 04 01 03 ac 02 'c' 05 0a 'w' 02 01 01 'gone'",
         ),
         (
@@ -232,5 +234,12 @@ fn frames_about_wills_have_the_bytes_of_their_versions() {
         ),
         (WillFrame::Remove { id }, "1d 02 ac 02 07"),
         (WillFrame::Forgotten { id }, "1e 02 ac 02 07"),
+        (
+            WillFrame::StoreIdentified {
+                request,
+                identity: "u".into(),
+            },
+            "1f 02 ac 02 07 04 01 03 ac 02 'c' 05 0a 'w' 02 01 01 'gone' 'u'",
+        ),
     ]);
 }

@@ -98,6 +98,11 @@ pub(crate) enum WillFrame {
     Reset { epoch: Epoch },
     /// Requests that the receiver keep a backup of a will.
     Store { request: StoreWill },
+    /// Like `Store`, with the encoded identity of the client, against which the receiver checks the will.
+    StoreIdentified {
+        request: StoreWill,
+        identity: String,
+    },
     /// Response to `Store`, with the epoch of the node that has the backup.
     Stored { id: WillId, epoch: Epoch },
     /// Requests that the receiver delete its backup of a will, if it has one.
@@ -183,6 +188,7 @@ wire_enum! {
         28 Stored { id epoch } since 2
         29 Remove { id } since 2
         30 Forgotten { id } since 2
+        31 StoreIdentified { request identity } since 4
     }
 }
 
@@ -194,4 +200,4 @@ wire_struct! {
 }
 
 /// Variant numbers in the encoding of [`WillFrame`].
-pub(crate) const WILL_KINDS: std::ops::RangeInclusive<u8> = 24..=30;
+pub(crate) const WILL_KINDS: std::ops::RangeInclusive<u8> = 24..=31;

@@ -83,8 +83,9 @@ impl ports::Cluster for Node {
         &self,
         client_id: &Arc<str>,
         will: Option<Will>,
+        identity: Option<Arc<str>>,
     ) -> Option<Arc<PendingAcks>> {
-        self.wills.connected(client_id, will)
+        self.wills.connected(client_id, will, identity)
     }
 
     fn publish_will(

@@ -175,9 +175,8 @@ impl Replicator {
 
     async fn run_replication(self: &Rc<Self>, to: NodeId, store: StoreId) -> io::Result<()> {
         let client = PreAuthenticated {
-            grant: Default::default(),
-            address: None,
             listener: REPLICATION_LISTENER.into(),
+            ..PreAuthenticated::default()
         };
         let stream = self.node.open_bulk_stream(to).await?;
         let stream = relay::send_description(stream, &client).await?;

@@ -15,7 +15,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_auth::{Grant, GrantedRules, Permission};
+use dunlin_auth::{Certificate, Grant, GrantedRules, Login, Permission};
 use dunlin_connection::{PreAuthenticated, SessionLocation, SessionLocator, SessionRequest};
 use dunlin_meta::NodeId;
 use dunlin_peer::LinkStream;
@@ -111,6 +111,12 @@ struct ClientDescription {
     attributes: Vec<(String, String)>,
     rules: Option<Vec<(u8, String)>>,
     data: Option<Vec<u8>>,
+    /// Encoded [`Login`]. Releases before 0.3.0 neither send nor read this field and the next one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    login: Option<u32>,
+    /// Common name and subject of the client's certificate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    certificate: Option<(Option<String>, String)>,
     /// Whether the sender waits for [`CONFIRMATION`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     confirm: bool,
@@ -144,6 +150,11 @@ impl ClientDescription {
             attributes: grant.attributes.clone(),
             rules,
             data: grant.data.as_ref().map(|data| data.to_vec()),
+            login: (grant.login != Login::Unknown).then(|| grant.login.encode()),
+            certificate: client
+                .certificate
+                .clone()
+                .map(|it| (it.common_name, it.subject)),
             confirm: false,
         }
     }
@@ -171,11 +182,16 @@ impl ClientDescription {
             attributes: self.attributes,
             rules: rules.transpose()?,
             data: self.data.map(Into::into),
+            login: self.login.map_or(Login::Unknown, Login::decode),
         };
         Ok(PreAuthenticated {
             grant,
             address: self.address,
             listener: self.listener.into(),
+            certificate: self.certificate.map(|(common_name, subject)| Certificate {
+                common_name,
+                subject,
+            }),
         })
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_router::ports::{Commit, PendingAcks};
-use dunlin_router::{Dispatch, Router};
+use dunlin_router::{Dispatch, Router, WillOwner};
 use tokio::task::{spawn_local, yield_now};
 use tokio::time::{sleep, timeout};
 
@@ -114,9 +114,16 @@ impl WillPublisher {
             return;
         }
         let mut dispatch = self.dispatch.borrow_mut();
-        let publish =
-            |it: &DueWill| dispatch.publish_cluster_will(&it.will, it.publisher, &it.client_id);
-        let commit = wills.iter().map(publish).max().unwrap_or_default();
+        let publish = |it: &DueWill| {
+            let owner = it
+                .identity
+                .as_deref()
+                .map(|identity| WillOwner::Identity(&it.client_id, identity));
+            let is_permitted = owner.is_none_or(|owner| dispatch.permits_will(&it.will, owner));
+            is_permitted
+                .then(|| dispatch.publish_cluster_will(&it.will, it.publisher, &it.client_id))
+        };
+        let commit = wills.iter().filter_map(publish).max().unwrap_or_default();
         let acks = [dispatch.take_pending_acks(), dispatch.request_all_acks()];
         dispatch.flush();
         spawn_local(self.clone().finish(wills, commit, acks));

@@ -146,6 +146,7 @@ fn grant(granted: auth::Grant) -> Result<Grant, String> {
         attributes: granted.attributes,
         rules: granted.rules.as_deref().map(rules).transpose()?,
         data: (!granted.data.is_empty()).then(|| granted.data.into()),
+        ..Grant::default()
     })
 }
 

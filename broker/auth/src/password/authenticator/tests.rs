@@ -207,16 +207,36 @@ fn failed_verification_reports_its_reason() {
     );
 }
 
-#[test]
-fn empty_file_keeps_connected_clients() {
-    let may_know = |text: &str| {
-        let file = PasswordFile::parse("passwd".as_ref(), text);
-        let passwords = PasswordAuthenticator::new(file, Arc::default()).expect("randomness");
-        [Some("ann"), None].map(|username| passwords.may_know_user(username))
+#[tokio::test]
+async fn cached_logins_outlast_other_changes_but_not_their_user() {
+    let pool = Arc::new(HashingPool::new(1, 0));
+    let version = |text: &str| {
+        let file = PasswordFile::parse("passwd".as_ref(), &text.replace('H', PBKDF2_HASH));
+        PasswordAuthenticator::new(file, pool.clone()).expect("randomness")
     };
-    assert_eq!(may_know(""), [true, false]);
-    assert_eq!(may_know(&format!("ann:{SHA512_HASH}")), [true, false]);
-    assert_eq!(may_know(&format!("bob:{SHA512_HASH}")), [false, false]);
+    let ann = request("ann", "correct horse");
+    assert!(authenticate_request(&version("ann:H"), &ann).await.is_ok());
+    // Only cached logins succeed while the slot is taken.
+    let _slot = pool.slot(None).await.expect("a free slot");
+    assert!(
+        authenticate_request(&version("ann:H\nbob:H"), &ann)
+            .await
+            .is_ok()
+    );
+    assert!(authenticate_request(&version("bob:H"), &ann).await.is_err());
+}
+
+#[tokio::test]
+async fn thousands_of_clients_of_one_address_can_wait() {
+    let (pool, address) = (HashingPool::default(), Some([192, 0, 2, 1].into()));
+    let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+    let mut waiting: Vec<_> = (0..4096).map(|_| Box::pin(pool.slot(address))).collect();
+    let polled: Vec<_> = waiting
+        .iter_mut()
+        .map(|it| it.as_mut().poll(&mut context))
+        .collect();
+    assert!(!polled.iter().any(|it| matches!(it, Poll::Ready(None))));
+    assert_eq!(pool.backlog().clients, 4096);
 }
 
 #[test]

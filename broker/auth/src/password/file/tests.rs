@@ -92,3 +92,20 @@ fn later_line_of_the_same_user_wins() {
         "passwd:2: duplicate user \"bob\"; this line is used, delete the earlier one"
     );
 }
+
+#[test]
+fn users_of_an_emptied_file_return_only_with_their_password() {
+    let hash = |salt: &str| format!("$6${}${}==", salt.repeat(16), "A".repeat(86));
+    let (old, new) = (hash("A"), hash("B"));
+    let path = tempfile::NamedTempFile::new().unwrap();
+    let save = |earlier: &Arc<PasswordFile>, text: &str| {
+        std::fs::write(&path, text).unwrap();
+        earlier.reload(path.path()).unwrap()
+    };
+    let first = PasswordFile::parse(path.path(), &format!("ada:{old}\nbob:{old}\n"));
+    let first = Arc::new(first);
+    let emptied = save(&first, "");
+    assert!(emptied.has_lost_users() && emptied.deleted_since(&first).next().is_none());
+    let restored = save(&emptied, &format!("ada:{old}\nbob:{new}\n"));
+    assert_eq!(Vec::from_iter(restored.deleted_since(&emptied)), ["bob"]);
+}

@@ -12,15 +12,16 @@ use crate::admin::peers::request::NodeRequest;
 use crate::cluster::CommitError;
 use crate::managed_access::document::Document;
 use crate::managed_access::edit::{Edit, EditError};
+use crate::managed_access::leftovers;
 
 /// Parameter with the version on which a change is based.
 pub const VERSION: Parameter = Parameter::new(
     "version",
     ParameterType::Version,
-    "Fail with 409 unless users and rules have this version; default: their version when the request arrives",
+    "Fail with 409 unless users and rules have this version; without it, the change applies to the newest version",
 );
 
-/// Returns the document on which the requested change is based.
+/// Returns the current document, for checks before a change is committed.
 ///
 /// # Errors
 /// An error response, if there is an `obstacle` or the request names another version.
@@ -29,7 +30,7 @@ pub async fn base(call: &Call, obstacle: Option<&str>) -> Result<Arc<Document>, 
         return Err(reply::error(StatusCode::FORBIDDEN, obstacle));
     }
     let store = &call.admin.access;
-    let Some(version) = call.text(VERSION.name).and_then(|text| text.parse().ok()) else {
+    let Some(version) = requested_version(call) else {
         return Ok(store.document());
     };
     // The caller may have got the version from a node that is ahead of this one.
@@ -49,7 +50,7 @@ pub async fn base(call: &Call, obstacle: Option<&str>) -> Result<Arc<Document>, 
 ///
 /// # Errors
 /// An error response, if the change is invalid or not possible.
-pub fn prepare(base: &Document, edit: &Edit) -> Result<Document, Reply> {
+fn prepare(base: &Document, edit: &Edit) -> Result<Document, Reply> {
     edit.apply(base).map_err(|error| match error {
         EditError::Invalid(what) => reply::bad_request(&what),
         EditError::NotFound(what) => reply::not_found(&what),
@@ -57,16 +58,22 @@ pub fn prepare(base: &Document, edit: &Edit) -> Result<Document, Reply> {
     })
 }
 
-/// Commits a change, and waits until it is in effect on all reachable nodes. Returns the body of the response.
+/// Commits a change if `check` accepts the document that it changes, and waits until the change is in effect on all
+/// reachable nodes. Returns that document and the body of the response.
 ///
 /// # Errors
 /// An error response, if the change is not possible or cannot be stored.
-pub async fn commit(call: &Call, base: &Document, edit: &Edit) -> Result<Value, Reply> {
-    let next = prepare(base, edit)?;
-    let (version, last_rule) = (next.version, next.head.last_rule);
-    let outcome = call.admin.access.commit(base, next).await;
+pub async fn commit(
+    call: &Call,
+    edit: &Edit,
+    check: impl Fn(&Document) -> Result<(), Reply>,
+) -> Result<(Arc<Document>, Value), Reply> {
+    let checked = |base: &Document| prepare(base, edit).and_then(|next| check(base).map(|()| next));
+    let store = &call.admin.access;
+    let (base, outcome) = store.change(requested_version(call), checked).await?;
+    let version = base.version + 1;
     if matches!(outcome, Ok(()) | Err(CommitError::Unconfirmed)) {
-        audit(call, base, edit, last_rule, outcome.is_ok());
+        audit(call, &base, edit, outcome.is_ok());
     }
     outcome.map_err(|error| {
         let status = match error {
@@ -84,16 +91,28 @@ pub async fn commit(call: &Call, base: &Document, edit: &Edit) -> Result<Value, 
     let behind = replies.into_iter();
     let behind = behind.filter(|reply| reply.value["version"].as_u64() < Some(version));
     missing.extend(behind.map(|reply| reply.node));
-    Ok(json!({ "version": version, "missing": missing }))
+    Ok((base, json!({ "version": version, "missing": missing })))
+}
+
+/// Adds warnings to the body of a response, if there are any.
+pub fn warn(answer: &mut Value, warnings: impl IntoIterator<Item = String>) {
+    let warnings: Vec<_> = warnings.into_iter().collect();
+    if !warnings.is_empty() {
+        answer["warnings"] = warnings.into();
+    }
+}
+
+fn requested_version(call: &Call) -> Option<u64> {
+    call.text(VERSION.name)?.parse().ok()
 }
 
 /// Writes the audit log entry of a change of `base`. It contains neither the password nor its hash.
-fn audit(call: &Call, base: &Document, edit: &Edit, last_rule: u32, is_confirmed: bool) {
+fn audit(call: &Call, base: &Document, edit: &Edit, is_confirmed: bool) {
     let (change, user, rule) = match edit {
         Edit::CreateUser { name, .. } => ("create user", Some(name), None),
         Edit::SetPassword { name, .. } => ("set password", Some(name), None),
-        Edit::DeleteUser { name } => ("delete user", Some(name), None),
-        Edit::CreateRule(rule) => ("create rule", None, Some((last_rule, rule))),
+        Edit::DeleteUser { name, .. } => ("delete user", Some(name), None),
+        Edit::CreateRule(rule) => ("create rule", None, Some((base.head.last_rule + 1, rule))),
         Edit::DeleteRule(id) => ("delete rule", None, base.rules.get(id).map(|it| (*id, it))),
     };
     let (id, rule) = rule.unzip();
@@ -111,4 +130,7 @@ fn audit(call: &Call, base: &Document, edit: &Edit, last_rule: u32, is_confirmed
         confirmed = is_confirmed,
         "users and rules changed"
     );
+    if let Edit::DeleteUser { rules, .. } = edit {
+        leftovers::audit(base, rules);
+    }
 }

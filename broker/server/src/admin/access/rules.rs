@@ -14,7 +14,7 @@ use crate::admin::http::parameter::{Parameter, ParameterType};
 use crate::admin::http::reply::{self, Reply};
 use crate::admin::route::Route;
 use crate::config::AdminRole;
-use crate::managed_access::document::RuleRecord;
+use crate::managed_access::document::{Document, RuleRecord};
 use crate::managed_access::edit::Edit;
 
 pub const ROUTES: &[Route] = &[
@@ -68,24 +68,30 @@ fn list(listing: &Listing) -> Value {
 }
 
 async fn create(call: &Call) -> Result<Reply, Reply> {
-    let edit = Edit::CreateRule(call.json()?);
+    let rule: RuleRecord = call.json()?;
+    let (user, edit) = (rule.user.clone(), Edit::CreateRule(rule));
     let scope = Scope::of(&call.admin);
-    let base = change::base(call, scope.rule_obstacle()).await?;
-    let id = change::prepare(&base, &edit)?.head.last_rule;
-    require_confirmation(call, scope.first_rule_effect(&base))?;
-    let mut answer = change::commit(call, &base, &edit).await?;
-    answer["id"] = id.into();
+    change::base(call, scope.rule_obstacle()).await?;
+    let check = |base: &Document| require_confirmation(call, scope.first_rule_effect(base));
+    let (base, mut answer) = change::commit(call, &edit, check).await?;
+    answer["id"] = (base.head.last_rule + 1).into();
+    let unknown = user.filter(|user| !base.users.contains_key(user) && scope.lacks_user(user));
+    let warning = unknown.map(|user| {
+        format!(
+            "No such user: {user:?}. The rule has no effect until a client logs in with this name."
+        )
+    });
+    change::warn(&mut answer, warning);
     Ok(reply::json(&answer))
 }
 
 async fn delete(call: &Call) -> Result<Reply, Reply> {
     let scope = Scope::of(&call.admin);
-    let base = change::base(call, scope.obstacle()).await?;
+    change::base(call, scope.obstacle()).await?;
     let id = call.text("rule").and_then(|id| id.parse().ok());
     let edit = Edit::DeleteRule(id.unwrap_or_default());
-    change::prepare(&base, &edit)?;
-    require_confirmation(call, scope.last_rule_effect(&base))?;
-    Ok(reply::json(&change::commit(call, &base, &edit).await?))
+    let check = |base: &Document| require_confirmation(call, scope.last_rule_effect(base));
+    Ok(reply::json(&change::commit(call, &edit, check).await?.1))
 }
 
 fn require_confirmation(call: &Call, effect: Option<String>) -> Result<(), Reply> {

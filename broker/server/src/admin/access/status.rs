@@ -88,6 +88,13 @@ impl Scope {
             .then_some("no listener would apply a managed rule, because each has its own acl_file"))
     }
 
+    /// Returns whether a name is missing from the users, unless all names come from plugins or certificates.
+    pub fn lacks_user(&self, name: &str) -> bool {
+        let is_external = self.listeners(AccessPolicy::has_passwords).is_empty()
+            && !self.listeners(AccessPolicy::supports_login).is_empty();
+        !is_external && self.listeners(|policy| policy.has_user(name)).is_empty()
+    }
+
     /// Describes what the next user would change for other clients and for operators.
     pub fn first_user_effects(&self) -> Vec<String> {
         let mut effects = Vec::new();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dunlin_auth::{AccessPolicy, hash_password};
+use dunlin_auth::{AccessPolicy, PasswordHash, hash_password};
 use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -16,7 +16,8 @@ use crate::admin::call::Call;
 use crate::admin::http::reply::{self, Reply};
 use crate::admin::route::Route;
 use crate::config::AdminRole;
-use crate::managed_access::edit::Edit;
+use crate::managed_access::edit::{DEFAULT_DENY_TOPIC, Edit};
+use crate::managed_access::leftovers;
 
 pub const ROUTES: &[Route] = &[
     Route::get(
@@ -39,7 +40,7 @@ pub const ROUTES: &[Route] = &[
     .with_role(AdminRole::Admin),
     Route::delete(
         "users/{name}",
-        "Delete a managed user and disconnect its clients; its rules remain",
+        "Delete a managed user with its connections, sessions and managed rules",
         |call| Box::pin(async move { delete(&call).await.unwrap_or_else(|refusal| refusal) }),
     )
     .with_parameters(&[VERSION])
@@ -47,6 +48,7 @@ pub const ROUTES: &[Route] = &[
 ];
 
 const MAX_PASSWORD_BYTES: usize = 1_024;
+const MAX_HASH_BYTES: usize = 512;
 
 /// Lets one password be hashed at a time, which takes 19 MiB.
 static HASHING: Semaphore = Semaphore::const_new(1);
@@ -56,13 +58,15 @@ static HASHING: Semaphore = Semaphore::const_new(1);
 #[serde(deny_unknown_fields)]
 struct NewUser {
     name: String,
-    password: Value,
+    password: Option<Value>,
+    password_hash: Option<Value>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct NewPassword {
-    password: Value,
+    password: Option<Value>,
+    password_hash: Option<Value>,
 }
 
 fn list(listing: &Listing) -> Value {
@@ -92,17 +96,35 @@ fn list(listing: &Listing) -> Value {
 }
 
 async fn create(call: &Call) -> Result<Reply, Reply> {
-    let NewUser { name, password } = call.json()?;
+    let NewUser {
+        name,
+        password,
+        password_hash,
+    } = call.json()?;
     let scope = Scope::of(&call.admin);
-    let base = change::base(call, scope.user_obstacle()).await?;
+    change::base(call, scope.user_obstacle()).await?;
     let policies = scope.policies.iter().map(|(_, policy)| &**policy);
     if let Some(file) = overriding_file(policies, &name) {
         let what = format!("user {name:?} exists already in {file}");
         return Err(reply::error(StatusCode::CONFLICT, &what));
     }
-    let hash = hash(password).await?;
-    let mut answer = change::commit(call, &base, &Edit::CreateUser { name, hash }).await?;
+    let hash = new_hash(password, password_hash).await?;
+    let edit = Edit::CreateUser {
+        name: name.clone(),
+        hash,
+    };
+    let (base, mut answer) = change::commit(call, &edit, |_| Ok(())).await?;
     answer["effects"] = json!(scope.first_user_effects());
+    let managed = base.rules_of(&name).into_iter();
+    let mut places: Vec<_> = managed.map(|id| format!("managed rule {id}")).collect();
+    places.extend(leftovers::files_with_rules(&scope.policies, &name));
+    let warning = (!places.is_empty()).then(|| {
+        format!(
+            "Rules for this name exist already, and apply to the new user: {}.",
+            places.join(", ")
+        )
+    });
+    change::warn(&mut answer, warning);
     // The first user ends access to the API without a token. A caller that had this access must not be locked out.
     let had_no_token = call.caller.name.is_none() && !call.caller.is_node;
     if let Some(token) = call.admin.tokens.created().filter(|_| had_no_token) {
@@ -112,15 +134,18 @@ async fn create(call: &Call) -> Result<Reply, Reply> {
 }
 
 async fn set_password(call: &Call) -> Result<Reply, Reply> {
-    let NewPassword { password } = call.json()?;
+    let NewPassword {
+        password,
+        password_hash,
+    } = call.json()?;
     let scope = Scope::of(&call.admin);
     let base = change::base(call, scope.obstacle()).await?;
     let name = call.text("name").unwrap_or_default().to_owned();
     if !base.users.contains_key(&name) {
         refuse_configured(&scope, &name)?;
     }
-    let hash = hash(password).await?;
-    let answer = change::commit(call, &base, &Edit::SetPassword { name, hash }).await?;
+    let hash = new_hash(password, password_hash).await?;
+    let (_, answer) = change::commit(call, &Edit::SetPassword { name, hash }, |_| Ok(())).await?;
     Ok(reply::json(&answer))
 }
 
@@ -131,7 +156,28 @@ async fn delete(call: &Call) -> Result<Reply, Reply> {
     if !base.users.contains_key(&name) {
         refuse_configured(&scope, &name)?;
     }
-    let answer = change::commit(call, &base, &Edit::DeleteUser { name }).await?;
+    let rules = leftovers::removal(&scope.policies, [name.clone()].into());
+    let (removes_rules, needs_a_rule) = (!rules.users.is_empty(), rules.needs_a_rule);
+    let edit = Edit::DeleteUser {
+        name: name.clone(),
+        rules,
+    };
+    let (base, mut answer) = change::commit(call, &edit, |_| Ok(())).await?;
+    let mut deleted = base.rules_of(&name);
+    deleted.retain(|_| removes_rules);
+    let files = leftovers::files_with_rules(&scope.policies, &name).into_iter();
+    let in_files = files.map(|file| {
+        format!("{file} still has rules for this name. Remove them, or they apply to the next user of this name.")
+    });
+    let were_last = needs_a_rule && !deleted.is_empty() && deleted.len() == base.rules.len();
+    let replaced = were_last.then(|| {
+        format!(
+            "The user had the last rules. The new rule `deny {DEFAULT_DENY_TOPIC}` keeps all topics denied that no \
+             rule allows."
+        )
+    });
+    change::warn(&mut answer, in_files.chain(replaced));
+    answer["deleted_rules"] = deleted.into();
     Ok(reply::json(&answer))
 }
 
@@ -163,6 +209,28 @@ fn file_with(policy: &AccessPolicy, name: &str) -> Option<String> {
     let (path, users) = policy.password_file()?;
     let has_user = users.file().contains_user(name);
     has_user.then(|| path.display().to_string())
+}
+
+/// Returns the hash to store for a request, which has either a password or its hash.
+async fn new_hash(password: Option<Value>, given: Option<Value>) -> Result<String, Reply> {
+    let problem = match (password, given) {
+        (Some(password), None) => return hash(password).await,
+        (None, Some(Value::String(text))) if text.len() <= MAX_HASH_BYTES => {
+            match PasswordHash::parse(&text) {
+                Ok(_) => return Ok(text),
+                // The advice after the semicolon is about password files.
+                Err(problem) => format!(
+                    "password_hash: {}",
+                    problem.split(';').next().unwrap_or_default()
+                ),
+            }
+        }
+        (None, Some(_)) => {
+            format!("password_hash: must be a text of at most {MAX_HASH_BYTES} bytes")
+        }
+        _ => "set either `password` or `password_hash`".into(),
+    };
+    Err(reply::bad_request(&problem))
 }
 
 /// Hashes a password on another thread.

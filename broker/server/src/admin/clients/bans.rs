@@ -162,7 +162,7 @@ async fn add(call: &Call) -> Reply {
     reply::json(&answer)
 }
 
-/// Disconnects all clients that a ban applies to.
+/// Disconnects all clients that a ban applies to, and discards their wills.
 async fn disconnect(router: &Router, who: &BanTarget) {
     let is_banned = |session: &Arc<Session>| {
         let info = session.client_info();
@@ -179,7 +179,11 @@ async fn disconnect(router: &Router, who: &BanTarget) {
     };
     let visit = |session: Arc<Session>| {
         if is_banned(&session) {
-            session.disconnect(ReasonCode::AdministrativeAction, "banned by the operator");
+            router.revoke(
+                &session,
+                ReasonCode::AdministrativeAction,
+                "banned by the operator",
+            );
         }
     };
     match who {

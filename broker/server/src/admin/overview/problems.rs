@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::members::{describe_sessions, is_running};
 pub use super::problem::Problem;
-use super::{bridges, flood, refusals};
+use super::{bridges, flood, password_queue, refusals};
 use crate::admin::bridge_state;
 use crate::admin::context::Admin;
 use crate::text::display::{capitalize, format_thousands, node_label};
@@ -31,6 +31,7 @@ const MAX_LAG: u64 = 1000;
 /// least the sessions whose queues are nearly full, and the two that publish the most messages.
 pub async fn current(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
     let mut problems = resources(admin);
+    problems.extend(password_queue::find(admin));
     if let Some(status) = admin.cluster.brief_status().await {
         // The overview merges the problems of all nodes, so it must say which node has them.
         for problem in &mut problems {

@@ -41,7 +41,7 @@ import { nodeList, RequestError } from "./words.js";
  * @property {(values: Record<string, string>, parameters: string) => Promise<Result>} send
  * @property {string} done Notice after the change.
  */
-/** @typedef {{ missing: string[], admin_token?: string }} Result */
+/** @typedef {{ missing: string[], warnings?: string[], admin_token?: string }} Result */
 
 /** @param {Rule} rule */
 export const describeClients = ({ clients, user }) =>
@@ -68,7 +68,7 @@ export const changePassword = (editor, name) => open(editor, {
 export const deleteUser = (editor, name) => open(editor, {
   title: `Delete ${name}?`, verb: "Delete", done: "User deleted.",
   effects: () => ["Clients of this user are disconnected on all nodes, and their wills are not published.",
-    "The user's sessions and access rules remain."],
+    "The user's sessions, queued messages and managed rules are deleted."],
   send: (_, parameters) => remove(`users/${encodeURIComponent(name)}${parameters}`),
 });
 
@@ -117,11 +117,12 @@ function open(editor, { title, fields = [], effects, verb, send, done }) {
     const values = /** @type {Record<string, string>} */ (Object.fromEntries(new FormData(form)));
     button.disabled = true;
     try {
-      const { missing, admin_token: token } = await send(values, query({ version: String(version), confirm: "true" }));
+      const { missing, warnings = [], admin_token: token } = await send(values, query({ version: String(version), confirm: "true" }));
       // The first user makes a token necessary, which keeps this browser tab logged in.
       if (token) keepToken(token);
       dialog.close();
-      notify(missing.length ? `${done} Not yet in effect on ${nodeList(missing)}.` : done);
+      const pending = missing.length ? [`Not yet in effect on ${nodeList(missing)}.`] : [];
+      notify([done, ...warnings, ...pending].join(" "));
     } catch (error) {
       if (!(error instanceof RequestError)) throw error;
       if (!dialog.open) notify(error.message);

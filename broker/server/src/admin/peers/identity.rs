@@ -22,6 +22,7 @@ pub fn describe(caller: &Caller) -> PreAuthenticated {
         },
         address: caller.address,
         listener: API_LISTENER.into(),
+        certificate: None,
     }
 }
 

@@ -21,13 +21,14 @@ pub fn users(command: &UsersCommand) -> Result<(), String> {
     match command {
         UsersCommand::List(options) => list(options, "users", "users", user_table),
         UsersCommand::Add(options) => {
-            let body = json!({ "name": options.name, "password": password(options)? });
+            let mut body = credentials(options)?;
+            body["name"] = options.name.as_str().into();
             let answer = send(&options.change, "POST", "users", false, Some(body))?;
             let done = format!("User {} created", printable(&options.name));
             report(&options.change, answer, &done)
         }
         UsersCommand::Passwd(options) => {
-            let body = json!({ "password": password(options)? });
+            let body = credentials(options)?;
             let path = format!("users/{}", encode(&options.name));
             let answer = send(&options.change, "POST", &path, false, Some(body))?;
             let done = format!("Password of {} changed", printable(&options.name));
@@ -36,7 +37,16 @@ pub fn users(command: &UsersCommand) -> Result<(), String> {
         UsersCommand::Delete { name, change } => {
             let path = format!("users/{}", encode(name));
             let answer = send(change, "DELETE", &path, false, None)?;
-            report(change, answer, &format!("User {} deleted", printable(name)))
+            let rules = match answer["deleted_rules"].as_array().map_or(0, Vec::len) {
+                0 => String::new(),
+                1 => " with its rule".into(),
+                count => format!(" with its {count} rules"),
+            };
+            report(
+                change,
+                answer,
+                &format!("User {} deleted{rules}", printable(name)),
+            )
         }
     }
 }
@@ -73,12 +83,14 @@ pub fn acl(command: &AclCommand) -> Result<(), String> {
     }
 }
 
-fn password(options: &PasswordOptions) -> Result<String, String> {
-    if options.password_stdin {
-        read_password()
+fn credentials(options: &PasswordOptions) -> Result<Value, String> {
+    Ok(if options.hash_stdin {
+        json!({ "password_hash": read_password()?.trim_start_matches('\u{feff}').trim() })
+    } else if options.password_stdin {
+        json!({ "password": read_password()? })
     } else {
-        prompt_for_password(&options.name)
-    }
+        json!({ "password": prompt_for_password(&options.name)? })
+    })
 }
 
 fn send(
@@ -111,6 +123,7 @@ fn report(options: &ChangeOptions, mut answer: Value, done: &str) -> Result<(), 
     };
     let mut lines = vec![format!("{done} (version {}).", answer["version"])];
     lines.extend(texts("effects"));
+    lines.extend(texts("warnings").iter().map(|it| format!("Warning: {it}")));
     let missing = texts("missing");
     if !missing.is_empty() {
         lines.push(format!(

@@ -23,6 +23,8 @@ pub(super) struct BackupNodes {
     peers: BTreeMap<NodeId, Candidate>,
     /// Whether all nodes can confirm backups. Until then, no backup nodes are chosen here.
     pub are_confirming: bool,
+    /// Whether all nodes can read the identity of a client in a backup.
+    pub take_identities: bool,
 }
 
 struct Candidate {
@@ -40,6 +42,7 @@ impl BackupNodes {
             own_epoch: None,
             peers: BTreeMap::new(),
             are_confirming: false,
+            take_identities: false,
         }
     }
 

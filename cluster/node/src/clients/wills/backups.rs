@@ -13,9 +13,11 @@ use crate::frames::clients::{StoreWill, WillFrame, WillId};
 #[derive(Default)]
 pub(super) struct Backups(BTreeMap<WillId, Backup>);
 
-struct Backup {
-    client_id: Arc<str>,
-    will: Will,
+pub(super) struct Backup {
+    pub client_id: Arc<str>,
+    pub will: Will,
+    /// Encoded identity of the client.
+    pub identity: Option<Arc<str>>,
     /// Nodes that are up and would publish the will before this one: the client's node and earlier backup nodes.
     predecessors: Vec<NodeId>,
 }
@@ -23,7 +25,12 @@ struct Backup {
 impl Backups {
     /// Stores a will and returns the confirmation. Ignores the request if the sender has applied other changes of
     /// members than this node: the sender repeats it, and one of the two will have caught up by then.
-    pub fn store(&mut self, request: StoreWill, nodes: &BackupNodes) -> Option<WillFrame> {
+    pub fn store(
+        &mut self,
+        request: StoreWill,
+        identity: Option<Arc<str>>,
+        nodes: &BackupNodes,
+    ) -> Option<WillFrame> {
         let (id, epoch) = (request.id, nodes.me()?.epoch);
         let predecessors = [id.owner].into_iter().chain(request.earlier_backups);
         if request.receiver_epoch != epoch || !predecessors.clone().all(|it| nodes.is_up(it)) {
@@ -32,6 +39,7 @@ impl Backups {
         let backup = Backup {
             client_id: request.client_id.into(),
             will: request.will.into(),
+            identity,
             predecessors: predecessors.map(|it| it.node).collect(),
         };
         self.0.insert(id, backup);
@@ -49,13 +57,11 @@ impl Backups {
     }
 
     /// Handles that a node is down. Removes and returns the wills that no other node would publish any more.
-    pub fn node_down(&mut self, node: NodeId) -> Vec<(WillId, Arc<str>, Will)> {
+    pub fn node_down(&mut self, node: NodeId) -> Vec<(WillId, Backup)> {
         let orphaned = self.0.extract_if(.., |_, backup| {
             backup.predecessors.retain(|other| *other != node);
             backup.predecessors.is_empty()
         });
-        orphaned
-            .map(|(id, backup)| (id, backup.client_id, backup.will))
-            .collect()
+        orphaned.collect()
     }
 }

@@ -38,6 +38,8 @@ pub(crate) struct DueWill {
     pub client_id: Arc<str>,
     pub publisher: SessionId,
     pub will: Will,
+    /// Encoded identity of the client. `None` if its node couldn't send it.
+    pub identity: Option<Arc<str>>,
     /// Confirmations of all other nodes, requested when the connection ended. `None` for an adopted will.
     pub earlier_messages: Option<Arc<PendingAcks>>,
 }
@@ -77,12 +79,12 @@ impl OwnWills {
     }
 
     /// Adds the will of a client that has connected, and sends it to its first backup node.
-    pub fn add(&mut self, client_id: &Arc<str>, will: Will) {
+    pub fn add(&mut self, client_id: &Arc<str>, will: Will, identity: Option<Arc<str>>) {
         let id = self.next_id();
         let earlier = self.connected.insert(client_id.clone(), id);
         debug_assert!(earlier.is_none(), "a client has one will at a time");
         if let Some(id) = id {
-            let mut will = OwnWill::new(client_id.clone(), will, Stage::Connected);
+            let mut will = OwnWill::new(client_id.clone(), will, identity, Stage::Connected);
             will.update_backups(&self.nodes);
             self.wills.insert(id, will);
             self.advance(id);
@@ -121,7 +123,7 @@ impl OwnWills {
     ) {
         if !self.has_connected(client_id) {
             // The access rules denied the will at CONNECT, but allow it now.
-            self.add(client_id, will.clone());
+            self.add(client_id, will.clone(), None);
         }
         let Some(Some(id)) = self.connected.remove(client_id) else {
             return;
@@ -135,13 +137,26 @@ impl OwnWills {
             client_id: client_id.clone(),
             publisher,
             will: will.clone(),
+            identity: self.wills.get(&id).and_then(|it| it.identity.clone()),
             earlier_messages,
         }));
     }
 
     /// Makes this node responsible for the will of a failed node's client. `backups` are the nodes that may also have it.
-    pub fn adopt(&mut self, id: WillId, client_id: Arc<str>, will: Will, backups: Vec<NodeEpoch>) {
-        let mut entry = OwnWill::new(client_id.clone(), will.clone(), Stage::Adopted);
+    pub fn adopt(
+        &mut self,
+        id: WillId,
+        client_id: Arc<str>,
+        will: Will,
+        identity: Option<Arc<str>>,
+        backups: Vec<NodeEpoch>,
+    ) {
+        let mut entry = OwnWill::new(
+            client_id.clone(),
+            will.clone(),
+            identity.clone(),
+            Stage::Adopted,
+        );
         entry.backups = backups;
         self.wills.insert(id, entry);
         self.hold_client_id(id);
@@ -150,6 +165,7 @@ impl OwnWills {
             client_id,
             publisher: SessionId::SERVER,
             will,
+            identity,
             earlier_messages: None,
         }));
     }
@@ -270,7 +286,7 @@ impl OwnWills {
             return;
         };
         will.wake_waiters();
-        if let Some((node, request)) = will.next_request(id) {
+        if let Some((node, request)) = will.next_request(id, &self.nodes) {
             let is_sent = self.nodes.send(node, &request);
             let delay = if is_sent { TICKS_BEFORE_RETRY } else { 1 };
             self.unconfirmed.insert(id, self.tick + delay);

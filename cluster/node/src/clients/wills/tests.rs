@@ -128,8 +128,13 @@ impl Cluster {
 #[test]
 fn connack_waits_for_the_backup_even_if_frames_are_lost() {
     let cluster = Cluster::new(3, 2);
-    assert!(cluster.first().connected(&"no will".into(), None).is_none());
-    let saved = cluster.first().connected(&meter(), Some(will()));
+    assert!(
+        cluster
+            .first()
+            .connected(&"no will".into(), None, None)
+            .is_none()
+    );
+    let saved = cluster.first().connected(&meter(), Some(will()), None);
     let saved = saved.expect("a confirmation is missing");
     cluster.0[0].transport.take();
     assert!(!saved.is_complete());
@@ -140,14 +145,14 @@ fn connack_waits_for_the_backup_even_if_frames_are_lost() {
 #[test]
 fn the_client_id_is_held_until_a_published_will_has_left_its_backup_nodes() {
     let mut cluster = Cluster::new(5, 2);
-    cluster.first().connected(&meter(), Some(will()));
+    cluster.first().connected(&meter(), Some(will()), None);
     cluster.settle();
     cluster
         .first()
         .due(&meter(), SessionId::SERVER, &will(), None);
     let next_connack = cluster
         .first()
-        .connected(&meter(), None)
+        .connected(&meter(), None, None)
         .expect("the will comes first");
     let (_, id) = cluster.take_one_due();
     cluster.first().published(id, &meter());
@@ -162,7 +167,7 @@ fn the_client_id_is_held_until_a_published_will_has_left_its_backup_nodes() {
 #[test]
 fn a_discarded_will_is_not_published() {
     let cluster = Cluster::new(5, 2);
-    cluster.first().connected(&meter(), Some(will()));
+    cluster.first().connected(&meter(), Some(will()), None);
     cluster.settle();
     cluster.first().discard(&meter());
     cluster.settle();
@@ -173,7 +178,7 @@ fn a_discarded_will_is_not_published() {
 #[test]
 fn a_node_that_is_marked_as_down_leaves_its_wills_to_one_other_node() {
     let mut cluster = Cluster::new(5, 2);
-    cluster.first().connected(&meter(), Some(will()));
+    cluster.first().connected(&meter(), Some(will()), None);
     cluster.settle();
     cluster.mark_down(0);
     cluster
@@ -192,7 +197,7 @@ fn a_will_survives_two_of_five_nodes_in_either_order() {
     for other in 1..5 {
         for order in [[0, other], [other, 0]] {
             let mut cluster = Cluster::new(5, 2);
-            cluster.first().connected(&meter(), Some(will()));
+            cluster.first().connected(&meter(), Some(will()), None);
             cluster.settle();
             order.into_iter().for_each(|index| cluster.mark_down(index));
             let mut due = cluster.take_due();
@@ -206,7 +211,7 @@ fn a_will_survives_two_of_five_nodes_in_either_order() {
 fn a_backup_node_that_is_down_is_replaced() {
     for other in 1..3 {
         let mut cluster = Cluster::new(3, 2);
-        cluster.first().connected(&meter(), Some(will()));
+        cluster.first().connected(&meter(), Some(will()), None);
         cluster.settle();
         cluster.mark_down(other);
         cluster.settle();
@@ -219,7 +224,12 @@ fn a_backup_node_that_is_down_is_replaced() {
 fn wills_have_one_backup_before_and_after_an_update_of_the_cluster() {
     for version in [1, 2] {
         let mut cluster = Cluster::new(3, 1);
-        assert!(cluster.first().connected(&meter(), Some(will())).is_none());
+        assert!(
+            cluster
+                .first()
+                .connected(&meter(), Some(will()), None)
+                .is_none()
+        );
         cluster.settle();
         cluster
             .0

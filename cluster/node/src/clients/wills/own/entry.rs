@@ -34,6 +34,8 @@ pub(in crate::clients::wills) enum Milestone {
 pub(super) struct OwnWill {
     pub client_id: Arc<str>,
     will: Will,
+    /// Encoded identity of the client.
+    pub identity: Option<Arc<str>>,
     pub stage: Stage,
     /// Nodes that may have a backup, in the order in which they would adopt the will.
     pub backups: Vec<NodeEpoch>,
@@ -46,10 +48,11 @@ pub(super) struct OwnWill {
 }
 
 impl OwnWill {
-    pub fn new(client_id: Arc<str>, will: Will, stage: Stage) -> Self {
+    pub fn new(client_id: Arc<str>, will: Will, identity: Option<Arc<str>>, stage: Stage) -> Self {
         OwnWill {
             client_id,
             will,
+            identity,
             stage,
             backups: Vec::new(),
             confirmed: 0,
@@ -86,7 +89,7 @@ impl OwnWill {
     }
 
     /// Returns the request that a backup node must confirm next, if any.
-    pub fn next_request(&self, id: WillId) -> Option<(NodeId, WillFrame)> {
+    pub fn next_request(&self, id: WillId, nodes: &BackupNodes) -> Option<(NodeId, WillFrame)> {
         match self.stage {
             Stage::Connected | Stage::Due => {
                 let receiver = self.backups.get(self.confirmed)?;
@@ -97,7 +100,14 @@ impl OwnWill {
                     client_id: self.client_id.to_string(),
                     will: (&self.will).into(),
                 };
-                Some((receiver.node, WillFrame::Store { request }))
+                let frame = match self.identity.as_deref().filter(|_| nodes.take_identities) {
+                    Some(identity) => WillFrame::StoreIdentified {
+                        request,
+                        identity: identity.into(),
+                    },
+                    None => WillFrame::Store { request },
+                };
+                Some((receiver.node, frame))
             }
             Stage::Adopted => None,
             Stage::Removing => Some((self.backups.last()?.node, WillFrame::Remove { id })),

@@ -1,0 +1,97 @@
+//! Validity of earlier logins under the current users.
+
+use super::{AccessPolicy, AllowAnonymous};
+use crate::{Login, LoginStatus, PasswordFile, UserGeneration};
+
+impl AccessPolicy {
+    /// Returns whether an earlier login is still valid. A new password doesn't affect it.
+    ///
+    /// Only the source that has accepted a user can delete it. If the policy no longer has that source, the user name
+    /// decides, and the user's sessions survive a mistake in the configuration.
+    pub fn login_status(&self, login: Login, user: Option<&str>, is_local: bool) -> LoginStatus {
+        let is_valid = match (login, user, self.file_users(), self.managed_users()) {
+            (Login::PasswordFile(generation), Some(user), Some(users), _)
+            | (Login::Managed(generation), Some(user), _, Some(users)) => {
+                return users.login_status(user, generation);
+            }
+            // The client may have a certificate, although it didn't need one.
+            _ if self.certificate_username.is_some() => true,
+            (Login::Anonymous, ..) => self.admits_unverified(user, is_local),
+            // The password of this user is checked before any plugin is asked.
+            (Login::ExternalPassword, Some(user), ..) if self.has_user(user) => false,
+            _ => self.still_admits(user, is_local),
+        };
+        if is_valid {
+            LoginStatus::Valid
+        } else {
+            LoginStatus::Refused
+        }
+    }
+
+    /// Returns whether this policy may still accept a client, judging only by its user name and whether it is local.
+    /// `username` is `None` for an anonymous client.
+    pub fn still_admits(&self, username: Option<&str>, is_local: bool) -> bool {
+        let mut authenticators = self.authenticators.iter();
+        self.certificate_username.is_some()
+            || authenticators.any(|one| one.may_know_user(username))
+            || self.admits_unverified(username, is_local)
+    }
+
+    /// Returns the login of a client that another node has accepted. The password files of two nodes count deletions
+    /// independently, so the generation of their users is this node's.
+    pub fn adopt_login(&self, login: Login, user: Option<&str>) -> Login {
+        match (login, user.and_then(|user| self.password_login(user))) {
+            (Login::Unknown, Some(own))
+            | (Login::PasswordFile(_), Some(own @ Login::PasswordFile(_))) => own,
+            _ => login,
+        }
+    }
+
+    /// Returns the likely login of a session that was stored without one. Such a session is older than all generations.
+    pub fn infer_login(&self, user: Option<&str>) -> Login {
+        let first = UserGeneration::default();
+        match user.and_then(|user| self.password_login(user)) {
+            Some(Login::PasswordFile(_)) => Login::PasswordFile(first),
+            Some(_) => Login::Managed(first),
+            None => Login::Unknown,
+        }
+    }
+
+    /// Returns whether the password file or the managed users contain this name.
+    pub fn has_user(&self, user: &str) -> bool {
+        self.password_login(user).is_some()
+    }
+
+    /// Returns the login that the password of a user would give, or `None` if there is no such user.
+    fn password_login(&self, user: &str) -> Option<Login> {
+        let in_file = self.file_users().and_then(|it| it.generation_of(user));
+        let managed = || self.managed_users()?.generation_of(user);
+        let login = in_file.map(Login::PasswordFile);
+        login.or_else(|| managed().map(Login::Managed))
+    }
+
+    /// Returns whether the policy has a password file or managed users.
+    pub fn has_passwords(&self) -> bool {
+        self.file_users().is_some() || self.managed_users().is_some()
+    }
+
+    fn file_users(&self) -> Option<&PasswordFile> {
+        self.password_file().map(|(_, users)| users.file())
+    }
+
+    fn managed_users(&self) -> Option<&PasswordFile> {
+        self.sources.managed_users.as_ref().map(|it| it.file())
+    }
+
+    fn admits_unverified(&self, username: Option<&str>, is_local: bool) -> bool {
+        match self.anonymous {
+            _ if username.is_some() && !self.authenticators.is_empty() => false,
+            AllowAnonymous::Yes => true,
+            AllowAnonymous::No => false,
+            AllowAnonymous::LoopbackOnly => is_local,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,127 @@
+use std::path::Path;
+use std::sync::Arc;
+
+use LoginStatus::{Deleted, Refused, Valid};
+
+use super::*;
+use crate::{
+    AuthOutcome, Authenticator, AuthenticatorOutcome, BoxFuture, ConnectRequest, Grant,
+    ManagedAccess, PasswordAuthenticator,
+};
+
+/// Hash of the password "correct horse".
+const HASH: &str = "$6$MpbEIEOufzknae+h$Kl3J5VgtJ/LPX3AJn+T5/+pABtLuhPYueQ/IfhMbTQqQn+nNUQsb7vSq5W+5FdVm3lsvoD28cGUEq66BofYiwQ==";
+
+/// Plugin that accepts the password "token" as the user `ada`.
+struct Tokens;
+
+impl Authenticator for Tokens {
+    fn authenticate<'a>(&'a self, it: &'a ConnectRequest) -> BoxFuture<'a, AuthenticatorOutcome> {
+        Box::pin(async {
+            match it.password.as_deref() {
+                Some(b"token") => {
+                    AuthenticatorOutcome::Granted(Grant::for_user(Some("ada".into())))
+                }
+                _ => AuthenticatorOutcome::Next,
+            }
+        })
+    }
+}
+
+/// Returns a policy with a plugin, a password file in which `H` stands for a hash, and managed users.
+fn policy(file: &str, managed: &[(&str, u64)]) -> AccessPolicy {
+    let file = PasswordFile::parse(Path::new("users"), &file.replace('H', HASH));
+    let file = PasswordAuthenticator::new(file, Arc::default()).expect("randomness");
+    let users = managed.iter();
+    let users = users.map(|(name, generation)| (*name, HASH, UserGeneration::new(*generation)));
+    let managed = ManagedAccess::new(1).with_users(users, Arc::default());
+    AccessPolicy::new(AllowAnonymous::No)
+        .with_authenticator(Arc::new(Tokens))
+        .with_password_file("users".into(), file)
+        .accepting_managed_users(false)
+        .with_managed(&managed.expect("valid hashes"))
+}
+
+/// Returns the login, or the cause that the operator sees.
+async fn log_in(policy: &AccessPolicy, user: &str, password: &str) -> Result<Login, String> {
+    let request = ConnectRequest {
+        username: Some(user.into()),
+        password: (!password.is_empty()).then(|| password.to_owned().into()),
+        ..ConnectRequest::default()
+    };
+    match policy.authenticate(&request).await {
+        AuthOutcome::Granted(grant) => Ok(grant.login),
+        AuthOutcome::Denied(_, cause) => Err(cause.unwrap_or_default()),
+        AuthOutcome::Continue(_) => panic!("no enhanced authentication"),
+    }
+}
+
+#[tokio::test]
+async fn only_the_source_of_a_login_deletes_its_user() {
+    let status =
+        |login, file, managed: &[_]| policy(file, managed).login_status(login, Some("ada"), false);
+    let both = policy("ada:H\n", &[("ada", 3)]);
+    let file = log_in(&both, "ada", "correct horse").await.expect("a user");
+    for (text, expected) in [
+        ("ada:H\n", Valid),
+        ("bob:H\n", Deleted),
+        ("# no users\n", Deleted),
+        ("# deleted user ada:1\nada:H\n", Deleted),
+        ("# deleted user bob:1\nada:H\n", Valid),
+        // These files may be damaged.
+        ("", Refused),
+        ("bob:H\ncarl:$6$Mpb", Refused),
+        ("ada:disabled\nbob:H\n", Refused),
+    ] {
+        assert_eq!(status(file, text, &[("ada", 3)]), expected, "{text:?}");
+    }
+    let managed = log_in(&policy("", &[("ada", 3)]), "ada", "correct horse").await;
+    let managed = managed.expect("a user");
+    assert_eq!(status(managed, "", &[("ada", 3)]), Valid);
+    assert_eq!(status(managed, "", &[("ada", 5)]), Deleted);
+    assert_eq!(status(managed, "ada:H\n", &[]), Deleted);
+    let without_sources = AccessPolicy::new(AllowAnonymous::No);
+    for login in [file, managed] {
+        assert_eq!(
+            without_sources.login_status(login, Some("ada"), false),
+            Refused
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_new_user_displaces_only_clients_that_could_not_log_in_again() {
+    let (before, after) = (policy("", &[]), policy("", &[("ada", 1)]));
+    for (sent, expected) in [("ada", Refused), ("jwt", Valid)] {
+        let login = log_in(&before, sent, "token").await.expect("a token");
+        assert_eq!(before.login_status(login, Some("ada"), false), Valid);
+        assert_eq!(after.login_status(login, Some("ada"), false), expected);
+    }
+    let unverified = log_in(&AccessPolicy::allow_all(), "ada", "").await;
+    let status = after.login_status(unverified.expect("no check"), Some("ada"), true);
+    assert_eq!(status, Refused);
+}
+
+#[test]
+fn logins_of_other_nodes_and_older_releases_get_a_source() {
+    let policy = policy("# deleted user ada:2\nada:H\n", &[("bob", 0)]);
+    let status = |login, user| policy.login_status(login, Some(user), false);
+    for login in [Login::Unknown, Login::PasswordFile(UserGeneration::new(0))] {
+        assert_eq!(status(policy.adopt_login(login, Some("ada")), "ada"), Valid);
+    }
+    assert_eq!(status(policy.infer_login(Some("ada")), "ada"), Deleted);
+    assert_eq!(status(policy.infer_login(Some("bob")), "bob"), Valid);
+}
+
+#[tokio::test]
+async fn the_operator_learns_which_credential_was_wrong() {
+    let policy = policy("ada:H\n", &[("bob", 1)]);
+    for (user, password, cause) in [
+        ("ada", "x", "wrong password"),
+        ("bob", "x", "wrong password"),
+        ("bob", "", "no password"),
+        ("eve", "x", "unknown user"),
+    ] {
+        assert_eq!(log_in(&policy, user, password).await, Err(cause.into()));
+    }
+}

@@ -1,0 +1,114 @@
+//! How a client has logged in, which decides whether later changes of users concern it.
+
+/// Source that has accepted a client. Sessions keep it, so that they end with their user.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Login {
+    /// The login happened in a release that didn't record its source.
+    #[default]
+    Unknown,
+    /// No credentials were verified. The client may still have sent a user name.
+    Anonymous,
+    /// The user name comes from the client certificate.
+    Certificate,
+    /// A plugin or admin token has accepted the user name and password of the CONNECT.
+    ExternalPassword,
+    /// A plugin or admin token has accepted other credentials, and has chosen the user name.
+    ExternalToken,
+    /// A password file has accepted the client.
+    PasswordFile(UserGeneration),
+    /// The client has sent the password of a managed user.
+    Managed(UserGeneration),
+}
+
+/// Number that distinguishes a user from deleted users of the same name. Later users have greater numbers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct UserGeneration(u32);
+
+/// Validity of an earlier login under the current users, from best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LoginStatus {
+    /// The client may stay connected.
+    Valid,
+    /// The client could not log in now, but its user may return.
+    Refused,
+    /// The user was deleted. A user with the same name is somebody else.
+    Deleted,
+}
+
+/// Number of low bits of an encoded [`Login`] that contain its variant.
+const VARIANT_BITS: u32 = 3;
+/// Greatest generation. With it, an encoded [`Login`] has 28 bits, which is what a session has room for.
+const MAX_GENERATION: u32 = (1 << 25) - 1;
+
+impl UserGeneration {
+    /// Creates a generation. Numbers above 33 million all count as the same one.
+    pub fn new(number: u64) -> Self {
+        Self(number.min(MAX_GENERATION.into()) as u32)
+    }
+
+    pub(crate) fn next(self) -> Self {
+        Self::new(u64::from(self.0) + 1)
+    }
+
+    pub(crate) fn get(self) -> u32 {
+        self.0
+    }
+}
+
+impl Login {
+    /// Encodes the login in 28 bits, for sessions, the store and other nodes.
+    pub fn encode(self) -> u32 {
+        match self {
+            Login::Unknown => 0,
+            Login::Anonymous => 1,
+            Login::Certificate => 2,
+            Login::ExternalPassword => 3,
+            Login::ExternalToken => 4,
+            Login::PasswordFile(generation) => 5 | generation.0 << VARIANT_BITS,
+            Login::Managed(generation) => 6 | generation.0 << VARIANT_BITS,
+        }
+    }
+
+    /// Decodes the result of [`Login::encode`].
+    pub fn decode(bits: u32) -> Self {
+        let generation = UserGeneration::new((bits >> VARIANT_BITS).into());
+        match bits & ((1 << VARIANT_BITS) - 1) {
+            1 => Login::Anonymous,
+            2 => Login::Certificate,
+            3 => Login::ExternalPassword,
+            4 => Login::ExternalToken,
+            5 => Login::PasswordFile(generation),
+            6 => Login::Managed(generation),
+            _ => Login::Unknown,
+        }
+    }
+
+    /// Returns whether this login proves that the user of an `earlier` login with the same name was deleted.
+    pub fn supersedes(self, earlier: Login) -> bool {
+        match (self, earlier) {
+            (Login::PasswordFile(new), Login::PasswordFile(old))
+            | (Login::Managed(new), Login::Managed(old)) => new > old,
+            _ => false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn logins_have_a_fixed_encoding() {
+        for (login, bits) in [
+            (Login::Unknown, 0),
+            (Login::Anonymous, 1),
+            (Login::Certificate, 2),
+            (Login::ExternalPassword, 3),
+            (Login::ExternalToken, 4),
+            (Login::PasswordFile(UserGeneration::new(2)), 0x15),
+            (Login::Managed(UserGeneration::new(u64::MAX)), 0x0fff_fffe),
+        ] {
+            assert_eq!((login.encode(), Login::decode(bits)), (bits, login));
+        }
+    }
+}
