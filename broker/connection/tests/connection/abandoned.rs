@@ -1,4 +1,4 @@
-//! Clients that close their connection while they wait for authentication.
+//! Clients that wait for authentication.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,8 +10,9 @@ use dunlin_connection::ConnectionLimits;
 use dunlin_metrics::Counter;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::Semaphore;
+use tokio::time::sleep;
 
-use crate::broker::Broker;
+use crate::broker::{Broker, read};
 use crate::durable::connect;
 use crate::permission::run;
 use crate::turns::yield_until;
@@ -50,6 +51,31 @@ async fn a_client_that_has_left_is_only_authenticated_if_it_has_sent_packets() {
         authenticator.0.close();
         yield_until(|| total(Counter::PacketsReceived) == 3).await;
         assert!(broker.router.session("l").is_none());
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_wait_for_authentication_has_its_own_timeout() {
+    run(async {
+        let authenticator = Arc::new(WaitingAuthenticator(Semaphore::new(0)));
+        let broker = Broker::with_access(
+            AccessPolicy::allow_all().with_authenticator(authenticator.clone()),
+        );
+        let limits = ConnectionLimits::default();
+        let mut refused = broker.connect_in_memory();
+        refused.write_all(&connect(b'r')).await.unwrap();
+        sleep(limits.authentication_timeout - 2 * limits.connect_timeout).await;
+        let mut accepted = broker.connect_in_memory();
+        accepted.write_all(&connect(b'a')).await.unwrap();
+        sleep(3 * limits.connect_timeout).await;
+        authenticator.0.close();
+        assert_eq!(read(&mut refused, 4).await, [0x20, 2, 0, 3]);
+        assert_eq!(read(&mut accepted, 4).await, [0x20, 2, 0, 0]);
+        let incidents = broker.metrics.incidents().recent(0);
+        let incident = &incidents[0].incident;
+        assert_eq!(incident.client_id.as_deref(), Some("r"));
+        assert!(incident.cause.contains("limits.authentication_timeout"));
     })
     .await;
 }

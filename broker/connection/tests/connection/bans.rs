@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use dunlin_auth::{
-    AccessPolicy, Authenticator, AuthenticatorOutcome, BoxFuture, ConnectRequest, Grant,
+    AccessPolicy, Authenticator, AuthenticatorOutcome, BoxFuture, ConnectRequest, Denial, Grant,
 };
 use dunlin_connection::{Admissions, Ban, BanTarget, ConnectionLimits};
 use dunlin_time::WallTime;
@@ -14,7 +14,7 @@ use tokio::task::LocalSet;
 
 use crate::broker::{Broker, read};
 
-/// Authenticator that accepts all clients, and adds the contained ban during the next authentication.
+/// Authenticator that accepts all clients without a password, and adds the contained ban during the next authentication.
 #[derive(Default)]
 struct BanningAuthenticator(Mutex<Option<(Arc<Admissions>, BanTarget)>>);
 
@@ -25,6 +25,9 @@ impl Authenticator for BanningAuthenticator {
     ) -> BoxFuture<'a, AuthenticatorOutcome> {
         if let Some((admissions, target)) = self.0.lock().take() {
             ban(&admissions, target);
+        }
+        if request.password.is_some() {
+            return Box::pin(async { AuthenticatorOutcome::Denied(Denial::BadCredentials) });
         }
         let grant = Grant::for_user(request.username.clone());
         Box::pin(async { AuthenticatorOutcome::Granted(grant) })
@@ -76,6 +79,22 @@ async fn a_client_banned_during_authentication_is_refused() {
         let target = BanTarget::User("ada".into());
         *slow.0.lock() = Some((broker.admissions.clone(), target));
         assert_eq!(connect(&broker).await, 5);
+    };
+    LocalSet::new().run_until(test).await;
+}
+
+#[tokio::test]
+async fn a_wrong_password_is_not_revealed_after_a_ban() {
+    let test = async {
+        let slow = Arc::new(BanningAuthenticator::default());
+        let broker =
+            Broker::with_access(AccessPolicy::allow_all().with_authenticator(slow.clone()));
+        let target = BanTarget::Address([127, 0, 0, 1].into());
+        *slow.0.lock() = Some((broker.admissions.clone(), target));
+        let mut stream = TcpStream::connect(broker.address).await.unwrap();
+        let connect = b"\x10\x16\0\x04MQTT\x05\xC2\0\0\0\0\x01a\0\x03ada\0\x01x";
+        stream.write_all(connect).await.unwrap();
+        assert_eq!(read(&mut stream, 4).await[3], 0x8A);
     };
     LocalSet::new().run_until(test).await;
 }

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use dunlin_auth::AccessPolicy;
 use dunlin_connection::{
-    AdmissionLimits, Admissions, ConnectionLimits, ListenerContext, NewConnection, Worker,
-    WorkerSettings, serve,
+    AdmissionLimits, Admissions, ConnectionLimits, ListenerContext, NewConnection,
+    PreAuthenticated, Worker, WorkerSettings, serve,
 };
 use dunlin_journal::Change;
 use dunlin_metrics::Registry;
@@ -214,6 +214,19 @@ impl Broker {
         let (near, far) = duplex(1024);
         let accepted = AcceptedConnection::from_stream(near);
         serve_here(&self.worker, &self.context, &self.admissions, accepted);
+        far
+    }
+
+    /// Connects without a socket, as a client that another node has authenticated.
+    pub fn connect_relayed(&self, client: PreAuthenticated) -> DuplexStream {
+        let (near, far) = duplex(1024);
+        let connection = NewConnection {
+            listener: self.context.clone(),
+            accepted: AcceptedConnection::from_stream(near),
+            admission: self.admissions.for_listener(None).admit(None).unwrap(),
+            pre_authenticated: Some(Box::new(client)),
+        };
+        spawn_local(serve(self.worker.clone(), connection));
         far
     }
 

@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use dunlin_auth::{
-    AccessPolicy, Authenticator, AuthenticatorOutcome, BoxFuture, ConnectRequest, Grant,
+    AccessPolicy, Authenticator, AuthenticatorOutcome, BoxFuture, Certificate, CertificateUsername,
+    ConnectRequest, Grant,
 };
+use dunlin_connection::PreAuthenticated;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
-use crate::broker::Broker;
+use crate::broker::{Broker, read};
 use crate::permission::{packet, run};
 
 /// Authenticator that accepts all clients, and uses their authentication data as user name.
@@ -52,6 +54,32 @@ async fn mqtt5_4_12_1_reauthentication_cannot_change_the_user() {
     run(async {
         let disconnect = reauthenticate_as(b'b').await;
         assert_eq!((disconnect[0], disconnect[2]), (0xE0, 0x87));
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_reauthentication_has_the_certificate_of_the_connection() {
+    run(async {
+        let part = CertificateUsername::CommonName;
+        let broker = Broker::with_access(AccessPolicy::allow_all().with_certificate_username(part));
+        let mut stream = broker.connect_relayed(PreAuthenticated {
+            grant: Grant::for_user(Some("a".into())),
+            certificate: Some(Certificate {
+                common_name: Some("a".into()),
+                subject: "CN=a".into(),
+            }),
+            ..PreAuthenticated::default()
+        });
+        let connect = b"\x10\x12\0\x04MQTT\x05\x02\0\0\x04\x15\0\x01m\0\x01c";
+        stream.write_all(connect).await.unwrap();
+        let length = read(&mut stream, 2).await[1];
+        assert_eq!(read(&mut stream, length.into()).await[1], 0);
+        stream
+            .write_all(b"\xF0\x06\x19\x04\x15\0\x01m")
+            .await
+            .unwrap();
+        assert_eq!(read(&mut stream, 3).await, [0xF0, 6, 0]);
     })
     .await;
 }

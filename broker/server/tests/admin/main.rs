@@ -9,9 +9,11 @@ mod compatibility;
 #[path = "../support/daemon.rs"]
 #[allow(dead_code, reason = "every test binary uses its part of it")]
 mod daemon;
+mod deleted_users;
 mod explain;
 #[path = "../support/families.rs"]
 mod families;
+mod logins;
 #[path = "../support/users.rs"]
 mod managed;
 mod many_sessions;
@@ -35,6 +37,7 @@ mod streams;
 mod support;
 mod tokens;
 mod topics;
+mod user_changes;
 mod users;
 
 use std::io::{Read, Write};

@@ -6,7 +6,7 @@ use std::num::NonZeroU16;
 
 use dunlin_codec::{
     Connect, Packet, Properties, Publish, Qos, ReasonCode, Subscribe, SubscribeFiltersBuf,
-    SubscriptionOptions, Version, encode,
+    SubscriptionOptions, Version, Will, encode,
 };
 
 use rustix::process::Signal;
@@ -206,4 +206,33 @@ fn reloaded_limits_apply_to_clients_of_the_dashboard() {
         assert_eq!(publish(&mut page), ReasonCode::QuotaExceeded);
         assert!(daemon.metric("publishes_received_total") < 100);
     }
+}
+
+#[test]
+fn the_will_of_a_revoked_token_is_not_published() {
+    let mut daemon = Daemon::with(&TOKENS.replace("\"read\"", "\"operate\""));
+    let mut stream = upgrade(&daemon, "Host: broker.example.org\r\n").1;
+    let connect = Connect {
+        version: Version::Mqtt5,
+        clean_start: true,
+        username: Some("admin"),
+        password: Some(b"fedcba9876543210"),
+        will: Some(Will {
+            topic: "door",
+            ..Will::default()
+        }),
+        ..Connect::default()
+    };
+    let connack = exchange(&mut stream, &Packet::Connect(connect));
+    assert_eq!(connack.connack().reason, ReasonCode::Success);
+    let mut watcher = daemon.client("watcher");
+    watcher.subscribe("door", Qos::AtMostOnce);
+    let (left, _) = TOKENS.split_once("admin.tokens").expect("more tokens");
+    daemon.configure(&format!("{left}{LISTENER}"));
+    daemon.signal(Signal::HUP);
+    daemon.expect_log("configuration reloaded");
+    // The socket closes after the will would have been published.
+    stream.read_to_end(&mut Vec::new()).expect("it closes");
+    watcher.publish("door", b"next", Qos::AtMostOnce);
+    watcher.expect_message("door", b"next");
 }

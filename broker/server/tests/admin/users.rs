@@ -211,7 +211,7 @@ fn a_listener_with_its_own_password_file_accepts_no_managed_users() {
 fn errors_name_their_cause() {
     let daemon = with_files();
     let invalid = |call, body, text| expect_error(&daemon, call, body, 400, text);
-    for (name, text) in [("", "1 to 256"), ("a:b", "colons"), ("a\nb", "control")] {
+    for (name, text) in [("", "1 to 256"), ("a ", "space"), ("a\nb", "control")] {
         invalid("POST users", json!({ "name": name, "password": "x" }), text);
     }
     for password in [json!(""), json!(1234), json!("x".repeat(1025))] {
@@ -376,4 +376,17 @@ fn commands_manage_users_and_rules() {
     expect("acl delete 1 --yes", "", true, "Rule 1 deleted");
     expect("users delete ada", "", true, "User ada deleted");
     expect_refusal(&daemon, "ada");
+    expect(
+        "acl add read a --user bob --yes",
+        "",
+        true,
+        "Warning: No such user",
+    );
+    let hash = dunlin_auth::hash_password(password_of("bob").as_bytes()).expect("a hash");
+    let (is_success, output) = run("users add bob --hash-stdin", &hash);
+    assert!(
+        is_success && output.contains("Warning: Rules for this name"),
+        "{output}"
+    );
+    log_in(&daemon, "bob");
 }

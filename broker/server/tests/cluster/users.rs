@@ -4,13 +4,14 @@ use std::process::Command;
 use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
-use dunlin_codec::{Connect, Qos, ReasonCode, Version};
+use dunlin_codec::{Connect, Qos, ReasonCode, Version, Will};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::daemon::{BINARY, Daemon};
 use crate::managed::{
-    delete, expect_refusal, get, log_in, log_in_with, password_of, request, rule, succeed, user,
+    delete, expect_refusal, get, log_in, log_in_with, password_of, request, resume_with_will, rule,
+    succeed, user,
 };
 use crate::mixed::cluster_of;
 use crate::nodes::{expect_voters, node, three_nodes_with};
@@ -90,6 +91,58 @@ fn a_returning_node_refuses_a_user_that_was_deleted_meanwhile() {
     nodes[2].start_again();
     expect_refusal(&nodes[2], "ada");
     log_in(&nodes[2], "bob");
+}
+
+#[test]
+fn a_node_that_was_down_passes_on_neither_sessions_nor_wills_of_deleted_users() {
+    let mut nodes = three_nodes_with(&format!("{NAMES}cluster.copies = 1\n"));
+    for name in ["ada", "bob", "carl", "dora"] {
+        change(&nodes, 0, "POST", "users", &user(name));
+    }
+    let open = json!({ "clients": "all", "access": "readwrite", "topic": "#" });
+    change(&nodes, 0, "POST", "acl?confirm=true", &open);
+    let _persistent = resume_with_will(&nodes[2], "ada", 0);
+    let _clean = ["bob", "carl", "dora"].map(|name| {
+        nodes[2].client_with(&Connect {
+            version: Version::Mqtt5,
+            client_id: name,
+            username: Some(name),
+            password: Some(password_of(name).as_bytes()),
+            will: Some(Will {
+                topic: name,
+                ..Will::default()
+            }),
+            ..Connect::default()
+        })
+    });
+    // The node is marked as down after 10 seconds, and other nodes then adopt the wills of its clean sessions.
+    nodes[2].crash();
+    let [one, two, _] = &mut nodes;
+    // Changes on different nodes don't refuse each other.
+    scope(|scope| {
+        let one = &mut *one;
+        scope.spawn(move || {
+            delete(one, "users/ada");
+            succeed(one, "POST", "users", &user("ada"));
+        });
+        scope.spawn(|| {
+            let two = &mut *two;
+            delete(two, "users/bob");
+            succeed(two, "POST", "acl", &rule("carl", "deny", "carl"));
+        });
+    });
+    let total = |nodes: &[Daemon], name| nodes.iter().map(|it| it.metric(name)).sum::<u64>();
+    let wills = |nodes: &[Daemon]| {
+        ["publishes_denied_total", "wills_published_total"].map(|it| total(nodes, it))
+    };
+    let decided = eventually(|| {
+        Some(wills(&nodes[..2])).filter(|[denied, published]| denied + published == 3)
+    });
+    assert_eq!(decided, [2, 1]);
+    nodes[2].start_again();
+    nodes[2].expect_metric("sessions_ended_total", 1);
+    assert_eq!(nodes[2].metric("wills_published_total"), 0);
+    assert!(!resume_with_will(&nodes[0], "ada", 0).1);
 }
 
 #[test]

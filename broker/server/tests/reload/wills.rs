@@ -51,11 +51,9 @@ fn wills_of_users_without_access_are_not_published() {
     daemon.expect_log("configuration reloaded");
     bob.expect_end(ReasonCode::NotAuthorized);
     daemon.expect_metric("connections_closed_total", 3);
-    // End both sessions, which publishes their delayed wills, except that of eve, whose access was revoked.
-    for user in ["eve", "ann"] {
-        let path = format!("/api/v1/clients/{user}?session=true");
-        let (status, answer) = daemon.http("DELETE", &path, "");
-        assert!(status < 300, "{user}: {status} {answer}");
-    }
+    // The sessions of bob and eve end with their users. That of ann ends now, which publishes her delayed will.
+    daemon.expect_metric("sessions_ended_total", 2);
+    let (status, answer) = daemon.http("DELETE", "/api/v1/clients/ann?session=true", "");
+    assert!(status < 300, "{status} {answer}");
     assert_eq!(watcher.receive().publish().topic, "ann");
 }

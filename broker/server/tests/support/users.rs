@@ -1,10 +1,10 @@
 //! Requests for managed users and rules, and logins with them.
 
-use dunlin_codec::{Connect, ReasonCode, Version};
+use dunlin_codec::{Connect, Property, Qos, ReasonCode, Version, Will};
 use serde_json::{Value, json};
 
 use crate::daemon::Daemon;
-use crate::support::Client;
+use crate::support::{Client, properties};
 
 /// Sends a request for a path below `/api/v1/`, and returns the status and the parsed response.
 pub fn request(node: &Daemon, method: &str, path: &str, body: &Value) -> (u16, Value) {
@@ -65,4 +65,30 @@ pub fn log_in(node: &Daemon, name: &str) -> Client {
 pub fn expect_refusal(node: &Daemon, name: &str) {
     let (_, reason) = log_in_with(node, name, &password_of(name));
     assert_eq!(reason, ReasonCode::BadUserNameOrPassword, "{name}");
+}
+
+/// Connects with a persistent session, whose client ID is the user name, and with a retained will on `will/NAME`. Returns
+/// whether the session existed.
+pub fn resume_with_will(node: &Daemon, name: &str, delay: u32) -> (Client, bool) {
+    let expiry = properties(&[Property::SessionExpiryInterval(3600)]);
+    let delay = properties(&[Property::WillDelayInterval(delay)]);
+    let (password, topic) = (password_of(name), format!("will/{name}"));
+    let connect = Connect {
+        version: Version::Mqtt5,
+        client_id: name,
+        username: Some(name),
+        password: Some(password.as_bytes()),
+        properties: expiry.as_properties(),
+        will: Some(Will {
+            topic: &topic,
+            payload: b"gone",
+            qos: Qos::AtLeastOnce,
+            retain: true,
+            properties: delay.as_properties(),
+        }),
+        ..Connect::default()
+    };
+    let (client, frame) = Client::request_over(node.dial(), &connect);
+    assert_eq!(frame.connack().reason, ReasonCode::Success, "{name}");
+    (client, frame.connack().session_present)
 }

@@ -1,0 +1,70 @@
+//! What operators and clients learn about failed and delayed logins.
+
+use std::thread::{available_parallelism, sleep};
+use std::time::{Duration, Instant};
+
+use dunlin_codec::{Connect, Packet, Version};
+use tempfile::TempDir;
+
+use crate::daemon::{Daemon, LISTENER};
+use crate::managed::{get, succeed, user};
+use crate::support::Client;
+
+fn connect<'a>(client_id: &'a str, name: &'a str) -> Connect<'a> {
+    Connect {
+        version: Version::Mqtt5,
+        client_id,
+        username: Some(name),
+        password: Some(b"wrong"),
+        ..Connect::default()
+    }
+}
+
+#[test]
+fn only_the_operator_can_tell_an_unknown_user_from_a_wrong_password() {
+    let mut daemon = Daemon::with("");
+    succeed(&daemon, "POST", "users", &user("ada"));
+    let [known, unknown] =
+        [("ada", "wrong password"), ("eve", "unknown user")].map(|(name, cause)| {
+            let (_, frame) = Client::request_over(daemon.dial(), &connect("phone", name));
+            let line = daemon.expect_log("client refused");
+            assert!(line.contains(cause), "{line}");
+            format!("{:?}", frame.connack())
+        });
+    assert_eq!(known, unknown);
+}
+
+#[test]
+fn a_long_queue_of_password_checks_is_a_problem() {
+    let directory = TempDir::new().expect("a directory");
+    let slow = format!(
+        "ada:$argon2id$v=19$m=19456,t=20,p=1${0}${0}\n",
+        "A".repeat(32)
+    );
+    std::fs::write(directory.path().join("users"), slow).expect("a file");
+    let mut daemon = Daemon::prepared(
+        directory,
+        &format!("access.password_file = \"users\"\n{LISTENER}"),
+    );
+    let start_login = |_| {
+        let mut client = Client::over(daemon.dial(), Version::Mqtt5);
+        client.send(&Packet::Connect(connect("meter", "ada")));
+        client
+    };
+    let hashing_threads = available_parallelism().map_or(1, usize::from).div_ceil(2);
+    let waiting: Vec<_> = (0..50 * hashing_threads).map(start_login).collect();
+    let start = Instant::now();
+    while !get(&daemon, "overview")
+        .to_string()
+        .contains("Logins are delayed")
+    {
+        assert!(
+            start.elapsed() < Duration::from_secs(60),
+            "no problem is reported"
+        );
+        sleep(Duration::from_millis(20));
+    }
+    drop(waiting);
+    let line = daemon.expect_log("while it waited for password verification");
+    assert!(line.contains("meter"), "{line}");
+}
