@@ -134,6 +134,11 @@ impl IncidentLog {
         self.history.records(after)
     }
 
+    /// Returns the entry of [`recent`](Self::recent) that `who` and `what` identify. Its count may be a second old.
+    pub fn find(&self, who: impl Source, what: impl Hash) -> Option<IncidentRecord> {
+        self.history.record(self.key(who, what))
+    }
+
     /// Returns the number of occurrences that [`recent`](Self::recent) lacks because the history was full.
     pub fn omitted(&self) -> u64 {
         self.history.omitted()

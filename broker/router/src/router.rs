@@ -9,7 +9,7 @@ use std::task::Waker;
 
 use dunlin_codec::ReasonCode;
 use dunlin_journal::{FormatVersion, SubscriptionFlags};
-use dunlin_metrics::{Counter, Registry, WorkerCounters};
+use dunlin_metrics::{Counter, IncidentRecord, Registry, WorkerCounters};
 use dunlin_session::SessionId;
 use dunlin_time::{Clock, Monotonic, Now};
 use dunlin_topic::SubscriptionBuf;
@@ -21,6 +21,7 @@ use crate::large_fan_outs::LargeFanOuts;
 use crate::memory::MemoryPressure;
 use crate::ports::{Barrier, Cluster, LocalMembers, Store};
 use crate::queues::capacity::Capacity;
+use crate::queues::dropped;
 use crate::queues::mailbox::Queues;
 use crate::restore::RestoredSession;
 use crate::retained::store::Retained;
@@ -295,6 +296,11 @@ impl Router {
     pub fn bridge_limits(&self, client_id: &str) -> QueueLimits {
         let own = self.queues.capacity.bridge_limits.get(client_id);
         own.unwrap_or(self.settings.queue)
+    }
+
+    /// Returns the number of messages that didn't fit into a client's queue, and the time of the latest.
+    pub fn queue_drops(&self, client_id: &str) -> Option<IncidentRecord> {
+        dropped::find(client_id, self.metrics().incidents())
     }
 
     /// Returns the number of messages that didn't fit into the queue of the bridge or webhook with this client ID.

@@ -14,6 +14,16 @@ pub struct QueueLimits {
     pub keep_qos_0: bool,
 }
 
+impl QueueLimits {
+    /// Returns whether a queue with this content counts as full for operators.
+    pub fn are_reached(&self, messages: usize, bytes: usize) -> bool {
+        // A queue refuses a message that would exceed the limit, so it stops below it. A few very large messages say
+        // little about the size of the next one.
+        let next_bytes = (bytes / messages.max(1)).min(self.bytes / 5).max(1);
+        messages >= self.messages || bytes.saturating_add(next_bytes) > self.bytes
+    }
+}
+
 /// Limits for the number and the total size of retained messages. They apply only to messages from clients of this
 /// node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

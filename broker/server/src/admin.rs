@@ -11,6 +11,7 @@
 //!  clients  topics  messages  explain  overview  cluster  operations  metrics     handlers by topic, each with its `ROUTES`
 //!  route  call  types of routes and of the requests that match them
 //!  bridge_state state and queue of each bridge and webhook
+//!  queue_state  whether the queue of a client is full or drops messages
 //!  peers        requests to the API of other nodes
 //!  context      state of the running broker
 //!  http         responses, event streams, parameters, authentication
@@ -41,6 +42,7 @@ mod operations;
 mod overview;
 mod page;
 mod peers;
+mod queue_state;
 mod route;
 mod server;
 mod topics;

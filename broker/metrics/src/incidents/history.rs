@@ -145,6 +145,12 @@ impl History {
         records
     }
 
+    /// Returns the record of one incident.
+    pub fn record(&self, key: IncidentKey) -> Option<IncidentRecord> {
+        let shard = self.shard(key).lock();
+        Some(shard.entries.get(&key.incident)?.record.clone())
+    }
+
     /// Returns the number of occurrences that are missing because the history was full.
     pub fn omitted(&self) -> u64 {
         self.shards.iter().map(|shard| shard.lock().omitted).sum()

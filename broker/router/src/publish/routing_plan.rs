@@ -199,7 +199,7 @@ impl PlannedSession {
             identifiers,
             queue: QueueState {
                 is_connected: session.is_connected(),
-                is_full: messages >= limits.messages || bytes >= limits.bytes,
+                is_full: limits.are_reached(messages, bytes),
                 messages,
             },
         }

@@ -5,7 +5,7 @@ use std::hash::Hash;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-use dunlin_metrics::{Counter, Incident, Recipient, WorkerCounters};
+use dunlin_metrics::{Counter, Incident, IncidentLog, IncidentRecord, Recipient, WorkerCounters};
 use parking_lot::Mutex;
 
 use crate::sessions::session::{BRIDGE_CLIENT_ID_PREFIX, Session};
@@ -113,6 +113,11 @@ pub fn report_over_memory(session: &Session, topic: &str, counters: &WorkerCount
             cause: "limits.memory is exceeded, so other clients may lose messages too".into(),
             ..Incident::default()
         });
+}
+
+/// Returns the record of the messages that [`report`] has reported for a client.
+pub fn find(client_id: &str, incidents: &IncidentLog) -> Option<IncidentRecord> {
+    incidents.find(Recipient(client_id), "dropped")
 }
 
 /// Records a dropped message. `cause` is `None` if memory is short.

@@ -71,6 +71,7 @@ pub fn details(options: &ApiOptions, client_id: &str) -> Result<String, String> 
             // The field `state` contains the same information as `connected`.
             ("connected", _) | (_, Value::Null | Value::Array(_) | Value::Object(_)) => continue,
             ("since_at", at) => line("since", moment(at, now)),
+            ("queue_dropped_at", at) => line("queue dropped last", moment(at, now)),
             (name, value) => line(&name.replace('_', " "), cell(value)),
         };
     }

@@ -74,3 +74,49 @@ fn drops_are_listed_newest_first() {
         (&json!("$SYS/b"), &json!(2))
     );
 }
+
+#[test]
+fn a_queue_that_is_full_by_bytes_is_reported_everywhere() {
+    let daemon = Daemon::with("limits.queued_bytes = \"64 KiB\"\n");
+    let properties = support::properties(&[Property::SessionExpiryInterval(300)]);
+    let mut client = daemon.client_with(&Connect {
+        version: Version::Mqtt5,
+        client_id: "historian",
+        properties: properties.as_properties(),
+        ..Connect::default()
+    });
+    client.subscribe("a", Qos::AtLeastOnce);
+    client.disconnect();
+    daemon.expect_metric("clients_connected", 0);
+    let mut publisher = daemon.client("pump");
+    (0..40).for_each(|_| publisher.publish("a", &[0; 2000], Qos::AtLeastOnce));
+
+    let details = get(&daemon, "clients/historian");
+    let number = |key: &str| details[key].as_u64().expect(key);
+    assert!(
+        number("queued_bytes") < number("queue_limit_bytes"),
+        "{details}"
+    );
+    assert_eq!(number("queued_messages") + number("queue_dropped"), 40);
+    assert!(
+        details["queue_full"] == true && number("queue_dropped_at") > 0,
+        "{details}"
+    );
+
+    let problem = &get(&daemon, "overview")["attention"][0];
+    assert_eq!(problem["title"], "Queue of historian is full");
+    let text = problem["text"].as_str().expect("a text");
+    assert!(
+        text.contains("% of limits.queued_bytes") && text.contains("Dropped so far"),
+        "{text}"
+    );
+
+    for query in ["client=pump", "client=historian&action=receive"] {
+        let explained = get(&daemon, &format!("explain?topic=a&{query}"));
+        assert_eq!(explained["stops_at"], 3, "{explained}");
+        let text = explained["steps"][3]["text"].as_str().expect("a text");
+        assert!(text.contains("queue is full"), "{text}");
+    }
+    let recipients = get(&daemon, "recipients?topic=a");
+    assert_eq!(recipients["clients"][0]["queue_dropping"], true);
+}

@@ -15,7 +15,9 @@ use crate::admin::call::Call;
 use crate::admin::http::parameter::{NODE, Parameter, ParameterType};
 use crate::admin::http::reply::{self, Reply};
 use crate::admin::peers::replies::NodeReplies;
+use crate::admin::queue_state::ClientQueueState;
 use crate::admin::route::Route;
+use crate::text::timestamps::unix_millis;
 
 /// Time limit for a connection to return details about its client, and for other nodes to confirm that they received
 /// the client's will message.
@@ -85,6 +87,7 @@ async fn details_of(call: Call) -> Reply {
     let disconnects = disconnects
         .iter()
         .map(|record| json!({ "cause": record.cause, "at": record.at.0 }));
+    let queue = ClientQueueState::read(router, &session);
     let more = json!({
         "keep_alive_seconds": details.map(|details| details.keep_alive),
         "session_expiry_seconds": details
@@ -92,7 +95,11 @@ async fn details_of(call: Call) -> Reply {
             .filter(|seconds| *seconds < u32::MAX),
         "inflight": details.map(|details| details.inflight),
         "inflight_limit": details.map(|details| details.inflight_limit),
-        "queue_limit": finite(router.queue_limits(&session).messages),
+        "queue_limit": finite(queue.limits.messages),
+        "queue_limit_bytes": finite(queue.limits.bytes),
+        "queue_full": queue.loses_messages(),
+        "queue_dropped": queue.dropped(),
+        "queue_dropped_at": queue.drops.as_ref().map(|drops| unix_millis(drops.at)),
         "received": details.map(|details| details.received),
         "sent": details.map(|details| details.sent),
         "subscriptions": subscriptions(router, &session),

@@ -8,6 +8,7 @@ use dunlin_topic::TopicName;
 use super::recipients::{BridgeDelivery, Recipients, reaches_a_group};
 use super::step::Step;
 use crate::admin::bridge_state::BridgeState;
+use crate::admin::queue_state::ClientQueueState;
 use crate::text::display::{format_thousands, node_label};
 
 /// Maximum number of subscribers listed by name.
@@ -148,6 +149,12 @@ fn queues(nodes: &[Recipients], passes: bool, has_bridges: bool) -> Option<Step>
         let text = format!("{who} (limits.queued_messages, limits.queued_bytes).");
         return Some(Step::obstacle(TITLE, passes, text));
     }
+    if let Some((slow, _)) = clients().find(|(_, it)| it.queue_dropping) {
+        let text = format!(
+            "{slow} loses messages because its queue keeps filling up (limits.queued_messages, limits.queued_bytes)."
+        );
+        return Some(Step::obstacle(TITLE, true, text));
+    }
     if let Some((offline, _)) = clients().find(|(_, it)| !it.connected) {
         let text = format!(
             "{offline} is offline and gets the message after reconnecting, unless it has QoS 0."
@@ -203,34 +210,43 @@ pub fn to_client(
         let matches = Step::new(TITLE, true, text);
         return [matches].into_iter().chain(forwarded).collect();
     }
-    let limits = router.queue_limits(session);
-    let (messages, bytes) = session.queue_usage();
-    let is_full = messages >= limits.messages || bytes >= limits.bytes;
-    let waiting = format_thousands(session.queue_len() as u64);
-    let (has_room, when) = match session.queue_len() {
-        _ if is_full => (
-            false,
-            format!(
-                "The queue is full with {waiting} messages, and new ones are dropped (limits.queued_messages, \
-                 limits.queued_bytes)."
-            ),
-        ),
-        _ if !session.is_connected() => (
-            true,
-            "The client is offline and gets the message after reconnecting, unless it has QoS 0."
-                .into(),
-        ),
-        0 => (true, "Delivered immediately.".into()),
-        _ => (
-            true,
-            format!("Delayed: {waiting} messages are queued before it."),
-        ),
-    };
-    let queue = Step {
-        is_warning: has_room && !session.is_connected(),
-        ..Step::new("Queue", has_room, when)
-    };
-    vec![Step::new(TITLE, true, text), queue]
+    let queue = ClientQueueState::read(router, session);
+    vec![
+        Step::new(TITLE, true, text),
+        queue_of_client(&queue, session.is_connected()),
+    ]
+}
+
+/// Describes whether a message fits into the queue of one client, and when the client gets it.
+fn queue_of_client(queue: &ClientQueueState, is_connected: bool) -> Step {
+    const TITLE: &str = "Queue";
+    let waiting = format_thousands(queue.messages as u64);
+    let (percent, setting) = queue.nearest_limit();
+    if queue.is_full() {
+        let text = format!(
+            "The queue is full with {waiting} messages, and new ones are dropped ({setting})."
+        );
+        Step::obstacle(TITLE, false, text)
+    } else if queue.loses_messages() {
+        let text = format!(
+            "The queue keeps filling up, and then drops new messages ({setting}). Queued: {waiting}. Dropped so far: {}.",
+            format_thousands(queue.dropped())
+        );
+        Step::obstacle(TITLE, true, text)
+    } else if !is_connected {
+        let text =
+            "The client is offline and gets the message after reconnecting, unless it has QoS 0.";
+        Step::obstacle(TITLE, true, text)
+    } else if queue.is_nearly_full() {
+        let text =
+            format!("The queue is nearly full: {waiting} messages use {percent} % of {setting}.");
+        Step::obstacle(TITLE, true, text)
+    } else if queue.messages > 0 {
+        let text = format!("Delayed: {waiting} messages are queued before it.");
+        Step::new(TITLE, true, text)
+    } else {
+        Step::new(TITLE, true, "Delivered immediately.")
+    }
 }
 
 #[cfg(test)]

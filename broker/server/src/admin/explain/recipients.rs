@@ -4,7 +4,9 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use dunlin_codec::Qos;
-use dunlin_router::{NodeDeliveryState, Publication, RoutingPlan, ShareTarget};
+use dunlin_router::{
+    NodeDeliveryState, PlannedSession, Publication, Router, RoutingPlan, ShareTarget,
+};
 use dunlin_topic::TopicName;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
@@ -15,6 +17,7 @@ use crate::admin::call::Call;
 use crate::admin::context::Admin;
 use crate::admin::http::reply::{self, Reply};
 use crate::admin::peers::request::NodeRequest;
+use crate::admin::queue_state;
 use crate::text::display::{capitalize, node_label};
 use crate::text::percent::encode;
 
@@ -32,7 +35,7 @@ pub struct Recipients {
     /// Name of the node, if it is another one.
     #[serde(skip)]
     pub node: Option<String>,
-    /// Clients with full queues, then offline clients, then those with the longest queues.
+    /// Clients with full or dropping queues, then offline clients, then those with the longest queues.
     pub clients: Vec<ClientQueue>,
     /// Number of clients, including those that aren't listed.
     pub total_clients: usize,
@@ -49,6 +52,9 @@ pub struct ClientQueue {
     pub client_id: String,
     pub connected: bool,
     pub queue_full: bool,
+    /// Whether the queue has dropped messages in the last seconds. Nodes of version 0.2 don't report this.
+    #[serde(default)]
+    pub queue_dropping: bool,
     pub queued_messages: usize,
 }
 
@@ -76,7 +82,7 @@ pub async fn list(call: &Call) -> Reply {
 
 /// Returns the recipients in a routing plan of this node.
 pub async fn on_this_node(admin: &Admin, plan: &RoutingPlan) -> Recipients {
-    Recipients::new(plan, &bridge_state::all(admin))
+    Recipients::new(plan, &bridge_state::all(admin), &admin.router)
 }
 
 /// Asks the other nodes that get a message for their recipients. Nodes that don't reply, such as those of version 0.1,
@@ -115,7 +121,7 @@ pub fn reaches_a_group(plan: &RoutingPlan) -> bool {
 }
 
 impl Recipients {
-    fn new(plan: &RoutingPlan, bridges: &[BridgeState]) -> Self {
+    fn new(plan: &RoutingPlan, bridges: &[BridgeState], router: &Router) -> Self {
         let mut found = Recipients::default();
         let mut clients: Vec<_> = plan.sessions.iter().filter(|it| it.qos.is_some()).collect();
         for bridge in bridges {
@@ -127,13 +133,24 @@ impl Recipients {
         }
         found.total_clients = clients.len();
         found.full_queues = clients.iter().filter(|it| it.queue.is_full).count();
-        clients.sort_by_key(|it| {
-            Reverse((it.queue.is_full, !it.queue.is_connected, it.queue.messages))
+        let is_dropping = |it: &PlannedSession| {
+            let drops = || router.queue_drops(&it.client_id);
+            it.queue.messages > 0 && drops().as_ref().is_some_and(queue_state::is_recent)
+        };
+        clients.sort_by_cached_key(|it| {
+            let queue = it.queue;
+            Reverse((
+                queue.is_full,
+                is_dropping(it),
+                !queue.is_connected,
+                queue.messages,
+            ))
         });
         let listed = clients.iter().take(MAX_LISTED).map(|it| ClientQueue {
             client_id: it.client_id.to_string(),
             connected: it.queue.is_connected,
             queue_full: it.queue.is_full,
+            queue_dropping: is_dropping(it),
             queued_messages: it.queue.messages,
         });
         found.clients = listed.collect();

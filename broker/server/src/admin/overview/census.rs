@@ -10,10 +10,10 @@ use dunlin_router::{Listing, NODE_CLIENT_ID_PREFIX, Router};
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
-use super::problems::nearly_full_queue;
 use crate::admin::clients::busiest;
 use crate::admin::context::Admin;
 use crate::admin::context::census::{Census, ShardCensus};
+use crate::admin::queue_state::ClientQueueState;
 
 /// Maximum number of sessions that a request visits.
 const MAX_VISITED_PER_REQUEST: usize = 10_000;
@@ -74,7 +74,7 @@ fn visit(admin: &Admin, shard: usize) -> usize {
             continue;
         }
         found.queued.for_clients += messages;
-        if messages > 0 && nearly_full_queue(&session, &router.settings().queue).is_some() {
+        if messages > 0 && ClientQueueState::read(router, &session).is_nearly_full() {
             found.notable.push(session);
         } else {
             others.push(session);

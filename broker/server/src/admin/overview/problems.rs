@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use dunlin_router::{BRIDGE_CLIENT_ID_PREFIX, MemoryPressure, QueueLimits, Session};
+use dunlin_router::{BRIDGE_CLIENT_ID_PREFIX, MemoryPressure, Router, Session};
 use serde_json::Value;
 
 use super::members::{describe_sessions, is_running};
@@ -13,12 +13,11 @@ pub use super::problem::Problem;
 use super::{bridges, flood, password_queue, refusals};
 use crate::admin::bridge_state;
 use crate::admin::context::Admin;
+use crate::admin::queue_state::ClientQueueState;
 use crate::text::display::{capitalize, format_thousands, node_label};
 
 /// Kind of the problem that a node is down or unreachable.
 pub const NODE_UNREACHABLE: &str = "node_unreachable";
-/// Percentage of the queue limits from which the queue of a client is reported as a problem.
-const MIN_QUEUE_PERCENT: usize = 80;
 /// Maximum number of nearly full queues that are reported individually. The others are only counted.
 const MAX_NAMED: usize = 3;
 /// A certificate is reported as a problem if it expires within this time.
@@ -50,7 +49,7 @@ pub async fn current(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
     let is_partial = admin.cluster.has_live_peers();
     problems.extend(refusals::find(&incidents, SystemTime::now(), is_partial));
     problems.extend(flood::find(admin, sessions));
-    problems.extend(queues(sessions, &admin.router.settings().queue));
+    problems.extend(queues(sessions, &admin.router));
     problems
 }
 
@@ -204,40 +203,49 @@ fn plugins(admin: &Admin) -> Vec<Problem> {
     plugins.collect()
 }
 
-/// Returns how full the queue of a session is, in percent and in messages, or `None` unless it is nearly full.
-pub fn nearly_full_queue(session: &Session, limits: &QueueLimits) -> Option<(usize, usize)> {
-    let percent = |count: usize, limit: usize| count.saturating_mul(100) / limit.max(1);
-    let (messages, bytes) = session.queue_usage();
-    let full = percent(messages, limits.messages).max(percent(bytes, limits.bytes));
-    (full >= MIN_QUEUE_PERCENT).then_some((full, messages))
+/// Describes a queue that is full or nearly full.
+fn full_queue(session: &Session, queue: &ClientQueueState) -> Problem {
+    let why = if session.is_connected() {
+        "The client reads too slowly."
+    } else {
+        "The client is offline."
+    };
+    let (state, then) = if queue.loses_messages() {
+        ("full", "New messages are dropped.")
+    } else {
+        ("nearly full", "When it is full, new messages are dropped.")
+    };
+    let so_far = match queue.dropped() {
+        0 => String::new(),
+        dropped => format!(" Dropped so far: {}.", format_thousands(dropped)),
+    };
+    let (percent, setting) = queue.nearest_limit();
+    let messages = format_thousands(queue.messages as u64);
+    let text =
+        format!("{messages} messages are queued, {percent} % of {setting}. {why} {then}{so_far}");
+    let id = &*session.client_id;
+    let title = format!("Queue of {id} is {state}");
+    Problem::new("queue_nearly_full", id, title, text, &["clients", id])
 }
 
 /// Finds clients whose queues are nearly full, fullest first.
-fn queues(sessions: &[Arc<Session>], limits: &QueueLimits) -> Vec<Problem> {
+fn queues(sessions: &[Arc<Session>], router: &Router) -> Vec<Problem> {
     let clients = sessions.iter();
     let clients = clients.filter(|it| !it.client_id.starts_with(BRIDGE_CLIENT_ID_PREFIX));
-    let nearly_full = clients.filter_map(|session| {
-        let (full, messages) = nearly_full_queue(session, limits)?;
-        Some((full, messages, session))
-    });
-    let mut nearly_full_queues: Vec<_> = nearly_full.collect();
+    let queues = clients.map(|session| (session, ClientQueueState::read(router, session)));
+    let mut nearly_full_queues: Vec<_> =
+        queues.filter(|(_, queue)| queue.is_nearly_full()).collect();
     // Equally full queues are sorted by client ID, so that each check names the same ones.
-    nearly_full_queues.sort_by_key(|&(full, _, session)| (Reverse(full), &*session.client_id));
-    let named = nearly_full_queues.iter().take(MAX_NAMED).map(|(full, messages, session)| {
-        let why = if session.is_connected() { "The client reads too slowly." } else { "The client is offline." };
-        let (state, then) = match full {
-            100.. => ("full", "New messages are dropped"),
-            _ => ("nearly full", "When it is full, new messages are dropped"),
+    nearly_full_queues.sort_by_cached_key(|(session, queue)| {
+        let percent = if queue.loses_messages() {
+            usize::MAX
+        } else {
+            queue.nearest_limit().0
         };
-        let text = format!(
-            "{} messages are queued, {} % of the limit. {why} {then}. See limits.queued_messages and \
-             limits.queued_bytes.",
-            format_thousands(*messages as u64),
-            full.min(&100),
-        );
-        let id = &*session.client_id;
-        Problem::new("queue_nearly_full", id, format!("Queue of {id} is {state}"), text, &["clients", id])
+        (Reverse(percent), session.client_id.clone())
     });
+    let named = nearly_full_queues.iter().take(MAX_NAMED);
+    let named = named.map(|(session, queue)| full_queue(session, queue));
     let mut problems: Vec<_> = named.collect();
     if nearly_full_queues.len() > MAX_NAMED {
         let title = format!(

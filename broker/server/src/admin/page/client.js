@@ -4,7 +4,7 @@ import { follow, poll, query, remove } from "./api.js";
 import { fill, h, throttled } from "./dom.js";
 import { bar, confirmAction, facts, icon, notify, topicText } from "./parts.js";
 import { byteRate, messageRate, shortened } from "./rates.js";
-import { clock, count, link, nodeLabel, since, some, span } from "./words.js";
+import { bytes, clock, count, link, nodeLabel, since, some, span } from "./words.js";
 
 /** Maximum number of packets shown in the trace of a client. */
 const PACKETS = 12;
@@ -99,8 +99,10 @@ export function client(signal, changed) {
 }
 
 function clientFacts(one, isConnected) {
-  const level = (value, limit) => [limit > 0 && value > limit * 0.8 && icon("warn"), h("b", count(value)),
-    limit > 0 && [" of " + count(limit), bar(value / limit)]];
+  const level = (value, limit, format = count) => [limit > 0 && value > limit * 0.8 && icon("warn"), h("b", format(value)),
+    limit > 0 && [" of " + format(limit), bar(value / limit)]];
+  const dropped = [one.queue_full && icon("bad"), h("b", count(one.queue_dropped)),
+    one.queue_dropped_at && h("small", `last ${since(one.queue_dropped_at)} ago`)];
   const expiry = one.session_expiry_seconds > 0 ? span(one.session_expiry_seconds) + " after disconnect"
     : isConnected && one.inflight !== null ? "never" : null;
   const traffic = (total, messages, bytes) => (total === null ? null : [
@@ -110,6 +112,8 @@ function clientFacts(one, isConnected) {
     ["Received from client", traffic(one.received, one.received_per_second, one.received_bytes_per_second)],
     ["Sent to client", traffic(one.sent, one.sent_per_second, one.sent_bytes_per_second)],
     ["Queued", level(one.queued_messages, one.queue_limit)],
+    ["Queued bytes", level(one.queued_bytes, one.queue_limit_bytes, bytes)],
+    [one.queue_full ? "Dropped, queue is full" : "Dropped", one.queue_full || one.queue_dropped ? dropped : null],
     ["In flight", isConnected && one.inflight !== null ? level(one.inflight, one.inflight_limit) : null],
     ["User", shortened(one.user ?? "none", TEXT_LENGTH)], ["Address", one.address],
     ["Protocol", one.version && `MQTT ${one.version}`], ["Listener", one.listener],

@@ -9,6 +9,7 @@ fn client(client_id: &str, queued_messages: usize, queue_full: bool) -> ClientQu
         client_id: client_id.into(),
         connected: true,
         queue_full,
+        queue_dropping: false,
         queued_messages,
     }
 }
@@ -87,6 +88,9 @@ fn a_message_arrives_unless_all_queues_are_full() {
     assert_eq!(both[1], format!("warn: {text}"));
     let delayed = "ok: Delayed for b: 1,500 messages are queued before it.";
     assert_eq!(explained(&plan, &[slow()])[1], delayed);
+    let mut dropping = slow();
+    dropping.clients[1].queue_dropping = true;
+    assert!(explained(&plan, &[dropping])[1].starts_with("warn: b loses messages"));
     let mut offline = slow();
     offline.clients[0].connected = false;
     assert!(explained(&plan, &[offline])[1].starts_with("warn: a is offline"));

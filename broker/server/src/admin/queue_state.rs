@@ -1,0 +1,114 @@
+//! State of a client's queue, as the overview, the client's details and `explain` report it.
+
+use std::time::Duration;
+
+use dunlin_metrics::IncidentRecord;
+use dunlin_router::{QueueLimits, Router, Session};
+
+/// Percentage of a limit from which a queue is nearly full.
+const NEARLY_FULL_PERCENT: usize = 80;
+/// Time after a dropped message for which a queue counts as dropping. The queue of a slow client has room for a moment
+/// whenever the client reads, so its length alone doesn't show that most messages are lost.
+const DROPPING_TIME: Duration = Duration::from_secs(10);
+
+/// Content and limits of a client's queue, and the messages that it has dropped.
+pub struct ClientQueueState {
+    pub messages: usize,
+    pub bytes: usize,
+    pub limits: QueueLimits,
+    pub drops: Option<IncidentRecord>,
+}
+
+impl ClientQueueState {
+    pub fn read(router: &Router, session: &Session) -> Self {
+        let (messages, bytes) = session.queue_usage();
+        ClientQueueState {
+            messages,
+            bytes,
+            limits: router.queue_limits(session),
+            drops: router.queue_drops(&session.client_id),
+        }
+    }
+
+    /// Returns whether the queue has no room at this moment.
+    pub fn is_full(&self) -> bool {
+        self.limits.are_reached(self.messages, self.bytes)
+    }
+
+    /// Returns whether the queue is full, or was full a moment ago and still has messages.
+    pub fn loses_messages(&self) -> bool {
+        self.is_full() || self.messages > 0 && self.drops.as_ref().is_some_and(is_recent)
+    }
+
+    /// Returns whether the queue loses messages or is about to.
+    pub fn is_nearly_full(&self) -> bool {
+        self.nearest_limit().0 >= NEARLY_FULL_PERCENT || self.loses_messages()
+    }
+
+    /// Returns how much of the nearest limit is used, in percent, and the name of its setting.
+    pub fn nearest_limit(&self) -> (usize, &'static str) {
+        let percent =
+            |used: usize, limit: usize| (used as f64 * 100.0 / limit.max(1) as f64).min(100.0);
+        let by_messages = percent(self.messages, self.limits.messages);
+        let by_bytes = percent(self.bytes, self.limits.bytes);
+        if by_bytes > by_messages {
+            (by_bytes.round() as usize, "limits.queued_bytes")
+        } else {
+            (by_messages.round() as usize, "limits.queued_messages")
+        }
+    }
+
+    /// Returns the number of dropped messages.
+    pub fn dropped(&self) -> u64 {
+        self.drops.as_ref().map_or(0, |drops| drops.count)
+    }
+}
+
+/// Returns whether a queue has dropped a message within the last seconds.
+pub fn is_recent(drops: &IncidentRecord) -> bool {
+    drops.at.elapsed().unwrap_or_default() < DROPPING_TIME
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::SystemTime;
+
+    use super::*;
+
+    fn queue(messages: usize, bytes: usize, dropped_seconds_ago: Option<u64>) -> ClientQueueState {
+        ClientQueueState {
+            messages,
+            bytes,
+            limits: QueueLimits {
+                messages: 10_000,
+                bytes: 8 << 20,
+                keep_qos_0: false,
+            },
+            drops: dropped_seconds_ago.map(|seconds| IncidentRecord {
+                number: 1,
+                at: SystemTime::now() - Duration::from_secs(seconds),
+                incident: Arc::default(),
+                count: 7,
+                streak: 7,
+            }),
+        }
+    }
+
+    #[test]
+    fn a_queue_is_full_just_below_its_byte_limit() {
+        let full = queue(4042, 8_387_150, None);
+        assert!(full.is_full());
+        assert_eq!(full.nearest_limit(), (100, "limits.queued_bytes"));
+        assert!(!queue(4041, 8_385_075, None).is_full());
+        assert!(!queue(1, 5 << 20, None).is_nearly_full());
+        assert!(queue(10_000, 1, None).is_full());
+    }
+
+    #[test]
+    fn a_queue_with_room_loses_messages_if_it_has_just_dropped_some() {
+        assert!(queue(100, 1000, Some(0)).loses_messages());
+        assert!(!queue(100, 1000, Some(60)).loses_messages());
+        assert!(!queue(0, 0, Some(0)).loses_messages());
+    }
+}
