@@ -10,6 +10,6 @@ mod tokens;
 
 pub use broker::Admin;
 pub use config::{ActiveConfig, ReloadRequest, Reloaded};
-pub use live_stats::{Counts, LiveStats};
+pub use live_stats::{Counts, Flood, LiveStats};
 pub use mqtt::MqttEndpoint;
 pub use tokens::AdminTokens;

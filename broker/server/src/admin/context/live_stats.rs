@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use dunlin_metrics::{Counter, HistogramSnapshot, Registry, Timing};
@@ -29,12 +30,23 @@ pub struct LiveStats {
     pub records: RefCell<Records>,
     /// Figures from the last visit of all sessions.
     pub census: RefCell<Census>,
+    /// Clients that have begun to flood this node within the last day, oldest first.
+    pub floods: RefCell<Vec<Flood>>,
     samples: RefCell<VecDeque<Sample>>,
     /// Current day (days since 1970, UTC), and the number of messages dropped before that day began.
     before_today: Cell<(u64, u64)>,
     /// Number of messages that bridges and webhooks have dropped, including those that no longer run.
     dropped_by_bridges: Cell<u64>,
     events: broadcast::Sender<DashboardEvent>,
+}
+
+/// Beginning of a flood.
+pub struct Flood {
+    pub client_id: Arc<str>,
+    /// Time in milliseconds since 1970.
+    pub since: u64,
+    /// Usual messages per second of the broker before the flood.
+    pub usual_rate: f64,
 }
 
 /// Statistics of one second.
@@ -64,6 +76,7 @@ impl Default for LiveStats {
         LiveStats {
             records: RefCell::default(),
             census: RefCell::default(),
+            floods: RefCell::default(),
             samples: RefCell::default(),
             before_today: Cell::default(),
             dropped_by_bridges: Cell::default(),

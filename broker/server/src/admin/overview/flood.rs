@@ -2,6 +2,7 @@
 //!
 //! A high rate alone is no problem, because a gateway may always publish more than all other clients. The rate must
 //! therefore also be far above the usual rate of the whole broker, which includes the traffic of such gateways.
+//! A flood raises the usual rate within minutes, so each flood is compared with the rate from before it began.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -9,8 +10,8 @@ use std::time::SystemTime;
 use dunlin_router::{BRIDGE_CLIENT_ID_PREFIX, Session};
 
 use super::problem::Problem;
-use crate::admin::context::Admin;
 use crate::admin::context::records::{RANGES, Records};
+use crate::admin::context::{Admin, Flood};
 use crate::text::display::format_thousands;
 use crate::text::timestamps::unix_millis;
 
@@ -20,23 +21,36 @@ const MIN_RATE: f64 = 100.0;
 const FACTOR: f64 = 10.0;
 /// Minimum number of finished steps in the history from which the usual rate is known.
 const MIN_STEPS: usize = 3;
+/// Time in milliseconds after which a flood fills the whole history, and counts as usual traffic.
+const MAX_AGE_MS: u64 = 24 * 60 * 60 * 1000;
+/// Maximum number of floods that are remembered.
+const MAX_FLOODS: usize = 8;
 
-/// Returns the problem of a client that floods this node. `sessions` contains at least the two busiest sessions.
-pub fn find(admin: &Admin, sessions: &[Arc<Session>]) -> Option<Problem> {
+/// Returns the problems of clients that flood this node. `sessions` contains at least the two busiest sessions.
+pub fn find(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
     let now = admin.router.now().monotonic;
     let rates = sessions
         .iter()
         .map(|it| (&*it.client_id, it.traffic_rates(now).received));
     let records = admin.live_stats.records.borrow();
-    check(rates, &records, unix_millis(SystemTime::now()))
+    let mut floods = admin.live_stats.floods.borrow_mut();
+    update(&mut floods, rates, &records, unix_millis(SystemTime::now()));
+    let problem = |flood: &Flood| {
+        let session = admin.router.session(&flood.client_id)?;
+        describe(flood, session.traffic_rates(now).received)
+    };
+    floods.iter().filter_map(problem).collect()
 }
 
-/// Checks the message rates of clients, given with their IDs, against each other and against the history.
-fn check<'a>(
+/// Forgets old floods and adds a new one. Checks the message rates of clients, given with their IDs, against each other
+/// and against the history.
+fn update<'a>(
+    floods: &mut Vec<Flood>,
     rates: impl Iterator<Item = (&'a str, f64)>,
     records: &Records,
     now_ms: u64,
-) -> Option<Problem> {
+) {
+    floods.retain(|flood| now_ms.saturating_sub(flood.since) < MAX_AGE_MS);
     let (mut id, mut rate, mut second) = ("", 0.0, 0.0_f64);
     for client in rates {
         second = second.max(client.1.min(rate));
@@ -45,16 +59,37 @@ fn check<'a>(
         }
     }
     // A bridge receives a burst whenever it catches up after an outage.
-    if rate < MIN_RATE.max(second * FACTOR) || id.starts_with(BRIDGE_CLIENT_ID_PREFIX) {
+    if rate < MIN_RATE.max(second * FACTOR)
+        || id.starts_with(BRIDGE_CLIENT_ID_PREFIX)
+        || floods.iter().any(|flood| *flood.client_id == *id)
+    {
+        return;
+    }
+    if let Some(usual_rate) = usual_rate(records, now_ms).filter(|usual| rate >= usual * FACTOR) {
+        if floods.len() == MAX_FLOODS {
+            floods.remove(0);
+        }
+        floods.push(Flood {
+            client_id: id.into(),
+            since: now_ms,
+            usual_rate,
+        });
+    }
+}
+
+/// Returns the problem of a flood whose client now has this rate, unless the rate has fallen.
+fn describe(flood: &Flood, rate: f64) -> Option<Problem> {
+    // With the threshold at which a flood begins, a rate near it would raise and clear the alarm again and again.
+    if rate < MIN_RATE.max(flood.usual_rate * FACTOR) / 2.0 {
         return None;
     }
-    let usual = usual_rate(records, now_ms).filter(|usual| rate >= usual * FACTOR)?;
     let text = format!(
         "It publishes {} messages per second, while all clients together usually publish up to {}. If this is not \
          intended, correct the client, ban it or limit its rate.",
         format_thousands(rate.round() as u64),
-        format_thousands(usual.ceil() as u64),
+        format_thousands(flood.usual_rate.ceil() as u64),
     );
+    let id = &*flood.client_id;
     let title = format!("Client {id} publishes far more than usual");
     Some(Problem::new(
         "client_flooding",
@@ -93,8 +128,12 @@ mod tests {
 
     const CAMERA: [(&str, f64); 2] = [("sensor", 2.0), ("camera", 570.0)];
 
-    /// Returns the client that is reported after another node has received `history`: pairs of minutes and a rate.
-    fn flooding(history: &[(u64, f32)], rates: &[(&str, f64)]) -> Option<String> {
+    /// Checks the rates after another node has received `history`: pairs of minutes and a rate.
+    fn check(
+        floods: &mut Vec<Flood>,
+        history: &[(u64, f32)],
+        rates: &[(&str, f64)],
+    ) -> Option<String> {
         let (mut records, mut now) = (Records::default(), 0);
         let series = &mut records.copies.entry("2".into()).or_default().record.series;
         for &(minutes, received) in history {
@@ -110,15 +149,32 @@ mod tests {
                 now += 60_000;
             }
         }
-        check(rates.iter().copied(), &records, now).map(|problem| problem.subject)
+        update(floods, rates.iter().copied(), &records, now);
+        let flood = floods.first()?;
+        let (_, rate) = rates.iter().find(|(id, _)| **id == *flood.client_id)?;
+        describe(flood, *rate).map(|problem| problem.subject)
+    }
+
+    /// Returns the client that the first check reports.
+    fn flooding(history: &[(u64, f32)], rates: &[(&str, f64)]) -> Option<String> {
+        check(&mut Vec::new(), history, rates)
     }
 
     #[test]
-    fn a_new_flood_is_reported_until_it_is_usual() {
-        let after = |minutes| flooding(&[(1440, 20.0), (minutes, 590.0)], &CAMERA);
-        assert_eq!(after(0).as_deref(), Some("camera"));
-        assert_eq!(after(120).as_deref(), Some("camera"));
-        assert_eq!(after(160), None);
+    fn a_flood_is_reported_until_its_rate_falls_or_it_is_a_day_old() {
+        let mut floods = Vec::new();
+        let mut is_reported = |minutes, rates: &[(&str, f64)]| {
+            check(&mut floods, &[(14, 20.0), (minutes, 590.0)], rates).is_some()
+        };
+        assert!(is_reported(0, &CAMERA));
+        assert!(is_reported(5, &CAMERA));
+        assert!(is_reported(
+            600,
+            &[("camera", 150.0), ("second camera", 570.0)]
+        ));
+        assert!(!is_reported(601, &[("camera", 30.0)]));
+        assert!(is_reported(602, &CAMERA));
+        assert!(!is_reported(1441, &CAMERA));
     }
 
     #[test]
