@@ -121,6 +121,7 @@ fn defaults_match_mosquitto() {
     assert_eq!(config.limits.queued_messages, Some(1000));
     assert_eq!(config.limits.queued_bytes, None);
     assert_eq!(config.limits.topic_aliases, 10);
+    assert_eq!(*config.limits.outgoing_topic_aliases, Some(0));
     assert_eq!(config.limits.topic_levels, 201);
     assert_eq!(config.sessions.session_expiry_max, None);
     assert_eq!(config.sys.interval, Duration::from_secs(10));
@@ -215,7 +216,6 @@ const DEFAULTS: &str = "
 const LISTENER_DEFAULTS: &str = "
     accept_protocol_versions 3,4,5
     disable_client_cert_date_checks false
-    max_topic_alias_broker 10
     proxy_protocol_v2_require_tls false
 ";
 
@@ -340,7 +340,7 @@ fn simple_directives_set_their_key() {
          queue_qos0_messages true\nsys_interval 0\nupgrade_outgoing_qos true\n\
          retain_available false\nset_tcp_nodelay true\n\
          listener 1\nmax_connections 7\nmax_qos 1\nmax_topic_alias 3\nmount_point a/\n\
-         use_username_as_clientid true\n",
+         max_topic_alias_broker 10\nuse_username_as_clientid true\n",
     )
     .config;
     assert_eq!(config.access.acl_file, Some("acl".into()));
@@ -372,6 +372,7 @@ fn simple_directives_set_their_key() {
     assert!(!listener.retain_available);
     assert_eq!(listener.max_connections, Some(7));
     assert_eq!((listener.max_qos, *listener.max_topic_alias), (1, Some(3)));
+    assert_eq!(*listener.max_outgoing_topic_alias, Some(10));
     assert_eq!(listener.mount_point, "a/");
     assert!(listener.access.use_username_as_clientid);
 }

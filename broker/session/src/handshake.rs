@@ -265,9 +265,9 @@ impl Negotiated {
         let mut outbound = state.outbound;
         let window = self.receive_maximum.min(self.options.maximum_inflight);
         outbound.start_connection(window, self.options.maximum_inflight_bytes);
-        let topic_aliases = self
-            .topic_alias_maximum
-            .min(self.options.topic_alias_maximum);
+        let own_maximum = self.options.outgoing_alias_maximum;
+        let own_maximum = own_maximum.unwrap_or(self.options.topic_alias_maximum);
+        let topic_aliases = self.topic_alias_maximum.min(own_maximum);
         Server {
             version: self.version,
             options: self.options,

@@ -18,8 +18,10 @@ pub struct ServerOptions {
     pub maximum_inflight_bytes: u32,
     /// Maximum bytes of an accepted packet, including its fixed header.
     pub maximum_packet_size: u32,
-    /// Maximum number of topic aliases that a client may set, and that the server sets for messages to the client.
+    /// Maximum number of topic aliases that a client may set.
     pub topic_alias_maximum: u16,
+    /// Maximum number of topic aliases that the server sets for messages to a client. `None` for `topic_alias_maximum`.
+    pub outgoing_alias_maximum: Option<u16>,
     /// Maximum QoS of publications and subscriptions.
     pub maximum_qos: Qos,
     /// Whether clients may publish retained messages.
@@ -66,6 +68,7 @@ impl Default for ServerOptions {
             maximum_inflight_bytes: MAXIMUM_INFLIGHT_BYTES,
             maximum_packet_size: 1024 * 1024,
             topic_alias_maximum: 32,
+            outgoing_alias_maximum: None,
             maximum_qos: Qos::ExactlyOnce,
             retain_available: true,
             shared_subscriptions: true,

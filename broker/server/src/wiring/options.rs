@@ -32,6 +32,9 @@ pub fn server_options(config: &Config, listener: &ListenerConfig) -> ServerOptio
         maximum_inflight_bytes: u32::try_from(limits.inflight_bytes.0).unwrap_or(u32::MAX),
         maximum_packet_size: packet_size(config, listener),
         topic_alias_maximum: listener.max_topic_alias.unwrap_or(limits.topic_aliases),
+        outgoing_alias_maximum: listener
+            .max_outgoing_topic_alias
+            .or(*limits.outgoing_topic_aliases),
         maximum_qos: Qos::from_u8(listener.max_qos).unwrap_or(Qos::ExactlyOnce),
         retain_available: listener.retain_available,
         shared_subscriptions: true,

@@ -2,11 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use dunlin_codec::{Packet, Properties, Publish, Qos, ReasonCode, SubscriptionOptions};
+use dunlin_codec::{
+    Connect, Packet, Properties, Property, Publish, Qos, ReasonCode, SubscriptionOptions, Version,
+};
 
-use crate::daemon::Daemon;
+use crate::daemon::{Daemon, LISTENER, dial};
+use crate::support::{Client, properties};
 
-fn subscribe(client: &mut crate::support::Client, filter: &str) -> ReasonCode {
+fn subscribe(client: &mut Client, filter: &str) -> ReasonCode {
     let list = [(filter, SubscriptionOptions::default())];
     client.subscribe_all(&list, Properties::EMPTY)[0]
 }
@@ -153,4 +156,28 @@ fn the_api_accepts_as_many_levels_as_clients_may_use() {
         "",
     );
     assert!(status == 200 && list.contains(&topic(200)), "{list}");
+}
+
+#[test]
+fn outgoing_topic_aliases_have_their_own_limit() {
+    let daemon = Daemon::start(&format!(
+        "limits.outgoing_topic_aliases = 0\n{LISTENER}{LISTENER}max_outgoing_topic_alias = 1\n"
+    ));
+    let accepts = properties(&[Property::TopicAliasMaximum(10)]);
+    for (listener, last_topic) in [(0, "a/b"), (1, "")] {
+        let connect = Connect {
+            version: Version::Mqtt5,
+            client_id: "reader",
+            clean_start: true,
+            properties: accepts.as_properties(),
+            ..Connect::default()
+        };
+        let (mut reader, connack) = Client::request_over(dial(daemon.listener(listener)), &connect);
+        assert_eq!(connack.connack().properties.topic_alias_maximum(), Some(32));
+        reader.subscribe("a/b", Qos::AtMostOnce);
+        let mut publisher = daemon.client("publisher");
+        (0..4).for_each(|_| publisher.publish("a/b", b"x", Qos::AtMostOnce));
+        let frames: Vec<_> = (0..4).map(|_| reader.receive()).collect();
+        assert_eq!(frames[3].publish().topic, last_topic);
+    }
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::schema::collection::Auto;
+use crate::schema::collection::{Auto, Override};
 use crate::schema::declare::section;
 use crate::schema::quantity::ByteSize;
 use crate::schema::scalar::{Scalar, setting_from_scalar};
@@ -100,6 +100,9 @@ section! {
         /// Maximum number of topic aliases in each direction; 0 disables them. The broker uses at
         /// most 64 in messages to a client. Raise it for clients with many long topics.
         pub topic_aliases: u16 = 32,
+        /// Maximum number of topic aliases in messages to a client, instead of `topic_aliases`.
+        /// Use 0 for clients that allow aliases but don't resolve them, such as Paho Java 1.2.5.
+        pub outgoing_topic_aliases: Override<u16> = Override(None),
         /// Maximum number of subscriptions per session. Raise it for gateways.
         pub subscriptions: u32 = 10_000; 1..=4_294_967_295,
         /// Maximum keep alive in whole seconds. It is sent to MQTT 5 clients that request a longer

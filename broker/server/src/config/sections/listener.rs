@@ -64,6 +64,9 @@ section! {
         /// Maximum number of topic aliases in each direction; 0 disables them. See
         /// `limits.topic_aliases`.
         pub max_topic_alias: Override<u16> = Override(None),
+        /// Maximum number of topic aliases in messages to a client. See
+        /// `limits.outgoing_topic_aliases`.
+        pub max_outgoing_topic_alias: Override<u16> = Override(None),
         /// Maximum keep alive in whole seconds. See `limits.keepalive` and
         /// `limits.enforce_keepalive`.
         pub max_keepalive: Override<Duration> = Override(None); 10_000..=65_535_000,

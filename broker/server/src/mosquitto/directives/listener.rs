@@ -123,9 +123,8 @@ pub const DIRECTIVES: &[Directive] = &[
     row(
         "max_topic_alias_broker",
         Listener,
-        Ignored("the broker uses as many aliases as the client allows, up to 64"),
-    )
-    .with_default("10"),
+        Key("max_outgoing_topic_alias", Integer),
+    ),
     row(
         "proxy_protocol_v2_require_tls",
         Listener,

@@ -14,6 +14,8 @@ const DEFAULTS: &[(&str, Value)] = &[
     ("limits.receive_maximum", Value::Integer(20)),
     ("limits.queued_messages", Value::Integer(1000)),
     ("limits.topic_aliases", Value::Integer(10)),
+    // Mosquitto 2.0 sends no topic aliases, so its users may have clients that can't resolve them.
+    ("limits.outgoing_topic_aliases", Value::Integer(0)),
     // Mosquitto allows 200 slashes, which separate 201 levels.
     ("limits.topic_levels", Value::Integer(201)),
     ("limits.topic_length", Value::Integer(65_535)),

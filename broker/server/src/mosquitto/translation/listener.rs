@@ -30,6 +30,7 @@ const NOT_OPENING: &[&str] = &[
     "access.acl_file",
     "access.allow_anonymous",
     "access.auto_id_prefix",
+    "max_outgoing_topic_alias",
     "max_topic_alias",
     "tls.min_version",
     "websocket",
