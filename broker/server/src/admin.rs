@@ -20,8 +20,9 @@
 //! Each of these modules uses only modules below it. To add a route, add it to the `ROUTES` of the module for its
 //! topic, and describe its response in `api/shapes.json`.
 //!
-//! The server starts before the broker has read its sessions and messages from the store. Until then, it only answers
-//! health checks and serves the dashboard's files; other requests get the status 503.
+//! The server starts before the broker has read its sessions and messages from the store. Until the broker is ready, it
+//! answers health checks, and serves the dashboard's files and the metrics of a node without a majority. Other requests
+//! get the status 503 and the reason.
 //!
 //! The server runs on the main thread, which also accepts MQTT connections, and never on a worker thread. The number
 //! and lifetime of its connections and the size of requests are limited.
@@ -53,4 +54,4 @@ pub use context::{
 };
 pub use peers::identity::is_api_request;
 pub use server::connections::{listen, serve_node};
-pub use server::startup::Startup;
+pub use server::startup::{Startup, StartupStage};

@@ -3,6 +3,7 @@
 //! ```text
 //!  membership                      `Cluster`, the interface for the rest of the broker
 //!    start   peers                 connects to the cluster, and serves the connections of other nodes
+//!    waiting                       tells what a starting node waits for
 //!    failback   removal            ends of a node's life: restarts this process
 //!    replication                   replicas of sessions, here and on other nodes
 //!    port                          UDP port of a node without a configured address
@@ -47,6 +48,7 @@ mod start;
 mod status;
 mod takeover;
 mod view;
+mod waiting;
 
 pub use access_log::AccessLog;
 pub use bootstrap::{init, recover};
@@ -59,4 +61,4 @@ pub use identity::node_name;
 pub use members::Member;
 pub use membership::Cluster;
 pub use returning::prepare_data_dir;
-pub use view::OwnCondition;
+pub use view::{ClusterWait, OwnCondition, leader_metric};

@@ -99,6 +99,12 @@ impl LocalToken {
     }
 }
 
+/// Returns the admin token that an earlier process has created in this data directory.
+pub fn kept(data_dir: &Path) -> Option<Secret> {
+    let mut file = File::open(data_dir.join(TOKEN_FILE)).ok()?;
+    read(&mut file).map(Secret::new)
+}
+
 /// Result of a search for admin tokens.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct FoundTokens {

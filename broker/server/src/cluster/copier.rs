@@ -28,8 +28,8 @@ use tokio::time::sleep;
 use super::identity::directory;
 use super::problems::report_condition;
 use super::replication::receive_replica;
-use super::view::OwnCondition;
-use super::{removal, start};
+use super::view::{ClusterWait, OwnCondition};
+use super::{removal, start, waiting};
 use crate::config::{ByteSize, Config, LoadedConfig, StoreKind};
 use crate::process::instance_channel::LOADED;
 use crate::process::machine;
@@ -47,6 +47,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Message from the copier to its parent process, as one line of JSON.
 #[derive(Serialize, Deserialize)]
 pub enum CopierReport {
+    /// The copier now waits for something else.
+    Waiting(ClusterWait),
     /// The replica is complete. The parent discards what it has read, loads the replica, and responds with [`LOADED`].
     Load,
     /// This node owns its store again. `is_unchanged` is set if the replica has only grown since the last `Load`.
@@ -105,7 +107,10 @@ async fn copy(
     let node = start::start(loaded, &empty.router, empty.clock, FormatVersion::OLDEST).await?;
     let node = node.ok_or("this broker belongs to no cluster")?;
     accept_replica(&node, config.clone());
+    // If the parent process has exited, `run` ends the copier.
+    let report = |wait| drop(send(parent, &CopierReport::Waiting(wait)));
     tokio::select! {
+        never = waiting::report_changes(&node, "copying its sessions back from another node", report) => match never {},
         returned = wait_for_store(&node, config, record, parent, loads) => returned,
         () = removal::wait_until_removed(&node) => Ok(CopierReport::Removed),
     }

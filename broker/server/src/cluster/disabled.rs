@@ -28,7 +28,7 @@ use crate::process::machine;
 use crate::storage::Storage;
 pub use commit_error::CommitError;
 use view::ClusterNodes;
-pub use view::OwnCondition;
+pub use view::{ClusterWait, OwnCondition, leader_metric};
 
 const ABSENT: &str =
     "this dunlin was built without clusters; use one built with the default features";
@@ -68,7 +68,11 @@ impl Cluster {
 
     pub async fn release_bridge(&self, _: &str) {}
 
-    pub async fn wait_until_ready(&self, _: &LoadedConfig) -> Result<(), String> {
+    pub async fn wait_until_ready(
+        &self,
+        _: &LoadedConfig,
+        _: impl Fn(ClusterWait),
+    ) -> Result<(), String> {
         Ok(())
     }
 
@@ -206,7 +210,10 @@ impl Failover {
     pub async fn move_sessions(&self, (): ()) {}
 }
 
-pub async fn prepare_data_dir(_: &LoadedConfig) -> Result<Option<Preload>, String> {
+pub async fn prepare_data_dir(
+    _: &LoadedConfig,
+    _: impl Fn(ClusterWait),
+) -> Result<Option<Preload>, String> {
     Ok(None)
 }
 

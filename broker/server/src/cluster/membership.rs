@@ -18,7 +18,7 @@ use serde_json::Value;
 use tokio::task::spawn_local;
 
 use super::members::{self, Member};
-use super::view::{ClusterNodes, OwnCondition};
+use super::view::{ClusterNodes, ClusterWait, OwnCondition};
 use super::{
     commands, failback, metrics, nodes, peers, problems, removal, replication, start, status,
 };
@@ -97,14 +97,18 @@ impl Cluster {
         }
     }
 
-    /// Waits until this node can serve clients.
+    /// Waits until this node can serve clients. Meanwhile, tells `report` what it waits for.
     ///
     /// # Errors
     /// The node has stopped, the data directory cannot be written, or the node was removed from its cluster and cannot
     /// rejoin it.
-    pub async fn wait_until_ready(&self, loaded: &LoadedConfig) -> Result<(), String> {
+    pub async fn wait_until_ready(
+        &self,
+        loaded: &LoadedConfig,
+        report: impl Fn(ClusterWait),
+    ) -> Result<(), String> {
         match &self.0 {
-            Some(node) => start::wait_until_ready(node, loaded).await,
+            Some(node) => start::wait_until_ready(node, loaded, report).await,
             None => Ok(()),
         }
     }

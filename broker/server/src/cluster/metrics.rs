@@ -10,6 +10,7 @@ use dunlin_node::{
 use dunlin_router::Router;
 use prometheus::proto::{Metric, MetricFamily, MetricType};
 
+use super::view::leader_metric;
 use crate::text::prometheus::{labelled_metric, metric_family};
 use crate::text::timestamps::unix_seconds;
 
@@ -172,12 +173,7 @@ fn log(health: ClusterHealth<'_>) -> Vec<MetricFamily> {
             "Members that vote.",
             view.voters.len() as u64,
         ),
-        one(
-            GAUGE,
-            "cluster_has_leader",
-            "1 if this node knows the cluster's leader.",
-            health.leader().is_some().into(),
-        ),
+        leader_metric(health.leader().is_some()),
         one(
             GAUGE,
             "cluster_is_leader",

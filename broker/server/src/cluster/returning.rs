@@ -26,6 +26,7 @@ use tokio::time::{sleep, timeout};
 use super::copier::{COPIER_VARIABLE, CopierReport};
 use super::identity::directory;
 use super::removal;
+use super::view::ClusterWait;
 use crate::config::LoadedConfig;
 use crate::process::instance_channel::LOADED;
 use crate::storage::standby;
@@ -36,11 +37,14 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const EXIT_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Prepares the data directory before the store is opened. If another node has taken over the sessions of this one,
-/// waits until they are back. Returns the part of the store that was read meanwhile.
+/// waits until they are back, and tells `on_wait` what it waits for. Returns the part of the store that was read meanwhile.
 ///
 /// # Errors
 /// The data directory cannot be used, or the node cannot join its cluster. The error message names the fix.
-pub async fn prepare_data_dir(loaded: &LoadedConfig) -> Result<Option<Preload>, String> {
+pub async fn prepare_data_dir(
+    loaded: &LoadedConfig,
+    on_wait: impl Fn(ClusterWait),
+) -> Result<Option<Preload>, String> {
     let data = &loaded.config.data_dir;
     let failed = |error| format!("data_dir {}: {error}", data.display());
     archive_retired(data).map_err(failed)?;
@@ -50,13 +54,13 @@ pub async fn prepare_data_dir(loaded: &LoadedConfig) -> Result<Option<Preload>, 
     };
     let _lock = Directory::open(data).map_err(|error| error.to_string())?;
     tracing::info!("copying sessions back from the node that took them over");
-    let copied = copy_back(&replica_directory(data, record.store)).await;
+    let copied = copy_back(&replica_directory(data, record.store), on_wait).await;
     let (report, preload) =
         copied.map_err(|error| format!("cannot copy sessions back: {error}"))?;
     match report {
         CopierReport::Failed(error) => return Err(error),
         CopierReport::Removed => return removal::rejoin(loaded).map(|()| None),
-        CopierReport::Returned { .. } | CopierReport::Load => {}
+        CopierReport::Returned { .. } | CopierReport::Load | CopierReport::Waiting(_) => {}
     }
     while let Err(error) = complete_failback(data, true) {
         tracing::error!(%error, "cannot write to data_dir, so this node cannot take its sessions back, retrying");
@@ -66,7 +70,10 @@ pub async fn prepare_data_dir(loaded: &LoadedConfig) -> Result<Option<Preload>, 
 }
 
 /// Runs a copier and follows the replica that it writes. Returns the copier's last report after it has exited.
-async fn copy_back(replica: &Path) -> io::Result<(CopierReport, Option<Preload>)> {
+async fn copy_back(
+    replica: &Path,
+    on_wait: impl Fn(ClusterWait),
+) -> io::Result<(CopierReport, Option<Preload>)> {
     let (near, far) = std::os::unix::net::UnixStream::pair()?;
     near.set_nonblocking(true)?;
     let mut reports = BufReader::new(UnixStream::from_std(near.try_clone()?)?).lines();
@@ -75,6 +82,10 @@ async fn copy_back(replica: &Path) -> io::Result<(CopierReport, Option<Preload>)
     // Reading can also fail because the copier has exited.
     while let Ok(Some(line)) = reports.next_line().await {
         let report = serde_json::from_str(&line)?;
+        if let CopierReport::Waiting(wait) = report {
+            on_wait(wait);
+            continue;
+        }
         if let CopierReport::Load = report {
             if let Some(outdated) = loader.take() {
                 outdated.finish().await;

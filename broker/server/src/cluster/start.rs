@@ -2,7 +2,6 @@
 
 use std::io::ErrorKind;
 use std::sync::Arc;
-use std::time::Duration;
 
 use dunlin_journal::FormatVersion;
 use dunlin_net::with_ipv4_fallback;
@@ -10,17 +9,15 @@ use dunlin_node::{Node, Settings, Versions, record_instance};
 use dunlin_router::Router;
 use dunlin_time::Clock;
 use tokio::task::spawn_local;
-use tokio::time::sleep;
 
 use super::identity::{advertised_addresses, directory, node_name};
 use super::join::{join, secret};
 use super::port::{self, ReservedPort};
-use super::{exit_notifier, failover_port, removal};
+use super::view::ClusterWait;
+use super::{exit_notifier, failover_port, removal, waiting};
 use crate::config::LoadedConfig;
 use crate::version;
 
-/// Interval at which a starting broker logs that it still waits for a majority of its cluster.
-const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// Number of times that a node without a configured address tries another port.
 const PORT_RETRIES: usize = 3;
 
@@ -99,29 +96,23 @@ pub async fn start(
     Ok(Some(node))
 }
 
-/// Waits until this node can serve clients.
+/// Waits until this node can serve clients. Meanwhile, tells `report` what it waits for.
 ///
 /// # Errors
 /// The node has stopped, the data directory cannot be written, or the node was removed from its cluster and cannot
 /// [rejoin](removal::rejoin) it.
-pub async fn wait_until_ready(node: &Node, loaded: &LoadedConfig) -> Result<(), String> {
-    let waits = async {
-        loop {
-            sleep(WAIT_LOG_INTERVAL).await;
-            let missing = node.unreachable_members().await;
-            tracing::warn!(
-                ?missing,
-                "waiting for the cluster, refusing clients until this node is up to date and connected to a majority"
-            );
-        }
-    };
+pub async fn wait_until_ready(
+    node: &Node,
+    loaded: &LoadedConfig,
+    report: impl Fn(ClusterWait),
+) -> Result<(), String> {
     tokio::select! {
         ready = node.wait_until_ready() => match ready {
             Err(_) if node.is_removed() => return removal::rejoin(loaded),
             ready => ready.map_err(|error| format!("cluster: {error}"))?,
         },
         () = removal::wait_until_removed(node) => return removal::rejoin(loaded),
-        () = waits => {}
+        never = waiting::report_changes(node, "catching up with the cluster", report) => match never {},
     }
     let config = &loaded.config;
     match &config.cluster.instance {

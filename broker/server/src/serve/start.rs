@@ -20,7 +20,9 @@ use tokio::time::timeout;
 use super::broker::{Broker, READY_STATUS};
 use super::client_gate::ClientGate;
 use super::fallback::{self, InitialConfig};
-use crate::admin::{self, ActiveConfig, Admin, AdminTokens, LiveStats, MqttEndpoint, Startup};
+use crate::admin::{
+    self, ActiveConfig, Admin, AdminTokens, LiveStats, MqttEndpoint, Startup, StartupStage,
+};
 use crate::bridges::{self, Bridges};
 use crate::clients::bans;
 use crate::cluster::{self, Cluster, Failover};
@@ -90,10 +92,13 @@ pub async fn start(
     } = initial;
     let config = &loaded.config;
     log_start(config);
-    let startup = Rc::new(Startup::default());
+    let startup = Rc::new(Startup::new(config));
     let address = open_admin(&loaded, startup.clone()).await?;
     spawn_local(housekeeping::enable_large_pages());
-    let preload = cluster::prepare_data_dir(&loaded).await?.unwrap_or(preload);
+    let report_wait = |wait| startup.set_stage(StartupStage::Waiting(wait));
+    let preload = cluster::prepare_data_dir(&loaded, report_wait)
+        .await?
+        .unwrap_or(preload);
     let Core {
         storage,
         store_threads,
@@ -154,7 +159,8 @@ pub async fn start(
         .borrow_mut()
         .apply(config, &plugins, prepared);
     let mut ready = Box::pin(async {
-        cluster.wait_until_ready(&loaded).await?;
+        cluster.wait_until_ready(&loaded, report_wait).await?;
+        startup.set_stage(StartupStage::Configuring);
         access.catch_up()?;
         listeners.borrow_mut().review_restored_logins();
         review().wait().await;
@@ -250,6 +256,7 @@ async fn start_core(
 ) -> Result<Core, String> {
     let collector = Collector::from_config(&loaded.config.opentelemetry)?;
     let metrics = Arc::new(Registry::default());
+    startup.set_stage(StartupStage::ReadingStore);
     let Restored {
         storage,
         clock,
@@ -259,7 +266,10 @@ async fn start_core(
     warn_unused_store(loaded, &router);
     let cannot_write = |error| format!("cannot start the threads that write to data_dir: {error}");
     let mut store_threads = storage.start_writer().map_err(cannot_write)?;
+    startup.set_stage(StartupStage::Connecting);
     let cluster = Cluster::start(loaded, &router, clock, storage.format()).await?;
+    startup.set_cluster(&cluster, &router);
+    startup.set_stage(StartupStage::Configuring);
     cluster.start_replication(&storage, loaded)?;
     store_threads.start_compaction().map_err(cannot_write)?;
     let traces = Arc::default();

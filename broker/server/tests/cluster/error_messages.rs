@@ -1,10 +1,13 @@
 //! Log messages about wrong cluster configuration.
 
+use std::process::Command;
+use std::time::{Duration, Instant};
+
 use dunlin_node::JoinToken;
 use rustix::process::Signal;
 
-use crate::daemon::Daemon;
-use crate::nodes::{cluster_address, cluster_command, node, three_nodes_with};
+use crate::daemon::{BINARY, Daemon};
+use crate::nodes::{cluster_address, cluster_command, connect_persistent, node, three_nodes_with};
 
 const NAMES: &str = "cluster.name = \"dunlin-{node}\"\n";
 
@@ -54,9 +57,64 @@ fn a_node_without_a_majority_logs_the_missing_nodes() {
     }
     assert!(cluster_command(&nodes[0], &["status"]).contains("No leader"));
     nodes[0].crash();
-    nodes[0].launch_again();
+    nodes[0].begin_again();
+    expect_waiting(&nodes[0], "dunlin-1 and dunlin-2");
+    assert_eq!(nodes[0].metric("cluster_link_up{node=\"dunlin-1\"}"), 0);
     let line = nodes[0].expect_log("waiting for the cluster, refusing clients");
     assert!(line.contains("dunlin-1 for "), "{line}");
+}
+
+/// Checks that probes, the API, commands and metrics of a starting node say that it waits for these nodes.
+fn expect_waiting(node: &Daemon, names: &str) {
+    let (expected, begin) = (
+        format!("starting: waiting for {names}, because"),
+        Instant::now(),
+    );
+    loop {
+        let (status, text) = node.http("GET", "/readyz", "");
+        if status == 503 && text.starts_with(&expected) {
+            break;
+        }
+        assert!(begin.elapsed() < Duration::from_secs(30), "{text}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    assert!(
+        node.http("GET", "/api/v1/overview", "")
+            .1
+            .starts_with(&expected)
+    );
+    for arguments in [
+        &["ready"][..],
+        &["status"],
+        &["cluster", "status"],
+        &["alarms"],
+    ] {
+        let mut command = Command::new(BINARY);
+        let output = command
+            .args(arguments)
+            .args(["--admin", &node.admin().to_string()])
+            .output();
+        let error = String::from_utf8(output.expect("it runs").stderr).expect("text");
+        assert!(error.contains(&expected), "{arguments:?}: {error}");
+    }
+    assert_eq!(node.metric("cluster_has_leader"), 0);
+}
+
+#[test]
+fn a_node_that_has_handed_over_its_sessions_names_the_missing_nodes() {
+    let mut nodes = three_nodes_with(NAMES);
+    let _session = connect_persistent(&nodes[0], "kept");
+    nodes[0].expect_metric("cluster_copies", 2);
+    nodes[0].signal(Signal::TERM);
+    nodes[0].wait();
+    nodes[1..].iter_mut().for_each(Daemon::crash);
+    // The token that an earlier process has created also protects the metrics of a starting node.
+    nodes[0].write("dunlin-data/admin-token", &("0".repeat(48) + "\n"));
+    nodes[0].begin_again();
+    nodes[0].expect_log("copying sessions back");
+    expect_waiting(&nodes[0], "dunlin-1 and dunlin-2");
+    let (status, ..) = nodes[0].http_with("GET", "/metrics", "Authorization: none\r\n", "");
+    assert_eq!(status, 503);
 }
 
 #[test]

@@ -16,8 +16,19 @@ use crate::version;
 pub async fn handle(admin: &Admin) -> Reply {
     let mut families = families(admin);
     families.extend(admin.cluster.metrics(&admin.router).await);
+    encode(&families)
+}
+
+/// Handles a scrape of a node that has only the metrics of its process and those in `cluster` so far.
+pub fn while_starting(mut cluster: Vec<MetricFamily>) -> Reply {
+    cluster.push(build_info());
+    cluster.extend(process::families());
+    encode(&cluster)
+}
+
+fn encode(families: &[MetricFamily]) -> Reply {
     let mut text = Vec::new();
-    match TextEncoder::new().encode(&families, &mut text) {
+    match TextEncoder::new().encode(families, &mut text) {
         Ok(()) => reply::new(StatusCode::OK, prometheus::TEXT_FORMAT, text),
         Err(error) => reply::error(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
     }

@@ -49,7 +49,7 @@ export async function run(tell) {
     } catch (error) {
       if (!(error instanceof RequestError)) console.error(error);
       if (error.status === 401) setState("login", error.message);
-      else if (error.status === 503 && !live.overview) setState("starting", error.message);
+      else if (error.status === 503 && (!live.overview || /^starting: /.test(error.message))) setState("starting", error.message);
       else setState("lost", error.message);
       const pause = RETRY_SECONDS[Math.min(failed++, RETRY_SECONDS.length - 1)] * 1000;
       live.nextAttempt = Date.now() + pause;

@@ -87,7 +87,7 @@ function handleEvent(what, data) {
   document.body.dataset.link = state;
   status();
   if (state === "login") login();
-  else if (state === "starting") showUnavailable("Broker is starting", live.problem.replace(/^starting: /, "") + ".");
+  else if (state === "starting") showUnavailable("Broker is starting", live.problem.replace(/^starting: (.)/, (_, first) => first.toUpperCase()) + ".");
   else if (state === "lost" && !live.overview) showUnavailable("Broker unreachable", live.problem);
   else if (state === "live" && !view.name) route();
   else view.state?.();
@@ -158,7 +158,7 @@ $("nav button").onclick = ({ currentTarget: more }) =>
   more.setAttribute("aria-expanded", more.getAttribute("aria-expanded") !== "true");
 addEventListener("hashchange", () => {
   if (takeToken() && live.state !== "live") reconnect();
-  else if (live.overview && live.state !== "login") route();
+  else if (live.overview && !["login", "starting"].includes(live.state)) route();
 });
 addEventListener("keydown", keyboard);
 // Shows rejected requests as a notice. Errors of aborted requests are ignored, because their page was left.

@@ -50,7 +50,15 @@ pub async fn handle(context: &ConnectionContext, request: Request<Incoming>) -> 
     }
     let admin = match startup.admin() {
         Ok(admin) => admin,
-        Err(starting) => return reply::text(StatusCode::SERVICE_UNAVAILABLE, &starting),
+        Err(starting) => {
+            if request.method() == Method::GET
+                && path == "/metrics"
+                && let Some(metrics) = startup.metrics(request.headers()).await
+            {
+                return metrics;
+            }
+            return reply::text(StatusCode::SERVICE_UNAVAILABLE, &starting);
+        }
     };
     if path == mqtt::PATH {
         return mqtt::handle(admin, request, address);
