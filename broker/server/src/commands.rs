@@ -1,6 +1,7 @@
 //! Implementations of all commands except `dunlin serve`.
 
 mod api_client;
+mod api_connection;
 mod bridges;
 mod check;
 mod clients;

@@ -1,7 +1,8 @@
 //! Client for the HTTP API of a running broker.
 
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpStream, ToSocketAddrs};
+use std::cell::Cell;
+use std::io::{self, BufRead, BufReader, ErrorKind, Read};
+use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use serde_json::Value;
 
 use crate::admin::local_token;
 use crate::cli::{ApiOptions, CONFIG_VARIABLE};
+use crate::commands::api_connection::ApiConnection;
 use crate::commands::credentials::Credentials;
 use crate::config::{
     self, AdminConfig, AdminToken, Config, ConfigRequest, ConfigSource, Diagnostic,
@@ -16,9 +18,8 @@ use crate::config::{
 };
 use crate::text::percent::encode;
 
-/// Read timeout for responses. It allows the broker to forward requests to other nodes. Event
-/// streams send data more often.
-const READ_TIMEOUT: Duration = Duration::from_secs(45);
+/// Time limit for probes during an event stream, which should outlast a reload that compiles a plugin.
+const STREAM_PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum size of a response in bytes.
 const RESPONSE_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
@@ -26,6 +27,8 @@ const RESPONSE_BYTES_MAX: u64 = 256 * 1024 * 1024;
 pub struct ApiClient {
     address: String,
     credentials: Credentials,
+    /// Whether the broker has answered a request of this client.
+    has_answered: Cell<bool>,
 }
 
 /// Server-sent event of the HTTP API.
@@ -69,6 +72,7 @@ impl ApiClient {
             return Ok(ApiClient {
                 address: address.into(),
                 credentials: Credentials::new(token, found),
+                has_answered: Cell::new(false),
             });
         }
         let named = || std::env::var_os(CONFIG_VARIABLE).map(PathBuf::from);
@@ -116,6 +120,7 @@ impl ApiClient {
         Ok(ApiClient {
             address: address.to_string(),
             credentials: Credentials::new(token, found),
+            has_answered: Cell::new(false),
         })
     }
 
@@ -142,7 +147,7 @@ impl ApiClient {
         let (status, answer) = self.send_once("GET", "/readyz", None)?;
         let mut text = String::new();
         let read = answer.take(RESPONSE_BYTES_MAX).read_to_string(&mut text);
-        read.map_err(|error| self.connection_error(&error))?;
+        read.map_err(|error| self.read_error(&error))?;
         if status.contains(" 200") && text.starts_with("ok") {
             Ok(text.trim_end().to_owned())
         } else {
@@ -194,7 +199,7 @@ impl ApiClient {
         let (status, answer) = self.send(method, path, body)?;
         let mut text = String::new();
         let read = answer.take(RESPONSE_BYTES_MAX).read_to_string(&mut text);
-        read.map_err(|error| self.connection_error(&error))?;
+        read.map_err(|error| self.read_error(&error))?;
         if text.is_empty() && status.contains(" 2") {
             return Ok((status, Value::Null));
         }
@@ -208,8 +213,11 @@ impl ApiClient {
     ///
     /// # Errors
     /// The broker cannot be reached or returned an error.
-    pub fn events(&self, path: &str) -> Result<impl Iterator<Item = Event>, String> {
-        let (status, answer) = self.send("GET", path, None)?;
+    pub fn events(
+        &self,
+        path: &str,
+    ) -> Result<impl Iterator<Item = Result<Event, String>>, String> {
+        let (status, mut answer) = self.send("GET", path, None)?;
         if !status.contains(" 200") {
             let mut text = String::new();
             // A truncated response is good enough for an error message.
@@ -219,14 +227,18 @@ impl ApiClient {
             return Err(error.unwrap_or_else(|| self.unexpected_response(&status, &text)));
         }
         let mut name = String::new();
-        let lines = answer.lines().map_while(Result::ok);
-        Ok(lines.filter_map(move |line| {
+        answer.get_mut().probe_timeout = Some(STREAM_PROBE_TIMEOUT);
+        Ok(answer.lines().filter_map(move |line| {
+            let line = match line {
+                Ok(line) => line,
+                Err(error) => return Some(Err(self.read_error(&error))),
+            };
             if let Some(event) = line.strip_prefix("event: ") {
                 name = event.to_owned();
             }
             let data = serde_json::from_str(line.strip_prefix("data: ")?).ok()?;
             let name = std::mem::take(&mut name);
-            Some(Event { name, data })
+            Some(Ok(Event { name, data }))
         }))
     }
 
@@ -237,7 +249,7 @@ impl ApiClient {
         method: &str,
         path: &str,
         body: Option<&Value>,
-    ) -> Result<(String, BufReader<TcpStream>), String> {
+    ) -> Result<(String, BufReader<ApiConnection>), String> {
         let path = format!("/api/v1/{path}");
         loop {
             let (status, answer) = self.send_once(method, &path, body)?;
@@ -255,12 +267,20 @@ impl ApiClient {
         method: &str,
         path: &str,
         body: Option<&Value>,
-    ) -> Result<(String, BufReader<TcpStream>), String> {
-        let failed = |error| self.connection_error(&error);
-        let mut stream = TcpStream::connect(&self.address).map_err(failed)?;
-        stream
-            .set_read_timeout(Some(READ_TIMEOUT))
-            .map_err(failed)?;
+    ) -> Result<(String, BufReader<ApiConnection>), String> {
+        let mut stream = ApiConnection::open(&self.address).map_err(|error| {
+            let address = &self.address;
+            format!("cannot connect to a broker at {address}: {error}; set its admin.address with --admin")
+        })?;
+        let failed = |error| self.read_error(&error);
+        if method != "GET" {
+            // A frozen broker would make the change when it continues, long after the command has failed.
+            if !self.has_answered.get() {
+                stream.probe().map_err(failed)?;
+            }
+            // The change itself may keep the broker from answering probes, for example by compiling a plugin.
+            stream.probe_timeout = None;
+        }
         let token = self.credentials.token();
         let token = token.map(|token| format!("Authorization: Bearer {token}\r\n"));
         let body = body.map_or(String::new(), Value::to_string);
@@ -271,7 +291,7 @@ impl ApiClient {
             body.len(),
             token.unwrap_or_default()
         );
-        stream.write_all(request.as_bytes()).map_err(failed)?;
+        stream.send(&request).map_err(failed)?;
         let mut answer = BufReader::new(stream);
         let mut status = String::new();
         answer.read_line(&mut status).map_err(failed)?;
@@ -280,15 +300,21 @@ impl ApiClient {
             header.clear();
             answer.read_line(&mut header).map_err(failed)?;
         }
+        self.has_answered.set(true);
         Ok((status, answer))
     }
 
-    fn connection_error(&self, error: &std::io::Error) -> String {
+    /// Describes the failure of an established connection.
+    fn read_error(&self, error: &io::Error) -> String {
         let address = &self.address;
-        format!(
-            "cannot connect to a broker at {address}: {error}; set its admin.address with \
-                 --admin"
-        )
+        if error.kind() == ErrorKind::TimedOut {
+            format!(
+                "the broker at {address} accepts connections but doesn't answer; it may be frozen or \
+                 overloaded. In a cluster, ask another node with --admin"
+            )
+        } else {
+            format!("lost the connection to the broker at {address}: {error}")
+        }
     }
 
     /// Describes a response without the JSON that the HTTP API returns.

@@ -40,7 +40,10 @@ impl Credentials {
     pub fn use_next_token(&self, address: &str) -> Result<(), String> {
         self.refused.set(self.refused.get() + 1);
         if self.given.is_some() {
-            return Err(format!("the broker at {address} rejected the admin token"));
+            return Err(format!(
+                "the broker at {address} rejected the admin token. A token that a node has created works only on \
+                 that node; for one that works on all, set the same admin.token on each"
+            ));
         }
         if self.refused.get() < self.found.tokens.len() {
             return Ok(());

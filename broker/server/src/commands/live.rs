@@ -121,6 +121,7 @@ pub(super) fn follow(
     mut format: impl FnMut(Event) -> Result<Option<String>, String>,
 ) -> Result<(), String> {
     for event in api.events(path)? {
+        let event = event?;
         let text = if json {
             let line = serde_json::json!({ "event": event.name, "data": event.data });
             Some(format!("{line}\n"))

@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use dunlin_codec::{Qos, ReasonCode};
+use rustix::process::Signal;
 
 use super::daemon::{BINARY, Daemon};
 
@@ -62,4 +63,37 @@ fn operators_inspect_and_control_the_broker() {
         let (is_success, output) = dunlin(&daemon, &arguments);
         assert!(!is_success && output.contains(expected), "{output}");
     }
+}
+
+#[test]
+fn commands_report_a_frozen_broker_and_leave_no_change_behind() {
+    let daemon = Daemon::with("");
+    let mut client = daemon.client("pump");
+    let admin = daemon.admin().to_string();
+    daemon.signal(Signal::STOP);
+    let commands = [
+        "status",
+        "ready",
+        "top",
+        "cluster status",
+        "users list",
+        "disconnect pump",
+    ];
+    let running = commands.map(|arguments| {
+        let mut command = Command::new(BINARY);
+        command.args(arguments.split(' ')).args(["--admin", &admin]);
+        std::thread::spawn(move || command.output().expect("it runs"))
+    });
+    for (command, arguments) in running.into_iter().zip(commands) {
+        let output = command.join().expect("no panic");
+        let error = String::from_utf8(output.stderr).expect("text");
+        let is_explained = error.contains("accepts connections but doesn't answer");
+        assert!(
+            !output.status.success() && is_explained,
+            "{arguments}: {error}"
+        );
+    }
+    daemon.signal(Signal::CONT);
+    assert!(dunlin(&daemon, &["status"]).0);
+    client.ping();
 }

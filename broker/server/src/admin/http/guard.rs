@@ -38,7 +38,9 @@ impl Refusal {
     pub fn reply(self) -> Reply {
         match self {
             Refusal::Token => {
-                let what = "an admin token is required (Authorization: Bearer TOKEN); `dunlin dashboard` prints a login link";
+                let what = "an admin token is required (Authorization: Bearer TOKEN); `dunlin dashboard` on this \
+                            broker's machine prints a login link. A token that a node has created works only on that \
+                            node; for one that works on all, set the same admin.token on each";
                 let mut reply = reply::error(StatusCode::UNAUTHORIZED, what);
                 let challenge = hyper::header::HeaderValue::from_static("Bearer");
                 reply

@@ -127,7 +127,8 @@ function login() {
   // Password managers expect a user name, so the login form contains a hidden one.
   const user = h("input", { name: "user", autocomplete: "username", value: "admin", hidden: true });
   show([blank("Sign in", [hasFailed && h("b.error", { role: "alert" }, "Wrong token. "),
-    "Enter an admin token, or run ", h("code", "dunlin dashboard"), " to get a login link."],
+    "Enter an admin token, or run ", h("code", "dunlin dashboard"), " on this broker's machine to get a login link.",
+    hasFailed && [" In a cluster, each node creates its own token, unless all have the same ", h("code", "admin.token"), "."]],
   h("form.login", { onsubmit: submit }, user, field, h("button.main", "Sign in")))]);
   field.focus();
 }

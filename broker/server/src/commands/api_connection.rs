@@ -1,0 +1,96 @@
+//! HTTP connection to the admin address, which notices within seconds if the broker is frozen.
+//!
+//! The kernel accepts connections for a stopped process, and a working broker may need half a minute for a request that
+//! involves other nodes. So a silent broker gets a second request, for `/livez`, which it answers at once.
+
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::time::{Duration, Instant};
+
+/// Time limit for establishing a connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time without data after which the broker is probed.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+/// Time limit for the response to a probe.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
+/// Time limit for data from a broker that answers probes. It allows the broker to forward requests to other nodes. Event
+/// streams send data more often.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(45);
+
+/// Connection whose reads fail with [`ErrorKind::TimedOut`] if the broker doesn't answer.
+pub struct ApiConnection {
+    stream: TcpStream,
+    peer: SocketAddr,
+    /// Time limit for the response to a probe, or `None` to send no probes.
+    pub probe_timeout: Option<Duration>,
+}
+
+impl ApiConnection {
+    /// Connects to the first reachable address of `HOST:PORT`.
+    pub fn open(address: &str) -> io::Result<Self> {
+        let mut failure = io::Error::other("the host has no address");
+        for peer in address.to_socket_addrs()? {
+            match TcpStream::connect_timeout(&peer, CONNECT_TIMEOUT) {
+                Ok(stream) => {
+                    stream.set_read_timeout(Some(PROBE_INTERVAL))?;
+                    stream.set_write_timeout(Some(SILENCE_TIMEOUT))?;
+                    let probe_timeout = Some(PROBE_TIMEOUT);
+                    return Ok(ApiConnection {
+                        stream,
+                        peer,
+                        probe_timeout,
+                    });
+                }
+                Err(error) => failure = error,
+            }
+        }
+        Err(failure)
+    }
+
+    /// Sends a request.
+    pub fn send(&mut self, request: &str) -> io::Result<()> {
+        self.stream.write_all(request.as_bytes())
+    }
+
+    /// Checks that the broker answers.
+    pub fn probe(&self) -> io::Result<()> {
+        self.probe_timeout
+            .map_or(Ok(()), |timeout| probe(self.peer, timeout))
+    }
+}
+
+impl Read for ApiConnection {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let begin = Instant::now();
+        loop {
+            match self.stream.read(buffer) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                result => return result,
+            }
+            if begin.elapsed() >= SILENCE_TIMEOUT {
+                return Err(ErrorKind::TimedOut.into());
+            }
+            // Only silence counts. A broker that is stopping refuses the probe, but may still answer the request.
+            if let Err(error) = self.probe()
+                && error.kind() == ErrorKind::TimedOut
+            {
+                return Err(error);
+            }
+        }
+    }
+}
+
+/// Returns whether a broker answers at this address within a few seconds.
+pub fn answers(address: SocketAddr) -> bool {
+    probe(address, PROBE_TIMEOUT).is_ok()
+}
+
+fn probe(address: SocketAddr, timeout: Duration) -> io::Result<()> {
+    let mut stream = TcpStream::connect_timeout(&address, timeout)?;
+    stream.set_read_timeout(Some(timeout))?;
+    stream.write_all(format!("GET /livez HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes())?;
+    match stream.read(&mut [0; 1024]) {
+        Err(error) if error.kind() == ErrorKind::WouldBlock => Err(ErrorKind::TimedOut.into()),
+        result => result.map(drop),
+    }
+}
