@@ -36,6 +36,7 @@ mod cluster;
 mod context;
 mod explain;
 mod http;
+pub mod local_nodes;
 pub mod local_token;
 mod messages;
 mod metrics;

@@ -57,7 +57,7 @@ pub use copier::{is_copier, run as run_copier};
 pub use dunlin_node::{MAX_TOKEN_NODES, name_of_node, with_node_names};
 pub use exit_notifier::run as run_exit_notifier;
 pub use failover::Failover;
-pub use identity::node_name;
+pub use identity::{is_clustered, node_name};
 pub use members::Member;
 pub use membership::Cluster;
 pub use returning::prepare_data_dir;

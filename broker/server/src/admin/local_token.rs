@@ -171,7 +171,7 @@ fn file_names(address: SocketAddr) -> impl Iterator<Item = String> {
 }
 
 /// Opens and locks the first token file for this admin address that no running broker uses.
-fn lock_unused_file(directory: &Path, address: SocketAddr) -> io::Result<File> {
+pub(super) fn lock_unused_file(directory: &Path, address: SocketAddr) -> io::Result<File> {
     for name in file_names(address) {
         let file = OpenOptions::new()
             .read(true)
@@ -248,7 +248,7 @@ fn random_token() -> Result<String, String> {
 }
 
 /// Returns the directory for the file in which commands find the admin token. Only the broker's user can write there.
-fn runtime_directory() -> io::Result<PathBuf> {
+pub(super) fn runtime_directory() -> io::Result<PathBuf> {
     let user = geteuid().as_raw();
     let is_own = |path: &Path| {
         path.symlink_metadata()

@@ -210,6 +210,10 @@ impl Failover {
     pub async fn move_sessions(&self, (): ()) {}
 }
 
+pub fn is_clustered(_: &Config) -> bool {
+    false
+}
+
 pub async fn prepare_data_dir(
     _: &LoadedConfig,
     _: impl Fn(ClusterWait),

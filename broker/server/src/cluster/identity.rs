@@ -12,6 +12,12 @@ pub fn directory(config: &Config) -> PathBuf {
     config.data_dir.join("cluster")
 }
 
+/// Returns whether the broker belongs to a cluster or is going to join one.
+pub fn is_clustered(config: &Config) -> bool {
+    // If the directory can't be read, the start fails later with the reason.
+    !config.cluster.join.is_empty() || dunlin_node::is_member(&directory(config)).unwrap_or(false)
+}
+
 /// Returns the configured node name, or else the host name. The name of a relative data directory other than the
 /// default is appended to the host name, so that several nodes on one machine have different names.
 pub fn node_name(config: &Config) -> String {

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::admin::local_token;
+use crate::admin::{local_nodes, local_token};
 use crate::cli::{ApiOptions, CONFIG_VARIABLE};
-use crate::commands::api_connection::ApiConnection;
+use crate::commands::api_connection::{self, ApiConnection};
 use crate::commands::credentials::Credentials;
 use crate::config::{
     self, AdminConfig, AdminToken, Config, ConfigRequest, ConfigSource, Diagnostic,
@@ -37,14 +37,32 @@ pub struct Event {
     pub data: Value,
 }
 
+/// Rules for finding a broker without `--admin`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Lookup {
+    OneNode,
+    AnyNode,
+    /// Like `AnyNode`, and an invalid configuration file is ignored.
+    DespiteInvalidFile,
+}
+
 impl ApiClient {
     /// Creates a client for the broker selected by `options`, or else for the local one, using the
-    /// address from its configuration.
+    /// address from its configuration. Without a configuration, uses another node on this machine
+    /// if the one at the default address doesn't answer.
     ///
     /// # Errors
     /// The configuration is invalid or disables the HTTP API.
     pub fn new(options: &ApiOptions) -> Result<ApiClient, String> {
-        Self::find(options, false)
+        Self::find(options, Lookup::AnyNode)
+    }
+
+    /// Like [`new`](Self::new), but never uses another node instead.
+    ///
+    /// # Errors
+    /// The configuration is invalid or disables the HTTP API.
+    pub fn for_one_node(options: &ApiOptions) -> Result<ApiClient, String> {
+        Self::find(options, Lookup::OneNode)
     }
 
     /// Like [`new`](Self::new), but ignores an invalid configuration file with a warning, because a running broker
@@ -53,10 +71,10 @@ impl ApiClient {
     /// # Errors
     /// The environment contains invalid settings, or disables the HTTP API.
     pub fn despite_invalid_config(options: &ApiOptions) -> Result<Self, String> {
-        Self::find(options, true)
+        Self::find(options, Lookup::DespiteInvalidFile)
     }
 
-    fn find(options: &ApiOptions, ignores_invalid_file: bool) -> Result<Self, String> {
+    fn find(options: &ApiOptions, lookup: Lookup) -> Result<Self, String> {
         let token = options.admin_token.clone();
         let token = token.or_else(|| std::env::var("DUNLIN__ADMIN__TOKEN").ok());
         // Treats an empty environment variable like a missing one.
@@ -81,13 +99,14 @@ impl ApiClient {
             .clone()
             .or_else(named)
             .or_else(installed_config);
+        let is_default = source.is_none() && std::env::var_os("DUNLIN__ADMIN__ADDRESS").is_none();
         let mut request = ConfigRequest {
             source: source.map_or(ConfigSource::Defaults, ConfigSource::Toml),
             variables: std::env::vars_os().collect(),
             ..ConfigRequest::default()
         };
         let mut loaded = load_admin_settings(&request);
-        if ignores_invalid_file
+        if lookup == Lookup::DespiteInvalidFile
             && let ConfigSource::Toml(file) = &request.source
             && std::fs::File::open(file).is_ok()
             && let Err(invalid) = &loaded
@@ -108,7 +127,10 @@ impl ApiClient {
             "the HTTP API is disabled (admin.address = \"off\"); select another broker with \
              --admin",
         )?;
-        let address = reachable_address(address);
+        let mut address = reachable_address(address);
+        if is_default && lookup != Lookup::OneNode {
+            address = answering_node(address);
+        }
         let found = || {
             let data_dir = (config.store == StoreKind::Disk).then_some(&*config.data_dir);
             let mut found = local_token::find(&[address], data_dir);
@@ -332,6 +354,18 @@ impl ApiClient {
             format!("{address} is not a Dunlin broker: unexpected response {status:?}")
         }
     }
+}
+
+/// Returns the default address, or that of another node on this machine if only that one answers.
+fn answering_node(default: SocketAddr) -> SocketAddr {
+    let others = local_nodes::others(default);
+    if others.is_empty() || api_connection::answers(default) {
+        return default;
+    }
+    let other = others.into_iter().find(|it| api_connection::answers(*it));
+    other
+        .inspect(|other| eprintln!("No answer from {default}, asking the node at {other}."))
+        .unwrap_or(default)
 }
 
 /// Loads a configuration to find its broker and admin token. Errors in unrelated keys are only printed, because a running

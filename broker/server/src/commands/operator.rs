@@ -96,7 +96,7 @@ fn status(options: &ApiOptions) -> Result<String, String> {
 /// # Errors
 /// The node is still unreachable or not ready after `wait`.
 fn ready(options: &ApiOptions, wait: Duration) -> Result<String, String> {
-    let api = ApiClient::new(options)?;
+    let api = ApiClient::for_one_node(options)?;
     let deadline = Instant::now() + wait;
     loop {
         match api.readiness() {

@@ -1,6 +1,7 @@
 //! Starts the parts of the broker in the order in which they depend on each other.
 
 use std::cell::{Cell, RefCell};
+use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use super::client_gate::ClientGate;
 use super::fallback::{self, InitialConfig};
 use crate::admin::{
     self, ActiveConfig, Admin, AdminTokens, LiveStats, MqttEndpoint, Startup, StartupStage,
+    local_nodes,
 };
 use crate::bridges::{self, Bridges};
 use crate::clients::bans;
@@ -373,12 +375,18 @@ async fn open_admin(
     let Some(address) = loaded.config.admin.address else {
         return Ok(None);
     };
-    match admin::listen(address, startup).await {
+    let is_configured = loaded.origins.contains_key("admin.address");
+    let listening = if !is_configured && cluster::is_clustered(&loaded.config) {
+        listen_on_free_port(address, &startup).await
+    } else {
+        admin::listen(address, startup).await
+    };
+    match listening {
         Ok(address) => {
             tracing::info!(url = %format_args!("http://{address}/"), "dashboard, metrics and API");
             Ok(Some(address))
         }
-        Err(error) if loaded.origins.contains_key("admin.address") => Err(format!(
+        Err(error) if is_configured => Err(format!(
             "admin.address: cannot listen on {address}: {error}; choose another address, or set it to \"off\""
         )),
         Err(error) => {
@@ -390,6 +398,28 @@ async fn open_admin(
             Ok(None)
         }
     }
+}
+
+/// Starts the admin server of a cluster node on the first free port from the default on, because nodes may share a
+/// machine.
+async fn listen_on_free_port(default: SocketAddr, startup: &Rc<Startup>) -> io::Result<SocketAddr> {
+    for candidate in local_nodes::candidates(default) {
+        let address = match admin::listen(candidate, startup.clone()).await {
+            Err(error) if error.kind() == ErrorKind::AddrInUse => continue,
+            listening => listening?,
+        };
+        if address != default {
+            match local_nodes::register(address) {
+                // Like the admin server, the registration lasts until the process ends.
+                Ok(file) => std::mem::forget(file),
+                Err(error) => {
+                    tracing::warn!(%error, %address, "cannot register the admin address; commands need --admin for this node")
+                }
+            }
+        }
+        return Ok(address);
+    }
+    Err(ErrorKind::AddrInUse.into())
 }
 
 fn log_start(config: &Config) {

@@ -99,6 +99,7 @@ fn run_command(command: &str, directory: &Path) -> bool {
     let elsewhere = [
         " store ",
         " cluster status",
+        " ready ",
         " pub ",
         " sub ",
         " dashboard",
@@ -118,6 +119,7 @@ fn run_command(command: &str, directory: &Path) -> bool {
     let asks = command.contains(" passwd ") && !command.contains("--delete");
     let more = if asks { " --password-stdin" } else { "" };
     let command = command
+        .trim_end_matches(" &")
         .replace("dunlin ", "\"$DUNLIN\" ")
         .replace("\" serve ", "\" check ");
     let mut shell = Command::new("sh");

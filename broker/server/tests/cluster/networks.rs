@@ -145,7 +145,7 @@ pub fn heal() {
     run("nft delete table bridge cut");
 }
 
-fn run(command: &str) {
+pub fn run(command: &str) {
     let mut words = command.split(' ');
     let mut program = Command::new(words.next().expect("a program"));
     let status = program.args(words).status();

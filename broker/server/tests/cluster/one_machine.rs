@@ -1,6 +1,10 @@
-//! Nodes on one machine without a configured `cluster.address`.
+//! Nodes on one machine without a configured `cluster.address` or `admin.address`.
 
-use crate::daemon::{Daemon, LISTENER};
+use std::path::Path;
+use std::process::Command;
+
+use crate::daemon::{BINARY, Daemon, LISTENER};
+use crate::networks::{run, run_isolated};
 use crate::nodes::{cluster_address, cluster_command, expect_voters, init_cluster};
 
 fn port(node: &Daemon) -> String {
@@ -26,4 +30,40 @@ fn nodes_that_start_at_the_same_time_find_each_other_again() {
     assert_eq!([port(&nodes[1]), port(&nodes[2])], ports);
     let output = cluster_command(&nodes[0], &["voters", "3"]);
     assert!(output.starts_with("Number of voters set to 3."), "{output}");
+}
+
+/// Runs in its own network, because the commands use the default ports.
+#[test]
+fn the_cluster_of_the_readme_answers_without_its_first_node() {
+    run_isolated(
+        "one_machine::the_cluster_of_the_readme_answers_without_its_first_node",
+        || {
+            run("ip link set lo up");
+            let (_, section) = include_str!("../../../../README.md")
+                .split_once("## Run a cluster")
+                .expect("a section");
+            let commands = section
+                .split("```")
+                .nth(1)
+                .and_then(|block| block.strip_prefix("sh"));
+            let script = format!(
+                "trap 'kill -KILL $(jobs -p)' EXIT\n{}\nkill -KILL %1\nwait %1 || true\n\
+             dunlin cluster status > after\nif dunlin ready; then exit 1; fi",
+                commands.expect("commands")
+            );
+            let directory = tempfile::tempdir().expect("a directory");
+            let binaries = Path::new(BINARY).parent().expect("a directory").display();
+            let path = format!("{binaries}:{}", std::env::var("PATH").expect("a path"));
+            let mut shell = Command::new("bash");
+            shell
+                .args(["-ec", &script])
+                .env("PATH", path)
+                .current_dir(&directory);
+            assert!(shell.status().expect("bash").success());
+            let status = std::fs::read_to_string(directory.path().join("after")).expect("a file");
+            for name in ["-one ", "-two ", "-three "] {
+                assert!(status.contains(name), "{status}");
+            }
+        },
+    );
 }

@@ -10,7 +10,8 @@ section! {
     /// Settings for the dashboard, metrics, health checks and HTTP API.
     pub struct AdminConfig {
         /// Address of the HTTP server for the dashboard, metrics and API, or `"off"`. Any address
-        /// other than a loopback address requires a `token`.
+        /// other than a loopback address requires a `token`. If the key is not set and the
+        /// default port is in use, a node of a cluster takes the next free port.
         pub address: Option<SocketAddr> = Some(([127, 0, 0, 1], 9883).into()),
         /// Token that requests to this HTTP server must send as `Authorization: Bearer ...`, with
         /// at least 16 characters. Only `/livez`, `/readyz`, `/startupz` and the static files of

@@ -1,0 +1,43 @@
+//! Admin addresses of cluster nodes that share a machine, and how commands on that machine find them.
+//!
+//! A node without a configured `admin.address` takes the first free port from the default on. While it runs, it holds
+//! a lock on a file in the runtime directory that is named after this address.
+
+use std::fs::{self, File, TryLockError};
+use std::io;
+use std::net::SocketAddr;
+
+use super::local_token::{lock_unused_file, runtime_directory};
+
+/// Number of ports that nodes try, including the default one.
+const PORTS: u16 = 16;
+/// Subdirectory of the runtime directory with a file for each node.
+const DIRECTORY: &str = "nodes";
+
+/// Returns the addresses that a node tries, in order.
+pub fn candidates(default: SocketAddr) -> impl Iterator<Item = SocketAddr> {
+    let ports = (0..PORTS).filter_map(move |offset| default.port().checked_add(offset));
+    ports.map(move |port| SocketAddr::new(default.ip(), port))
+}
+
+/// Tells commands of the same user that a node listens on this address, until the returned file is closed.
+///
+/// # Errors
+/// The runtime directory cannot be written.
+pub fn register(address: SocketAddr) -> io::Result<File> {
+    let directory = runtime_directory()?.join(DIRECTORY);
+    fs::create_dir_all(&directory)?;
+    lock_unused_file(&directory, address)
+}
+
+/// Returns the addresses of this user's running nodes that couldn't use the default address.
+pub fn others(default: SocketAddr) -> Vec<SocketAddr> {
+    let Ok(directory) = runtime_directory() else {
+        return Vec::new();
+    };
+    let is_running = |address: &SocketAddr| {
+        let file = File::open(directory.join(DIRECTORY).join(address.to_string()));
+        file.is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
+    };
+    candidates(default).skip(1).filter(is_running).collect()
+}
