@@ -21,7 +21,7 @@ use dunlin_load::scenario::Scenario;
 pub use self::access::{AclCommand, ChangeOptions, ListOptions, PasswordOptions, UsersCommand};
 pub use self::api::ApiOptions;
 pub use self::cluster::ClusterCommand;
-pub use self::diagnose::DropFilter;
+pub use self::diagnose::{DropFilter, ExplainQuestion};
 pub use self::hidden_token::hide_token;
 pub use self::import::ImportOptions;
 pub use self::operator::{ClientColumn, ClientFilter, OperatorCommand};
@@ -142,13 +142,8 @@ pub enum Command {
     },
     /// Explain whether a client can publish to a topic, without publishing
     Explain {
-        /// Client ID
-        client: String,
-        /// Topic, as used by the client
-        topic: String,
-        /// Explain whether the client would receive messages published to the topic instead
-        #[arg(long)]
-        receive: bool,
+        #[command(flatten)]
+        question: ExplainQuestion,
         #[command(flatten)]
         api: ApiOptions,
     },

@@ -41,12 +41,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Topic { name, api } => topics::topic(&api, &name),
         Command::Alarms { active, limit, api } => history::alarms(&api, active, limit),
         Command::History { range, api } => history::history(&api, &range),
-        Command::Explain {
-            client,
-            topic,
-            receive,
-            api,
-        } => live::explain(&api, &client, &topic, receive),
+        Command::Explain { question, api } => live::explain(&api, &question),
         Command::Drops { filter, api } => drops(&api, &filter),
         Command::Bridges {
             reconnect,

@@ -51,6 +51,8 @@ pub const ROUTES: &[Route] = &[Route::get(
         ParameterType::OneOf(&["publish", "receive"]),
         "Whether the client publishes the message or receives it; default publish",
     ),
+    Parameter::new("user", ParameterType::Text, "Assume a client with this user name, instead of looking for a session"),
+    Parameter::new("listener", ParameterType::Text, "Assume a client on this listener; default with user: the first one"),
     NODE,
 ]),
 Route::get(
@@ -68,7 +70,14 @@ async fn explain(call: &Call) -> Reply {
         return reply::bad_request("client and topic are required");
     };
     let receives = call.text("action") == Some("receive");
-    let steps = match client::find(&call.admin, client_id).await {
+    let found = match (call.text("user"), call.text("listener")) {
+        (None, None) => client::find(&call.admin, client_id).await,
+        (user, listener) => client::assume(&call.admin, client_id, user, listener),
+    };
+    let is_assumed = found
+        .as_ref()
+        .is_ok_and(|(client, _)| client.session.is_none());
+    let steps = match found {
         Ok((client, known)) => {
             let mut steps = vec![
                 failing_bridge(&call.admin, client_id)
@@ -88,6 +97,7 @@ async fn explain(call: &Call) -> Reply {
     reply::json(&json!({
         "arrives": stops_at.is_none(),
         "stops_at": stops_at,
+        "assumed": is_assumed,
         "steps": steps.iter().map(Step::to_json).collect::<Vec<_>>(),
     }))
 }
@@ -119,10 +129,11 @@ async fn publish_steps(call: &Call, client: &Client, topic: &str) -> Vec<Step> {
     let topic = client.mounted(topic);
     // The access check has already explained an invalid topic.
     if let Ok(topic) = TopicName::new_bounded(&topic, usize::MAX) {
-        let plan = admin.dispatch.borrow_mut().plan(&Publication {
-            publisher: client.session.id,
-            ..Publication::from_server(topic, qos, false, PAYLOAD)
-        });
+        let mut message = Publication::from_server(topic, qos, false, PAYLOAD);
+        if let Some(session) = &client.session {
+            message.publisher = session.id;
+        }
+        let plan = admin.dispatch.borrow_mut().plan(&message);
         let (own, mut nodes) = tokio::join!(
             recipients::on_this_node(admin, &plan),
             recipients::on_other_nodes(call, &plan, topic.as_str())
@@ -142,8 +153,12 @@ async fn receive_steps(admin: &Admin, client: &Client, topic: &str) -> Vec<Step>
         return vec![Step::new("Topic", false, text)];
     };
     let mut steps = vec![permission::receive(client, topic).await];
+    let Some(session) = &client.session else {
+        let text = "Not checked. The client gets the message only if it connects and subscribes to the topic first.";
+        steps.push(Step::obstacle("Subscriptions", true, text));
+        return steps;
+    };
     let bridges = bridge_state::all(admin);
-    let session = &client.session;
     let bridge = bridges
         .iter()
         .find(|it| it.client_id() == *session.client_id);
@@ -152,15 +167,19 @@ async fn receive_steps(admin: &Admin, client: &Client, topic: &str) -> Vec<Step>
 }
 
 /// Returns the reply of the node that has the client's session. If no node has the session, prefers the reply of a node
-/// that recently refused the client.
+/// that knows the client's names, and then of one that recently refused the client.
 fn best_reply(answers: NodeReplies) -> Reply {
     let first = |value: &Value| value.pointer("/steps/0").cloned().unwrap_or_default();
-    let has_session = |value: &&Value| first(value)["passed"] == true;
+    let is_known = |value: &&Value| first(value)["passed"] == true;
+    let has_session = |value: &&Value| is_known(value) && value["assumed"] != true;
+    // Nodes of version 0.2 ignore a given user name and describe the session instead.
+    let knows_users = |value: &&Value| value["assumed"].is_boolean();
     // The reply of a node that refused the client contains the reason, so its text is longer than that of other nodes.
     let length = |value: &&Value| first(value)["text"].as_str().map(str::len);
     let values = || answers.replies.iter().map(|answer| &answer.value);
     match values()
-        .find(has_session)
+        .find(|value| has_session(value) && knows_users(value))
+        .or_else(|| values().find(is_known))
         .or_else(|| values().max_by_key(length))
     {
         Some(value) if !value["error"].is_string() => {

@@ -18,3 +18,33 @@ pub struct DropFilter {
     #[arg(long, value_name = "COUNT")]
     pub limit: Option<String>,
 }
+
+/// Message that `dunlin explain` follows.
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub struct ExplainQuestion {
+    /// Client ID; with --user, it may be left out and is then the user name
+    client: String,
+    /// Topic, as used by the client
+    #[arg(required_unless_present = "user")]
+    topic: Option<String>,
+    /// Explain whether the client would receive messages published to the topic instead
+    #[arg(long)]
+    pub receive: bool,
+    /// Assume a client with this user name, which needs no session
+    #[arg(long, value_name = "NAME")]
+    pub user: Option<String>,
+    /// Assume a client on the listener with this name [default with --user: the first]
+    #[arg(long, value_name = "NAME")]
+    pub listener: Option<String>,
+}
+
+impl ExplainQuestion {
+    /// Returns the client ID and the topic.
+    pub fn client_and_topic(&self) -> (&str, &str) {
+        match &self.topic {
+            Some(topic) => (&self.client, topic),
+            // The only argument is the topic.
+            None => (self.user.as_deref().unwrap_or_default(), &self.client),
+        }
+    }
+}

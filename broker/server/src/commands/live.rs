@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::cli::{ApiOptions, TraceTarget};
+use crate::cli::{ApiOptions, ExplainQuestion, TraceTarget};
 use crate::commands::api_client::{ApiClient, Event, with_query};
 use crate::commands::output::{cell, missing_nodes, print};
 use crate::text::printable::printable;
@@ -12,17 +12,19 @@ use crate::text::printable::printable;
 ///
 /// # Errors
 /// The broker cannot be reached or returned an error.
-pub fn explain(
-    options: &ApiOptions,
-    client: &str,
-    topic: &str,
-    receives: bool,
-) -> Result<(), String> {
-    let action = if receives { "receive" } else { "publish" };
+pub fn explain(options: &ApiOptions, question: &ExplainQuestion) -> Result<(), String> {
+    let (client, topic) = question.client_and_topic();
+    let action = if question.receive {
+        "receive"
+    } else {
+        "publish"
+    };
     let parameters = [
         ("client", Some(client)),
         ("topic", Some(topic)),
         ("action", Some(action)),
+        ("user", question.user.as_deref()),
+        ("listener", question.listener.as_deref()),
     ];
     let answer = ApiClient::new(options)?.get(&with_query("explain", &parameters))?;
     if options.json {

@@ -3,6 +3,7 @@
 use dunlin_codec::{Connect, Qos, ReasonCode};
 use serde_json::{Value, json};
 
+use crate::commands::dunlin;
 use crate::daemon::{Daemon, LISTENER};
 
 const ACL: &str =
@@ -162,4 +163,49 @@ fn refused_connections_are_explained() {
             "{bad}"
         );
     }
+}
+
+#[test]
+fn rules_are_explained_without_a_session() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let acl = "user ada\ntopic write orders\npattern readwrite devices/%c/#\n";
+    std::fs::write(directory.path().join("acl"), acl).expect("a file");
+    let toml = format!(
+        "access.acl_file = \"acl\"\n{LISTENER}{LISTENER}name = \"b\"\nmount_point = \"b/\"\n"
+    );
+    let daemon = Daemon::prepared(directory, &toml);
+    let expect = |arguments: &str, expected: &str| {
+        let words: Vec<_> = ["explain"]
+            .into_iter()
+            .chain(arguments.split(' '))
+            .collect();
+        let (is_success, output) = dunlin(&daemon, &words);
+        assert!(
+            is_success && output.contains(expected),
+            "{arguments}: {output}"
+        );
+    };
+    expect(
+        "--user ada orders",
+        "ok    Permission: Line 2 of acl allows it.",
+    );
+    expect("--user bob orders", "STOP  Permission");
+    expect("--user ada orders --receive", "STOP  Permission");
+    expect(
+        "pump --receive devices/pump/x --user bob",
+        "WARN  Subscriptions",
+    );
+    expect("--user ada --listener b orders", "STOP  Permission");
+    expect(
+        "--user ada --listener c orders",
+        "STOP  Client: No listener is named c.",
+    );
+    expect("a devices/b/x", "Give a user name");
+
+    let mut client = daemon.client("a");
+    client.publish("devices/b/x", b"x", Qos::AtLeastOnce);
+    client.disconnect();
+    daemon.expect_status("/api/v1/clients/a", 404);
+    expect("a devices/b/x", "STOP  Permission: acl: no rule");
+    expect("a devices/a/x", "Line 3 of acl allows it.");
 }

@@ -6,19 +6,22 @@ import { heading, icon } from "./parts.js";
 import { link, nodeList } from "./words.js";
 
 export function explain(signal) {
-  const field = (label, placeholder) =>
-    h("input", { "aria-label": label, placeholder, required: true, autocomplete: "off" });
+  const field = (label, placeholder) => h("input", { "aria-label": label, placeholder, autocomplete: "off" });
   const client = field("Client ID", "client ID"), topic = field("Topic", "topic");
+  const user = field("User name", "user (optional)"), requireName = () => { client.required = !user.value; };
+  user.oninput = requireName;
+  topic.required = true;
   const result = h("section.answer"), refusals = h("a", "Recently refused and dropped");
   const verb = h("select", { "aria-label": "Action" },
     h("option", { value: "publish" }, "publishes to"), h("option", { value: "receive" }, "receives from"));
 
-  async function select(id = "", name = "", action = "publish") {
-    [client.value, topic.value, verb.value] = [id, name, action];
+  async function select(id = "", name = "", action = "publish", userName = "") {
+    [client.value, topic.value, verb.value, user.value] = [id, name, action, userName];
+    requireName();
     refusals.href = id ? "#refused" + query({ client: id }) : "#refused";
-    result.hidden = !id || !name;
-    if (result.hidden) return (id ? topic : client).focus({ preventScroll: true });
-    const explanation = await get("explain" + query({ client: id, topic: name, action }), signal);
+    result.hidden = !(id || userName) || !name;
+    if (result.hidden) return (id || userName ? topic : client).focus({ preventScroll: true });
+    const explanation = await get("explain" + query({ client: id || userName, user: userName, topic: name, action }), signal);
     const { steps, stops_at: stop, missing = [] } = explanation;
     fill(result, verdict(explanation), h("ol.steps", steps.map((step, i) => h("li", ...describeStep(step, i, stop)))),
       missing.length > 0 && h("p", icon("warn"), `No response from ${nodeList(missing)}. `, stop === 0
@@ -44,12 +47,13 @@ export function explain(signal) {
     h(from + i === line ? "mark" : "span", String(from + i).padStart(4) + "  " + text + "\n"));
   function submit(event) {
     event.preventDefault();
-    location.hash = link("explain", client.value, topic.value, verb.value);
+    location.hash = link("explain", client.value, topic.value, verb.value, user.value);
   }
 
   return { select, body: [
     heading("Explain", "Check whether a message would be delivered"),
-    h("form.question", { onsubmit: submit }, "If", client, verb, topic, h("button.main", "Explain")), result,
+    h("form.question", { onsubmit: submit }, "If", client, "as", user, verb, topic, h("button.main", "Explain")),
+    result,
     h("p", refusals),
   ] };
 }
