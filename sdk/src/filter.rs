@@ -81,7 +81,8 @@ pub struct Replacement {
 pub enum Verdict {
     /// Forward the message unchanged.
     Pass,
-    /// Drop the message for this reason. The publisher receives the reason code "Not authorized".
+    /// Drop the message for this reason, which `dunlin drops` shows. The publisher receives the reason code "Not
+    /// authorized", unless the plugin [checks payloads](crate::Manifest::checks_payloads).
     Drop(String),
     /// Forward the message with these changes.
     Replace(Replacement),

@@ -9,6 +9,7 @@ pub struct Manifest {
     version: String,
     imports: Vec<Import>,
     topics: Vec<String>,
+    checks_payloads: bool,
     schema: Option<String>,
 }
 
@@ -36,6 +37,7 @@ impl Manifest {
             version: version.into(),
             imports: Vec::new(),
             topics: Vec::new(),
+            checks_payloads: false,
             schema: None,
         }
     }
@@ -51,6 +53,14 @@ impl Manifest {
     #[must_use]
     pub fn topics<T: Into<String>>(mut self, filters: impl IntoIterator<Item = T>) -> Self {
         self.topics.extend(filters.into_iter().map(T::into));
+        self
+    }
+
+    /// Declares that a [`Filter`](crate::Filter) plugin drops messages because of their payloads. Publishers then
+    /// receive "Payload format invalid" instead of "Not authorized". Requires Dunlin 0.3.0.
+    #[must_use]
+    pub fn checks_payloads(mut self) -> Self {
+        self.checks_payloads = true;
         self
     }
 
@@ -80,6 +90,9 @@ impl Manifest {
         }
         if !self.topics.is_empty() {
             json.insert("topics".into(), json!(self.topics));
+        }
+        if self.checks_payloads {
+            json.insert("checks_payloads".into(), json!(true));
         }
         if let Some(schema) = &self.schema {
             match serde_json::from_str(schema) {

@@ -15,6 +15,11 @@ pub trait PublishFilter: Send + Sync {
     /// Returns whether the filter wants to see messages for `topic`.
     fn applies_to(&self, topic: TopicName<'_>) -> bool;
 
+    /// Returns whether the filter drops messages because of their payloads, and not because of their publishers.
+    fn checks_payloads(&self) -> bool {
+        false
+    }
+
     /// Decides whether a message is published unchanged, changed or dropped.
     fn on_publish(&self, principal: &Principal, message: &PublishedMessage<'_>) -> FilterOutcome;
 }

@@ -31,7 +31,7 @@ use crate::worker::turn::Turn;
 use filters::MessageChanges;
 use permissions::Permissions;
 use publish_check::PublishTerms;
-use publish_refusal::PublishRefusal;
+use publish_refusal::{PublishRefusal, RefusedMessage};
 use rate_limits::RateLimits;
 
 /// Client with a session.
@@ -123,7 +123,7 @@ impl Client {
         turn: &Turn<'_, '_>,
         topic: TopicName<'_>,
         publish: &Publish<'_>,
-    ) -> Result<Option<MessageChanges>, PublishRefusal> {
+    ) -> Result<Option<MessageChanges>, RefusedMessage> {
         let (terms, permissions) = self.publish_terms(turn.is_storage_low);
         permissions.apply_filters(terms, turn.now.monotonic, topic, publish)
     }

@@ -17,7 +17,7 @@ use dunlin_topic::TopicName;
 
 use crate::client::Client;
 use crate::client::filters::MessageChanges;
-use crate::client::publish_refusal::PublishRefusal;
+use crate::client::publish_refusal::{PublishRefusal, RefusedMessage};
 use crate::client::spans::{self, PublishResult};
 use crate::close_reason::CloseReason;
 use crate::listener::ClientKind;
@@ -122,7 +122,7 @@ impl Publisher {
             Ok(Some(changed)) => {
                 self.dispatch_changed(client, turn, topic, publish, &changed, acknowledgement)
             }
-            Err(refusal) => Err(refusal),
+            Err(refused) => return refuse(client, turn, refused, topic, publish, acknowledgement),
         };
         if let Err(refusal) = dispatched {
             return refuse(client, turn, refusal, topic, publish, acknowledgement);
@@ -337,17 +337,19 @@ impl Publisher {
 fn refuse(
     client: &mut Client,
     turn: &mut Turn<'_, '_>,
-    refusal: PublishRefusal,
+    refused: impl Into<RefusedMessage>,
     topic: TopicName<'_>,
     publish: &Publish<'_>,
     acknowledgement: Option<Acknowledgement>,
 ) -> Result<bool, CloseReason> {
-    client.report_refused(&turn.worker.counters, refusal, topic.as_str());
+    let refused = refused.into();
+    let refusal = refused.refusal;
+    client.report_refused(&turn.worker.counters, &refused, topic.as_str());
     if turn.worker.spans.is_some() {
         let result = PublishResult::Refused(refusal);
         spans::record_processed(turn.worker, client, topic.as_str(), publish, result);
     }
-    client.trace_refused(turn, refusal, topic.as_str());
+    client.trace_refused(turn, &refused, topic.as_str());
     let has_reason_codes = client.mqtt.version().has_reason_codes();
     if refusal.is_server_fault()
         && let Some(message) = refusal.cause()

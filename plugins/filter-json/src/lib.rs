@@ -51,6 +51,7 @@ impl Plugin for FilterJson {
         // The topics depend on the configuration, so the plugin must see all messages.
         Manifest::new("filter-json", env!("CARGO_PKG_VERSION"))
             .topics(["#"])
+            .checks_payloads()
             .schema(include_str!("../schema.json"))
     }
 

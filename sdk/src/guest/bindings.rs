@@ -1687,6 +1687,8 @@ pub mod exports {
                     /// - `grants`: imported interfaces that must be granted, out of `random`, `crypto`, `http`, `tcp`
                     ///   and `broker`. May be omitted if there are none.
                     /// - `topics`: topic filters that select the messages for a filter plugin.
+                    /// - `checks_payloads`: `true` if a filter plugin drops messages because of their payloads. May be
+                    ///   omitted. Requires Dunlin 0.3.0.
                     /// - `schema`: JSON Schema of the configuration. Without a schema, only `{}` is accepted.
                     ///
                     /// Unknown keys are rejected. The broker calls this function once in a separate instance, before
@@ -3821,7 +3823,7 @@ pub mod exports {
                     /// Forward the message unchanged.
                     Pass,
                     /// Drop the message for this reason. The publisher receives the reason code "Not
-                    /// authorized".
+                    /// authorized", or "Payload format invalid" if the manifest has `checks_payloads`.
                     Drop(_rt::String),
                     /// Forward the message with these changes.
                     Replace(Replacement),

@@ -4,7 +4,7 @@ use dunlin_auth::{AccessPolicy, FilterOutcome, Principal, PublishedMessage, Repl
 use dunlin_codec::{Properties, PropertiesBuf, Property, Publish};
 use dunlin_topic::TopicName;
 
-use crate::client::publish_refusal::PublishRefusal;
+use crate::client::publish_refusal::{PublishRefusal, RefusedMessage};
 
 /// Parts of a published message that filter plugins have replaced.
 #[derive(Default)]
@@ -24,7 +24,7 @@ pub(crate) fn apply(
     principal: &Principal,
     topic: TopicName<'_>,
     publish: &Publish<'_>,
-) -> Result<Option<MessageChanges>, PublishRefusal> {
+) -> Result<Option<MessageChanges>, RefusedMessage> {
     let mut changed: Option<MessageChanges> = None;
     for (position, filter) in access.filters().iter().enumerate() {
         let current = changed.as_ref();
@@ -56,9 +56,17 @@ pub(crate) fn apply(
                     reason,
                     "message dropped by a filter plugin"
                 );
-                return Err(PublishRefusal::Filtered(position));
+                let refusal = if filter.checks_payloads() {
+                    PublishRefusal::InvalidPayload(position)
+                } else {
+                    PublishRefusal::Filtered(position)
+                };
+                return Err(RefusedMessage {
+                    refusal,
+                    plugin_reason: reason,
+                });
             }
-            FilterOutcome::Unavailable => return Err(PublishRefusal::FilterFailed(position)),
+            FilterOutcome::Unavailable => return Err(PublishRefusal::FilterFailed(position).into()),
             FilterOutcome::Replace(replacement) => {
                 let properties = replace_properties(message.properties, &replacement);
                 let changed = changed.get_or_insert_default();

@@ -9,7 +9,7 @@ use dunlin_topic::TopicName;
 use crate::client::Client;
 use crate::client::permissions::Permissions;
 use crate::client::publish_check::without_plugin_time;
-use crate::client::publish_refusal::{PublishRefusal, explain_access};
+use crate::client::publish_refusal::{PublishRefusal, RefusedMessage, explain_access};
 use crate::close_reason::CloseReason;
 use crate::worker::turn::Turn;
 
@@ -19,24 +19,30 @@ pub const TAKEOVER_EVENT: &str = "connection taken over";
 impl Client {
     /// Counts and logs a message that the client published and the broker refused.
     #[cold]
-    pub fn report_refused(&self, counters: &WorkerCounters, refusal: PublishRefusal, topic: &str) {
+    pub fn report_refused(&self, counters: &WorkerCounters, refused: &RefusedMessage, topic: &str) {
+        let refusal = refused.refusal;
         counters.add(refusal.counter(), 1);
         let Permissions {
             access, principal, ..
         } = &self.permissions;
         let event = match (refusal, refusal.cause()) {
-            (PublishRefusal::Filtered(_), _) => "publish filtered",
+            (PublishRefusal::Filtered(_) | PublishRefusal::InvalidPayload(_), _) => {
+                "publish filtered"
+            }
             (_, Some(_)) => "publish refused",
             (_, None) => "publish denied",
         };
-        let incident = || {
-            let cause = refusal.explain(access, principal, topic);
-            self.incident(event, topic, cause.to_string())
-        };
+        let incident = || self.incident(event, topic, refused.describe(access, principal, topic));
         let (incidents, client_id) = (counters.incidents(), principal.client_id());
-        if let PublishRefusal::Filtered(position) = refusal {
-            // Not logged, because dropping messages is the plugin's purpose. All topics share one incident.
-            incidents.record_unlogged(client_id, (event, position), incident);
+        if let PublishRefusal::Filtered(position) | PublishRefusal::InvalidPayload(position) =
+            refusal
+        {
+            // Not logged, because dropping messages is the plugin's purpose. All topics share one incident for each reason.
+            incidents.record_unlogged(
+                client_id,
+                (event, position, &refused.plugin_reason),
+                incident,
+            );
         } else {
             incidents.record(client_id, (discriminant(&refusal), topic), incident);
         }
@@ -44,15 +50,15 @@ impl Client {
 
     /// Tells active traces why the message that is being handled was refused.
     #[cold]
-    pub fn trace_refused(&self, turn: &mut Turn<'_, '_>, refusal: PublishRefusal, topic: &str) {
-        let verb = match (refusal, refusal.cause()) {
-            (PublishRefusal::Filtered(_), _) => "dropped",
+    pub fn trace_refused(&self, turn: &mut Turn<'_, '_>, refused: &RefusedMessage, topic: &str) {
+        let verb = match (refused.refusal, refused.refusal.cause()) {
+            (PublishRefusal::Filtered(_) | PublishRefusal::InvalidPayload(_), _) => "dropped",
             (_, Some(_)) => "refused",
             (_, None) => "denied",
         };
         turn.trace_notes.add(|| {
             let principal = without_plugin_time(&self.permissions.principal);
-            let cause = refusal.explain(&self.permissions.access, &principal, topic);
+            let cause = refused.describe(&self.permissions.access, &principal, topic);
             format!("{verb}: {cause}")
         });
     }

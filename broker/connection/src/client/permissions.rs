@@ -13,7 +13,7 @@ use dunlin_topic::TopicName;
 
 use crate::client::filters::{self, MessageChanges};
 use crate::client::publish_check::PublishTerms;
-use crate::client::publish_refusal::PublishRefusal;
+use crate::client::publish_refusal::{PublishRefusal, RefusedMessage};
 
 /// Permissions of a client under the current access rules.
 pub(crate) struct Permissions {
@@ -112,7 +112,7 @@ impl Permissions {
         now: Monotonic,
         topic: TopicName<'_>,
         publish: &Publish<'_>,
-    ) -> Result<Option<MessageChanges>, PublishRefusal> {
+    ) -> Result<Option<MessageChanges>, RefusedMessage> {
         let Some(changed) = filters::apply(&self.access, &self.principal, topic, publish)? else {
             return Ok(None);
         };
@@ -145,9 +145,9 @@ impl Permissions {
         match self.check_publish(terms, now, new_topic, is_known, &publish) {
             Ok(_) => Ok(Some(changed)),
             Err(PublishRefusal::Denied) => {
-                Err(PublishRefusal::NewTopicDenied(changed.topic_filter))
+                Err(PublishRefusal::NewTopicDenied(changed.topic_filter).into())
             }
-            Err(refusal) => Err(refusal),
+            Err(refusal) => Err(refusal.into()),
         }
     }
 
@@ -158,7 +158,7 @@ impl Permissions {
         terms: PublishTerms<'_>,
         now: Monotonic,
         will: &mut Will,
-    ) -> Result<(), PublishRefusal> {
+    ) -> Result<(), RefusedMessage> {
         let topic = TopicName::new_bounded(&will.topic, usize::MAX)
             .map_err(|error| PublishRefusal::Limit(MessageLimit::Topic(error)))?;
         let publish = Publish {

@@ -35,8 +35,38 @@ pub enum PublishRefusal {
     FilterFailed(usize),
     /// The filter plugin at this position in the policy has dropped the message.
     Filtered(usize),
+    /// The filter plugin at this position in the policy has dropped the message because of its payload.
+    InvalidPayload(usize),
     /// The message can't be retained because of a limit.
     NotRetained(RetainedLimit),
+}
+
+/// Refusal with the reason that a filter plugin has given. The publisher doesn't learn this reason, because it may
+/// contain the plugin's configuration.
+pub(crate) struct RefusedMessage {
+    pub refusal: PublishRefusal,
+    /// Empty unless a filter plugin has dropped the message.
+    pub plugin_reason: String,
+}
+
+impl From<PublishRefusal> for RefusedMessage {
+    fn from(refusal: PublishRefusal) -> Self {
+        RefusedMessage {
+            refusal,
+            plugin_reason: String::new(),
+        }
+    }
+}
+
+impl RefusedMessage {
+    /// Returns the [explanation](PublishRefusal::explain) of the refusal, followed by the plugin's reason.
+    pub fn describe(&self, access: &AccessPolicy, principal: &Principal, topic: &str) -> String {
+        let cause = self.refusal.explain(access, principal, topic);
+        match self.plugin_reason.as_str() {
+            "" => cause.to_string(),
+            reason => format!("{cause}: {reason}"),
+        }
+    }
 }
 
 impl PublishRefusal {
@@ -48,7 +78,9 @@ impl PublishRefusal {
             PublishRefusal::PluginFailed | PublishRefusal::FilterFailed(_) => {
                 Counter::PublishesUndecided
             }
-            PublishRefusal::Filtered(_) => Counter::PublishesFiltered,
+            PublishRefusal::Filtered(_) | PublishRefusal::InvalidPayload(_) => {
+                Counter::PublishesFiltered
+            }
             PublishRefusal::NotRetained(_) => Counter::RetainedRefused,
             PublishRefusal::OverRateLimit => Counter::PublishesOverRateLimit,
             PublishRefusal::Limit(_)
@@ -69,6 +101,7 @@ impl PublishRefusal {
             PublishRefusal::PluginFailed | PublishRefusal::FilterFailed(_) => {
                 ReasonCode::ImplementationSpecificError
             }
+            PublishRefusal::InvalidPayload(_) => ReasonCode::PayloadFormatInvalid,
             PublishRefusal::Limit(_)
             | PublishRefusal::SysTopic
             | PublishRefusal::ControlTopic
@@ -94,6 +127,7 @@ impl PublishRefusal {
             PublishRefusal::PluginFailed | PublishRefusal::FilterFailed(_) => {
                 Some("a plugin failed")
             }
+            PublishRefusal::InvalidPayload(_) => Some("a plugin does not accept the payload"),
             PublishRefusal::NotRetained(limit) => Some(limit.as_str()),
             PublishRefusal::Limit(_)
             | PublishRefusal::Denied
@@ -127,7 +161,7 @@ impl PublishRefusal {
             (PublishRefusal::FilterFailed(position), _) => {
                 &format!("plugin {} failed", filter(position))
             }
-            (PublishRefusal::Filtered(position), _) => {
+            (PublishRefusal::Filtered(position) | PublishRefusal::InvalidPayload(position), _) => {
                 &format!("plugin {} drops it", filter(position))
             }
             (PublishRefusal::NewTopicDenied(position), _) => &format!(

@@ -82,7 +82,7 @@ fn permitted(client: &mut Client, worker: &Worker, now: Monotonic, mut will: Wil
     match permissions.check_will(terms, now, &mut will) {
         Ok(()) => Some(will),
         Err(refusal) => {
-            client.report_refused(&worker.counters, refusal, &will.topic);
+            client.report_refused(&worker.counters, &refusal, &will.topic);
             None
         }
     }

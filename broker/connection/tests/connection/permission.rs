@@ -459,7 +459,11 @@ async fn refused_messages_name_the_plugin() {
         for (topic, payload, cause) in [
             ("?", "", "plugin rules failed"),
             ("a", "fail", "plugin payload-commands failed"),
-            ("a", "drop", "plugin payload-commands drops it"),
+            (
+                "a",
+                "drop",
+                "plugin payload-commands drops it: requested by the payload",
+            ),
             ("b", "move-to-invalid", "plugin payload-commands failed"),
             ("d", "move-to-long", "plugin payload-commands failed"),
             ("e", "inflate", "plugin payload-commands failed"),

@@ -1,6 +1,6 @@
 //! Log messages about refusals name the responsible plugin.
 
-use dunlin_codec::{Connect, ReasonCode, Version};
+use dunlin_codec::{Connect, Qos, ReasonCode, Version};
 
 use crate::daemon::events::Events;
 use crate::daemon::{Daemon, LISTENER};
@@ -74,4 +74,21 @@ fn refused_logins_name_the_plugin_and_the_user() {
         line.contains("granted at login by plugin auth-jwt"),
         "{line}"
     );
+}
+
+#[test]
+fn dropped_payloads_are_invalid_and_listed_with_their_condition() {
+    let config = r#"config.rules = [{ topics = ["t"], drop = [{ at = "/t", is = ">", value = 200 }] }]
+limits.deadline = "5s""#;
+    let daemon = Daemon::start(&format!("{LISTENER}{}", plugin("filter-json", config)));
+    let mut client = daemon.client("c");
+    assert_eq!(outcome(&mut client, "t"), ReasonCode::PayloadFormatInvalid);
+    client.publish("t", br#"{"t": 201}"#, Qos::AtMostOnce);
+    let (_, drops) = daemon.http("GET", "/api/v1/drops", "");
+    for reason in ["not JSON", "/t > 200"] {
+        assert!(
+            drops.contains(&format!("filter-json drops it: {reason}")),
+            "{drops}"
+        );
+    }
 }

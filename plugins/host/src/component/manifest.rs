@@ -27,6 +27,9 @@ pub struct Manifest {
     /// plugins.
     #[serde(default)]
     pub topics: Vec<String>,
+    /// Whether a filter plugin drops messages because of their payloads.
+    #[serde(default)]
+    pub checks_payloads: bool,
     /// JSON Schema of the configuration. `None` if the plugin has no configuration.
     #[serde(default)]
     pub schema: Option<Value>,

@@ -236,6 +236,7 @@ mod tests {
             version: "1".into(),
             grants: grants.into(),
             topics: Vec::new(),
+            checks_payloads: false,
             schema: None,
         }
     }

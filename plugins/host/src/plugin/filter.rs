@@ -73,6 +73,10 @@ impl PublishFilter for FilterPlugin {
         self.core.component.manifest.matches_topic(topic)
     }
 
+    fn checks_payloads(&self) -> bool {
+        self.core.component.manifest.checks_payloads
+    }
+
     fn on_publish(&self, principal: &Principal, message: &PublishedMessage<'_>) -> FilterOutcome {
         let wit_message = filter::Message {
             topic: message.topic.as_str(),
