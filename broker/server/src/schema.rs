@@ -29,6 +29,7 @@ pub mod key_reference;
 pub mod quantity;
 pub mod raw_config;
 pub mod scalar;
+mod secrecy;
 pub mod secret;
 pub mod setting;
 pub mod text_file;

@@ -53,6 +53,7 @@ pub fn check(options: ServeOptions) -> Result<(), String> {
     let rules: Vec<_> = rules.iter().map(|it| it.with_managed(&managed)).collect();
     let findings = Findings {
         plugins: plugins.describe(),
+        schemas: plugins.schemas(),
         anonymous: rules.iter().map(AccessPolicy::anonymous).collect(),
         has_managed_users: managed.has_users(),
         has_logins: rules.iter().any(has_logins),

@@ -87,6 +87,10 @@ impl Plugins {
         Vec::new()
     }
 
+    pub fn schemas(&self) -> Vec<serde_json::Value> {
+        Vec::new()
+    }
+
     pub fn describe(&self) -> Vec<String> {
         Vec::new()
     }

@@ -273,6 +273,15 @@ impl Plugins {
         self.loaded.iter().map(stats_of).collect()
     }
 
+    /// Returns the JSON Schema of each plugin, followed by those of the connectors. Null stands for a missing schema.
+    pub fn schemas(&self) -> Vec<serde_json::Value> {
+        let schemas = self
+            .loaded
+            .iter()
+            .map(|it| it.plugin.manifest().schema.clone());
+        schemas.map(Option::unwrap_or_default).collect()
+    }
+
     /// Describes each plugin for `dunlin check`.
     pub fn describe(&self) -> Vec<String> {
         let describe = |LoadedPlugin {

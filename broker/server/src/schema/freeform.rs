@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Map, Number, Value as Json};
 
+use super::secrecy::Secrecy;
 use super::secret::MASK;
 use super::setting::{Reader, Setting};
 use super::text_file::read_secret_file;
@@ -63,7 +64,13 @@ impl FreeformTable {
     /// Names of files and environment variables that contain secrets are not masked.
     #[must_use]
     pub fn masked(&self) -> FreeformTable {
-        FreeformTable(masked(&self.0))
+        self.masked_by(&Json::Null)
+    }
+
+    /// Like [`masked`](Self::masked), but keeps the values that are public according to a JSON Schema.
+    #[must_use]
+    pub fn masked_by(&self, schema: &Json) -> FreeformTable {
+        FreeformTable(masked(&self.0, Secrecy::of(schema)))
     }
 }
 
@@ -84,12 +91,18 @@ fn add_files(value: &Value, files: &mut Vec<PathBuf>) {
     }
 }
 
-fn masked(entries: &[(String, Node)]) -> Vec<(String, Node)> {
-    fn mask(node: &Node) -> Node {
+fn masked(entries: &[(String, Node)], secrecy: Secrecy<'_>) -> Vec<(String, Node)> {
+    fn mask(node: &Node, secrecy: Secrecy<'_>) -> Node {
         Node::from_value(match &node.value {
-            Value::List(nodes) => Value::List(nodes.iter().map(mask).collect()),
-            Value::Table(entries) => Value::Table(masked(entries)),
+            Value::List(nodes) => Value::List(
+                nodes
+                    .iter()
+                    .map(|node| mask(node, secrecy.entry()))
+                    .collect(),
+            ),
+            Value::Table(entries) => Value::Table(masked(entries, secrecy)),
             Value::Bool(yes) => Value::Bool(*yes),
+            value if !secrecy.is_secret() => value.clone(),
             _ => Value::Text(MASK.into()),
         })
     }
@@ -97,7 +110,7 @@ fn masked(entries: &[(String, Node)]) -> Vec<(String, Node)> {
         [(key, _)] if REFERENCE_KEYS.contains(&key.as_str()) => entries.to_vec(),
         _ => entries
             .iter()
-            .map(|(key, node)| (key.clone(), mask(node)))
+            .map(|(key, node)| (key.clone(), mask(node, secrecy.key(key))))
             .collect(),
     }
 }

@@ -140,3 +140,46 @@ fn settings_of_a_connector_have_the_keys_of_its_table() {
     let (good, text) = test("topics = ['#']");
     assert!(!good && text.contains("needs the grant http"), "{text}");
 }
+
+#[test]
+fn check_hides_only_the_secrets_of_plugins() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let filter = r#"config.rules = [{ topics = ["t"], redact = [{ at = "/owner", hash = "hunter2 hunter2 hunter2" }] }]"#;
+    let toml = crate::acl(crate::RULES) + &crate::plugin("filter-json", filter);
+    std::fs::write(directory.path().join("d.toml"), toml).expect("a file");
+    let mut check = Command::new(BINARY);
+    let output = check
+        .args(["check", "--config", "d.toml"])
+        .current_dir(&directory)
+        .output();
+    let output = String::from_utf8(output.expect("it runs").stdout).expect("text");
+    for shown in [
+        r#"topic = "devices/%c/#""#,
+        r#"access = "read""#,
+        r#"at = "/owner""#,
+        r#"hash = "(secret)""#,
+    ] {
+        assert!(output.contains(shown), "{shown}: {output}");
+    }
+}
+
+#[test]
+fn the_schemas_of_included_plugins_mark_their_secrets() {
+    fn check(key: &str, schema: &serde_json::Value) {
+        let is_secret = ["password", "secret", "token", "hash", "_key"]
+            .iter()
+            .any(|end| key.ends_with(end));
+        assert!(!is_secret || schema["writeOnly"] == true, "{key}: {schema}");
+        for (key, inner) in schema.as_object().into_iter().flatten() {
+            check(key, inner);
+        }
+    }
+    let plugins = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../plugins"))
+        .expect("a directory");
+    let schemas = plugins.filter_map(|it| std::fs::read(it.ok()?.path().join("schema.json")).ok());
+    let schemas: Vec<serde_json::Value> = schemas
+        .map(|it| serde_json::from_slice(&it).expect("JSON"))
+        .collect();
+    assert!(schemas.len() >= 9);
+    schemas.iter().for_each(|schema| check("", schema));
+}
