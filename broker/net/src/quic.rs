@@ -18,6 +18,7 @@ mod listener;
 mod runtime;
 mod session;
 mod stream;
+mod stream_limit;
 mod transport;
 
 pub use endpoint::QuicPort;

@@ -1,16 +1,18 @@
 //! Detects that the client of a QUIC connection has moved to another address.
 //!
 //! quinn has no event for this, and a move without stream data wakes no reader. So the address is compared each time
-//! the connection's driver has run.
+//! the connection's driver has run. A request for a second stream is noticed in the same way.
 
 use std::future::poll_fn;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
 use quinn::Connection;
 
 use super::runtime::Task;
+use super::stream_limit::StreamLimitLog;
 
 /// Address of a connection's client, shared by the connection's driver and its stream.
 #[derive(Default)]
@@ -24,15 +26,23 @@ struct Watched {
     /// Address that the owner of the stream knows.
     reported: SocketAddr,
     waker: Option<Waker>,
+    /// `None` once the client has asked for a second stream.
+    stream_limit: Option<Arc<StreamLimitLog>>,
 }
 
 impl AddressWatch {
     /// Starts to watch a connection whose handshake has used the address `initial`.
-    pub fn start(&self, connection: Connection, initial: SocketAddr) {
+    pub fn start(
+        &self,
+        connection: Connection,
+        initial: SocketAddr,
+        stream_limit: Arc<StreamLimitLog>,
+    ) {
         *self.watched.lock() = Some(Watched {
             connection,
             reported: initial,
             waker: None,
+            stream_limit: Some(stream_limit),
         });
     }
 
@@ -45,11 +55,15 @@ impl AddressWatch {
     pub async fn drive(&self, mut driver: Task) {
         poll_fn(|context| {
             let progress = driver.as_mut().poll(context);
-            if let Some(watched) = &mut *self.watched.lock()
-                && watched.current() != watched.reported
-                && let Some(waker) = watched.waker.take()
-            {
-                waker.wake();
+            if let Some(watched) = &mut *self.watched.lock() {
+                watched
+                    .stream_limit
+                    .take_if(|log| log.check(&watched.connection));
+                if watched.current() != watched.reported
+                    && let Some(waker) = watched.waker.take()
+                {
+                    waker.wake();
+                }
             }
             progress
         })

@@ -14,6 +14,7 @@ use super::listener::QuicIncoming;
 use super::runtime::capture_tasks;
 use super::session::RevealingConfig;
 use super::stream::QuicStream;
+use super::stream_limit::StreamLimitLog;
 use crate::certificate::ClientCertificate;
 use crate::settings::{ListenerSettings, TlsSettings, TlsVersion};
 
@@ -30,6 +31,7 @@ const FALLBACK_IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 pub(crate) struct QuicTransport {
     config: Arc<TransportConfig>,
     ping_interval: Duration,
+    stream_limit: Arc<StreamLimitLog>,
 }
 
 impl QuicTransport {
@@ -48,6 +50,7 @@ impl QuicTransport {
         Self {
             config: Arc::new(config),
             ping_interval: settings.quic_ping_interval,
+            stream_limit: Arc::default(),
         }
     }
 
@@ -97,7 +100,7 @@ impl QuicTransport {
         connection.set_max_concurrent_bi_streams(0_u32.into());
         let (send, receive) = connection.accept_bi().await?;
         let keep_alive = KeepAlive::start(&connection, self.ping_interval, WINDOW_BYTES);
-        watch.start(connection, address);
+        watch.start(connection, address, self.stream_limit.clone());
         Ok((
             QuicStream::new(send, receive, watch, keep_alive),
             certificate,

@@ -30,13 +30,14 @@ fn dunlin(directory: &Path, arguments: &str) -> Program {
     Program::start(command.args(arguments.split(' ')).current_dir(directory))
 }
 
-/// Runs a test of the script `quic.py`.
-fn aioquic(test: &str) {
+/// Runs a test of the script `quic.py`, and returns the broker.
+fn aioquic(test: &str) -> Broker {
     let (broker, directory) = start_broker();
     let mut command = Command::new(installed("aioquic/bin/python"));
     command.arg(script("quic.py")).arg(broker.port(0));
     command.arg(directory.join("ca.pem")).arg(test);
     assert_eq!(Program::start(&mut command).succeed(), ["ok"]);
+    broker
 }
 
 #[test]
@@ -46,7 +47,16 @@ fn aioquic_exchanges_messages() {
 
 #[test]
 fn aioquic_cannot_open_a_second_stream() {
-    aioquic("second_stream");
+    let mut broker = aioquic("second_stream");
+    broker.program().signal("TERM");
+    broker.program().line_with("stopped");
+    let lines = broker.program().output().iter();
+    assert_eq!(
+        lines
+            .filter(|it| it.contains("waits for a second stream"))
+            .count(),
+        1
+    );
 }
 
 #[test]
