@@ -7,6 +7,7 @@ use std::{
 };
 
 use crate::encoding::DecodedText;
+use crate::invisible::find_invisible;
 
 /// Problem with a password or ACL file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,6 +75,10 @@ pub(crate) fn read_text(file: &Path, max_bytes: u64) -> Result<String, FileError
     if let Some(line) = decoded.latin_1_line {
         let warning = FileError::at_line(file, line, DecodedText::LATIN_1_WARNING);
         tracing::warn!("{warning}");
+    }
+    // Such a line is often valid but means something else: `topic deny a` with a no-break space denies nothing.
+    if let Some((line, problem)) = find_invisible(&decoded.text) {
+        tracing::warn!("{}", FileError::at_line(file, line, problem));
     }
     Ok(decoded.text)
 }

@@ -47,6 +47,7 @@ mod decision_cache;
 mod encoding;
 mod file;
 mod filter;
+mod invisible;
 mod login;
 mod managed;
 mod password;
@@ -64,6 +65,7 @@ pub use decision_cache::{CachedDecision, DecisionCache};
 pub use encoding::DecodedText;
 pub use file::FileError;
 pub use filter::{FilterOutcome, PublishFilter, PublishedMessage, Replacement};
+pub use invisible::{describe_invisible, find_invisible, is_invisible};
 pub use login::{Login, LoginStatus, UserGeneration};
 pub use managed::ManagedAccess;
 pub use password::{

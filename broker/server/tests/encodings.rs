@@ -143,3 +143,77 @@ fn empty_and_invalid_dynamic_security_files_are_refused() {
         assert!(!directory.join("users").exists());
     }
 }
+
+#[test]
+fn invisible_characters_are_named() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let directory = directory.path();
+    let space = "has the invisible character U+00A0 (no-break space); replace it";
+    let zero_width = "has the invisible character U+200B (zero-width space); delete it";
+    fs::write(directory.join("acl"), "# a\u{A0}b\ntopic deny\u{A0}a\n").expect("a file");
+    fs::write(directory.join("bad-acl"), "user\u{A0}ada\n").expect("a file");
+    set_password(&directory.join("users"), "ada", b"secret").expect("a user");
+    let users = fs::read_to_string(directory.join("users")).expect("a file");
+    fs::write(directory.join("users"), format!("\u{200B}{users}")).expect("a file");
+    let (toml, conf) = ("--config", "--mosquitto-conf");
+    for (option, text, is_valid, place, hint) in [
+        (toml, "\nstore =\u{A0}\"disk\"", false, "column 8", space),
+        (
+            toml,
+            "store\u{200B} = \"disk\"",
+            false,
+            "column 6",
+            zero_width,
+        ),
+        (
+            toml,
+            "store = \"disk\u{200B}\"",
+            false,
+            "column 14",
+            zero_width,
+        ),
+        (
+            toml,
+            "access.auto_id_prefix = \"\u{200B}\"",
+            true,
+            "main:1: column 26",
+            zero_width,
+        ),
+        (
+            toml,
+            "access.acl_file = \"acl\"",
+            true,
+            "acl:2: column 11",
+            space,
+        ),
+        (
+            toml,
+            "access.acl_file = \"bad-acl\"",
+            false,
+            "bad-acl:1: column 5",
+            space,
+        ),
+        (
+            toml,
+            "access.password_file = \"users\"",
+            true,
+            "users:1: column 1",
+            zero_width,
+        ),
+        (
+            conf,
+            "remote_password\u{A0}hunter2",
+            false,
+            "column 16",
+            space,
+        ),
+    ] {
+        fs::write(directory.join("main"), text).expect("a file");
+        let (is_success, output) = dunlin(directory, &["check", option, "main"]);
+        assert_eq!(is_success, is_valid, "{text}: {output}");
+        assert!(
+            output.contains(&format!("{place} {hint}")) && !output.contains("hunter2"),
+            "{text}: {output}"
+        );
+    }
+}

@@ -9,17 +9,19 @@ use toml::de::{DeInteger, DeTable, DeValue};
 use crate::mosquitto;
 use crate::schema::diagnostic::Diagnostic;
 use crate::schema::setting::{Reader, Setting};
-use crate::schema::text_file::{encoding_warning, read_decoded, read_text};
+use crate::schema::text_file::{
+    encoding_warnings, name_invisible_characters, read_decoded, read_text,
+};
 use crate::schema::tree::{Node, Origin, Value};
 
-/// Reads and parses a TOML file. Adds a warning if its encoding had to be guessed.
+/// Reads and parses a TOML file. Adds warnings about its encoding and invisible characters.
 ///
 /// # Errors
 /// The file cannot be read, is longer than 1 MiB, or is not valid TOML.
 pub fn read(path: &Path, warnings: &mut Vec<Diagnostic>) -> Result<Node, Diagnostic> {
     let file: Arc<Path> = path.into();
     let decoded = read_decoded(path).map_err(|text| file_error(&file, text))?;
-    warnings.extend(encoding_warning(&file, &decoded));
+    warnings.extend(encoding_warnings(&file, &decoded));
     let text = decoded.text;
     parse(&file, &text).map_err(|error| {
         if mosquitto::is_mosquitto_conf(&text) {
@@ -51,12 +53,16 @@ pub(super) fn read_despite_errors(path: &Path) -> Option<Node> {
 /// # Errors
 /// The file cannot be read, or is invalid. Only the first error is returned.
 pub fn read_plugin<T: Setting>(path: &Path) -> Result<T, String> {
-    let node = read(path, &mut Vec::new()).map_err(|error| error.to_string())?;
+    let describe = |mut error: Diagnostic| {
+        name_invisible_characters(std::slice::from_mut(&mut error));
+        error.to_string()
+    };
+    let node = read(path, &mut Vec::new()).map_err(describe)?;
     let mut reader = Reader::default();
     let plugin = T::read(&node, &mut reader);
     match (plugin, reader.errors.first()) {
         (Some(plugin), None) => Ok(plugin),
-        (_, Some(error)) => Err(error.to_string()),
+        (_, Some(error)) => Err(describe(error.clone())),
         (None, None) => Err(format!("{}: is not a table", path.display())),
     }
 }

@@ -15,6 +15,7 @@ use crate::schema::checker::{Checker, FileChecks};
 use crate::schema::diagnostic::{Diagnostic, InvalidConfig};
 use crate::schema::raw_config::RawConfig;
 use crate::schema::setting::{Reader, Setting};
+use crate::schema::text_file::name_invisible_characters;
 use crate::schema::tree::{Node, Origin, PathStep, Value};
 
 /// Valid configuration, with its warnings and the origins of its values.
@@ -172,11 +173,15 @@ pub fn load_leniently(request: &ConfigRequest) -> (Config, Vec<Diagnostic>) {
     let mut reader = Reader::default();
     let config = Config::read(&raw.root, &mut reader).unwrap_or_default();
     raw.errors.append(&mut reader.errors);
+    name_invisible_characters(&mut raw.errors);
     (config, raw.errors)
 }
 
 fn read(request: &ConfigRequest, file_checks: FileChecks) -> Result<LoadedConfig, InvalidConfig> {
-    finish(read_raw(request), request, file_checks)
+    finish(read_raw(request), request, file_checks).map_err(|mut invalid| {
+        name_invisible_characters(&mut invalid.0);
+        invalid
+    })
 }
 
 fn finish(

@@ -121,7 +121,7 @@ impl Contents {
         let decoded = text_file::read_decoded(path)?;
         let file = path.into();
         self.warnings
-            .extend(text_file::encoding_warning(&file, &decoded));
+            .extend(text_file::encoding_warnings(&file, &decoded));
         Ok(parse(&file, &decoded.text))
     }
 

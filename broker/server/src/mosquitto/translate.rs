@@ -1,5 +1,7 @@
 //! Converts Mosquitto's directives to the configuration tree of an equivalent TOML file.
 
+use dunlin_auth::is_invisible;
+
 use super::arguments::{ArgumentKind, MISSING_VALUE, parse_value};
 use super::directives::{self, Directive, Treatment, persistence};
 use super::lines::Line;
@@ -71,8 +73,9 @@ fn set_key(
 }
 
 fn report_unknown(translation: &mut Translation, line: &Line) {
-    if let Some((name, _)) = line.name.split_once(['=', ':']) {
-        // Omits the text after `=` or `:` from the error, because it may be a password.
+    let is_separator = |it| matches!(it, '=' | ':') || is_invisible(it);
+    if let Some((name, _)) = line.name.split_once(is_separator) {
+        // Omits the text after the wrong separator from the error, because it may be a password.
         let line = Line {
             name: name.into(),
             ..line.clone()

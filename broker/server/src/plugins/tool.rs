@@ -145,9 +145,13 @@ fn load(file: &Path, config: Option<&Path>, table: Option<&Path>) -> Result<Plug
     wanted.path = file.to_owned();
     if let Some(config) = config {
         let at = |error: String| format!("{}: {error}", config.display());
-        let text = fs::read(config).map_err(|error| at(text_file::describe_read_error(&error)))?;
-        let parsed = serde_json::from_slice(&text);
-        wanted.config = parsed.map_err(|error| at(format!("invalid JSON: {error}")))?;
+        let text = text_file::read_text(config).map_err(at)?;
+        wanted.config = serde_json::from_str(&text).map_err(|error| {
+            let line = text.lines().nth(error.line().saturating_sub(1));
+            let hint = line.and_then(dunlin_auth::describe_invisible);
+            let hint = hint.map_or(String::new(), |hint| format!("; {hint}"));
+            at(format!("invalid JSON: {error}{hint}"))
+        })?;
     }
     let loaded = host.load("test", &wanted);
     loaded.map_err(|error| error.to_string())

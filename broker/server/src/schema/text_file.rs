@@ -1,11 +1,12 @@
 //! Reads files that belong to the configuration.
 
+use std::collections::HashMap;
 use std::fs;
 use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
 
-use dunlin_auth::DecodedText;
+use dunlin_auth::{DecodedText, describe_invisible, find_invisible};
 
 use super::diagnostic::Diagnostic;
 use super::tree::Origin;
@@ -31,16 +32,43 @@ pub fn read_text(path: &Path) -> Result<String, String> {
     read_decoded(path).map(|decoded| decoded.text)
 }
 
-/// Returns a warning if the encoding of a file had to be guessed.
-pub fn encoding_warning(file: &Arc<Path>, decoded: &DecodedText) -> Option<Diagnostic> {
-    Some(Diagnostic {
+/// Returns warnings if the encoding of a file had to be guessed, or if it has invisible characters.
+pub fn encoding_warnings(file: &Arc<Path>, decoded: &DecodedText) -> Vec<Diagnostic> {
+    let latin_1 = decoded
+        .latin_1_line
+        .map(|line| (line, DecodedText::LATIN_1_WARNING.into()));
+    let warnings = latin_1.into_iter().chain(find_invisible(&decoded.text));
+    let warning = |(line, text): (usize, String)| Diagnostic {
         origin: Origin::Line {
             file: file.clone(),
-            line: decoded.latin_1_line?.try_into().ok()?,
+            line: line.try_into().unwrap_or(u32::MAX),
         },
         key: String::new(),
-        text: DecodedText::LATIN_1_WARNING.into(),
-    })
+        text,
+    };
+    warnings.map(warning).collect()
+}
+
+/// Adds the invisible character in the line of each error to its text, because such a line looks correct.
+pub fn name_invisible_characters(errors: &mut [Diagnostic]) {
+    let mut files: HashMap<Arc<Path>, Vec<Option<String>>> = HashMap::new();
+    for error in errors {
+        let (Origin::Line { file, line } | Origin::Directive { file, line, .. }) = &error.origin
+        else {
+            continue;
+        };
+        let hints = files.entry(file.clone()).or_insert_with(|| {
+            // Opening a named pipe again would block. If the file is gone, the error stays as it is.
+            let text = file.is_file().then(|| read_text(file).ok()).flatten();
+            text.unwrap_or_default()
+                .lines()
+                .map(describe_invisible)
+                .collect()
+        });
+        if let Some(Some(hint)) = hints.get((*line as usize).wrapping_sub(1)) {
+            error.text = format!("{}; {hint}", error.text);
+        }
+    }
 }
 
 fn read_bytes(path: &Path) -> Result<Vec<u8>, String> {
