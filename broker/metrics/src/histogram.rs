@@ -10,6 +10,9 @@ pub const BUCKETS: usize = 20;
 
 const FIRST_US: u64 = 50;
 
+/// Upper bound of the last bucket in milliseconds. Quantiles above it are reported as this value.
+pub const MAX_QUANTILE_MS: f64 = (FIRST_US << (BUCKETS - 1)) as f64 / 1e3;
+
 /// Histogram of durations with exponential buckets. Threads can read it while it is updated.
 #[derive(Debug, Default)]
 pub struct Histogram {

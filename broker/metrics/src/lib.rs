@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 
-pub use histogram::{BUCKETS, Histogram, HistogramSnapshot};
+pub use histogram::{BUCKETS, Histogram, HistogramSnapshot, MAX_QUANTILE_MS};
 pub use incidents::{
     Incident, IncidentLog, IncidentRecord, MAX_RECENT_INCIDENTS, MAX_STREAK_GAP, Recipient, Source,
 };

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::cli::ApiOptions;
 use crate::commands::api_client::{ApiClient, with_query};
-use crate::commands::output::{cell, print};
+use crate::commands::output::{cell, print, unmeasured_delay};
 use crate::commands::table::format_table;
 use crate::text::timestamps::{format_utc, unix_millis};
 
@@ -76,13 +76,17 @@ pub fn history(options: &ApiOptions, range: &str) -> Result<(), String> {
                 let value = answer[name][step].as_f64();
                 value.map_or("-".to_owned(), |value| format!("{value:.decimals$}"))
             };
+            let delay = |name: &str| {
+                let unmeasured = answer[name][step].as_f64().and_then(unmeasured_delay);
+                unmeasured.unwrap_or_else(|| value(name, 2))
+            };
             [
                 format_utc(from_at + step as u64 * step_ms),
                 value("in", 0),
                 value("out", 0),
                 value("clients", 0),
-                value("p50_ms", 2),
-                value("p99_ms", 2),
+                delay("p50_ms"),
+                delay("p99_ms"),
             ]
         });
     let titles = ["TIME (UTC)", "IN/S", "OUT/S", "CLIENTS", "P50 MS", "P99 MS"];

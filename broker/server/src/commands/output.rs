@@ -2,6 +2,7 @@
 
 use std::io::{self, Write};
 
+use dunlin_metrics::MAX_QUANTILE_MS;
 use serde_json::Value;
 
 use super::table::shorten;
@@ -57,6 +58,12 @@ pub fn rate_cell(value: &Value) -> String {
         Some(rate) if rate < 10.0 => rate.to_string(),
         Some(rate) => format!("{rate:.0}"),
     }
+}
+
+/// Describes a delivery time in milliseconds that is too long for the broker to measure. Returns `None` for others.
+pub fn unmeasured_delay(milliseconds: f64) -> Option<String> {
+    // The history has less precision than the bound.
+    (milliseconds > MAX_QUANTILE_MS - 0.1).then(|| format!("over {:.0} s", MAX_QUANTILE_MS / 1e3))
 }
 
 /// Returns a line with the nodes that did not respond, or an empty string if all did.

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::api_client::ApiClient;
 use super::live::follow;
-use super::output::{cell, node_state_cell, rate_cell};
+use super::output::{cell, node_state_cell, rate_cell, unmeasured_delay};
 use super::screen::Screen;
 use super::table::{format_table, shorten};
 use crate::cli::ApiOptions;
@@ -83,8 +83,10 @@ fn traffic(figures: &Value) -> String {
 
 fn latency(figures: &Value) -> Option<String> {
     let (median, p99) = (figures["p50_ms"].as_f64()?, figures["p99_ms"].as_f64()?);
+    let [median, p99] =
+        [median, p99].map(|ms| unmeasured_delay(ms).unwrap_or_else(|| format!("{ms} ms")));
     Some(format!(
-        "{median} ms median latency, {p99} ms at the 99th percentile"
+        "{median} median latency, {p99} at the 99th percentile"
     ))
 }
 
@@ -170,6 +172,15 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn the_last_latency_bucket_has_no_upper_bound() {
+        let text = latency(&json!({ "p50_ms": 26_000.0, "p99_ms": 26_214.4 }));
+        assert_eq!(
+            text.as_deref(),
+            Some("26000 ms median latency, over 26 s at the 99th percentile")
+        );
+    }
 
     #[test]
     fn the_busiest_clients_and_problems_fit_the_page() {

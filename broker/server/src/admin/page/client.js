@@ -4,7 +4,7 @@ import { follow, poll, query, remove } from "./api.js";
 import { fill, h, throttled } from "./dom.js";
 import { bar, confirmAction, facts, icon, notify, topicText } from "./parts.js";
 import { byteRate, messageRate, shortened } from "./rates.js";
-import { bytes, clock, count, link, nodeLabel, since, some, span } from "./words.js";
+import { bytes, clock, count, link, nodeLabel, since, some, span, visibleName } from "./words.js";
 
 /** Maximum number of packets shown in the trace of a client. */
 const PACKETS = 12;
@@ -126,14 +126,14 @@ function clientFacts(one, isConnected) {
 const details = (one) => one.subscription_details ?? one.subscriptions;
 
 function lists(one) {
-  const { will, disconnects } = one, subscriptions = details(one);
+  const { client_id: id, will, disconnects } = one, subscriptions = details(one);
   const after = will?.delay_seconds > 0 && " after " + span(will.delay_seconds);
   const entry = ({ cause, at }) => h("li", cause, h("small", since(at) + " ago"));
   return [
     h("h3", "Subscriptions"), subscriptions.length ? h("ul.plain", subscriptions.map(subscription)) : h("p", "None."),
     will && [h("h3", "Will"), h("p", h("code", topicText(shortened(will.topic, TEXT_LENGTH))), after)],
     disconnects.length > 0 && [h("h3", "Recent disconnects"), h("ul.plain", disconnects.map(entry))],
-    shortened(one.client_id) !== one.client_id && [h("h3", "Full client ID"), h("code", one.client_id)],
+    shortened(id) !== visibleName(id) && [h("h3", "Full client ID"), h("code", visibleName(id))],
   ];
 }
 

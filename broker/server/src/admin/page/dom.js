@@ -1,4 +1,7 @@
-// DOM helpers: creates elements, and updates existing ones in place.
+// DOM helpers: creates elements, and updates existing ones in place. Control characters in strings are escaped,
+// because clients choose much of the text. Pass a `Text` node to keep them.
+
+import { printable } from "./words.js";
 
 const SVG_ELEMENTS = new Set(["svg", "use", "path", "g", "circle", "text", "rect", "title"]);
 /** Minimum time in milliseconds between redraws of frequently changing content. */
@@ -15,17 +18,19 @@ export function h(selector, ...parts) {
   if (classes.length) made.setAttribute("class", classes.join(" "));
   for (const part of shown(parts)) {
     if (part.constructor === Object) Object.entries(part).forEach(([key, value]) => set(made, key, value));
-    else made.append(part);
+    else made.append(toNode(part));
   }
   return made;
 }
 
 const EMPTY = [undefined, null, false, ""];
 const shown = (parts) => parts.flat(Infinity).filter((part) => !EMPTY.includes(part));
+const toNode = (part) => (part instanceof Node ? part : new Text(printable(String(part))));
 
 function set(element, key, value) {
   if (typeof value === "function") element[key] = value;
   else if (typeof value === "boolean") element.toggleAttribute(key, value);
+  else if (typeof value === "string" && ["title", "aria-label"].includes(key)) element.setAttribute(key, printable(value));
   else if (value !== undefined && value !== null) element.setAttribute(key, value);
 }
 
@@ -34,7 +39,7 @@ function set(element, key, value) {
  * Matches old and new children by `data-id`, or by position if they have none.
  */
 export function fill(parent, ...parts) {
-  const wanted = shown(parts).map((part) => (part instanceof Node ? part : new Text(part)));
+  const wanted = shown(parts).map(toNode);
   const ids = new Set(wanted.map(idOf)), known = new Map();
   for (const child of [...parent.children]) {
     if (!idOf(child)) continue;

@@ -3,7 +3,7 @@
 import { get, query } from "./api.js";
 import { fill, h } from "./dom.js";
 import { heading, icon } from "./parts.js";
-import { link, nodeList } from "./words.js";
+import { link, nodeList, printableLines } from "./words.js";
 
 export function explain(signal) {
   const field = (label, placeholder) => h("input", { "aria-label": label, placeholder, autocomplete: "off" });
@@ -44,7 +44,7 @@ export function explain(signal) {
       reached && excerpt && h("pre", { "aria-label": excerpt.file }, lines(excerpt))];
   }
   const lines = ({ from, line, lines }) => lines.map((text, i) =>
-    h(from + i === line ? "mark" : "span", String(from + i).padStart(4) + "  " + text + "\n"));
+    h(from + i === line ? "mark" : "span", new Text(String(from + i).padStart(4) + "  " + printableLines(text) + "\n")));
   function submit(event) {
     event.preventDefault();
     location.hash = link("explain", client.value, topic.value, verb.value, user.value);

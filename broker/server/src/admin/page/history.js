@@ -18,6 +18,8 @@ import { moment, nodeLabel, nodeList } from "./words.js";
 const RANGES = { "5 min": "5m", "1 h": "1h", "6 h": "6h", "24 h": "24h" };
 /** Maximum number of outages that are listed below the charts. The charts mark all of them. */
 const MAX_LISTED = 3;
+/** Upper bound of the broker's last latency bucket in milliseconds. Longer delays are reported as this value. */
+const MAX_DELAY = 26_214.4;
 
 /** Label of the selected range. It stays selected while the user visits other pages. */
 let selected = "5 min";
@@ -37,9 +39,8 @@ export function historyCharts(signal, onOutages) {
     time: (/** @type {number} */ index) => data.from_at + index * data.step_seconds * 1000,
     marks: () => data.outages.map(({ from_at: from, until_at: until }) => [position(from), position(until ?? Infinity)]),
   };
-  const milliseconds = (/** @type {number} */ value) => (+value.toFixed(2)).toLocaleString("en") + "\u00a0ms";
   const latency = chart("Delivery latency", [line("p99", "p99_ms"), line("p50", "p50_ms")],
-    { ...options, format: milliseconds });
+    { ...options, format: delay });
   const charts = [chart("Messages per second", [line("to clients", "out"), line("from clients", "in")], options),
     chart("Clients", [line("connected", "clients")], options), latency];
   const notes = h("ul.outages");
@@ -60,6 +61,16 @@ export function historyCharts(signal, onOutages) {
   const node = h("section.history", h("header", h("h2", "History"), range), notes,
     h("div.charts", charts.map((one) => one.node)));
   return { node, update };
+}
+
+/**
+ * Formats a delivery time.
+ * @param {number} milliseconds
+ */
+export function delay(milliseconds) {
+  if (Math.abs(milliseconds - MAX_DELAY) < 0.1) return "over\u00a026\u00a0s";
+  return milliseconds < 1000 ? +milliseconds.toFixed(milliseconds < 100 ? 2 : 0) + "\u00a0ms"
+    : +(milliseconds / 1000).toFixed(1) + "\u00a0s";
 }
 
 /**

@@ -5,7 +5,7 @@ import { fill, h } from "./dom.js";
 import { historyCharts } from "./history.js";
 import { live } from "./live.js";
 import { commands, facts, icon } from "./parts.js";
-import { shortened } from "./rates.js";
+import { withoutMiddle } from "./rates.js";
 import { bytes, clock, count, isRunning, link, outageStart, some, span } from "./words.js";
 
 /** Maximum number of characters in the title and the text of a problem, which can contain client IDs of any length. */
@@ -59,6 +59,6 @@ function members({ members = [], nodes }) {
 
 const problem = ({ kind, subject, title, text, page, action }, outages) =>
   h("li", { "data-id": kind ? kind + "/" + subject : title + text }, icon("warn"),
-    h("div", h("h3", shortened(title, TITLE_LENGTH), kind === "node_unreachable" && outageStart(outages, subject)),
-      h("p", shortened(text, TEXT_LENGTH)),
+    h("div", h("h3", withoutMiddle(title, TITLE_LENGTH), kind === "node_unreachable" && outageStart(outages, subject)),
+      h("p", withoutMiddle(text, TEXT_LENGTH)),
       h("a", { href: link(...page), "data-row": "" }, action)));

@@ -1,12 +1,13 @@
 // Shared page elements: headings, filters, lists of facts, dialogs and notices.
 
 import { $, h } from "./dom.js";
+import { printable, visibleName } from "./words.js";
 
 export const icon = (name) => h("svg.icon." + name, { "aria-hidden": "true" }, h("use", { href: "#i-" + name }));
 export const bar = (part) =>
   h("svg.bar", { "aria-hidden": "true" }, h("rect", { width: Math.min(part * 100, 100) + "%", height: "100%" }));
 /** Returns a topic as text that wraps after its slashes. */
-export const topicText = (topic) => topic.split(/(?<=\/)/).map((level, i) => [i > 0 && h("wbr"), level]);
+export const topicText = (topic) => visibleName(topic).split(/(?<=\/)/).map((level, i) => [i > 0 && h("wbr"), level]);
 /** Creates a list of names and values. Entries without a value are left out. */
 export const facts = (pairs) => h("dl.facts", pairs.filter(([, value]) => value !== undefined && value !== null)
   .map(([name, value]) => h("div", h("dt", name), h("dd", value))));
@@ -24,7 +25,7 @@ export const blank = (title, text, ...more) =>
   h("section.blank", icon("bird"), h("h1", title), text && h("p", text), more);
 /** Shows commands for a terminal, with a button that copies them. */
 export const commands = (...lines) =>
-  h("div.commands", h("pre", lines.join("\n")), h("button", { type: "button", onclick: copy }, "Copy"));
+  h("div.commands", h("pre", new Text(lines.join("\n"))), h("button", { type: "button", onclick: copy }, "Copy"));
 
 async function copy({ currentTarget: button }) {
   const text = button.previousSibling;
@@ -37,7 +38,7 @@ async function copy({ currentTarget: button }) {
 }
 
 export function notify(text) {
-  $("#notice").textContent = text;
+  $("#notice").textContent = printable(text);
   clearTimeout(notify.timer);
   notify.timer = setTimeout(() => { $("#notice").textContent = ""; }, 4000 + text.length * 40);
 }

@@ -5,7 +5,7 @@
 import { h } from "./dom.js";
 import { parseContainer } from "./json.js";
 import { showDialog } from "./parts.js";
-import { count, some } from "./words.js";
+import { count, printableLines, some } from "./words.js";
 
 /**
  * @typedef {object} Payload
@@ -114,8 +114,8 @@ function display({ data, text, size }, room) {
   const container = isComplete && text.length <= MAX_JSON_LENGTH && parseContainer(text);
   if (container) return nested(container);
   const shown = cut(text);
-  if (isComplete && shown === text) return text;
-  return [shown === text ? text + "…" : shown, " ", h("small", some(size, "byte"))];
+  if (isComplete && shown === text) return new Text(printableLines(text));
+  return [new Text(printableLines(shown === text ? text + "…" : shown)), " ", h("small", some(size, "byte"))];
 }
 
 /** @param {Payload} payload */
@@ -131,7 +131,7 @@ function showRaw({ data, text, size }) {
     h("p", some(size, "byte"), text === null && ", binary", ". ",
       data.length < size && `Only the first ${count(data.length)} bytes are available here. `,
       isCut && "Download the payload to see the rest."),
-    size > 0 && [h("pre.raw", { tabindex: "0", role: "region", "aria-label": "Payload" }, shown),
+    size > 0 && [h("pre.raw", { tabindex: "0", role: "region", "aria-label": "Payload" }, new Text(shown)),
       h("button", { type: "button", onclick: download }, "Download")]);
 }
 

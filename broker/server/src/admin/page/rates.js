@@ -2,7 +2,7 @@
 // Formatting of the names and rates of clients in tables.
 
 import { h } from "./dom.js";
-import { bytes, count, link } from "./words.js";
+import { bytes, count, link, visibleName } from "./words.js";
 
 /** Maximum number of characters of a client ID or user name in a table. */
 const NAME_LENGTH = 60;
@@ -10,10 +10,17 @@ const NAME_LENGTH = 60;
 const TOOLTIP_LENGTH = 1000;
 
 /**
+ * Formats a client ID, user name or topic with a limited length.
+ * @param {string} name
+ */
+export const shortened = (name, length = NAME_LENGTH) => withoutMiddle(visibleName(name), length);
+
+/**
  * Shortens a text by removing its middle. Client IDs, user names and topics can have 65,535 bytes.
  * @param {string} text
+ * @param {number} length
  */
-export function shortened(text, length = NAME_LENGTH) {
+export function withoutMiddle(text, length) {
   const characters = text.length > length ? [...text] : [];
   if (characters.length <= length) return text;
   const end = Math.floor((length - 1) / 2);
@@ -25,7 +32,7 @@ export function shortened(text, length = NAME_LENGTH) {
  * @param {string} id
  */
 export const clientLink = (id) => h("a", { href: link("clients", id), "data-row": "",
-  title: shortened(id) === id ? null : shortened(id, TOOLTIP_LENGTH) }, shortened(id));
+  title: shortened(id) === visibleName(id) ? null : shortened(id, TOOLTIP_LENGTH) }, shortened(id));
 
 /**
  * Formats messages per second. Nodes of version 0.1 report no rates.

@@ -7,7 +7,7 @@ import { fill, h } from "./dom.js";
 import { confirmAction, icon, notify } from "./parts.js";
 import { fromApi, numberOf, outline, preview, rawButton } from "./payload.js";
 import { publisher } from "./publisher.js";
-import { bytes, clock, count, link, nodeLabel, nodeList } from "./words.js";
+import { bytes, clock, count, link, nodeLabel, nodeList, visibleName } from "./words.js";
 
 /** @typedef {import("./payload.js").ApiValue} ApiValue */
 
@@ -120,7 +120,7 @@ function content(name, signal) {
   function row(value) {
     const { at, client_id: client, node } = value, payload = fromApi(value);
     return h("li", h("time", { title: new Date(at ?? 0).toLocaleString("en-GB") }, clock(at)), preview(payload),
-      client ? h("a", { href: link("clients", client), title: `${client} on ${nodeLabel(node)}` }, client)
+      client ? h("a", { href: link("clients", client), title: `${client} on ${nodeLabel(node)}` }, visibleName(client))
         : h("small", client === null && "admin API"), rawButton(name, () => payload));
   }
   const clear = () => confirmAction("Delete the retained message?", [
@@ -145,7 +145,7 @@ function content(name, signal) {
     draw();
   });
   // Long names wrap after a slash.
-  const levels = name.split("/").flatMap((level, i) => [i > 0 && [h("i", "/"), h("wbr")], level]);
+  const levels = visibleName(name).split("/").flatMap((level, i) => [i > 0 && [h("i", "/"), h("wbr")], level]);
   return [h("header", h("h2", levels), h("a.close", { href: "#topics", "aria-label": "Close" }, "×")),
     current, plot.node, recent, tools, publisher(name)];
 }

@@ -7,7 +7,7 @@ import { fromApi, preview, rawButton } from "./payload.js";
 import { sortableHeaders } from "./sorting.js";
 import { rate, topic } from "./topic.js";
 import { MAX_ROWS, Tree } from "./tree.js";
-import { bytes, count, link, nodeList, RequestError, some } from "./words.js";
+import { bytes, count, link, nodeList, RequestError, some, visibleName } from "./words.js";
 
 /** @typedef {import("./tree.js").Entry} Entry */
 /** @typedef {import("./tree.js").Level} Level */
@@ -99,7 +99,7 @@ export async function topics(signal) {
 
   /** @type {(entry: Entry, prefix: string, depth: number) => unknown} */
   function row(entry, prefix, depth) {
-    const { topic: path, subtopics, value } = entry, name = path.slice(prefix.length) || "(empty)";
+    const { topic: path, subtopics, value } = entry, name = visibleName(path.slice(prefix.length)) || "(empty)";
     const payload = value && fromApi(value);
     const toggle = () => {
       tree.expanded.set(path + "/", !isOpen(entry));

@@ -5,7 +5,7 @@ import { get, poll, query } from "./api.js";
 import { fill, h } from "./dom.js";
 import { heading, icon, search, topicText } from "./parts.js";
 import { addRule, addUser, changePassword, deleteRule, deleteUser, describeClients } from "./user-dialogs.js";
-import { count, link, list } from "./words.js";
+import { count, link, list, visibleName } from "./words.js";
 
 /** @typedef {import("./user-dialogs.js").Access} Access */
 /** @typedef {import("./user-dialogs.js").Editor} Editor */
@@ -96,7 +96,7 @@ export async function users(signal) {
 /** @param {User} user @param {Editor} editor */
 function userRow({ name, managed, file, overridden_by: overriding }, editor) {
   const source = overriding ? [icon("warn"), `Managed, overridden by ${overriding}`] : file ?? "Managed";
-  return h("tr", { "data-id": `${name}:${file}` }, h("td", h("code", name)), h("td.source", source), h("td.actions",
+  return h("tr", { "data-id": `${name}:${file}` }, h("td", h("code", visibleName(name))), h("td.source", source), h("td.actions",
     h("a.button", { href: link("users", "rules", name), "data-row": true, "aria-label": `Rules of ${name}` }, "Rules"),
     managed && [
       h("button", { onclick: () => changePassword(editor, name), "aria-label": `Password of ${name}` }, "Password …"),
@@ -108,7 +108,7 @@ function userRow({ name, managed, file, overridden_by: overriding }, editor) {
 function ruleRow(rule, editor) {
   const { id, file, line, user, access, topic } = rule, source = file ? `${file}:${line}` : `Managed rule ${id}`;
   const onclick = () => deleteRule(editor, rule);
-  return h("tr", { "data-id": source }, h("td", user ? h("code", user) : describeClients(rule)),
+  return h("tr", { "data-id": source }, h("td", user ? h("code", visibleName(user)) : describeClients(rule)),
     h("td", access.startsWith("deny") && icon("bad"), ACCESS_NAMES[access]), h("td.topic", h("code", topicText(topic))),
     h("td.source", source), h("td.actions", file ? h("small", "Read-only")
       : h("button.danger", { onclick, "data-row": true, "aria-label": `Delete rule ${id}` }, "Delete …")));

@@ -21,6 +21,25 @@ export const moment = (at) => (new Date(at).toDateString() === new Date().toDate
 export const isRunning = ({ status }) => status !== "down" && status !== "unreachable";
 export const link = (page, ...rest) => "#" + [page, ...rest.map(encodeURIComponent)].join("/");
 
+/** Characters that break a line or reorder the text around them. */
+const CONTROLS = /[\p{Cc}\p{Bidi_Control}\u2028\u2029]/gu;
+/** Characters that look like a space or like nothing. Joiners and variation selectors are part of words and emoji. */
+const INVISIBLE = /(?![ \p{Join_Control}\p{Variation_Selector}])[\p{Z}\p{Default_Ignorable_Code_Point}]/gu;
+const escaped = (character) => ({ "\n": "\\n", "\r": "\\r", "\t": "\\t" })[character]
+  ?? `\\u{${character.codePointAt(0).toString(16)}}`;
+
+/** Escapes control characters as the commands do. */
+export const printable = (text) => text.replace(CONTROLS, escaped);
+/** Like `printable`, but keeps line breaks and tabs. */
+export const printableLines = (text) =>
+  text.replace(CONTROLS, (character) => ("\n\r\t".includes(character) ? character : escaped(character)));
+/**
+ * Formats a client ID, user name or topic so that different ones look different. Browsers hide outer and repeated spaces.
+ * @type {(name: string) => string}
+ */
+export const visibleName = (name) => printable(name).replace(INVISIBLE, escaped)
+  .replace(/ {2,}|^ | $/g, (spaces) => "␣".repeat(spaces.length));
+
 /** Formats a number for the start of a sentence. Numbers below ten become words. */
 export const word = (number) =>
   ["No", "One", "Two", "Three", "Four", "Five", "Six", "Seven", "Eight", "Nine"][number] ?? count(number);

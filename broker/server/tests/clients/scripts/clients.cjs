@@ -2,6 +2,7 @@
 //
 // Arguments: directory for screenshots, URL of the dashboard, and MQTT URL of the broker.
 "use strict";
+const assert = require("node:assert");
 const fs = require("node:fs");
 const mqtt = require("mqtt");
 const { withPage } = require("./chromium.cjs");
@@ -55,6 +56,24 @@ async function showLongId(page) {
   }
 }
 
+async function showInvisibleCharacters(page) {
+  const odd = await connect(" line1\nline2\u202e ");
+  await odd.publishAsync("odd/a\u202eb\u00a0", "one\ntwo", { retain: true, qos: 1 });
+  await odd.publishAsync("$SYS/\u202e", "");
+  for (const [address, text] of [["clients", "␣line1\\nline2\\u{202e}␣"], ["refused", "$SYS/\\u{202e}"],
+    ["topics", "a\\u{202e}b\\u{a0}"], ["topics/" + encodeURIComponent("odd/a\u202eb\u00a0"), "one\ntwo"]]) {
+    await page.open(`${url}#${address}`);
+    await page.shows(text);
+    assert(!await page.call(() => document.body.innerText.includes("\u202e")), address);
+  }
+  await page.screenshot(`${screenshots}/invisible-characters.png`);
+}
+
+async function formatDelays(page) {
+  const texts = await page.call(async () => [0.256, 850.4, 1500, 26_214.4, 30_000].map((await import("./history.js")).delay));
+  assert.deepEqual(texts.map((text) => text.replaceAll("\u00a0", " ")), ["0.26 ms", "850 ms", "1.5 s", "over 26 s", "30 s"]);
+}
+
 async function disconnectDots(page) {
   await page.open(url + "#clients/..");
   await click(page, "Disconnect");
@@ -76,6 +95,8 @@ async function main() {
     await page.look({});
     await sortAndFilter(page);
     await showLongId(page);
+    await showInvisibleCharacters(page);
+    await formatDelays(page);
     if (page.output.length) throw new Error("unexpected console output:\n" + page.output.join("\n"));
     await disconnectDots(page);
   });

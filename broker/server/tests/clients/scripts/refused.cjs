@@ -42,6 +42,8 @@ async function main() {
     await traceDeniedMessage(page, pump);
     await page.open(dashboard + "#explain/pump/up%2Fflow/publish");
     await page.shows('Stopped at "Bridges and webhooks": Bridge "cloud" is not connected');
+    await page.open(dashboard + "#explain//flow/publish/ada");
+    await page.shows(/as user ada[^]*no rule allows/);
     await page.open(dashboard + "#bridges");
     await page.shows(/Not connected[^]*1 of 500[^]*Last success\s+never/);
     if (page.output.length) throw new Error("unexpected console output:\n" + page.output.join("\n"));
