@@ -133,6 +133,7 @@ fn empty_and_invalid_dynamic_security_files_are_refused() {
         ("s", "// users\n{}", "is not valid JSON"),
         ("s", "# users\n{}", "line 1 column 1"),
         ("s.json", "listener 1883", "is not valid JSON"),
+        ("s", "{\u{A0}}", "invisible character U+00A0"),
         ("s", "{ \"clients\": [", "is not valid JSON"),
         ("s", "{ \"clients\": [{}] }", "missing field `username`"),
         ("s", "{ \"name\": \"app\" }", "has no \"clients\""),

@@ -45,7 +45,7 @@ impl Connection {
         counters.add(Counter::PacketsReceived, 1);
         if messages > 0 {
             // Without a topic, all dropped messages share one incident.
-            client.report_refused(counters, PublishRefusal::OverRateLimit, "");
+            client.report_refused(counters, &PublishRefusal::OverRateLimit.into(), "");
         }
         true
     }

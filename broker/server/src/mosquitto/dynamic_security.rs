@@ -38,6 +38,7 @@ pub fn translate(text: &str) -> Result<AccessFiles, String> {
         if error.is_data() {
             format!("is not a dynamic-security.json of Mosquitto: {error}")
         } else {
+            let error = crate::schema::text_file::describe_json_error(text, &error);
             format!("is not valid JSON, which allows no comments or trailing commas: {error}")
         }
     })?;

@@ -147,10 +147,8 @@ fn load(file: &Path, config: Option<&Path>, table: Option<&Path>) -> Result<Plug
         let at = |error: String| format!("{}: {error}", config.display());
         let text = text_file::read_text(config).map_err(at)?;
         wanted.config = serde_json::from_str(&text).map_err(|error| {
-            let line = text.lines().nth(error.line().saturating_sub(1));
-            let hint = line.and_then(dunlin_auth::describe_invisible);
-            let hint = hint.map_or(String::new(), |hint| format!("; {hint}"));
-            at(format!("invalid JSON: {error}{hint}"))
+            let error = text_file::describe_json_error(&text, &error);
+            at(format!("invalid JSON: {error}"))
         })?;
     }
     let loaded = host.load("test", &wanted);

@@ -71,6 +71,15 @@ pub fn name_invisible_characters(errors: &mut [Diagnostic]) {
     }
 }
 
+/// Describes a syntax error in a JSON text, with the invisible character in its line, if any.
+pub fn describe_json_error(text: &str, error: &serde_json::Error) -> String {
+    let line = text.lines().nth(error.line().saturating_sub(1));
+    match line.and_then(describe_invisible) {
+        Some(hint) => format!("{error}; {hint}"),
+        None => error.to_string(),
+    }
+}
+
 fn read_bytes(path: &Path) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     let file = fs::File::open(path).map_err(|error| describe_read_error(&error))?;
