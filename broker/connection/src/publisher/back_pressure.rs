@@ -224,15 +224,20 @@ impl BackPressure {
         }
     }
 
-    /// If packets wait for a rate limit, adds `packets` to them and returns `true`. None of them may be one that passes.
+    /// If packets wait for a rate limit or a full queue, adds `packets` to them and returns `true`. None of them may be one
+    /// that passes.
     pub fn throttle_all(&mut self, packets: &[u8]) -> bool {
-        match &mut self.blocked {
-            Some(blocked) if matches!(blocked.reason, WaitReason::RateLimit) => {
-                blocked.packets.extend_from_slice(packets);
-                true
-            }
-            _ => false,
+        let Some(blocked) = &mut self.blocked else {
+            return false;
+        };
+        match &blocked.reason {
+            WaitReason::RateLimit => {}
+            // The packets aren't decoded, so any of them may have QoS 0.
+            WaitReason::Delayed(delayed) if !delayed.waits_for_store() => blocked.has_qos_0 = true,
+            _ => return false,
         }
+        blocked.packets.extend_from_slice(packets);
+        true
     }
 
     /// Returns whether a received packet must wait behind earlier ones.

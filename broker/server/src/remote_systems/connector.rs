@@ -60,6 +60,7 @@ impl SystemConfig for ConnectorConfig {
             queued_messages: Some(self.queued_messages),
             queued_bytes: self.queued_bytes.0.map(|size| size.0),
             has_client_minimum: false,
+            keep_qos_0: self.queue_qos0,
             inflight_bytes: inflight_bytes(self.batch_messages, self.batch_bytes.0),
         })
     }

@@ -72,6 +72,8 @@ pub struct SessionLimits {
     pub queued_bytes: Option<u64>,
     /// Whether limits that are `None` are at least those of ordinary clients.
     pub has_client_minimum: bool,
+    /// Whether QoS 0 messages are queued and stored like all others.
+    pub keep_qos_0: bool,
     /// Bytes of unacknowledged messages that the broker must allow. Only the remote system limits their number.
     pub inflight_bytes: u32,
 }

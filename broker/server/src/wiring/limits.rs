@@ -63,7 +63,7 @@ pub fn system_queue_limits(config: &Config, limits: SessionLimits) -> QueueLimit
         bytes: limits
             .queued_bytes
             .map_or(auto_bytes, |limit| bytes(Some(ByteSize(limit)))),
-        keep_qos_0: config.sessions.queue_qos0,
+        keep_qos_0: limits.keep_qos_0,
     }
 }
 

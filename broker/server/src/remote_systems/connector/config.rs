@@ -37,9 +37,12 @@ section! {
         /// Certificates for the plugin's TLS and HTTPS connections. The plugin's own settings decide
         /// whether it uses TLS.
         pub tls: ConnectorTls = ConnectorTls::default(),
-        /// QoS of the subscriptions. While the remote system is unreachable, QoS 1 and 2 messages
-        /// are queued, but QoS 0 messages may be dropped.
+        /// QoS of the subscriptions. With 0, messages may be dropped while the remote system is
+        /// unreachable.
         pub qos: u8 = 1; 0..=2,
+        /// Queues and stores messages that were published with QoS 0 like all others. Otherwise,
+        /// they may be dropped while the remote system is slow or unreachable.
+        pub queue_qos0: bool = true,
         /// Maximum number of queued messages, instead of `limits.queued_messages`. Further messages
         /// are dropped and counted.
         pub queued_messages: u32 = DEFAULT_QUEUED_MESSAGES; 1..=4_294_967_295,

@@ -49,9 +49,12 @@ section! {
         pub url: String = String::new(),
         /// Topic filters of the messages to send.
         pub topics: Vec<String> = Vec::new(),
-        /// QoS of the subscriptions. While the server is unreachable, QoS 1 and 2 messages are
-        /// queued, but QoS 0 messages may be dropped.
+        /// QoS of the subscriptions. With 0, messages may be dropped while the server is
+        /// unreachable.
         pub qos: u8 = 1; 0..=2,
+        /// Queues and stores messages that were published with QoS 0 like all others. Otherwise,
+        /// they may be dropped while the server is slow or unreachable.
+        pub queue_qos0: bool = true,
         /// Headers of the HTTP requests, such as `{ Authorization = "Bearer x" }`. A table with the
         /// single key `from_file` or `from_env` is replaced with the text from that file or
         /// environment variable.
