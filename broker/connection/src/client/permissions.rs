@@ -127,7 +127,7 @@ impl Permissions {
         let name = changed.topic.as_deref();
         let name = name.map(|name| terms.options.mount_point.strip_prefix(name));
         if name.is_some_and(|name| name.len() > terms.options.maximum_topic_bytes) {
-            return Err(PublishRefusal::FilterFailed(changed.topic_filter));
+            return Err(PublishRefusal::FilterFailed(changed.topic_filter).into());
         }
         let properties = changed.properties.as_ref();
         let publish = Publish {
@@ -139,7 +139,7 @@ impl Permissions {
         // A packet of MQTT 3 that just fits is one byte longer in MQTT 5.
         let maximum_bytes = original_bytes.max(terms.options.maximum_packet_size as usize);
         if bytes(publish) > maximum_bytes {
-            return Err(PublishRefusal::FilterFailed(changed.last_filter));
+            return Err(PublishRefusal::FilterFailed(changed.last_filter).into());
         }
         let is_known = changed.topic.is_none();
         match self.check_publish(terms, now, new_topic, is_known, &publish) {

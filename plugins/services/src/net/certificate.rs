@@ -44,7 +44,7 @@ fn elements(mut bytes: &[u8]) -> impl Iterator<Item = Element<'_>> {
     std::iter::from_fn(move || {
         let (&[tag, first], rest) = bytes.split_first_chunk()?;
         let (length, rest) = match first {
-            0..0x80 => (first.into(), rest),
+            0..=0x7f => (first.into(), rest),
             // Certificates are at most 16 MiB long (RFC 8446, 4.4.2).
             0x81..=0x83 => {
                 let (digits, rest) = rest.split_at_checked((first & 0x7f).into())?;
