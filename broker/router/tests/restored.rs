@@ -17,8 +17,8 @@ use dunlin_router::{
     Session, Settings, SubscribeRequest,
 };
 use dunlin_session::{
-    Delivery, Identifiers, Message, MessageParts, Outbound, SessionId, SessionState, Will,
-    timestamp,
+    Delivery, Identifiers, Message, MessageParts, Outbound, Provenance, SessionId, SessionState,
+    Will, timestamp,
 };
 use dunlin_store::DiskStore;
 use dunlin_time::{Clock, WallTime};
@@ -336,8 +336,25 @@ async fn mqtt_4_8_2_reassigned_messages_survive_a_crash() {
 
 #[tokio::test]
 async fn timestamps_of_remote_systems_are_stored() {
+    check_stored_timestamps(4, |delivery| {
+        assert_eq!(delivery.identifiers, Identifiers::None);
+        Provenance::decode(delivery.message.provenance()).map(|it| it.accepted_ms)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn timestamps_are_stored_as_identifiers_while_the_cluster_has_old_nodes() {
+    check_stored_timestamps(3, |delivery| {
+        timestamp::decode(delivery.identifiers.as_slice().iter().map(|it| it.get()))
+    })
+    .await;
+}
+
+async fn check_stored_timestamps(cluster_version: u16, time: impl Fn(&Delivery) -> Option<u64>) {
     let (files, clock) = (MemoryDisk::default(), Clock::start());
     let broker = Broker::on(&files);
+    broker.router.set_cluster_version(cluster_version);
     let earliest = clock.system_ms();
     let topic = TopicName::new("t").unwrap();
     let retained = Publication::from_server(topic, Qos::AtLeastOnce, true, b"retained");
@@ -377,12 +394,11 @@ async fn timestamps_of_remote_systems_are_stored() {
     for (client_id, _, count) in clients {
         let queue = deliveries(&broker.attach(client_id).await.session);
         assert_eq!(queue.len(), count, "{client_id}");
-        for Delivery { identifiers, .. } in queue {
+        for delivery in queue {
             if client_id == "client" {
-                assert_eq!(identifiers, Identifiers::One(timestamp::REQUEST));
+                assert_eq!(delivery.identifiers, Identifiers::One(timestamp::REQUEST));
             } else {
-                let time = timestamp::decode(identifiers.as_slice().iter().map(|it| it.get()));
-                assert!((earliest..=latest).contains(&time.unwrap()));
+                assert!((earliest..=latest).contains(&time(&delivery).unwrap()));
             }
         }
     }

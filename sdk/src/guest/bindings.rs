@@ -1585,6 +1585,105 @@ pub mod dunlin {
                 }
             }
         }
+        /// Identity and publisher of the messages that a connector delivers. Available since Dunlin 0.3.0.
+        #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
+        pub mod metadata {
+            use super::super::super::_rt;
+            /// Value that the broker stores with a message. Messages that Dunlin 0.2.0 has queued have none.
+            #[repr(u8)]
+            #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
+            pub enum Field {
+                /// 32 lower-case hexadecimal digits that identify the message in the whole cluster. They are
+                /// the same in every attempt, also after a restart or a failover of the broker.
+                MessageId,
+                /// Client identifier of the publisher. Missing if the broker or a plugin has created the
+                /// message.
+                ClientId,
+                /// User name of the publisher. Also missing for anonymous clients.
+                Username,
+            }
+            impl ::core::fmt::Debug for Field {
+                fn fmt(
+                    &self,
+                    f: &mut ::core::fmt::Formatter<'_>,
+                ) -> ::core::fmt::Result {
+                    match self {
+                        Field::MessageId => f.debug_tuple("Field::MessageId").finish(),
+                        Field::ClientId => f.debug_tuple("Field::ClientId").finish(),
+                        Field::Username => f.debug_tuple("Field::Username").finish(),
+                    }
+                }
+            }
+            impl Field {
+                #[doc(hidden)]
+                pub unsafe fn _lift(val: u8) -> Field {
+                    if !cfg!(debug_assertions) {
+                        return unsafe { ::core::mem::transmute(val) };
+                    }
+                    match val {
+                        0 => Field::MessageId,
+                        1 => Field::ClientId,
+                        2 => Field::Username,
+                        _ => panic!("invalid enum discriminant"),
+                    }
+                }
+            }
+            #[allow(unused_unsafe, clippy::all)]
+            /// Returns a value of the message at an index of the batch in the running call of `deliver`.
+            /// Indexes start at 0. Returns none if the value or the message doesn't exist.
+            #[allow(async_fn_in_trait)]
+            pub fn get(index: u32, field: Field) -> Option<_rt::String> {
+                unsafe {
+                    #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
+                    #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
+                    struct RetArea(
+                        [::core::mem::MaybeUninit<
+                            u8,
+                        >; 3 * ::core::mem::size_of::<*const u8>()],
+                    );
+                    let mut ret_area = RetArea(
+                        [::core::mem::MaybeUninit::uninit(); 3
+                            * ::core::mem::size_of::<*const u8>()],
+                    );
+                    let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
+                    #[cfg(target_arch = "wasm32")]
+                    #[link(wasm_import_module = "dunlin:plugin/metadata@0.1.0")]
+                    unsafe extern "C" {
+                        #[link_name = "get"]
+                        fn wit_import1(_: i32, _: i32, _: *mut u8);
+                    }
+                    #[cfg(not(target_arch = "wasm32"))]
+                    unsafe extern "C" fn wit_import1(_: i32, _: i32, _: *mut u8) {
+                        unreachable!()
+                    }
+                    wit_import1(_rt::as_i32(&index), field.clone() as i32, ptr0);
+                    let l2 = i32::from(*ptr0.add(0).cast::<u8>());
+                    let result6 = match l2 {
+                        0 => None,
+                        1 => {
+                            let e = {
+                                let l3 = *ptr0
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>();
+                                let l4 = *ptr0
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                let len5 = l4;
+                                let bytes5 = _rt::Vec::from_raw_parts(
+                                    l3.cast(),
+                                    len5,
+                                    len5,
+                                );
+                                _rt::string_lift(bytes5)
+                            };
+                            Some(e)
+                        }
+                        _ => _rt::invalid_enum_discriminant(),
+                    };
+                    result6
+                }
+            }
+        }
     }
 }
 #[rustfmt::skip]
@@ -6362,7 +6461,7 @@ pub mod exports {
                         }
                     }
                 }
-                /// Message to or from the remote system.
+                /// Message to or from the remote system. The interface `metadata` has its ID and its publisher.
                 #[derive(Clone)]
                 pub struct Message {
                     /// Topic name at the broker.
@@ -6373,7 +6472,7 @@ pub mod exports {
                     pub qos: Qos,
                     /// RETAIN flag.
                     pub retain: bool,
-                    /// Time at which the broker queued the message for the connector, in milliseconds since
+                    /// Time at which the broker accepted the message from its publisher, in milliseconds since
                     /// 1970-01-01T00:00:00Z. It is stored with the message. Ignored in the result of `poll`.
                     pub timestamp_ms: u64,
                     /// Remaining message expiry interval in seconds. None if the message doesn't expire.
