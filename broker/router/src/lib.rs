@@ -61,6 +61,7 @@ mod will_access;
 pub use availability::{NODE_ISOLATED, ServiceState};
 pub use lifecycle::attach::Attached;
 pub use lifecycle::detach::DetachRequest;
+pub use lifecycle::revocation::{revoke, revoke_if};
 pub use listing::Listing;
 pub use memory::{MemoryBudget, MemoryPressure};
 pub use ports::recipients::Recipients;

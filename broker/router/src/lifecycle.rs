@@ -3,4 +3,4 @@
 pub mod attach;
 pub mod detach;
 pub mod ending;
-mod revocation;
+pub mod revocation;

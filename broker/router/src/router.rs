@@ -6,6 +6,7 @@ pub(crate) mod waiting;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::task::Waker;
+use std::time::Duration;
 
 use dunlin_codec::ReasonCode;
 use dunlin_journal::{FormatVersion, SubscriptionFlags};
@@ -23,6 +24,7 @@ use crate::ports::{Barrier, Cluster, LocalMembers, Store};
 use crate::queues::capacity::Capacity;
 use crate::queues::dropped;
 use crate::queues::mailbox::Queues;
+use crate::queues::overflow::WaitLevel;
 use crate::restore::RestoredSession;
 use crate::retained::store::Retained;
 use crate::sessions::control::{ANY_CONNECTION, Control};
@@ -102,6 +104,23 @@ impl Router {
         self.queues
             .capacity
             .set_keeps_provenance(format.has_provenance());
+    }
+
+    /// Makes messages of `publishers` wait if they are above QoS 0 and go to other nodes, because a queue on another node
+    /// has reached `level`. The pause ends after `duration`, or at once if `level` is `None`.
+    pub fn pause_publishers(
+        &self,
+        publishers: &[SessionId],
+        level: Option<WaitLevel>,
+        duration: Duration,
+    ) {
+        let until = self.now().monotonic + duration;
+        self.queues.paused.set(publishers, level, until);
+    }
+
+    /// Sets the check for delayed and stored wills, and for the wills of failed nodes.
+    pub fn set_will_access(&self, access: Arc<dyn WillAccess>) {
+        *self.will_access.lock() = Some(access);
     }
 
     /// Returns whether all nodes of the cluster, if there is one, can read the provenance of messages.

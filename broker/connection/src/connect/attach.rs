@@ -121,18 +121,19 @@ impl ConnectingClient {
         let user = principal.username();
         if self.check_bans(&negotiated, user).is_err() {
             let message = "the client was banned while it connected";
-            worker
-                .router
-                .revoke(session, ReasonCode::AdministrativeAction, message);
+            dunlin_router::revoke(
+                &worker.router,
+                session,
+                ReasonCode::AdministrativeAction,
+                message,
+            );
         }
         // A configuration reload may have revoked the user's access during authentication. A relayed client was
         // authenticated by another node, which may have had an older configuration.
         let access = self.listener.access.load();
         if access.login_status(grant.login, user, self.peer.is_loopback) != LoginStatus::Valid {
             let message = "the user has lost access";
-            worker
-                .router
-                .revoke(session, ReasonCode::NotAuthorized, message);
+            dunlin_router::revoke(&worker.router, session, ReasonCode::NotAuthorized, message);
         }
         wait_for_earlier_connections(&worker.router, session).await;
         Some(self.connection(negotiated, principal, grant, certificate, attached, limits))
@@ -269,11 +270,17 @@ fn end_session_of_predecessor(
     login: Login,
 ) {
     let message = "the user was deleted";
-    router.revoke_if(session, ReasonCode::NotAuthorized, message, |previous| {
-        let is_predecessor = previous.user.as_deref() == client.username()
-            && login.supersedes(Login::decode(previous.login));
-        is_predecessor.then_some(Revocation::Session)
-    });
+    dunlin_router::revoke_if(
+        router,
+        session,
+        ReasonCode::NotAuthorized,
+        message,
+        |previous| {
+            let is_predecessor = previous.user.as_deref() == client.username()
+                && login.supersedes(Login::decode(previous.login));
+            is_predecessor.then_some(Revocation::Session)
+        },
+    );
 }
 
 /// Waits until the cluster has the wills and messages of the client's earlier connections, which the packets that follow

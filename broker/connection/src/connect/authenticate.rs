@@ -22,6 +22,7 @@ use crate::close_reason::name_setting;
 use crate::connect::connecting::{ConnectingClient, Login, Refusal};
 use crate::connect::deadline::Deadline;
 use crate::connect::relay::{ReachedSession, Relay};
+use crate::connect::verification::verify;
 use crate::listener::{BRIDGE_CLIENT_ID_PREFIX, is_reserved_client_id};
 
 /// Location of the session of a client that was authenticated.
@@ -112,7 +113,7 @@ impl ConnectingClient {
             }
             None => {
                 let limit = limits.authentication_timeout;
-                let verdict = self.verify(&access, &request, &negotiated, connect_at, limit);
+                let verdict = verify(self, &access, &request, &negotiated, connect_at, limit);
                 deadline.pause_for(connect_at, verdict).await?
             }
         };

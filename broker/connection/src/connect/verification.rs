@@ -18,43 +18,40 @@ const TIMED_OUT: &str =
     "timed out waiting for password verification; see limits.authentication_timeout";
 const GAVE_UP: &str = "the client closed the connection while it waited for password verification";
 
-impl ConnectingClient {
-    /// Returns the verdict of `access` about a CONNECT that arrived at `connect_at`.
-    ///
-    /// # Errors
-    /// The client has left, was banned meanwhile, or has waited for longer than `limit`.
-    pub async fn verify(
-        &mut self,
-        access: &AccessPolicy,
-        request: &ConnectRequest,
-        negotiated: &Negotiated,
-        connect_at: Instant,
-        limit: Duration,
-    ) -> Result<AuthOutcome, Refusal> {
-        let worker = self.worker.clone();
-        let mut verdict =
-            pin!(worker.measure(Timing::Authentication, access.authenticate(request)));
-        let unavailable = |cause: &'static str| {
-            Refusal::new(
-                negotiated,
-                Failure::new(ReasonCode::ServerUnavailable, cause),
-            )
-        };
-        let mut left = limit;
-        while !left.is_zero() {
-            let step = self.unless_abandoned_in_queue(connect_at, verdict.as_mut());
-            match timeout(left.min(BAN_CHECK_INTERVAL), step).await {
-                Ok(Err(closed)) if closed.failure.reason == ReasonCode::UnspecifiedError => {
-                    return Err(Refusal {
-                        version: None,
-                        ..unavailable(GAVE_UP)
-                    });
-                }
-                Ok(outcome) => return outcome,
-                Err(_) => self.check_bans(negotiated, request.username.as_deref())?,
+/// Returns the verdict of `access` about a CONNECT that arrived at `connect_at`.
+///
+/// # Errors
+/// The client has left, was banned meanwhile, or has waited for longer than `limit`.
+pub(crate) async fn verify(
+    client: &mut ConnectingClient,
+    access: &AccessPolicy,
+    request: &ConnectRequest,
+    negotiated: &Negotiated,
+    connect_at: Instant,
+    limit: Duration,
+) -> Result<AuthOutcome, Refusal> {
+    let worker = client.worker.clone();
+    let mut verdict = pin!(worker.measure(Timing::Authentication, access.authenticate(request)));
+    let unavailable = |cause: &'static str| {
+        Refusal::new(
+            negotiated,
+            Failure::new(ReasonCode::ServerUnavailable, cause),
+        )
+    };
+    let mut left = limit;
+    while !left.is_zero() {
+        let step = client.unless_abandoned_in_queue(connect_at, verdict.as_mut());
+        match timeout(left.min(BAN_CHECK_INTERVAL), step).await {
+            Ok(Err(closed)) if closed.failure.reason == ReasonCode::UnspecifiedError => {
+                return Err(Refusal {
+                    version: None,
+                    ..unavailable(GAVE_UP)
+                });
             }
-            left = limit.saturating_sub(connect_at.elapsed());
+            Ok(outcome) => return outcome,
+            Err(_) => client.check_bans(negotiated, request.username.as_deref())?,
         }
-        Err(unavailable(TIMED_OUT))
+        left = limit.saturating_sub(connect_at.elapsed());
     }
+    Err(unavailable(TIMED_OUT))
 }

@@ -367,11 +367,7 @@ impl BackPressure {
         let session = published.slow_consumer?;
         let queue = FullQueue::Local(session.clone());
         let router = &turn.worker.router;
-        if is_acknowledged
-            && router
-                .wait_for_queue(&queue, WaitLevel::Full, None)
-                .is_some()
-        {
+        if is_acknowledged && queue.wait_until(router, WaitLevel::Full, None).is_some() {
             let delayed = DelayedPublish::without_message(Obstacle::Queue(queue));
             return Some(WaitReason::Delayed(Box::new(delayed)));
         }

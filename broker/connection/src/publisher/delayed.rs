@@ -112,7 +112,7 @@ impl DelayedPublish {
     /// Returns whether the obstacle remains. If so, `waker` is woken when it may be gone.
     fn must_wait(&mut self, router: &Router, level: Option<WaitLevel>, waker: &Waker) -> bool {
         if let Obstacle::Queue(queue) = &self.obstacle {
-            self.until = level.and_then(|level| router.wait_for_queue(queue, level, Some(waker)));
+            self.until = level.and_then(|level| queue.wait_until(router, level, Some(waker)));
             return self.until.is_some();
         }
         self.until = None;

@@ -8,52 +8,46 @@ use crate::router::Router;
 use crate::sessions::client_info::{ClientInfo, Revocation};
 use crate::sessions::directory::SessionOwner;
 use crate::sessions::session::Session;
-use crate::will_access::WillAccess;
 
-impl Router {
-    /// Sets the check for delayed and stored wills, and for the wills of failed nodes.
-    pub fn set_will_access(&self, access: Arc<dyn WillAccess>) {
-        *self.will_access.lock() = Some(access);
+/// Closes the connection of a session and discards its will, also if the client is offline.
+pub fn revoke(router: &Router, session: &Arc<Session>, reason: ReasonCode, message: &'static str) {
+    revoke_if(router, session, reason, message, |_| {
+        Some(Revocation::Connection)
+    });
+}
+
+/// Revokes what `decide` returns for the session's client. No other client can take its place while `decide` runs,
+/// which must not use the session. A revoked session can't be resumed, and [`Router::run_due_timers`] ends it.
+pub fn revoke_if(
+    router: &Router,
+    session: &Arc<Session>,
+    reason: ReasonCode,
+    message: &'static str,
+    decide: impl FnOnce(&mut ClientInfo) -> Option<Revocation>,
+) {
+    // The mark comes first, because the connection may be ending for another reason right now.
+    let revocation = session.update_client_info(|client| {
+        let revocation = decide(client);
+        client.revocation = client.revocation.max(revocation);
+        revocation
+    });
+    let Some(revocation) = revocation else { return };
+    session.disconnect(reason, message);
+    router.discard_will(session);
+    if revocation == Revocation::Session {
+        expire_now(router, session);
     }
+}
 
-    /// Closes the connection of a session and discards its will, also if the client is offline.
-    pub fn revoke(&self, session: &Arc<Session>, reason: ReasonCode, message: &'static str) {
-        self.revoke_if(session, reason, message, |_| Some(Revocation::Connection));
-    }
-
-    /// Revokes what `decide` returns for the session's client. No other client can take its place while `decide` runs,
-    /// which must not use the session. A revoked session can't be resumed, and [`Router::run_due_timers`] ends it.
-    pub fn revoke_if(
-        &self,
-        session: &Arc<Session>,
-        reason: ReasonCode,
-        message: &'static str,
-        decide: impl FnOnce(&mut ClientInfo) -> Option<Revocation>,
-    ) {
-        // The mark comes first, because the connection may be ending for another reason right now.
-        let revocation = session.update_client_info(|client| {
-            let revocation = decide(client);
-            client.revocation = client.revocation.max(revocation);
-            revocation
-        });
-        let Some(revocation) = revocation else { return };
-        session.disconnect(reason, message);
-        self.discard_will(session);
-        if revocation == Revocation::Session {
-            self.expire_now(session);
-        }
-    }
-
-    /// Lets an offline session expire. If a connection has the session, it expires when it is released.
-    fn expire_now(&self, session: &Arc<Session>) {
-        let mut shard = self.sessions.directory.lock(&session.client_id);
-        if let Some(entry) = shard.entry()
-            && Arc::ptr_eq(&entry.session, session)
-            && session.revocation() == Some(Revocation::Session)
-            && let SessionOwner::Detached(detached) = &mut entry.owner
-        {
-            detached.expires_at = Some(self.now().monotonic);
-            self.sessions.directory.schedule(session, detached);
-        }
+/// Lets an offline session expire. If a connection has the session, it expires when it is released.
+fn expire_now(router: &Router, session: &Arc<Session>) {
+    let mut shard = router.sessions.directory.lock(&session.client_id);
+    if let Some(entry) = shard.entry()
+        && Arc::ptr_eq(&entry.session, session)
+        && session.revocation() == Some(Revocation::Session)
+        && let SessionOwner::Detached(detached) = &mut entry.owner
+    {
+        detached.expires_at = Some(router.now().monotonic);
+        router.sessions.directory.schedule(session, detached);
     }
 }

@@ -3,10 +3,7 @@
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::atomic::Ordering;
 
-use super::session::Session;
-
-/// Value of [`Session::mount_point`] if the mount point of its client is unknown.
-pub(super) const UNKNOWN: u32 = 0;
+use super::session::{Session, UNKNOWN_MOUNT_POINT};
 
 /// Mount point of a listener, and the different ones of the other listeners. Mount points are kept as fingerprints,
 /// because a session has no space for a text.
@@ -52,5 +49,5 @@ impl MountPoints {
 
 fn fingerprint(mount_point: &str) -> u32 {
     let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(mount_point);
-    (hash as u32).max(UNKNOWN + 1)
+    (hash as u32).max(UNKNOWN_MOUNT_POINT + 1)
 }

@@ -16,6 +16,8 @@ use super::traffic::{Traffic, TrafficRates};
 /// Prefix of the client IDs of other cluster nodes, for which this node queues messages. The ID of the node's session
 /// store follows.
 pub const NODE_CLIENT_ID_PREFIX: &str = "$node.";
+/// Value of [`Session::mount_point`] if the mount point of its client is unknown.
+pub(super) const UNKNOWN_MOUNT_POINT: u32 = 0;
 
 /// Prefix of the client IDs of this broker's bridges, webhooks and connectors. Listeners refuse clients that use it.
 pub const BRIDGE_CLIENT_ID_PREFIX: &str = "$bridge.";
@@ -102,7 +104,7 @@ impl Session {
             back_pressure: AtomicU8::new(INACTIVE),
             access_flags: AtomicU8::new(0),
             will_bytes: AtomicU32::new(0),
-            mount_point: AtomicU32::new(super::mount_points::UNKNOWN),
+            mount_point: AtomicU32::new(UNKNOWN_MOUNT_POINT),
             has_ended: AtomicBool::new(false),
             next_expiry: AtomicU64::new(NEVER),
             inbox: Mutex::default(),

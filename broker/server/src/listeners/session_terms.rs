@@ -38,7 +38,8 @@ impl SessionTerms {
             return;
         }
         let (is_connected, message) = (session.is_connected(), "the user has lost access");
-        router.revoke_if(
+        dunlin_router::revoke_if(
+            router,
             session,
             ReasonCode::NotAuthorized,
             message,

@@ -45,7 +45,7 @@ use crate::storage::restore::{Restored, restore};
 use crate::storage::{Storage, StoreThreads};
 use crate::telemetry::{self, Collector, Resource};
 use crate::topic_history::TopicHistory;
-use crate::{housekeeping, mosquitto, version, wiring};
+use crate::{housekeeping, mosquitto, version};
 
 /// Maximum number of reload requests from the API that are queued.
 const MAX_QUEUED_RELOADS: usize = 4;

@@ -44,7 +44,7 @@ fn a_burst_larger_than_the_queue_arrives() {
 fn a_pause_of_a_subscriber_loses_nothing() {
     for broker in brokers("limits.queued_messages = 100\nlimits.backpressure_timeout = \"30s\"\n") {
         let subscriber = Subscriber {
-            pauses: [(50, Duration::from_millis(1500))].into(),
+            pauses: [(50, Duration::from_secs(3))].into(),
             ..Subscriber::with_receive_maximum(20)
         };
         expect_all(&broker, &[qos_1(vec![20; 100], 0)], &broker, &subscriber);

@@ -211,9 +211,8 @@ impl Incoming {
     fn pause_if_full(&self, session: Arc<Session>, node: NodeId, publisher: u64) {
         let queue = FullQueue::Local(session.clone());
         if self.routing.is_version_4()
-            && self
-                .router
-                .wait_for_queue(&queue, WaitLevel::Full, None)
+            && queue
+                .wait_until(&self.router, WaitLevel::Full, None)
                 .is_some()
         {
             // Sending fails only during shutdown.

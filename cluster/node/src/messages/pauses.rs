@@ -108,8 +108,7 @@ impl Pauses {
         let mut poll = Poll::Pending;
         self.queues.retain(|_, paused| {
             let queue = FullQueue::Local(paused.session.clone());
-            let has_reached =
-                |level, waker| self.router.wait_for_queue(&queue, level, waker).is_some();
+            let has_reached = |level, waker| queue.wait_until(&self.router, level, waker).is_some();
             let level = if !has_reached(WaitLevel::Full, Some(context.waker())) {
                 None
             } else if has_reached(WaitLevel::Overflowing, None) {

@@ -179,7 +179,8 @@ async fn disconnect(router: &Router, who: &BanTarget) {
     };
     let visit = |session: Arc<Session>| {
         if is_banned(&session) {
-            router.revoke(
+            dunlin_router::revoke(
+                router,
                 &session,
                 ReasonCode::AdministrativeAction,
                 "banned by the operator",

@@ -104,7 +104,8 @@ impl MqttEndpoint {
             let listener = info.listener.as_ref();
             let is_ours = listener.is_some_and(|name| Arc::ptr_eq(name, &self.context.name));
             if is_ours && !is_valid(info.user.as_deref()) {
-                router.revoke(
+                dunlin_router::revoke(
+                    router,
                     &session,
                     ReasonCode::NotAuthorized,
                     "the admin token was revoked",
