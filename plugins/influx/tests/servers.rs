@@ -276,7 +276,7 @@ fn influxdb_refuses_many_points_in_few_requests() {
     assert_done(&mut influx, &batch(now_ms(), ["[]"]));
     requests.set(0);
     assert_done(&mut influx, &every_tenth("true"));
-    assert_eq!(requests.get(), 6);
+    assert_eq!(requests.get(), 5);
     assert_eq!(
         [count("value"), count("value_float"), count("value_boolean")],
         [1, 900, 100]

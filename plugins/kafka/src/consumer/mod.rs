@@ -58,8 +58,8 @@ pub struct Consumer {
     turn: usize,
     /// Monotonic time until which warnings are suppressed.
     quiet_until: Duration,
-    /// Monotonic time at which the last fetch has ended.
-    fetched: Duration,
+    /// Monotonic time at which the last fetch, or `open`, has ended.
+    watched: Duration,
 }
 
 impl Consumer {
@@ -76,7 +76,7 @@ impl Consumer {
             busy: false,
             turn: 0,
             quiet_until: Duration::ZERO,
-            fetched: Duration::ZERO,
+            watched: Duration::ZERO,
         }
     }
 
@@ -85,6 +85,7 @@ impl Consumer {
         self.cluster.pool.start_call();
         self.cluster.invalidate();
         let problem = self.prepare()?;
+        self.watched = clock::monotonic();
         let none = !self.positions.any_committed();
         problem.filter(|_| none).map_or(Ok(()), Err)
     }
@@ -94,7 +95,7 @@ impl Consumer {
         let mut problem = None;
         let mut messages = self.drain(consume, limits, &mut problem);
         if messages.is_empty() && self.buffers.is_empty() {
-            if clock::monotonic() > self.fetched + MAX_UNWATCHED_TIME {
+            if clock::monotonic() > self.watched + MAX_UNWATCHED_TIME {
                 self.cluster.invalidate();
             }
             let prepared = self.prepare().inspect_err(|_| self.cluster.invalidate())?;
@@ -194,7 +195,7 @@ impl Consumer {
             }
         }
         self.busy = buffered > 0;
-        self.fetched = clock::monotonic();
+        self.watched = clock::monotonic();
         answered
     }
 
