@@ -97,7 +97,7 @@ impl Default for ConnectionLimits {
     fn default() -> Self {
         ConnectionLimits {
             connect_timeout: Duration::from_secs(10),
-            authentication_timeout: Duration::from_secs(120),
+            authentication_timeout: Duration::from_secs(300),
             slow_consumer_timeout: Duration::from_secs(30),
             messages: None,
             bytes: None,

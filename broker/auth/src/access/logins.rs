@@ -53,6 +53,13 @@ impl AccessPolicy {
         match user.and_then(|user| self.password_login(user)) {
             Some(Login::PasswordFile(_)) => Login::PasswordFile(first),
             Some(_) => Login::Managed(first),
+            // No source has the name, so its user was deleted before the update.
+            None if user.is_some()
+                && self.file_users().is_some()
+                && !self.still_admits(user, true) =>
+            {
+                Login::PasswordFile(first)
+            }
             None => Login::Unknown,
         }
     }

@@ -63,6 +63,8 @@ async fn the_wait_for_authentication_has_its_own_timeout() {
             AccessPolicy::allow_all().with_authenticator(authenticator.clone()),
         );
         let limits = ConnectionLimits::default();
+        // With a clean session, CONNACK doesn't wait for the store.
+        let connect = |id| [0x10, 13, 0, 4, b'M', b'Q', b'T', b'T', 4, 2, 0, 0, 0, 1, id];
         let mut refused = broker.connect_in_memory();
         refused.write_all(&connect(b'r')).await.unwrap();
         sleep(limits.authentication_timeout - 2 * limits.connect_timeout).await;

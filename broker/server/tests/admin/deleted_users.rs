@@ -121,7 +121,7 @@ fn users_that_were_deleted_or_replaced_while_the_broker_was_stopped_leave_nothin
     daemon.expect_metric("sessions_ended_total", 2);
     daemon.expect_metric("wills_published_total", 1);
     expect_new_session(&daemon, "bob");
-    assert!(resume_with_will(&daemon, "carl", 0).1);
+    assert!(resume_with_will(&daemon, "carl", 600).1);
     assert_eq!(daemon.metric("wills_published_total"), 1);
 }
 

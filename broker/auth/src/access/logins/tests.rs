@@ -111,6 +111,16 @@ fn logins_of_other_nodes_and_older_releases_get_a_source() {
     }
     assert_eq!(status(policy.infer_login(Some("ada")), "ada"), Deleted);
     assert_eq!(status(policy.infer_login(Some("bob")), "bob"), Valid);
+    assert_eq!(
+        status(policy.infer_login(Some("eve")), "eve"),
+        Valid,
+        "the plugin may know her"
+    );
+    let file = PasswordFile::parse(Path::new("users"), &format!("ada:{HASH}\n"));
+    let file = PasswordAuthenticator::new(file, Arc::default()).expect("randomness");
+    let policy = AccessPolicy::allow_all().with_password_file("users".into(), file);
+    let login = policy.infer_login(Some("eve"));
+    assert_eq!(policy.login_status(login, Some("eve"), true), Deleted);
 }
 
 #[tokio::test]

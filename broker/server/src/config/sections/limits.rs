@@ -29,7 +29,7 @@ section! {
         /// Time that a client may wait for the verification of its password, in addition to
         /// `connect_timeout`. The broker refuses it with Server unavailable after that. Raise it if
         /// thousands of clients with slow password hashes connect at once.
-        pub authentication_timeout: Duration = Duration::from_secs(120); 100..=3_600_000,
+        pub authentication_timeout: Duration = Duration::from_secs(300); 100..=3_600_000,
         /// Maximum number of new connections per second on listeners with TLS. More connections
         /// wait in the backlog of the operating system. A handshake takes up to 1 ms of CPU time,
         /// so `"auto"` allows 1,000 per CPU core. Lower it to leave more CPU time to connected
