@@ -167,13 +167,20 @@ fn messages_that_are_no_longer_allowed_make_room_for_others() {
 
 #[test]
 fn subscriptions_outside_the_mount_point_do_not_fill_the_queue() {
-    let listeners = format!("{LISTENER}{LISTENER}mount_point = \"office/\"\n");
-    let daemon = start("", &settings(&listeners));
+    let mut daemon = start("", &settings(LISTENER));
     subscribe(&daemon, "eve", "#").disconnect();
-    let mounted = || Client::request_over(dial(daemon.listener(1)), &login("eve", "eve")).0;
-    mounted().disconnect();
-    flood(&daemon);
-    mounted().expect_message("1", b"");
+    let listeners = ["plant", "office"].map(|it| format!("{LISTENER}mount_point = \"{it}/\"\n"));
+    daemon.configure(&settings(&listeners.concat()));
+    daemon.crash();
+    daemon.start_again();
+    let in_office = |user| Client::request_over(dial(daemon.listener(1)), &login(user, user)).0;
+    in_office("eve").disconnect();
+    let mut in_plant = connect(&daemon, "writer");
+    for _ in 0..3 * LIMIT {
+        in_plant.publish("1", b"plant", Qos::AtLeastOnce);
+    }
+    in_office("clerk").publish("1", b"office", Qos::AtLeastOnce);
+    in_office("eve").expect_message("1", b"office");
 }
 
 #[test]
