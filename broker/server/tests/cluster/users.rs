@@ -115,8 +115,8 @@ fn a_node_that_was_down_passes_on_neither_sessions_nor_wills_of_deleted_users() 
             ..Connect::default()
         })
     });
-    // The node is marked as down after 10 seconds, and other nodes then adopt the wills of its clean sessions.
-    nodes[2].crash();
+    // Other nodes adopt the wills of its clean sessions at once if a node crashes, but only after 10 seconds if it hangs.
+    nodes[2].signal(Signal::STOP);
     let [one, two, _] = &mut nodes;
     // Changes on different nodes don't refuse each other.
     scope(|scope| {
@@ -131,6 +131,7 @@ fn a_node_that_was_down_passes_on_neither_sessions_nor_wills_of_deleted_users() 
             succeed(two, "POST", "acl", &rule("carl", "deny", "carl"));
         });
     });
+    nodes[2].crash();
     let total = |nodes: &[Daemon], name| nodes.iter().map(|it| it.metric(name)).sum::<u64>();
     let wills = |nodes: &[Daemon]| {
         ["publishes_denied_total", "wills_published_total"].map(|it| total(nodes, it))
