@@ -27,6 +27,8 @@ pub struct BridgeState {
     pub bytes: usize,
     /// Maximum for `bytes`.
     pub bytes_limit: usize,
+    /// Whether the queue stores QoS 0 messages like all others. Doesn't apply to MQTT bridges.
+    pub queues_qos_0: bool,
     /// Whether the queue drops new messages.
     pub is_queue_full: bool,
     /// Number of messages that didn't fit into the queue.
@@ -77,6 +79,7 @@ impl BridgeState {
             stats,
             queue_limit: limits.messages,
             bytes_limit: limits.bytes,
+            queues_qos_0: limits.keep_qos_0,
             queue_dropped: router.dropped_for_bridge(&client_id),
             ..BridgeState::default()
         };
@@ -137,8 +140,8 @@ impl BridgeState {
         self.stats.kind == "webhook"
     }
 
-    /// Returns whether the remote system is an MQTT broker. Other kinds get batches, and keep QoS 0 messages in memory
-    /// while they fail.
+    /// Returns whether the remote system is an MQTT broker. Other kinds get batches, and keep QoS 0 messages while
+    /// they fail.
     pub fn is_mqtt(&self) -> bool {
         !matches!(self.stats.kind, "webhook" | "connector")
     }
@@ -207,10 +210,12 @@ impl BridgeState {
         if self.is_queue_full {
             let keys = self.limit_keys();
             format!("Its queue is full ({queue}), so new messages are dropped ({keys}).")
-        } else if !self.is_mqtt() {
-            format!("QoS 1 and 2 are queued: {queue}. QoS 0 is kept in memory while there is room.")
-        } else {
+        } else if self.is_mqtt() {
             format!("QoS 1 and 2 are queued: {queue}. QoS 0 is dropped.")
+        } else if self.queues_qos_0 {
+            format!("Messages are queued: {queue}.")
+        } else {
+            format!("QoS 1 and 2 are queued: {queue}. QoS 0 is kept in memory while there is room.")
         }
     }
 }

@@ -28,6 +28,7 @@ fn the_queue_exceeds_the_limits_of_clients_and_survives_a_crash_with_its_timesta
     let _client = broker.client("c");
     let (_, explained) = broker.http("GET", "/api/v1/explain?client=c&topic=t", "");
     assert!(explained.contains("connector db"), "{explained}");
+    assert!(explained.contains("Messages are queued: "), "{explained}");
     broker.crash();
     broker.start_again();
     database.set_down(false);
