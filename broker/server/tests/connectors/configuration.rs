@@ -22,9 +22,10 @@ fn check(toml: &str) -> (bool, String) {
 }
 
 #[test]
-fn a_check_describes_the_connector_without_its_settings() {
+fn a_check_describes_the_connector_without_its_secrets() {
     let database = Database::start();
-    let (is_valid, report) = check(&connector(&database).replace("\"test\"", "\"hunter2\""));
+    let login = "\"test\", username = \"u\", password = \"hunter2\"";
+    let (is_valid, report) = check(&connector(&database).replace("\"test\"", login));
     assert!(is_valid && !report.contains("hunter2"), "{report}");
     let line = format!("connector db to {}", database.origin());
     assert!(report.contains(&line), "{report}");
