@@ -169,13 +169,13 @@ fn messages_that_are_no_longer_allowed_make_room_for_others() {
 fn subscriptions_outside_the_mount_point_do_not_fill_the_queue() {
     let mut daemon = start("", &settings(LISTENER));
     subscribe(&daemon, "eve", "#").disconnect();
-    let listeners = ["plant", "office"].map(|it| format!("{LISTENER}mount_point = \"{it}/\"\n"));
+    let listeners = ["office", "plant"].map(|it| format!("{LISTENER}mount_point = \"{it}/\"\n"));
     daemon.configure(&settings(&listeners.concat()));
     daemon.crash();
     daemon.start_again();
-    let in_office = |user| Client::request_over(dial(daemon.listener(1)), &login(user, user)).0;
+    let in_office = |user| connect(&daemon, user);
     in_office("eve").disconnect();
-    let mut in_plant = connect(&daemon, "writer");
+    let mut in_plant = Client::request_over(dial(daemon.listener(1)), &login("w", "w")).0;
     for _ in 0..3 * LIMIT {
         in_plant.publish("1", b"plant", Qos::AtLeastOnce);
     }
