@@ -15,7 +15,7 @@ fn settings(tokens: &[(&str, &str)]) -> String {
         format!("{{ name = \"{name}\", token = \"{name}-0123456789abcdef\", role = \"{role}\" }}")
     });
     format!(
-        "admin.tokens = [{}]\n",
+        "admin.address = \"127.0.0.1:0\"\nadmin.tokens = [{}]\n",
         tokens.collect::<Vec<_>>().join(", ")
     )
 }

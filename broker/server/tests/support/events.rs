@@ -36,12 +36,13 @@ impl Events {
         serde_json::from_str(data).expect("JSON")
     }
 
-    /// Waits until the broker closes the stream.
-    pub fn expect_end(mut self) {
+    /// Waits until the broker completes the response and closes the connection.
+    pub fn expect_end(self) {
         // The limit lets the test fail if the stream continues.
-        let mut rest = self.0.by_ref().take(64 * 1024);
-        rest.read_to_end(&mut Vec::new()).expect("the stream ends");
-        assert!(rest.limit() > 0, "the stream continues");
+        let mut rest = Vec::new();
+        let read = self.0.take(64 * 1024).read_to_end(&mut rest);
+        read.expect("the stream ends");
+        assert!(rest.ends_with(b"0\r\n\r\n"), "the last chunk is missing");
     }
 
     fn line(&mut self) -> String {

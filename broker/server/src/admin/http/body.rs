@@ -31,6 +31,8 @@ pub struct EventStream {
     ends_at: Instant,
     /// Permit that counts towards the limit on open streams.
     pub permit: Option<OwnedSemaphorePermit>,
+    /// Completes when the reader loses its access. The stream then ends without its buffered events.
+    pub revocation: Option<Pin<Box<dyn Future<Output = ()>>>>,
 }
 
 /// Origin of the events on an event stream.
@@ -93,10 +95,16 @@ impl EventStream {
             heartbeat: Box::pin(sleep(HEARTBEAT)),
             ends_at: Instant::now() + MAX_STREAM_DURATION,
             permit: None,
+            revocation: None,
         }
     }
 
     fn next(&mut self, context: &mut Context<'_>) -> Poll<Option<Bytes>> {
+        if let Some(revocation) = &mut self.revocation
+            && revocation.as_mut().poll(context).is_ready()
+        {
+            return Poll::Ready(None);
+        }
         let now = Instant::now();
         let event = match self.source.poll(context) {
             Poll::Ready(event) => event,

@@ -22,13 +22,23 @@ export function takeToken() {
   return true;
 }
 
+/** Settles when the last POST that may return a token is answered. */
+let tokenArrival = Promise.resolve();
+
 async function request(method, path, { signal, body } = {}) {
+  // The first user ends the event streams before the response with the token arrives. They must not reopen without it.
+  if (method === "GET") await tokenArrival;
+  const sentToken = token;
   const headers = { "Content-Type": "application/json", ...(token && { Authorization: "Bearer " + token }) };
   const options = { method, headers, signal, body: method === "POST" ? JSON.stringify(body ?? {}) : undefined };
   const response = await fetch("api/v1/" + path, options).catch(() => {
     throw signal?.aborted ? signal.reason : new RequestError("The broker does not respond.", 0);
   });
   if (response.ok) return response;
+  if (response.status === 401 && method === "GET") {
+    await tokenArrival;
+    if (token !== sentToken) return request(method, path, { signal });
+  }
   const text = await response.text();
   let error = text.trim();
   try { ({ error } = JSON.parse(text)); } catch { /* While the broker starts, error responses are plain text. */ }
@@ -37,7 +47,14 @@ async function request(method, path, { signal, body } = {}) {
 
 const json = async (response) => (response.status === 204 ? null : response.json());
 export const get = async (path, signal) => json(await request("GET", path, { signal }));
-export const post = async (path, body) => json(await request("POST", path, { body }));
+export function post(path, body) {
+  const answer = request("POST", path, { body }).then(json);
+  // The first user makes a token necessary, which keeps this browser tab logged in. The caller handles errors.
+  if (!token && path.startsWith("users")) {
+    tokenArrival = answer.then((result) => { if (result.admin_token) keepToken(result.admin_token); }, () => {});
+  }
+  return answer;
+}
 export const remove = async (path) => json(await request("DELETE", path));
 
 /** Builds a query string, leaving out empty values. */

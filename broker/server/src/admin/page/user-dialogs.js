@@ -1,7 +1,7 @@
 // @ts-check
 // Dialogs that change managed users and access rules.
 
-import { keepToken, post, query, remove } from "./api.js";
+import { post, query, remove } from "./api.js";
 import { fill, h } from "./dom.js";
 import { icon, notify } from "./parts.js";
 import { nodeList, RequestError } from "./words.js";
@@ -41,7 +41,7 @@ import { nodeList, RequestError } from "./words.js";
  * @property {(values: Record<string, string>, parameters: string) => Promise<Result>} send
  * @property {string} done Notice after the change.
  */
-/** @typedef {{ missing: string[], warnings?: string[], admin_token?: string }} Result */
+/** @typedef {{ missing: string[], warnings?: string[] }} Result */
 
 /** @param {Rule} rule */
 export const describeClients = ({ clients, user }) =>
@@ -117,9 +117,7 @@ function open(editor, { title, fields = [], effects, verb, send, done }) {
     const values = /** @type {Record<string, string>} */ (Object.fromEntries(new FormData(form)));
     button.disabled = true;
     try {
-      const { missing, warnings = [], admin_token: token } = await send(values, query({ version: String(version), confirm: "true" }));
-      // The first user makes a token necessary, which keeps this browser tab logged in.
-      if (token) keepToken(token);
+      const { missing, warnings = [] } = await send(values, query({ version: String(version), confirm: "true" }));
       dialog.close();
       const pending = missing.length ? [`Not yet in effect on ${nodeList(missing)}.`] : [];
       notify([done, ...warnings, ...pending].join(" "));

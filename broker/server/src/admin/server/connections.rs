@@ -41,6 +41,8 @@ const LIFETIME: Duration = Duration::from_secs(60);
 /// Extra time for completing the last response on a connection whose `LIFETIME` has passed. It exceeds the time limits
 /// for request bodies and for replies of other nodes together.
 const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(45);
+/// Time in which a client that has lost its access may read the end of its event stream.
+const REVOKED_STREAM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Admin connection that may be closed to make room for a new one, as long as no request on it was authenticated.
 struct Evictable {
@@ -95,10 +97,13 @@ async fn accept(listener: TcpListener, startup: Rc<Startup>) {
         };
         let streams = streams.clone();
         let connection = spawn_local(async move {
-            // Dropping the connection also ends a stream whose client doesn't read, and its requests to other nodes.
+            // A revoked stream ends by itself, unless its client has stopped reading.
+            let revoked = async {
+                context.wait_for_revocation().await;
+                sleep(REVOKED_STREAM_TIMEOUT).await;
+            };
             tokio::select! {
-                biased;
-                () = context.wait_for_revocation() => {}
+                () = revoked => {}
                 () = connection(stream, &context, streams) => {}
             }
             drop(permit);

@@ -89,7 +89,12 @@ pub async fn handle(context: &ConnectionContext, request: Request<Incoming>) -> 
     if is_read && !admin.tokens.still_admit(&caller) {
         return guard::Refusal::Token.reply();
     }
-    if matches!(reply.body(), Body::Stream(_)) {
+    if let Body::Stream(events) = reply.body_mut() {
+        let reader = (admin.clone(), caller.clone());
+        events.revocation = Some(Box::pin(async move {
+            let (admin, caller) = reader;
+            admin.tokens.wait_for_revocation(&caller).await;
+        }));
         // A stream is the last response on its connection, so that each connection has only one reader to watch.
         let close = HeaderValue::from_static("close");
         reply.headers_mut().insert(CONNECTION, close);
