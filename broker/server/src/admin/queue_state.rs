@@ -11,6 +11,10 @@ const NEARLY_FULL_PERCENT: usize = 80;
 /// whenever the client reads, so its length alone doesn't show that most messages are lost.
 const DROPPING_TIME: Duration = Duration::from_secs(10);
 
+/// Effect of a full queue whose client is connected and hasn't lost messages yet.
+pub const BACK_PRESSURE_TEXT: &str =
+    "Publishers of QoS 1 and 2 wait while the client makes progress; other messages are dropped.";
+
 /// Content and limits of a client's queue, and the messages that it has dropped.
 pub struct ClientQueueState {
     pub messages: usize,
@@ -35,14 +39,19 @@ impl ClientQueueState {
         self.limits.are_reached(self.messages, self.bytes)
     }
 
-    /// Returns whether the queue is full, or was full a moment ago and still has messages.
-    pub fn loses_messages(&self) -> bool {
-        self.is_full() || self.messages > 0 && self.drops.as_ref().is_some_and(is_recent)
+    /// Returns whether the queue has dropped messages a moment ago and still has messages.
+    pub fn is_dropping(&self) -> bool {
+        self.messages > 0 && self.drops.as_ref().is_some_and(is_recent)
     }
 
-    /// Returns whether the queue loses messages or is about to.
+    /// Returns whether the queue is full, or was full a moment ago.
+    pub fn is_overloaded(&self) -> bool {
+        self.is_full() || self.is_dropping()
+    }
+
+    /// Returns whether the queue is overloaded or is about to be.
     pub fn is_nearly_full(&self) -> bool {
-        self.nearest_limit().0 >= NEARLY_FULL_PERCENT || self.loses_messages()
+        self.nearest_limit().0 >= NEARLY_FULL_PERCENT || self.is_overloaded()
     }
 
     /// Returns how much of the nearest limit is used, in percent, and the name of its setting.
@@ -106,9 +115,9 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_with_room_loses_messages_if_it_has_just_dropped_some() {
-        assert!(queue(100, 1000, Some(0)).loses_messages());
-        assert!(!queue(100, 1000, Some(60)).loses_messages());
-        assert!(!queue(0, 0, Some(0)).loses_messages());
+    fn a_queue_with_room_is_dropping_if_it_has_just_dropped_some() {
+        assert!(queue(100, 1000, Some(0)).is_dropping());
+        assert!(!queue(100, 1000, Some(60)).is_dropping());
+        assert!(!queue(0, 0, Some(0)).is_dropping());
     }
 }

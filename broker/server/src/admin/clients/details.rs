@@ -97,7 +97,7 @@ async fn details_of(call: Call) -> Reply {
         "inflight_limit": details.map(|details| details.inflight_limit),
         "queue_limit": finite(queue.limits.messages),
         "queue_limit_bytes": finite(queue.limits.bytes),
-        "queue_full": queue.loses_messages(),
+        "queue_full": queue.is_overloaded(),
         "queue_dropped": queue.dropped(),
         "queue_dropped_at": queue.drops.as_ref().map(|drops| unix_millis(drops.at)),
         "received": details.map(|details| details.received),

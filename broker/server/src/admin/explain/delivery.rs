@@ -5,10 +5,10 @@ use std::sync::Arc;
 use dunlin_router::{NodeDeliveryState, Router, RoutingPlan, Session, ShareTarget};
 use dunlin_topic::TopicName;
 
-use super::recipients::{BridgeDelivery, Recipients, reaches_a_group};
+use super::recipients::{BridgeDelivery, ClientQueue, Recipients, reaches_a_group};
 use super::step::Step;
 use crate::admin::bridge_state::BridgeState;
-use crate::admin::queue_state::ClientQueueState;
+use crate::admin::queue_state::{BACK_PRESSURE_TEXT, ClientQueueState};
 use crate::text::display::{format_thousands, node_label};
 
 /// Maximum number of subscribers listed by name.
@@ -138,7 +138,9 @@ fn queues(nodes: &[Recipients], passes: bool, has_bridges: bool) -> Option<Step>
         })
     };
     let (slowest, queue) = clients().max_by_key(|(_, it)| it.queued_messages)?;
-    if let Some((first, _)) = clients().find(|(_, it)| it.queue_full) {
+    let slows_publishers = |it: &ClientQueue| it.queue_full && it.connected && !it.queue_dropping;
+    let waits = clients().find(|(_, it)| slows_publishers(it));
+    if let Some((first, _)) = clients().find(|(_, it)| it.queue_full && !slows_publishers(it)) {
         let who = match nodes.iter().map(|it| it.full_queues).sum::<usize>() {
             0 | 1 => format!("{first} does not get the message because its queue is full"),
             all => format!(
@@ -147,7 +149,11 @@ fn queues(nodes: &[Recipients], passes: bool, has_bridges: bool) -> Option<Step>
             ),
         };
         let text = format!("{who} (limits.queued_messages, limits.queued_bytes).");
-        return Some(Step::obstacle(TITLE, passes, text));
+        return Some(Step::obstacle(TITLE, passes || waits.is_some(), text));
+    }
+    if let Some((slow, _)) = waits {
+        let text = format!("The queue of {slow} is full. {BACK_PRESSURE_TEXT}");
+        return Some(Step::obstacle(TITLE, true, text));
     }
     if let Some((slow, _)) = clients().find(|(_, it)| it.queue_dropping) {
         let text = format!(
@@ -222,12 +228,16 @@ fn queue_of_client(queue: &ClientQueueState, is_connected: bool) -> Step {
     const TITLE: &str = "Queue";
     let waiting = format_thousands(queue.messages as u64);
     let (percent, setting) = queue.nearest_limit();
-    if queue.is_full() {
+    if queue.is_full() && is_connected && !queue.is_dropping() {
+        let text =
+            format!("The queue is full with {waiting} messages ({setting}). {BACK_PRESSURE_TEXT}");
+        Step::obstacle(TITLE, true, text)
+    } else if queue.is_full() {
         let text = format!(
             "The queue is full with {waiting} messages, and new ones are dropped ({setting})."
         );
         Step::obstacle(TITLE, false, text)
-    } else if queue.loses_messages() {
+    } else if queue.is_dropping() {
         let text = format!(
             "The queue keeps filling up, and then drops new messages ({setting}). Queued: {waiting}. Dropped so far: {}.",
             format_thousands(queue.dropped())

@@ -13,7 +13,7 @@ pub use super::problem::Problem;
 use super::{bridges, flood, password_queue, refusals};
 use crate::admin::bridge_state;
 use crate::admin::context::Admin;
-use crate::admin::queue_state::ClientQueueState;
+use crate::admin::queue_state::{BACK_PRESSURE_TEXT, ClientQueueState};
 use crate::text::display::{capitalize, format_thousands, node_label};
 
 /// Kind of the problem that a node is down or unreachable.
@@ -210,8 +210,15 @@ fn full_queue(session: &Session, queue: &ClientQueueState) -> Problem {
     } else {
         "The client is offline."
     };
-    let (state, then) = if queue.loses_messages() {
+    let (state, then) = if queue.is_dropping() || queue.is_full() && !session.is_connected() {
         ("full", "New messages are dropped.")
+    } else if queue.is_full() {
+        ("full", BACK_PRESSURE_TEXT)
+    } else if session.is_connected() {
+        (
+            "nearly full",
+            "When it is full, publishers wait or messages are dropped.",
+        )
     } else {
         ("nearly full", "When it is full, new messages are dropped.")
     };
@@ -237,7 +244,7 @@ fn queues(sessions: &[Arc<Session>], router: &Router) -> Vec<Problem> {
         queues.filter(|(_, queue)| queue.is_nearly_full()).collect();
     // Equally full queues are sorted by client ID, so that each check names the same ones.
     nearly_full_queues.sort_by_cached_key(|(session, queue)| {
-        let percent = if queue.loses_messages() {
+        let percent = if queue.is_overloaded() {
             usize::MAX
         } else {
             queue.nearest_limit().0

@@ -9,7 +9,7 @@ fn client(client_id: &str, queued_messages: usize, queue_full: bool) -> ClientQu
         client_id: client_id.into(),
         connected: true,
         queue_full,
-        queue_dropping: false,
+        queue_dropping: queue_full,
         queued_messages,
     }
 }
@@ -88,6 +88,10 @@ fn a_message_arrives_unless_all_queues_are_full() {
     assert_eq!(both[1], format!("warn: {text}"));
     let delayed = "ok: Delayed for b: 1,500 messages are queued before it.";
     assert_eq!(explained(&plan, &[slow()])[1], delayed);
+    let mut waiting = full();
+    waiting.clients[0].queue_dropping = false;
+    let waits = "warn: The queue of a on node-2 is full. Publishers of QoS 1 and 2 wait";
+    assert!(explained(&plan, &[waiting])[1].starts_with(waits));
     let mut dropping = slow();
     dropping.clients[1].queue_dropping = true;
     assert!(explained(&plan, &[dropping])[1].starts_with("warn: b loses messages"));
