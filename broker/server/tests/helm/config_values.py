@@ -79,7 +79,7 @@ def limits(kinds: dict[str, str]) -> Iterator[dict[str, Any]]:
 def schema_matches_broker() -> None:
     """Tests that the schema accepts each value that the broker accepts, and rejects common mistakes."""
     kinds = keys()
-    words = sorted({word for kind in kinds.values() for word in re.findall(r'"([\w.]+)"', kind)})
+    words = sorted({word for kind in kinds.values() for word in re.findall(r'"([\w./]+)"', kind)})
     strict = {key for key, kind in kinds.items() if re.match(r'a (size|duration|number)|true|"[^"]*" or', kind)}
     accepted: set[str] = set()
     with tempfile.TemporaryDirectory() as name:
