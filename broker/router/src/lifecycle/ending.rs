@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use dunlin_journal::Change;
+use dunlin_journal::{Change, ClientIdentity};
 use dunlin_metrics::Counter;
 use dunlin_session::{Delivery, SessionId, SessionState, Will};
 use dunlin_time::Now;
@@ -78,16 +78,18 @@ impl Dispatch {
     }
 
     /// Publishes a will that was passed to [`Cluster::publish_will`](crate::ports::Cluster::publish_will). Returns the
-    /// position in the store's log that must be committed before the will is safe.
+    /// position in the store's log that must be committed before the will is safe. `identity` is the encoded
+    /// [`ClientIdentity`] of its client.
     pub fn publish_cluster_will(
         &mut self,
         will: &Will,
         publisher: SessionId,
         client_id: &str,
+        identity: Option<&str>,
     ) -> Commit {
-        // The backup of a will has no user name.
-        let mut published =
-            self.publish_will_message(will, publisher, (client_id, ""), Origin::Untracked);
+        let user = identity.and_then(|it| ClientIdentity::decode(it)?.user);
+        let names = (client_id, user.as_deref().unwrap_or_default());
+        let mut published = self.publish_will_message(will, publisher, names, Origin::Untracked);
         self.complete_now(&mut published);
         // Subscribers must get the will before the messages of the client's next connection.
         self.flush_mailboxes();

@@ -94,7 +94,7 @@ impl Node {
             metadata.stay_down();
         }
         let named = |name: &str| std::thread::Builder::new().name(name.into());
-        let confirm = Builder::new_current_thread().build()?;
+        let confirm = Builder::new_current_thread().enable_time().build()?;
         named("confirm").spawn(move || confirm.block_on(confirmations))?;
         let files = directory.join("log");
         let thread = named("metadata").spawn(move || run_metadata(metadata, &files))?;

@@ -115,13 +115,11 @@ impl WillPublisher {
         }
         let mut dispatch = self.dispatch.borrow_mut();
         let publish = |it: &DueWill| {
-            let owner = it
-                .identity
-                .as_deref()
-                .map(|identity| WillOwner::Identity(&it.client_id, identity));
+            let (client_id, identity) = (&it.client_id, it.identity.as_deref());
+            let owner = identity.map(|identity| WillOwner::Identity(client_id, identity));
             let is_permitted = owner.is_none_or(|owner| dispatch.permits_will(&it.will, owner));
             is_permitted
-                .then(|| dispatch.publish_cluster_will(&it.will, it.publisher, &it.client_id))
+                .then(|| dispatch.publish_cluster_will(&it.will, it.publisher, client_id, identity))
         };
         let commit = wills.iter().filter_map(publish).max().unwrap_or_default();
         let acks = [dispatch.take_pending_acks(), dispatch.request_all_acks()];
