@@ -5,9 +5,9 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use dunlin::commands;
-use dunlin::config::load::{from_mosquitto, from_toml};
-use dunlin::config::{
+use dunlin_cli::commands;
+use dunlin_config::load::{from_mosquitto, from_toml};
+use dunlin_config::{
     AnonymousAccess, Auto, ByteSize, Config, ConfigRequest, ConfigSource, ListenAddress,
     LoadedConfig, LogDestination, LogLevel, MachineResources, MemoryBudget, Secret, StoreKind,
     WorkerCount, load, print, reference,
@@ -345,8 +345,8 @@ fn failover_instances_always_store_on_disk() {
     };
     let node = load(&request).expect("valid configuration");
     assert_eq!(node.config.store, StoreKind::Memory);
-    let snapshot = dunlin::config::ConfigSnapshot::capture(&node);
-    let instance = dunlin::config::FileCopies::default().load(&snapshot, "name", "data".as_ref());
+    let snapshot = dunlin_config::ConfigSnapshot::capture(&node);
+    let instance = dunlin_config::FileCopies::default().load(&snapshot, "name", "data".as_ref());
     assert_eq!(instance.expect("a copy").config.store, StoreKind::Disk);
 }
 

@@ -5,15 +5,15 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use dunlin::config::load::load_mosquitto_conf;
-use dunlin::config::{
+use dunlin_auth::set_password;
+use dunlin_config::load::load_mosquitto_conf;
+use dunlin_config::mosquitto::directives::{self, Scope, Treatment};
+use dunlin_config::mosquitto::lines::INCLUDED_FILES_MAX;
+use dunlin_config::{
     AnonymousAccess, Auto, BridgeDirection, BridgeStart, ByteSize, Config, ConfigRequest,
     ConfigSource, Durability, ListenAddress, ListenerConfig, LoadedConfig, LogDestination,
     LogLevel, MemoryBudget, MqttVersion, Protocol, ProxyTls, StoreKind, TlsVersion, load, print,
 };
-use dunlin::mosquitto::directives::{self, Scope, Treatment};
-use dunlin::mosquitto::lines::INCLUDED_FILES_MAX;
-use dunlin_auth::set_password;
 use tempfile::TempDir;
 
 /// Creates a directory with a mosquitto.conf.

@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use clap::CommandFactory;
-use dunlin::cli::Cli;
-use dunlin::config::reference;
+use dunlin_cli::arguments::Cli;
 use dunlin_codec::{Packet, Qos};
+use dunlin_config::reference;
 use serde_json::Value;
 
 use super::{families, json};

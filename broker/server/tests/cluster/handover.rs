@@ -329,5 +329,6 @@ fn a_node_and_its_instances_share_the_memory_limit() {
 }
 
 fn memory_bytes(process: u32, key: &str) -> u64 {
-    dunlin::machine::proc_bytes(&format!("/proc/{process}/status"), key).expect("it runs")
+    dunlin_subsystems::process::machine::proc_bytes(&format!("/proc/{process}/status"), key)
+        .expect("it runs")
 }

@@ -1,0 +1,136 @@
+//! Steps that all changes of users and rules share: the check of the version, the commit and the audit log.
+
+use std::sync::Arc;
+
+use dunlin_subsystems::cluster::CommitError;
+use dunlin_subsystems::managed_access::document::Document;
+use dunlin_subsystems::managed_access::edit::{Edit, EditError};
+use dunlin_subsystems::managed_access::leftovers;
+use hyper::StatusCode;
+use serde_json::{Value, json};
+
+use crate::call::Call;
+use crate::http::parameter::{Parameter, ParameterType};
+use crate::http::reply::{self, Reply};
+use crate::peers::request::NodeRequest;
+
+/// Parameter with the version on which a change is based.
+pub const VERSION: Parameter = Parameter::new(
+    "version",
+    ParameterType::Version,
+    "Fail with 409 unless users and rules have this version; without it, the change applies to the newest version",
+);
+
+/// Returns the current document, for checks before a change is committed.
+///
+/// # Errors
+/// An error response, if there is an `obstacle` or the request names another version.
+pub async fn base(call: &Call, obstacle: Option<&str>) -> Result<Arc<Document>, Reply> {
+    if let Some(obstacle) = obstacle {
+        return Err(reply::error(StatusCode::FORBIDDEN, obstacle));
+    }
+    let store = &call.admin.access;
+    let Some(version) = requested_version(call) else {
+        return Ok(store.document());
+    };
+    // The caller may have got the version from a node that is ahead of this one.
+    store.wait_for(version).await;
+    let document = store.document();
+    if document.version == version {
+        return Ok(document);
+    }
+    let what = format!(
+        "users and rules have version {}, not {version}, so the change was not applied: check them and try again",
+        document.version
+    );
+    Err(reply::error(StatusCode::CONFLICT, &what))
+}
+
+/// Returns the next version of `base`.
+///
+/// # Errors
+/// An error response, if the change is invalid or not possible.
+fn prepare(base: &Document, edit: &Edit) -> Result<Document, Reply> {
+    edit.apply(base).map_err(|error| match error {
+        EditError::Invalid(what) => reply::bad_request(&what),
+        EditError::NotFound(what) => reply::not_found(&what),
+        EditError::Conflict(what) => reply::error(StatusCode::CONFLICT, &what),
+    })
+}
+
+/// Commits a change if `check` accepts the document that it changes, and waits until the change is in effect on all
+/// reachable nodes. Returns that document and the body of the response.
+///
+/// # Errors
+/// An error response, if the change is not possible or cannot be stored.
+pub async fn commit(
+    call: &Call,
+    edit: &Edit,
+    check: impl Fn(&Document) -> Result<(), Reply>,
+) -> Result<(Arc<Document>, Value), Reply> {
+    let checked = |base: &Document| prepare(base, edit).and_then(|next| check(base).map(|()| next));
+    let store = &call.admin.access;
+    let (base, outcome) = store.change(requested_version(call), checked).await?;
+    let version = base.version + 1;
+    if matches!(outcome, Ok(()) | Err(CommitError::Unconfirmed)) {
+        audit(call, &base, edit, outcome.is_ok());
+    }
+    outcome.map_err(|error| {
+        let status = match error {
+            CommitError::Conflict => StatusCode::CONFLICT,
+            CommitError::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
+            CommitError::Storage(_) => StatusCode::INSUFFICIENT_STORAGE,
+            CommitError::Unconfirmed => StatusCode::GATEWAY_TIMEOUT,
+        };
+        reply::error(status, &error.to_string())
+    })?;
+    let review = call.admin.listeners.borrow().review_completion();
+    review.wait().await;
+    let request = NodeRequest::from_this_node(&format!("/api/v1/access?version={version}"));
+    let (replies, mut missing) = request.send_to_all(&call.admin.cluster).await;
+    let behind = replies.into_iter();
+    let behind = behind.filter(|reply| reply.value["version"].as_u64() < Some(version));
+    missing.extend(behind.map(|reply| reply.node));
+    Ok((base, json!({ "version": version, "missing": missing })))
+}
+
+/// Adds warnings to the body of a response, if there are any.
+pub fn warn(answer: &mut Value, warnings: impl IntoIterator<Item = String>) {
+    let warnings: Vec<_> = warnings.into_iter().collect();
+    if !warnings.is_empty() {
+        answer["warnings"] = warnings.into();
+    }
+}
+
+fn requested_version(call: &Call) -> Option<u64> {
+    call.text(VERSION.name)?.parse().ok()
+}
+
+/// Writes the audit log entry of a change of `base`. It contains neither the password nor its hash.
+fn audit(call: &Call, base: &Document, edit: &Edit, is_confirmed: bool) {
+    let (change, user, rule) = match edit {
+        Edit::CreateUser { name, .. } => ("create user", Some(name), None),
+        Edit::SetPassword { name, .. } => ("set password", Some(name), None),
+        Edit::DeleteUser { name, .. } => ("delete user", Some(name), None),
+        Edit::CreateRule(rule) => ("create rule", None, Some((base.head.last_rule + 1, rule))),
+        Edit::DeleteRule(id) => ("delete rule", None, base.rules.get(id).map(|it| (*id, it))),
+    };
+    let (id, rule) = rule.unzip();
+    tracing::info!(
+        target: "audit",
+        caller = call.caller.name,
+        address = call.caller.address.map(tracing::field::display),
+        change,
+        user = user.or(rule.and_then(|rule| rule.user.as_ref())),
+        rule = id,
+        clients = rule.map(|rule| &rule.clients),
+        access = rule.map(|rule| &rule.access),
+        topic = rule.map(|rule| &rule.topic),
+        version = base.version + 1,
+        confirmed = is_confirmed,
+        "users and rules changed"
+    );
+    if let Edit::DeleteUser { rules, .. } = edit {
+        leftovers::audit(base, rules);
+    }
+}

@@ -1,0 +1,82 @@
+//! Search and paging in the lists of users and rules.
+
+use std::sync::Arc;
+
+use dunlin_auth::AccessPolicy;
+use dunlin_subsystems::managed_access::document::Document;
+use hyper::StatusCode;
+use serde_json::{Value, json};
+use tokio::task::spawn_blocking;
+
+use crate::call::Call;
+use crate::http::parameter::{AFTER, LIMIT, NODE, Parameter, ParameterType};
+use crate::http::reply::{self, Reply};
+
+/// Parameters of both lists.
+pub const PARAMETERS: &[Parameter] = &[
+    Parameter::new(
+        "search",
+        ParameterType::Text,
+        "Only entries with this text in their user name or topic, ignoring case",
+    ),
+    LIMIT,
+    AFTER,
+    NODE,
+];
+
+/// Request for a page, and the users and rules to list.
+pub struct Listing {
+    pub document: Arc<Document>,
+    policies: Vec<(String, Arc<AccessPolicy>)>,
+    /// Search text in lower case.
+    search: String,
+    after: String,
+    limit: usize,
+}
+
+impl Listing {
+    /// Responds with the result of `list`, which runs on another thread because files can have many entries.
+    pub async fn respond(call: Call, list: fn(&Listing) -> Value) -> Reply {
+        let listing = Listing {
+            document: call.admin.access.document(),
+            policies: call.admin.listeners.borrow().policies(),
+            search: call.text("search").unwrap_or_default().to_lowercase(),
+            after: call.text(AFTER.name).unwrap_or_default().to_owned(),
+            limit: call.limit(),
+        };
+        match spawn_blocking(move || list(&listing)).await {
+            Ok(page) => reply::json(&page),
+            Err(error) => reply::error(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
+        }
+    }
+
+    /// Returns the access policies of the listeners.
+    pub fn policies(&self) -> impl Iterator<Item = &AccessPolicy> {
+        self.policies.iter().map(|(_, policy)| &**policy)
+    }
+
+    /// Returns whether a text contains the search text.
+    pub fn matches(&self, text: &str) -> bool {
+        self.search.is_empty() || text.to_lowercase().contains(&self.search)
+    }
+
+    /// Returns the requested page as the field `name` of a response. Each entry has a unique key, which orders the list
+    /// and serves as cursor.
+    pub fn page<T>(
+        &self,
+        name: &str,
+        mut entries: Vec<(String, T)>,
+        describe: impl Fn(&T) -> Value,
+    ) -> Value {
+        entries.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+        let rest = &entries[entries.partition_point(|(key, _)| *key <= self.after)..];
+        let page = &rest[..rest.len().min(self.limit)];
+        let next = page.last().filter(|_| page.len() < rest.len());
+        json!({
+            "version": self.document.version,
+            name: page.iter().map(|(_, entry)| describe(entry)).collect::<Vec<_>>(),
+            "total": entries.len(),
+            "next": next.map(|(key, _)| key),
+        })
+    }
+}

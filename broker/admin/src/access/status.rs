@@ -1,0 +1,158 @@
+//! `access`: the version of the managed users and rules, and the effects that the next change would have.
+
+use std::sync::Arc;
+
+use dunlin_auth::{AccessPolicy, AllowAnonymous};
+use dunlin_subsystems::managed_access::document::Document;
+use serde_json::json;
+
+use crate::call::Call;
+use crate::context::Admin;
+use crate::http::parameter::{NODE, Parameter, ParameterType};
+use crate::http::reply::{self, Reply};
+use crate::route::Route;
+
+pub const ROUTES: &[Route] = &[Route::get(
+    "access",
+    "Version and number of managed users and rules, and the listeners to which they apply",
+    |call| Box::pin(status(call)),
+)
+.with_parameters(&[
+    NODE,
+    Parameter::new(
+        "version",
+        ParameterType::Version,
+        "Wait up to 1.5 seconds until this version is in effect",
+    ),
+])];
+
+const NO_DATA_DIR: &str = "managed users and rules are stored in data_dir, which this broker does not use because \
+                           of store = \"memory\"";
+
+async fn status(call: Call) -> Reply {
+    let admin = &call.admin;
+    if let Some(version) = call.text("version").and_then(|text| text.parse().ok()) {
+        admin.access.wait_for(version).await;
+    }
+    let document = admin.access.document();
+    let scope = Scope::of(admin);
+    reply::json(&json!({
+        "version": document.version,
+        "users": document.users.len(),
+        "rules": document.rules.len(),
+        "user_listeners": scope.listeners(AccessPolicy::uses_managed_users),
+        "rule_listeners": scope.listeners(AccessPolicy::uses_managed_rules),
+        "cannot_create_users": scope.user_obstacle(),
+        "cannot_create_rules": scope.rule_obstacle(),
+        "first_user_effects": scope.first_user_effects(),
+        "first_rule_effect": scope.first_rule_effect(&document),
+        "last_rule_effect": scope.last_rule_effect(&document),
+    }))
+}
+
+/// The parts of the broker that managed users and rules affect.
+pub struct Scope {
+    /// Names and access policies of the listeners.
+    pub policies: Vec<(String, Arc<AccessPolicy>)>,
+    is_writable: bool,
+    needs_admin_token: bool,
+}
+
+impl Scope {
+    pub fn of(admin: &Admin) -> Self {
+        Scope {
+            policies: admin.listeners.borrow().policies(),
+            is_writable: admin.access.is_writable(),
+            needs_admin_token: !admin.tokens.accepted().is_empty(),
+        }
+    }
+
+    /// Returns why no change is possible.
+    pub fn obstacle(&self) -> Option<&'static str> {
+        (!self.is_writable).then_some(NO_DATA_DIR)
+    }
+
+    /// Returns why users cannot be created.
+    pub fn user_obstacle(&self) -> Option<&'static str> {
+        let is_unused = self.listeners(AccessPolicy::uses_managed_users).is_empty();
+        self.obstacle().or(is_unused.then_some(
+            "no listener would accept a managed user, because each has its own password_file or takes user names \
+             from certificates",
+        ))
+    }
+
+    /// Returns why rules cannot be created.
+    pub fn rule_obstacle(&self) -> Option<&'static str> {
+        let is_unused = self.listeners(AccessPolicy::uses_managed_rules).is_empty();
+        self.obstacle().or(is_unused
+            .then_some("no listener would apply a managed rule, because each has its own acl_file"))
+    }
+
+    /// Returns whether a name is missing from the users, unless all names come from plugins or certificates.
+    pub fn lacks_user(&self, name: &str) -> bool {
+        let is_external = self.listeners(AccessPolicy::has_passwords).is_empty()
+            && !self.listeners(AccessPolicy::supports_login).is_empty();
+        !is_external && self.listeners(|policy| policy.has_user(name)).is_empty()
+    }
+
+    /// Describes what the next user would change for other clients and for operators.
+    pub fn first_user_effects(&self) -> Vec<String> {
+        let mut effects = Vec::new();
+        let closing = self.listeners(AccessPolicy::is_anonymous_until_first_user);
+        if !closing.is_empty() {
+            effects.push(format!(
+                "With the first user, clients without a valid login are disconnected and refused on {}, also from \
+                 this machine. Set `access.allow_anonymous` to accept clients without a user name.",
+                closing.join(", ")
+            ));
+        }
+        let verifying = self.listeners(|policy| {
+            policy.uses_managed_users()
+                && !policy.is_anonymous_until_first_user()
+                && !policy.supports_login()
+                && policy.anonymous() != AllowAnonymous::No
+        });
+        if !verifying.is_empty() {
+            effects.push(format!(
+                "With the first user, clients that send an unknown user name are disconnected and refused on {}.",
+                verifying.join(", ")
+            ));
+        }
+        if !self.needs_admin_token {
+            effects.push(
+                "The dashboard and the API then require a token. `dunlin dashboard` prints a login link."
+                    .into(),
+            );
+        }
+        effects
+    }
+
+    /// Describes what the next rule would change for topics that it doesn't match.
+    pub fn first_rule_effect(&self, document: &Document) -> Option<String> {
+        let listeners = self.without_acl_file()?;
+        document.rules.is_empty().then(|| {
+            format!("With the first rule, clients on {listeners} may only use topics that a rule allows.")
+        })
+    }
+
+    /// Describes what the deletion of the only rule would change.
+    pub fn last_rule_effect(&self, document: &Document) -> Option<String> {
+        let listeners = self.without_acl_file()?;
+        (document.rules.len() == 1).then(|| {
+            format!(
+                "Without the last rule, clients on {listeners} may use all topics, unless a plugin restricts them."
+            )
+        })
+    }
+
+    /// Names the listeners whose only rules are the managed ones.
+    fn without_acl_file(&self) -> Option<String> {
+        let names = self.listeners(|it| it.uses_managed_rules() && it.acl_file().is_none());
+        (!names.is_empty()).then(|| names.join(", "))
+    }
+
+    fn listeners(&self, is_included: impl Fn(&AccessPolicy) -> bool) -> Vec<&str> {
+        let included = self.policies.iter().filter(|(_, it)| is_included(it));
+        included.map(|(name, _)| name.as_str()).collect()
+    }
+}

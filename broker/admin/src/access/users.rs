@@ -1,0 +1,253 @@
+//! `users`: lists users, and creates, changes and deletes managed ones.
+
+use std::collections::BTreeMap;
+
+use dunlin_auth::{AccessPolicy, PasswordHash, hash_password};
+use dunlin_config::AdminRole;
+use dunlin_subsystems::managed_access::edit::{DEFAULT_DENY_TOPIC, Edit};
+use dunlin_subsystems::managed_access::leftovers;
+use hyper::StatusCode;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
+
+use super::change::{self, VERSION};
+use super::listing::{self, Listing};
+use super::status::Scope;
+use crate::call::Call;
+use crate::http::reply::{self, Reply};
+use crate::route::Route;
+
+pub const ROUTES: &[Route] = &[
+    Route::get(
+        "users",
+        "Managed users and the users of password files",
+        |call| Box::pin(Listing::respond(call, list)),
+    )
+    .with_parameters(listing::PARAMETERS),
+    Route::post("users", "Create a managed user", |call| {
+        Box::pin(async move { create(&call).await.unwrap_or_else(|refusal| refusal) })
+    })
+    .with_parameters(&[VERSION])
+    .with_role(AdminRole::Admin),
+    Route::post(
+        "users/{name}",
+        "Change the password of a managed user, whose clients stay connected",
+        |call| Box::pin(async move { set_password(&call).await.unwrap_or_else(|refusal| refusal) }),
+    )
+    .with_parameters(&[VERSION])
+    .with_role(AdminRole::Admin),
+    Route::delete(
+        "users/{name}",
+        "Delete a managed user with its connections, sessions and managed rules",
+        |call| Box::pin(async move { delete(&call).await.unwrap_or_else(|refusal| refusal) }),
+    )
+    .with_parameters(&[VERSION])
+    .with_role(AdminRole::Admin),
+];
+
+const MAX_PASSWORD_BYTES: usize = 1_024;
+const MAX_HASH_BYTES: usize = 512;
+
+/// Lets one password be hashed at a time, which takes 19 MiB.
+static HASHING: Semaphore = Semaphore::const_new(1);
+
+// Passwords are parsed as any value, because the error for a value of the wrong type would quote it.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NewUser {
+    name: String,
+    password: Option<Value>,
+    password_hash: Option<Value>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NewPassword {
+    password: Option<Value>,
+    password_hash: Option<Value>,
+}
+
+fn list(listing: &Listing) -> Value {
+    let files = listing.policies().filter_map(AccessPolicy::password_file);
+    let files: BTreeMap<_, _> = files
+        .map(|(path, users)| (path.display().to_string(), users))
+        .collect();
+    let configured = files.iter().flat_map(|(path, users)| {
+        let names = users.file().users();
+        names.map(move |name| (name, Some(path.as_str())))
+    });
+    let managed = listing.document.users.keys();
+    let all = managed.map(|name| (name.as_str(), None)).chain(configured);
+    // The space sorts a name before longer names that start with it.
+    let key = |name, file: Option<&str>| format!("{name} :{}", file.unwrap_or_default());
+    let found = all.filter(|(name, _)| listing.matches(name));
+    let found = found.map(|(name, file)| (key(name, file), (name, file)));
+    listing.page("users", found.collect(), |&(name, file)| {
+        let overriding = overriding_file(listing.policies(), name).filter(|_| file.is_none());
+        json!({
+            "name": name,
+            "managed": file.is_none(),
+            "file": file,
+            "overridden_by": overriding,
+        })
+    })
+}
+
+async fn create(call: &Call) -> Result<Reply, Reply> {
+    let NewUser {
+        name,
+        password,
+        password_hash,
+    } = call.json()?;
+    let scope = Scope::of(&call.admin);
+    change::base(call, scope.user_obstacle()).await?;
+    let policies = scope.policies.iter().map(|(_, policy)| &**policy);
+    if let Some(file) = overriding_file(policies, &name) {
+        let what = format!("user {name:?} exists already in {file}");
+        return Err(reply::error(StatusCode::CONFLICT, &what));
+    }
+    let hash = new_hash(password, password_hash).await?;
+    let edit = Edit::CreateUser {
+        name: name.clone(),
+        hash,
+    };
+    let (base, mut answer) = change::commit(call, &edit, |_| Ok(())).await?;
+    answer["effects"] = json!(scope.first_user_effects());
+    let managed = base.rules_of(&name).into_iter();
+    let mut places: Vec<_> = managed.map(|id| format!("managed rule {id}")).collect();
+    places.extend(leftovers::files_with_rules(&scope.policies, &name));
+    let warning = (!places.is_empty()).then(|| {
+        format!(
+            "Rules for this name exist already, and apply to the new user: {}.",
+            places.join(", ")
+        )
+    });
+    change::warn(&mut answer, warning);
+    // The first user ends access to the API without a token. A caller that had this access must not be locked out.
+    let had_no_token = call.caller.name.is_none() && !call.caller.is_node;
+    if let Some(token) = call.admin.tokens.created().filter(|_| had_no_token) {
+        answer["admin_token"] = token.reveal().into();
+    }
+    Ok(reply::json(&answer))
+}
+
+async fn set_password(call: &Call) -> Result<Reply, Reply> {
+    let NewPassword {
+        password,
+        password_hash,
+    } = call.json()?;
+    let scope = Scope::of(&call.admin);
+    let base = change::base(call, scope.obstacle()).await?;
+    let name = call.text("name").unwrap_or_default().to_owned();
+    if !base.users.contains_key(&name) {
+        refuse_configured(&scope, &name)?;
+    }
+    let hash = new_hash(password, password_hash).await?;
+    let (_, answer) = change::commit(call, &Edit::SetPassword { name, hash }, |_| Ok(())).await?;
+    Ok(reply::json(&answer))
+}
+
+async fn delete(call: &Call) -> Result<Reply, Reply> {
+    let scope = Scope::of(&call.admin);
+    let base = change::base(call, scope.obstacle()).await?;
+    let name = call.text("name").unwrap_or_default().to_owned();
+    if !base.users.contains_key(&name) {
+        refuse_configured(&scope, &name)?;
+    }
+    let rules = leftovers::removal(&scope.policies, [name.clone()].into());
+    let (removes_rules, needs_a_rule) = (!rules.users.is_empty(), rules.needs_a_rule);
+    let edit = Edit::DeleteUser {
+        name: name.clone(),
+        rules,
+    };
+    let (base, mut answer) = change::commit(call, &edit, |_| Ok(())).await?;
+    let mut deleted = base.rules_of(&name);
+    deleted.retain(|_| removes_rules);
+    let files = leftovers::files_with_rules(&scope.policies, &name).into_iter();
+    let in_files = files.map(|file| {
+        format!("{file} still has rules for this name. Remove them, or they apply to the next user of this name.")
+    });
+    let were_last = needs_a_rule && !deleted.is_empty() && deleted.len() == base.rules.len();
+    let replaced = were_last.then(|| {
+        format!(
+            "The user had the last rules. The new rule `deny {DEFAULT_DENY_TOPIC}` keeps all topics denied that no \
+             rule allows."
+        )
+    });
+    change::warn(&mut answer, in_files.chain(replaced));
+    answer["deleted_rules"] = deleted.into();
+    Ok(reply::json(&answer))
+}
+
+/// Returns an error response if a password file has this user.
+fn refuse_configured(scope: &Scope, name: &str) -> Result<(), Reply> {
+    let mut policies = scope.policies.iter();
+    match policies.find_map(|(_, policy)| file_with(policy, name)) {
+        Some(file) => {
+            let what = format!(
+                "user {name:?} is in {file}, which is read-only here: change it with `dunlin passwd`"
+            );
+            Err(reply::error(StatusCode::FORBIDDEN, &what))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Returns the password file that takes precedence over a managed user with this name.
+fn overriding_file<'a>(
+    policies: impl Iterator<Item = &'a AccessPolicy>,
+    name: &str,
+) -> Option<String> {
+    let mut policies = policies.filter(|policy| policy.uses_managed_users());
+    policies.find_map(|policy| file_with(policy, name))
+}
+
+/// Returns the path of a policy's password file if the file has this user.
+fn file_with(policy: &AccessPolicy, name: &str) -> Option<String> {
+    let (path, users) = policy.password_file()?;
+    let has_user = users.file().contains_user(name);
+    has_user.then(|| path.display().to_string())
+}
+
+/// Returns the hash to store for a request, which has either a password or its hash.
+async fn new_hash(password: Option<Value>, given: Option<Value>) -> Result<String, Reply> {
+    let problem = match (password, given) {
+        (Some(password), None) => return hash(password).await,
+        (None, Some(Value::String(text))) if text.len() <= MAX_HASH_BYTES => {
+            match PasswordHash::parse(&text) {
+                Ok(_) => return Ok(text),
+                // The advice after the semicolon is about password files.
+                Err(problem) => format!(
+                    "password_hash: {}",
+                    problem.split(';').next().unwrap_or_default()
+                ),
+            }
+        }
+        (None, Some(_)) => {
+            format!("password_hash: must be a text of at most {MAX_HASH_BYTES} bytes")
+        }
+        _ => "set either `password` or `password_hash`".into(),
+    };
+    Err(reply::bad_request(&problem))
+}
+
+/// Hashes a password on another thread.
+async fn hash(password: Value) -> Result<String, Reply> {
+    let password = match password {
+        Value::String(text) if (1..=MAX_PASSWORD_BYTES).contains(&text.len()) => text,
+        _ => {
+            let what = format!("password: must be a text of 1 to {MAX_PASSWORD_BYTES} bytes");
+            return Err(reply::bad_request(&what));
+        }
+    };
+    let failed = |error: String| {
+        let what = format!("cannot hash the password: {error}");
+        reply::error(StatusCode::SERVICE_UNAVAILABLE, &what)
+    };
+    let _permit = HASHING.acquire().await;
+    let hashed = spawn_blocking(move || hash_password(password.as_bytes())).await;
+    let hashed = hashed.map_err(|error| failed(error.to_string()))?;
+    hashed.map_err(|error| failed(error.to_string()))
+}

@@ -1,0 +1,221 @@
+//! State of a bridge or webhook together with its queue in this broker.
+
+use dunlin_bridge::BlockingMessage;
+use dunlin_config::remote_systems::local_client_id;
+use dunlin_router::{BRIDGE_CLIENT_ID_PREFIX, Session};
+use dunlin_subsystems::bridges::BridgeStats;
+use dunlin_text::display::{format_bytes, format_thousands};
+use dunlin_text::timestamps::format_utc;
+
+use crate::context::Admin;
+
+/// Maximum number of characters of a topic in the description of a blocking message.
+const MAX_TOPIC_CHARS: usize = 200;
+
+/// Bridge or webhook that runs on this node.
+#[derive(Debug, Default)]
+pub struct BridgeState {
+    pub stats: BridgeStats,
+    /// Number of messages that wait for the remote system: those in the queue, and those that the bridge has taken from
+    /// the queue but not yet delivered.
+    pub queued: usize,
+    /// Number of the messages in `queued` that have left the queue.
+    pub taken: usize,
+    /// Maximum number of messages in the queue.
+    pub queue_limit: usize,
+    /// Size of the messages in the queue, without those that have left it.
+    pub bytes: usize,
+    /// Maximum for `bytes`.
+    pub bytes_limit: usize,
+    /// Whether the queue stores QoS 0 messages like all others. Doesn't apply to MQTT bridges.
+    pub queues_qos_0: bool,
+    /// Whether the queue drops new messages.
+    pub is_queue_full: bool,
+    /// Number of messages that didn't fit into the queue.
+    pub queue_dropped: u64,
+}
+
+/// Returns the bridges and webhooks that run on this node.
+pub fn all(admin: &Admin) -> Vec<BridgeState> {
+    let stats = admin.bridges.borrow().stats().into_iter();
+    stats.map(|it| BridgeState::read(admin, it)).collect()
+}
+
+/// Returns the bridges and webhooks on this node that have failed or have queued messages.
+pub fn failing_or_busy(admin: &Admin) -> Vec<BridgeState> {
+    let mut states = all(admin);
+    states.retain(|it| it.condition() == "failing" || it.queued > it.taken);
+    states
+}
+
+/// Returns the number of queued messages of a session for lists of clients. For a remote system, it is
+/// [`BridgeState::queued`], so that all pages show the same number.
+pub fn queued_messages(admin: &Admin, session: &Session) -> usize {
+    let name = session.client_id.strip_prefix(BRIDGE_CLIENT_ID_PREFIX);
+    match name.and_then(|name| admin.bridges.borrow().stats_of(name)) {
+        Some(stats) => BridgeState::read(admin, stats).queued,
+        None => session.queue_len(),
+    }
+}
+
+/// Names a message, such as `topic "a/b", ID 0a…, accepted 2026-12-24 08:06:57 UTC`.
+fn describe_message(message: &BlockingMessage) -> String {
+    let topic: String = message.topic.chars().take(MAX_TOPIC_CHARS).collect();
+    let id = message.id.as_ref().map(|id| format!(", ID {id}"));
+    let time = message.timestamp.map(format_utc);
+    let time = time.map(|time| format!(", accepted {time} UTC"));
+    format!(
+        "topic {topic:?}{}{}",
+        id.unwrap_or_default(),
+        time.unwrap_or_default()
+    )
+}
+
+impl BridgeState {
+    fn read(admin: &Admin, stats: BridgeStats) -> Self {
+        let (router, client_id) = (&admin.router, local_client_id(&stats.name));
+        let limits = router.bridge_limits(&client_id);
+        let mut state = BridgeState {
+            stats,
+            queue_limit: limits.messages,
+            bytes_limit: limits.bytes,
+            queues_qos_0: limits.keep_qos_0,
+            queue_dropped: router.dropped_for_bridge(&client_id),
+            ..BridgeState::default()
+        };
+        let Some(session) = router.session(&client_id) else {
+            return state;
+        };
+        let (messages, bytes) = session.queue_usage();
+        // A queue refuses a message that would exceed its limit, so it is full before it has reached the limit.
+        let average_bytes = bytes / messages.max(1);
+        state.is_queue_full = messages >= limits.messages || bytes + average_bytes > limits.bytes;
+        state.bytes = bytes;
+        state.queued = if session.is_connected() {
+            messages + state.stats.status.taken as usize
+        } else {
+            router.pending_messages(&client_id)
+        };
+        state.taken = state.queued.saturating_sub(messages);
+        state
+    }
+
+    /// Returns whether the queue reaches its limit in bytes before its limit in messages, if messages keep their size.
+    pub fn is_limited_by_bytes(&self) -> bool {
+        let messages = (self.queued - self.taken) as u128;
+        self.bytes as u128 * self.queue_limit as u128 > messages * self.bytes_limit as u128
+            && self.bytes_limit < usize::MAX
+    }
+
+    /// Returns how much of the nearer limit of the queue is in use.
+    pub fn queue_percent(&self) -> usize {
+        let percent = |used: usize, limit: usize| used.saturating_mul(100) / limit.max(1);
+        percent(self.queued, self.queue_limit).max(percent(self.bytes, self.bytes_limit))
+    }
+
+    /// Returns the last error. If it is about a message for which others wait, the text names that message.
+    pub fn error_text(&self) -> Option<String> {
+        let status = &self.stats.status;
+        let Some(blocking) = &status.blocking else {
+            return status.last_error.clone();
+        };
+        let error = status.last_error.as_ref().filter(|_| !status.connected);
+        let (error, message) = (
+            error.unwrap_or(&blocking.reason),
+            describe_message(blocking),
+        );
+        Some(match blocking.messages {
+            1 => format!("{error} (failed message: {message})"),
+            count => format!("{error} (first of {count} failed messages: {message})"),
+        })
+    }
+
+    /// Returns the client ID of the session that has the queue.
+    pub fn client_id(&self) -> String {
+        local_client_id(&self.stats.name)
+    }
+
+    /// Returns whether the remote system is a webhook, which sends requests instead of keeping a connection.
+    pub fn is_webhook(&self) -> bool {
+        self.stats.kind == "webhook"
+    }
+
+    /// Returns whether the remote system is an MQTT broker. Other kinds get batches, and keep QoS 0 messages while
+    /// they fail.
+    pub fn is_mqtt(&self) -> bool {
+        !matches!(self.stats.kind, "webhook" | "connector")
+    }
+
+    /// Returns the configuration keys that limit the queue.
+    pub fn limit_keys(&self) -> &'static str {
+        match self.stats.kind {
+            "connector" => "queued_messages and queued_bytes of the connector",
+            "webhook" => "queued_messages and queued_bytes of the webhook",
+            _ => "limits.queued_messages, limits.queued_bytes",
+        }
+    }
+
+    /// Returns the state in the API: `working`, `failing`, `connecting` before the first attempt of a bridge or connector
+    /// has ended, or `idle` before the first request of a webhook has ended.
+    pub fn condition(&self) -> &'static str {
+        let status = &self.stats.status;
+        match (status.connected, &status.last_error) {
+            (true, _) => "working",
+            (false, Some(_)) => "failing",
+            (false, None) if self.is_webhook() => "idle",
+            (false, None) => "connecting",
+        }
+    }
+
+    /// Returns whether messages currently can't reach the remote system.
+    pub fn is_down(&self) -> bool {
+        matches!(self.condition(), "failing" | "connecting")
+    }
+
+    /// Returns the state for a sentence that begins with the name: "not connected" or "failing".
+    pub fn down_text(&self) -> &'static str {
+        if self.is_mqtt() || self.condition() == "connecting" {
+            "not connected"
+        } else {
+            "failing"
+        }
+    }
+
+    /// Returns the number of messages that were dropped in either direction, including those of the full queue.
+    pub fn dropped(&self) -> u64 {
+        let status = &self.stats.status;
+        status.outgoing.dropped + status.incoming.dropped + self.queue_dropped
+    }
+
+    /// Returns the use of the queue with the limit that applies, such as "73 of 500" or "73, with 1 MiB of 8 MiB".
+    pub fn queue_text(&self) -> String {
+        let queued = format_thousands(self.queued as u64);
+        if self.is_limited_by_bytes() {
+            let [bytes, limit] = [self.bytes, self.bytes_limit].map(|it| format_bytes(it as u64));
+            return format!("{queued}, with {bytes} of {limit}");
+        }
+        if self.queue_limit == usize::MAX {
+            return queued;
+        }
+        let limit = format_thousands(self.queue_limit as u64);
+        match self.queued.checked_sub(self.queue_limit) {
+            None | Some(0) => format!("{queued} of {limit}"),
+            Some(more) => format!("{limit} of {limit}, and {more} in flight"),
+        }
+    }
+
+    /// Describes in whole sentences what happens to new messages while the remote system is down or its queue is full.
+    pub fn effect_text(&self) -> String {
+        let queue = self.queue_text();
+        if self.is_queue_full {
+            let keys = self.limit_keys();
+            format!("Its queue is full ({queue}), so new messages are dropped ({keys}).")
+        } else if self.is_mqtt() {
+            format!("QoS 1 and 2 are queued: {queue}. QoS 0 is dropped.")
+        } else if self.queues_qos_0 {
+            format!("Messages are queued: {queue}.")
+        } else {
+            format!("QoS 1 and 2 are queued: {queue}. QoS 0 is kept in memory while there is room.")
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! API requests that matched a route.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, LengthLimitError, Limited};
+use hyper::StatusCode;
+use hyper::body::Incoming;
+use serde::de::DeserializeOwned;
+use tokio::time::timeout;
+
+use crate::context::Admin;
+use crate::http::caller::Caller;
+use crate::http::reply::{self, Reply};
+
+/// Maximum size of a request body in bytes.
+const BODY_MAX: usize = 2 * 1024 * 1024;
+/// Time limit for receiving a request body.
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Maximum number of entries in a response if the request has no parameter `limit`.
+const DEFAULT_LIMIT: usize = 100;
+
+/// API request that matched a route and has valid parameters.
+pub struct Call {
+    pub admin: Rc<Admin>,
+    pub caller: Caller,
+    /// Names and values of the path placeholders, followed by those of the query parameters.
+    pub(super) arguments: Vec<(&'static str, String)>,
+    pub(super) body: Bytes,
+}
+
+impl Call {
+    /// Returns the value of a path placeholder or query parameter, or `None` if it is missing.
+    pub fn text(&self, name: &str) -> Option<&str> {
+        let mut arguments = self.arguments.iter();
+        let (_, value) = arguments.find(|(known, _)| *known == name)?;
+        Some(value)
+    }
+
+    /// Returns the value of a numeric parameter, or `None` if it is missing.
+    pub fn count(&self, name: &str) -> Option<usize> {
+        let count = self.text(name)?.parse();
+        debug_assert!(
+            count.is_ok(),
+            "requests with invalid parameters don't become a `Call`: {name}"
+        );
+        count.ok()
+    }
+
+    /// Returns the maximum number of entries in the response: the parameter `limit`, or its default.
+    pub fn limit(&self) -> usize {
+        self.count("limit").unwrap_or(DEFAULT_LIMIT)
+    }
+
+    /// Returns the value of a Boolean parameter, or `None` if it is missing.
+    pub fn flag(&self, name: &str) -> Option<bool> {
+        self.text(name).map(|value| value == "true")
+    }
+
+    /// Parses the JSON body of the request.
+    ///
+    /// # Errors
+    /// An error response, if the body is not valid JSON or doesn't match `T`.
+    pub fn json<T: DeserializeOwned>(&self) -> Result<T, Reply> {
+        serde_json::from_slice(&self.body).map_err(|error| reply::bad_request(&error.to_string()))
+    }
+}
+
+/// Reads the body of a request.
+///
+/// # Errors
+/// An error response, if the body is too large or is not received completely in time.
+pub async fn read_body(body: Incoming) -> Result<Bytes, Reply> {
+    match timeout(BODY_TIMEOUT, Limited::new(body, BODY_MAX).collect()).await {
+        Ok(Ok(body)) => Ok(body.to_bytes()),
+        Ok(Err(error)) if error.is::<LengthLimitError>() => {
+            let what = format!("the request body exceeds {BODY_MAX} bytes");
+            Err(reply::error(StatusCode::PAYLOAD_TOO_LARGE, &what))
+        }
+        Ok(Err(error)) => Err(reply::bad_request(&error.to_string())),
+        Err(_) => {
+            let what = "timeout while reading the request body";
+            Err(reply::error(StatusCode::REQUEST_TIMEOUT, what))
+        }
+    }
+}

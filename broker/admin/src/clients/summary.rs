@@ -1,0 +1,81 @@
+//! JSON format of clients in lists.
+
+use dunlin_codec::Version;
+use dunlin_connection::BRIDGE_CLIENT_ID_PREFIX;
+use dunlin_router::Session;
+use dunlin_time::Monotonic;
+use serde_json::{Value, json};
+
+use crate::bridge_state::queued_messages;
+use crate::context::Admin;
+
+/// Describes a client whose session is on this node.
+pub fn summary(admin: &Admin, session: &Session, now: Monotonic) -> Value {
+    let (info, rates) = (session.client_info(), session.traffic_rates(now));
+    json!({
+        "client_id": &*session.client_id,
+        "node": admin.name,
+        "state": state(session.is_connected()),
+        "since_at": info.since.0,
+        "user": info.user.as_deref(),
+        "address": info.address().map(|address| address.to_string()),
+        "listener": info.listener.as_deref(),
+        "version": info.version.map(version_name),
+        "queued_messages": queued_messages(admin, session),
+        "queued_bytes": session.queued_bytes(),
+        "persistent": session.is_persistent(),
+        "subscription_count": admin.router.subscription_count(session),
+        "received_per_second": rate(rates.received),
+        "received_bytes_per_second": rate(rates.received_bytes),
+        "sent_per_second": rate(rates.sent),
+        "sent_bytes_per_second": rate(rates.sent_bytes),
+        "remote_connected": is_remote_connected(admin, session),
+    })
+}
+
+/// Returns one of the sortable fields of [`summary`], without the cost of the others.
+pub fn field(admin: &Admin, session: &Session, now: Monotonic, name: &str) -> Value {
+    match name {
+        "user" => session.client_info().user.as_deref().into(),
+        "node" => admin.name.as_str().into(),
+        "version" => session.client_info().version.map(version_name).into(),
+        "since_at" => session.client_info().since.0.into(),
+        "subscription_count" => admin.router.subscription_count(session).into(),
+        "queued_messages" => queued_messages(admin, session).into(),
+        "queued_bytes" => session.queued_bytes().into(),
+        "received_per_second" => rate(session.traffic_rates(now).received).into(),
+        "received_bytes_per_second" => rate(session.traffic_rates(now).received_bytes).into(),
+        "sent_per_second" => rate(session.traffic_rates(now).sent).into(),
+        "sent_bytes_per_second" => rate(session.traffic_rates(now).sent_bytes).into(),
+        _ => {
+            debug_assert_eq!(name, "client_id", "every sortable field has a value");
+            Value::from(&*session.client_id)
+        }
+    }
+}
+
+/// Returns the value of the field `state`.
+pub fn state(is_connected: bool) -> &'static str {
+    if is_connected { "connected" } else { "away" }
+}
+
+/// Rounds a rate to one decimal place.
+pub fn rate(per_second: f64) -> f64 {
+    (per_second * 10.0).round() / 10.0
+}
+
+fn version_name(version: Version) -> &'static str {
+    match version {
+        Version::Mqtt5 => "5",
+        Version::Mqtt311 => "3.1.1",
+        Version::Mqtt31 => "3.1",
+    }
+}
+
+/// Returns whether the bridge or webhook with this session reaches its remote system. Returns `None` for other clients,
+/// and for bridges that don't run on this node.
+fn is_remote_connected(admin: &Admin, session: &Session) -> Option<bool> {
+    let name = session.client_id.strip_prefix(BRIDGE_CLIENT_ID_PREFIX)?;
+    let bridge = admin.bridges.borrow().stats_of(name)?;
+    Some(bridge.status.connected)
+}

@@ -1,0 +1,60 @@
+//! Reports the condition of this broker to its cluster, and keeps the cluster's problems for health checks.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use dunlin_subsystems::cluster::OwnCondition;
+use dunlin_subsystems::process::machine;
+use tokio::time::sleep;
+
+use crate::context::Admin;
+
+/// Interval at which the condition of this broker is checked.
+const CONDITION_INTERVAL: Duration = Duration::from_millis(200);
+/// Interval at which the problems of the cluster are collected.
+const PROBLEMS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Reports each change of this broker's condition, and updates [`Admin::cluster_problems`] and
+/// [`Admin::is_last_resort`]. Never returns in a cluster, and returns at once on a single broker.
+pub async fn exchange_conditions(admin: Rc<Admin>) {
+    if admin.cluster.sessions().is_none() {
+        return;
+    }
+    let collect = async {
+        loop {
+            let titles = admin.cluster.problem_titles().await;
+            admin.cluster_problems.replace(titles);
+            admin
+                .is_last_resort
+                .set(admin.cluster.is_last_resort().await);
+            sleep(PROBLEMS_INTERVAL).await;
+        }
+    };
+    tokio::join!(report(&admin), collect);
+}
+
+async fn report(admin: &Admin) {
+    let configured = admin
+        .config
+        .running()
+        .at_start
+        .config
+        .cluster
+        .machine
+        .clone();
+    let machine = configured.or_else(machine::boot_id).unwrap_or_default();
+    let mut reported = None;
+    loop {
+        let condition = OwnCondition {
+            machine: machine.clone(),
+            unready_reason: admin.unready_reason(),
+            is_disk_full: admin.router.is_storage_low(),
+            configuration_error: admin.config.rejection(),
+        };
+        if reported.as_ref() != Some(&condition) {
+            admin.cluster.report_condition(condition.clone());
+            reported = Some(condition);
+        }
+        sleep(CONDITION_INTERVAL).await;
+    }
+}

@@ -1,0 +1,115 @@
+//! The running broker, as API handlers see it.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dunlin_config::{Config, LoadedConfig};
+use dunlin_connection::{Admissions, Traces};
+use dunlin_router::{Dispatch, MemoryPressure, Router, ServiceState};
+use dunlin_subsystems::bridges::Bridges;
+use dunlin_subsystems::cluster::Cluster;
+use dunlin_subsystems::listeners::Listeners;
+use dunlin_subsystems::managed_access::store::AccessStore;
+use dunlin_subsystems::process::usage::CpuUsage;
+use dunlin_subsystems::storage::Storage;
+use dunlin_subsystems::topic_history::TopicHistory;
+
+use super::{ActiveConfig, AdminTokens, LiveStats, MqttEndpoint};
+
+/// State and handles that the admin server needs from the broker.
+pub struct Admin {
+    /// Name of this node.
+    pub name: String,
+    /// Configuration of the broker, and a way to reload it.
+    pub config: ActiveConfig,
+    /// Tokens that are accepted on the admin address.
+    pub tokens: AdminTokens,
+    /// Accepts MQTT over WebSocket on the admin address.
+    pub mqtt_endpoint: MqttEndpoint,
+    /// CPU usage of this process.
+    pub cpu: CpuUsage,
+    /// Router with all sessions, subscriptions and retained messages.
+    pub router: Arc<Router>,
+    /// The main thread's handle for publishing through the router.
+    pub dispatch: Rc<RefCell<Dispatch>>,
+    /// Open connections, connection limits and bans.
+    pub admissions: Arc<Admissions>,
+    /// Storage of messages and sessions.
+    pub storage: Storage,
+    /// Time spent reading the store at startup.
+    pub recovery_time: Duration,
+    /// Open MQTT listeners.
+    pub listeners: Rc<RefCell<Listeners>>,
+    /// Bridges to other brokers, and webhooks.
+    pub bridges: Rc<RefCell<Bridges>>,
+    /// Managed users and access rules.
+    pub access: Rc<AccessStore>,
+    /// The cluster that this node belongs to.
+    pub cluster: Cluster,
+    /// Running traces of MQTT packets, which operators have started.
+    pub traces: Arc<Traces>,
+    /// Rates and recent values of the topics that clients of this node publish to.
+    pub topic_history: Rc<TopicHistory>,
+    /// Statistics for the dashboard, sampled every second.
+    pub live_stats: LiveStats,
+    /// Whether the broker is stopping. In that case, `/livez` still succeeds, but `/readyz` fails.
+    pub is_stopping: Cell<bool>,
+    /// Short descriptions of the cluster's problems for health checks, updated every second.
+    pub cluster_problems: RefCell<Vec<String>>,
+    /// Whether no other node of the cluster is ready and has disk space, updated every second.
+    pub is_last_resort: Cell<bool>,
+}
+
+impl Admin {
+    /// Returns whether `text` is this node's name or ID.
+    pub fn has_name_or_id(&self, text: &str) -> bool {
+        self.name == text || self.cluster.has_id(text)
+    }
+
+    /// Stores a reloaded configuration and updates the accepted tokens.
+    pub fn set_configuration(&self, loaded: &LoadedConfig) {
+        self.update_tokens(&loaded.config);
+        self.mqtt_endpoint
+            .set_limits(&loaded.config, &self.tokens.accepted());
+        let history_bytes = loaded.config.admin.topic_history_bytes;
+        self.topic_history.set_budget(history_bytes.0);
+        self.config.replace(loaded);
+    }
+
+    /// Applies the admin tokens of a configuration, and disconnects MQTT clients whose token is no longer valid.
+    pub fn update_tokens(&self, config: &Config) {
+        let has_logins = self.listeners.borrow().has_logins();
+        if let Some(before) = self.tokens.update(config, has_logins) {
+            let tokens = self.tokens.accepted();
+            self.mqtt_endpoint
+                .replace_tokens(&before, &tokens, &self.router);
+        }
+    }
+
+    /// Returns whether clients should connect to other nodes, because this broker is stopping or an operator drained
+    /// it.
+    pub fn is_draining(&self) -> bool {
+        self.is_stopping.get() || self.listeners.borrow().is_draining()
+    }
+
+    /// Returns why this node is not ready, so that clients should connect to other nodes; `None` if it is ready.
+    pub fn unready_reason(&self) -> Option<&'static str> {
+        // If no node has room, clients must still be able to connect and empty their queues.
+        let has_alternative = !self.is_last_resort.get();
+        if self.is_stopping.get() {
+            Some("stopping")
+        } else if self.listeners.borrow().is_draining() {
+            Some("drained by an operator")
+        } else if has_alternative && self.router.memory_pressure() == MemoryPressure::Exhausted {
+            Some(MemoryPressure::Exhausted.as_str())
+        } else if has_alternative && self.router.is_storage_low() {
+            Some("the disk of data_dir is full")
+        } else if self.router.service_state(self.router.now().monotonic) == ServiceState::Paused {
+            Some("paused until the lease is renewed")
+        } else {
+            self.cluster.not_ready_reason()
+        }
+    }
+}

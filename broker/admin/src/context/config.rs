@@ -1,0 +1,126 @@
+//! Configuration of the running broker.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+use dunlin_config::effective::RunningConfig;
+use dunlin_config::{ConfigRequest, LoadedConfig};
+use hyper::StatusCode;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::http::reply::{self, Reply};
+
+/// Maximum length in bytes of the error that describes a rejected configuration in the status.
+const MAX_REJECTION_BYTES: usize = 400;
+
+/// Configuration of the running broker, and a way to reload it.
+pub struct ActiveConfig {
+    /// Command-line options that select the configuration.
+    pub request: ConfigRequest,
+    /// Configuration at startup and after the last reload.
+    running: RefCell<Rc<RunningConfig>>,
+    /// Error of the last reload, if it was refused.
+    rejection: RefCell<Option<String>>,
+    /// Whether the broker has started with its last accepted configuration, and has not accepted another one since.
+    is_fallback: Cell<bool>,
+    /// Sends requests to reload the configuration to the main loop.
+    reloads: mpsc::Sender<ReloadRequest>,
+}
+
+/// Request to reload the configuration. The main loop answers with the changed keys, or with the error that prevented
+/// the reload.
+pub type ReloadRequest = oneshot::Sender<Result<Reloaded, String>>;
+
+/// Configuration keys changed by a reload, as `limits.connections: 10 -> 20`.
+#[derive(Debug, Default)]
+pub struct Reloaded {
+    /// Changed configuration keys that already apply.
+    pub live: Vec<String>,
+    /// Changed configuration keys that apply after a restart of the broker.
+    pub restart: Vec<String>,
+}
+
+impl ActiveConfig {
+    /// Stores the configuration with which the broker starts. The main loop receives the requests sent to `reloads`.
+    pub fn new(
+        request: ConfigRequest,
+        loaded: &LoadedConfig,
+        reloads: mpsc::Sender<ReloadRequest>,
+    ) -> Self {
+        let running = RunningConfig {
+            at_start: loaded.clone(),
+            current: loaded.clone(),
+        };
+        ActiveConfig {
+            request,
+            running: RefCell::new(Rc::new(running)),
+            rejection: RefCell::default(),
+            is_fallback: Cell::new(false),
+            reloads,
+        }
+    }
+
+    /// Returns the configuration at startup and after the last reload.
+    pub fn running(&self) -> Rc<RunningConfig> {
+        self.running.borrow().clone()
+    }
+
+    /// Stores a reloaded configuration.
+    pub fn replace(&self, loaded: &LoadedConfig) {
+        let running = RunningConfig {
+            at_start: self.running().at_start.clone(),
+            current: loaded.clone(),
+        };
+        self.running.replace(Rc::new(running));
+        self.is_fallback.set(false);
+    }
+
+    /// Records that the broker has started with its last accepted configuration because of these errors.
+    pub fn set_fallback(&self, errors: &str) {
+        self.is_fallback.set(true);
+        self.set_rejection(Some(errors));
+    }
+
+    /// Returns whether the broker runs with the configuration that `--fallback-config` has loaded.
+    pub fn is_fallback(&self) -> bool {
+        self.is_fallback.get()
+    }
+
+    /// Returns the first error of the current configuration, if the broker has refused it.
+    pub fn rejection(&self) -> Option<String> {
+        self.rejection.borrow().clone()
+    }
+
+    /// Records the errors of a refused reload, one per line, or `None` after an accepted one.
+    pub fn set_rejection(&self, errors: Option<&str>) {
+        self.rejection.replace(errors.map(|errors| {
+            let first = errors.lines().next().unwrap_or("unknown error");
+            let first = &first[..first.floor_char_boundary(MAX_REJECTION_BYTES)];
+            if self.is_fallback() {
+                format!("{first} (started with the last accepted configuration)")
+            } else {
+                first.to_owned()
+            }
+        }));
+    }
+
+    /// Asks the main loop to reload the configuration, and returns the changed keys.
+    ///
+    /// # Errors
+    /// An error response, if the configuration is invalid, the broker is stopping, or too many reloads are pending.
+    pub async fn reload(&self) -> Result<Reloaded, Reply> {
+        let (sender, outcome) = oneshot::channel();
+        if self.reloads.try_send(sender).is_err() {
+            let what = "too many reloads are pending";
+            return Err(reply::error(StatusCode::CONFLICT, what));
+        }
+        match outcome.await {
+            Ok(Ok(reloaded)) => Ok(reloaded),
+            Ok(Err(what)) => Err(reply::error(StatusCode::UNPROCESSABLE_ENTITY, &what)),
+            Err(_) => {
+                let what = "the broker is stopping";
+                Err(reply::error(StatusCode::SERVICE_UNAVAILABLE, what))
+            }
+        }
+    }
+}

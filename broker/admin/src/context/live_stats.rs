@@ -1,0 +1,222 @@
+//! Statistics of the last five minutes, sampled every second and shared by all dashboards.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use dunlin_metrics::{Counter, HistogramSnapshot, Registry, Timing};
+use dunlin_subsystems::housekeeping::system_topics::DROP_COUNTERS;
+use dunlin_text::timestamps::unix_millis;
+use serde_json::{Value, json};
+use tokio::sync::broadcast;
+use tokio::time::Instant;
+
+use super::census::Census;
+use super::records::{Point, Records};
+
+/// Maximum number of samples kept; there is one per second.
+const MAX_SAMPLES: usize = 300;
+/// Maximum number of events that wait for an open dashboard. If it reads too slowly, it loses the oldest events.
+const MAX_LAG: usize = 64;
+
+/// Event for open dashboards: its name and data.
+pub type DashboardEvent = (&'static str, Rc<Value>);
+
+/// Statistics of the last five minutes, and a channel that broadcasts new ones to open dashboards.
+pub struct LiveStats {
+    /// History of statistics and alarms of all nodes.
+    pub records: RefCell<Records>,
+    /// Figures from the last visit of all sessions.
+    pub census: RefCell<Census>,
+    /// Clients that have begun to flood this node within the last day, oldest first.
+    pub floods: RefCell<Vec<Flood>>,
+    samples: RefCell<VecDeque<Sample>>,
+    /// Current day (days since 1970, UTC), and the number of messages dropped before that day began.
+    before_today: Cell<(u64, u64)>,
+    /// Number of messages that bridges and webhooks have dropped, including those that no longer run.
+    dropped_by_bridges: Cell<u64>,
+    events: broadcast::Sender<DashboardEvent>,
+}
+
+/// Beginning of a flood.
+pub struct Flood {
+    pub client_id: Arc<str>,
+    /// Time in milliseconds since 1970.
+    pub since: u64,
+    /// Usual messages per second of the broker before the flood.
+    pub usual_rate: f64,
+}
+
+/// Statistics of one second.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Sample {
+    /// Time of the sample in milliseconds since 1970.
+    at: u64,
+    /// Received PUBLISH packets per second.
+    received: f64,
+    sent: f64,
+    clients: u64,
+    /// Median delivery time in milliseconds; `None` if no delivery was measured. `p99_ms` is the 99th percentile.
+    p50_ms: Option<f64>,
+    p99_ms: Option<f64>,
+}
+
+/// Counter values at one point in time. Rates are computed from two of them.
+pub struct Counts {
+    at: Instant,
+    received: u64,
+    sent: u64,
+    deliveries: HistogramSnapshot,
+}
+
+impl Default for LiveStats {
+    fn default() -> Self {
+        LiveStats {
+            records: RefCell::default(),
+            census: RefCell::default(),
+            floods: RefCell::default(),
+            samples: RefCell::default(),
+            before_today: Cell::default(),
+            dropped_by_bridges: Cell::default(),
+            events: broadcast::channel(MAX_LAG).0,
+        }
+    }
+}
+
+impl LiveStats {
+    /// Returns a channel that receives new samples and other events for a dashboard.
+    pub fn subscribe(&self) -> broadcast::Receiver<DashboardEvent> {
+        self.events.subscribe()
+    }
+
+    /// Returns all samples in the JSON format of `GET overview`.
+    pub fn history(&self) -> Value {
+        let samples = self.samples.borrow();
+        let all = |value: fn(&Sample) -> Value| samples.iter().map(value).collect::<Vec<_>>();
+        json!({
+            "from": samples.front().map(|first| first.at),
+            "in": all(|sample| sample.received.into()),
+            "out": all(|sample| sample.sent.into()),
+            "clients": all(|sample| sample.clients.into()),
+            "p50_ms": all(|sample| sample.p50_ms.into()),
+            "p99_ms": all(|sample| sample.p99_ms.into()),
+        })
+    }
+
+    /// Returns the number of messages dropped since the start of the day (UTC) or of the broker, whichever is later.
+    pub fn dropped_today(&self, metrics: &Registry) -> u64 {
+        self.dropped(metrics)
+            .saturating_sub(self.before_today.get().1)
+    }
+
+    /// Counts messages that bridges or webhooks have dropped. The broker's own counters don't include them.
+    pub fn add_dropped_by_bridges(&self, messages: u64) {
+        self.dropped_by_bridges.update(|total| total + messages);
+    }
+
+    fn dropped(&self, metrics: &Registry) -> u64 {
+        let by_broker: u64 = DROP_COUNTERS.iter().map(|it| metrics.total(*it)).sum();
+        by_broker + self.dropped_by_bridges.get()
+    }
+
+    /// Adds the statistics since `before`, and returns them. Call this once a second.
+    pub fn sample(&self, before: &mut Counts, metrics: &Registry) -> Sample {
+        let counts = Counts::of(metrics);
+        let sample = counts.since(before, metrics);
+        *before = counts;
+        self.add(sample);
+        let (today, _) = self.before_today.get();
+        if today != day(sample.at) {
+            let earlier = if today == 0 { 0 } else { self.dropped(metrics) };
+            self.before_today.set((day(sample.at), earlier));
+        }
+        sample
+    }
+
+    /// Whether a dashboard is open.
+    pub fn has_subscribers(&self) -> bool {
+        self.events.receiver_count() > 0
+    }
+
+    fn add(&self, sample: Sample) {
+        let mut samples = self.samples.borrow_mut();
+        if samples.len() == MAX_SAMPLES {
+            samples.pop_front();
+        }
+        samples.push_back(sample);
+        let series = &mut self.records.borrow_mut().own.series;
+        series.add(sample.at, sample.to_point());
+    }
+
+    /// Sends an event to all open dashboards.
+    pub fn broadcast(&self, event: &'static str, data: Value) {
+        // Sending fails if no dashboard is open. The event is then not needed.
+        let _ = self.events.send((event, Rc::new(data)));
+    }
+}
+
+impl Counts {
+    /// Reads the current values.
+    pub fn of(metrics: &Registry) -> Self {
+        let mut deliveries = metrics.histogram(Timing::Delivery);
+        deliveries += &metrics.histogram(Timing::DeliveryFromNode);
+        Counts {
+            at: Instant::now(),
+            received: metrics.total(Counter::PublishesReceived),
+            sent: metrics.total(Counter::PublishesSent),
+            deliveries,
+        }
+    }
+
+    fn since(&self, before: &Counts, metrics: &Registry) -> Sample {
+        let seconds = (self.at - before.at).as_secs_f64().max(0.001);
+        let rate = |now: u64, before: u64| (now.saturating_sub(before) as f64 / seconds).round();
+        let opened = metrics.total(Counter::ConnectionsOpened);
+        let deliveries = self.deliveries.since(&before.deliveries);
+        let milliseconds_of = |share| {
+            let seconds = deliveries.quantile(share)?;
+            Some((seconds * 1e5).round() / 100.0)
+        };
+        Sample {
+            at: unix_millis(SystemTime::now()),
+            received: rate(self.received, before.received),
+            sent: rate(self.sent, before.sent),
+            clients: opened.saturating_sub(metrics.total(Counter::ConnectionsClosed)),
+            p50_ms: milliseconds_of(0.5),
+            p99_ms: milliseconds_of(0.99),
+        }
+    }
+}
+
+impl Sample {
+    /// Returns the statistics in the JSON format of the event `figures`.
+    pub fn to_json(self) -> Value {
+        json!({
+            "at": self.at,
+            "in": self.received,
+            "out": self.sent,
+            "clients": self.clients,
+            "p50_ms": self.p50_ms,
+            "p99_ms": self.p99_ms,
+        })
+    }
+
+    fn to_point(self) -> Point {
+        Point {
+            samples: 1,
+            received: self.received as f32,
+            sent: self.sent as f32,
+            clients: self.clients as f32,
+            timed: self.p99_ms.is_some().into(),
+            p50_ms: self.p50_ms.unwrap_or(0.0) as f32,
+            p99_ms: self.p99_ms.unwrap_or(0.0) as f32,
+        }
+    }
+}
+
+/// Converts milliseconds since 1970 to whole days since 1970.
+fn day(milliseconds: u64) -> u64 {
+    milliseconds / (24 * 60 * 60 * 1000)
+}

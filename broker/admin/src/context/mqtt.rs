@@ -1,0 +1,195 @@
+//! MQTT over WebSocket at `/mqtt` on the admin address, for the dashboard and other tools.
+//!
+//! Browsers can't send an `Authorization` header with WebSocket connections, so clients send the admin token as the
+//! password of CONNECT. The token's role defines their permissions. After the upgrade, a worker handles the connection
+//! like any other. The server assigns the client ID and the session ends with the connection, so these clients can't
+//! take over other sessions.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use dunlin_auth::{
+    AccessPolicy, AllowAnonymous, Authenticator, AuthenticatorOutcome, BoxFuture, ConnectRequest,
+    Denial, Grant, GrantedRules, Permission,
+};
+use dunlin_codec::ReasonCode;
+use dunlin_config::{AdminRole, AdminToken, Config, ListenerConfig};
+use dunlin_connection::{
+    Admissions, ConnectionLimits, ListenerAdmissions, ListenerContext, NewConnection,
+};
+use dunlin_net::{AcceptedConnection, Transport};
+use dunlin_router::Router;
+use dunlin_session::ServerOptions;
+use dunlin_subsystems::process::workers::Workers;
+use dunlin_subsystems::wiring;
+use hyper::upgrade::Upgraded;
+use hyper_util::rt::TokioIo;
+use tokio::net::TcpStream;
+
+use crate::http::guard::find_token;
+
+/// Maximum number of MQTT connections through the admin address.
+const MAX_CONNECTIONS: u32 = 128;
+/// Listener name that the log shows for MQTT connections through the admin address.
+const NAME: &str = "admin";
+/// Prefix of the client IDs that the broker assigns to MQTT clients on the admin address.
+const CLIENT_ID_PREFIX: &str = "admin-";
+
+/// MQTT endpoint of the admin address.
+pub struct MqttEndpoint {
+    workers: Workers,
+    connections: Arc<ListenerAdmissions>,
+    context: Arc<ListenerContext>,
+}
+
+impl MqttEndpoint {
+    /// Creates an endpoint that passes its MQTT connections to the worker threads.
+    pub fn new(workers: Workers, admissions: &Arc<Admissions>, config: &Config) -> Self {
+        let connections = admissions.for_listener(Some(MAX_CONNECTIONS));
+        let (terms, limits) = terms_and_limits(config);
+        let context = ListenerContext {
+            name: NAME.into(),
+            key: NAME.into(),
+            transport: Transport::plain(),
+            options: ArcSwap::from_pointee(terms),
+            access: ArcSwap::from_pointee(AccessPolicy::new(AllowAnonymous::No)),
+            limits: ArcSwap::from_pointee(limits),
+        };
+        MqttEndpoint {
+            workers,
+            connections,
+            context: Arc::new(context),
+        }
+    }
+
+    /// Applies the limits of a reloaded configuration.
+    pub fn set_limits(&self, config: &Config, tokens: &[AdminToken]) {
+        let (terms, limits) = terms_and_limits(config);
+        self.context.options.store(Arc::new(terms));
+        self.context.limits.store(Arc::new(limits));
+        // Open connections read the new limits when they notice a new access policy.
+        self.set_tokens(tokens);
+    }
+
+    /// Accepts only MQTT clients that log in with one of these tokens, or all clients if `tokens` is empty.
+    pub fn set_tokens(&self, tokens: &[AdminToken]) {
+        let access = if tokens.is_empty() {
+            AccessPolicy::new(AllowAnonymous::Yes)
+        } else {
+            let tokens = Arc::new(TokenAuthenticator(tokens.to_vec()));
+            AccessPolicy::new(AllowAnonymous::No).with_authenticator(tokens)
+        };
+        self.context.access.store(Arc::new(access));
+    }
+
+    /// Replaces the accepted tokens, and disconnects MQTT clients whose token is no longer valid.
+    pub fn replace_tokens(&self, before: &[AdminToken], tokens: &[AdminToken], router: &Router) {
+        self.set_tokens(tokens);
+        if self.connections.connections() == 0 {
+            return;
+        }
+        let is_valid = |user: Option<&str>| {
+            let is_its = |token: &&AdminToken| Some(&*token.name) == user;
+            let mut known = before.iter().filter(is_its).peekable();
+            // The token created by the broker may have the same name as a configured one. It isn't known which of them
+            // the client used, so both must still be valid.
+            match known.peek() {
+                Some(_) => known.all(|token| tokens.contains(token)),
+                None => tokens.is_empty(),
+            }
+        };
+        for session in router.list_sessions(usize::MAX) {
+            let info = session.client_info();
+            let listener = info.listener.as_ref();
+            let is_ours = listener.is_some_and(|name| Arc::ptr_eq(name, &self.context.name));
+            if is_ours && !is_valid(info.user.as_deref()) {
+                dunlin_router::revoke(
+                    router,
+                    &session,
+                    ReasonCode::NotAuthorized,
+                    "the admin token was revoked",
+                );
+            }
+        }
+    }
+
+    /// Passes an upgraded HTTP connection to a worker thread, which serves MQTT on it.
+    ///
+    /// # Errors
+    /// A connection limit is reached.
+    pub fn accept(&self, upgraded: Upgraded, address: SocketAddr) -> Result<(), String> {
+        let parts = upgraded.downcast::<TokioIo<TcpStream>>();
+        // This never fails, because the admin address accepts only TCP connections.
+        let parts = parts.map_err(|_| "not a TCP connection")?;
+        let socket = parts.io.into_inner().into_std();
+        let socket = socket.map_err(|error| error.to_string())?;
+        let accepted = AcceptedConnection::from_websocket(socket, address, &parts.read_buf);
+        let admission = self.connections.admit(Some(address.ip()));
+        let connection = NewConnection {
+            listener: self.context.clone(),
+            accepted,
+            admission: admission.map_err(|refused| refused.to_string())?,
+            pre_authenticated: None,
+        };
+        let worker = self.connections.connections() as usize;
+        self.workers.assign_to(worker, connection);
+        Ok(())
+    }
+}
+
+fn terms_and_limits(config: &Config) -> (ServerOptions, ConnectionLimits) {
+    let listener = ListenerConfig::default();
+    let terms = ServerOptions {
+        assign_client_ids: true,
+        maximum_session_expiry: 0,
+        // A read-only client in a shared subscription would take messages away from other members.
+        shared_subscriptions: false,
+        ..wiring::server_options(config, &listener)
+    };
+    let configured = wiring::connection_limits(config, &listener);
+    let limits = ConnectionLimits {
+        messages: configured.messages,
+        bytes: configured.bytes,
+        client_id_prefix: CLIENT_ID_PREFIX.into(),
+        always_assign_client_id: true,
+        ..ConnectionLimits::default()
+    };
+    (terms, limits)
+}
+
+/// Authenticates MQTT clients by admin token.
+struct TokenAuthenticator(Vec<AdminToken>);
+
+impl Authenticator for TokenAuthenticator {
+    fn authenticate<'a>(
+        &'a self,
+        request: &'a ConnectRequest,
+    ) -> BoxFuture<'a, AuthenticatorOutcome> {
+        let given = request.password.as_deref().unwrap_or_default();
+        let outcome = match find_token(&self.0, given) {
+            Some(token) => match rules(token.role) {
+                Some(rules) => AuthenticatorOutcome::Granted(Grant {
+                    rules: Some(rules),
+                    ..Grant::for_user(Some(token.name.clone()))
+                }),
+                None => AuthenticatorOutcome::Denied(Denial::NotAuthorized),
+            },
+            None => AuthenticatorOutcome::Denied(Denial::BadCredentials),
+        };
+        Box::pin(async { outcome })
+    }
+}
+
+/// Returns the topics that an admin role may read and write over MQTT; `None` if the role may not connect.
+fn rules(role: AdminRole) -> Option<GrantedRules> {
+    let rules = match role {
+        AdminRole::Metrics => return None,
+        AdminRole::Read => [(Permission::Read, "#"), (Permission::Read, "$SYS/#")],
+        AdminRole::Operate | AdminRole::Admin => {
+            [(Permission::ReadWrite, "#"), (Permission::Read, "$SYS/#")]
+        }
+    };
+    // Every role needs explicit rules, because a client without any may access all topics.
+    Some(GrantedRules::new(rules).expect("both are topic filters"))
+}

@@ -1,0 +1,195 @@
+//! `explain`: checks step by step whether a message would be delivered, without publishing it.
+//!
+//! For a published message, the steps are the values with which the broker decides about real messages:
+//!
+//! ```text
+//!  client ─▶ permission                         ─▶ delivery
+//!            check_publish of dunlin-connection    Dispatch::plan of dunlin-router
+//! ```
+//!
+//! Other nodes that get the message list their subscribers, queues and bridges in reply to `GET recipients`.
+
+mod client;
+mod delivery;
+mod permission;
+mod recipients;
+mod step;
+
+use dunlin_codec::Qos;
+use dunlin_router::Publication;
+use dunlin_topic::TopicName;
+use hyper::StatusCode;
+use serde_json::{Value, json};
+
+use crate::bridge_state;
+use crate::call::Call;
+use crate::context::Admin;
+use crate::http::parameter::{NODE, Parameter, ParameterType};
+use crate::http::reply::{self, Reply};
+use crate::peers::replies::NodeReplies;
+use crate::route::Route;
+use client::Client;
+use recipients::PAYLOAD;
+use step::Step;
+
+pub const ROUTES: &[Route] = &[Route::get(
+    "explain",
+    "Explain whether a message from or to a client would be delivered",
+    |call| Box::pin(async move { explain(&call).await }),
+)
+.on_all_nodes(best_reply)
+.with_parameters(&[
+    Parameter::new("client", ParameterType::Text, "Client ID").required(),
+    Parameter::new(
+        "topic",
+        ParameterType::Topic,
+        "Topic name as the client uses it",
+    )
+    .required(),
+    Parameter::new(
+        "action",
+        ParameterType::OneOf(&["publish", "receive"]),
+        "Whether the client publishes the message or receives it; default publish",
+    ),
+    Parameter::new("user", ParameterType::Text, "Assume a client with this user name, instead of looking for a session"),
+    Parameter::new("listener", ParameterType::Text, "Assume a client on this listener; default with user: the first one"),
+    NODE,
+]),
+Route::get(
+    "recipients",
+    "Clients, bridges and webhooks on one node that get a message, with the state of their queues",
+    |call| Box::pin(async move { recipients::list(&call).await }),
+)
+.with_parameters(&[
+    Parameter::new("topic", ParameterType::Topic, "Topic name, with any mount point").required(),
+    NODE,
+])];
+
+async fn explain(call: &Call) -> Reply {
+    let (Some(client_id), Some(topic)) = (call.text("client"), call.text("topic")) else {
+        return reply::bad_request("client and topic are required");
+    };
+    let receives = call.text("action") == Some("receive");
+    let found = match (call.text("user"), call.text("listener")) {
+        (None, None) => client::find(&call.admin, client_id).await,
+        (user, listener) => client::assume(&call.admin, client_id, user, listener),
+    };
+    let is_assumed = found
+        .as_ref()
+        .is_ok_and(|(client, _)| client.session.is_none());
+    let steps = match found {
+        Ok((client, known)) => {
+            let mut steps = vec![
+                failing_bridge(&call.admin, client_id)
+                    .await
+                    .unwrap_or(known),
+            ];
+            steps.extend(if receives {
+                receive_steps(&call.admin, &client, topic).await
+            } else {
+                publish_steps(call, &client, topic).await
+            });
+            steps
+        }
+        Err(unknown) => vec![unknown],
+    };
+    let stops_at = steps.iter().position(|step| !step.passed);
+    reply::json(&json!({
+        "arrives": stops_at.is_none(),
+        "stops_at": stops_at,
+        "assumed": is_assumed,
+        "steps": steps.iter().map(Step::to_json).collect::<Vec<_>>(),
+    }))
+}
+
+/// Describes a client that is a bridge or webhook whose remote system is down. Its session in this broker is connected
+/// nevertheless. Returns `None` for all other clients.
+async fn failing_bridge(admin: &Admin, client_id: &str) -> Option<Step> {
+    let bridges = bridge_state::failing_or_busy(admin);
+    let bridge = bridges
+        .iter()
+        .find(|it| it.client_id() == client_id && it.is_down())?;
+    let (stats, state) = (&bridge.stats, bridge.down_text());
+    let text = format!(
+        "This is the {} \"{}\", which is {state}.",
+        stats.kind, stats.name
+    );
+    Some(Step::obstacle("Client", true, text))
+}
+
+/// Explains what would happen to a message that the client publishes. The message has QoS 1 if the client's listener
+/// allows it, and is not retained.
+async fn publish_steps(call: &Call, client: &Client, topic: &str) -> Vec<Step> {
+    let admin = &call.admin;
+    let qos = client.listener.as_ref().map_or(Qos::AtLeastOnce, |it| {
+        it.options.load().maximum_qos.min(Qos::AtLeastOnce)
+    });
+    let is_storage_low = admin.router.is_storage_low();
+    let mut steps = permission::publish(client, topic, qos, PAYLOAD, is_storage_low).await;
+    let topic = client.mounted(topic);
+    // The access check has already explained an invalid topic.
+    if let Ok(topic) = TopicName::new_bounded(&topic, usize::MAX) {
+        let mut message = Publication::from_server(topic, qos, false, PAYLOAD);
+        if let Some(session) = &client.session {
+            message.publisher = session.id;
+        }
+        let plan = admin.dispatch.borrow_mut().plan(&message);
+        let (own, mut nodes) = tokio::join!(
+            recipients::on_this_node(admin, &plan),
+            recipients::on_other_nodes(call, &plan, topic.as_str())
+        );
+        nodes.insert(0, own);
+        let node_name = |store_id| recipients::node_name(admin, store_id);
+        steps.extend(delivery::steps(&plan, &nodes, node_name));
+    }
+    steps
+}
+
+/// Explains whether the client would receive a message on this topic.
+async fn receive_steps(admin: &Admin, client: &Client, topic: &str) -> Vec<Step> {
+    let topic = client.mounted(topic);
+    let Ok(topic) = TopicName::new_bounded(&topic, usize::MAX) else {
+        let text = "The topic name is too long with the listener's mount point.";
+        return vec![Step::new("Topic", false, text)];
+    };
+    let mut steps = vec![permission::receive(client, topic).await];
+    let Some(session) = &client.session else {
+        let text = "Not checked. The client gets the message only if it connects and subscribes to the topic first.";
+        steps.push(Step::obstacle("Subscriptions", true, text));
+        return steps;
+    };
+    let bridges = bridge_state::all(admin);
+    let bridge = bridges
+        .iter()
+        .find(|it| it.client_id() == *session.client_id);
+    steps.extend(delivery::to_client(&admin.router, session, topic, bridge));
+    steps
+}
+
+/// Returns the reply of the node that has the client's session. If no node has the session, prefers the reply of a node
+/// that knows the client's names, and then of one that recently refused the client.
+fn best_reply(answers: NodeReplies) -> Reply {
+    let first = |value: &Value| value.pointer("/steps/0").cloned().unwrap_or_default();
+    let is_known = |value: &&Value| first(value)["passed"] == true;
+    let has_session = |value: &&Value| is_known(value) && value["assumed"] != true;
+    // Nodes of version 0.2 ignore a given user name and describe the session instead.
+    let knows_users = |value: &&Value| value["assumed"].is_boolean();
+    // The reply of a node that refused the client contains the reason, so its text is longer than that of other nodes.
+    let length = |value: &&Value| first(value)["text"].as_str().map(str::len);
+    let values = || answers.replies.iter().map(|answer| &answer.value);
+    match values()
+        .find(|value| has_session(value) && knows_users(value))
+        .or_else(|| values().find(is_known))
+        .or_else(|| values().max_by_key(length))
+    {
+        Some(value) if !value["error"].is_string() => {
+            let mut value = value.clone();
+            if let Some(fields) = value.as_object_mut() {
+                fields.insert("missing".into(), answers.missing.clone().into());
+            }
+            reply::json(&value)
+        }
+        Some(value) => reply::with_json(StatusCode::BAD_REQUEST, value),
+        None => reply::not_found("no node responded"),
+    }
+}

@@ -1,0 +1,263 @@
+//! Describes which subscribers get a message, whether their queues have room, and whether bridges forward it.
+
+use std::sync::Arc;
+
+use dunlin_router::{NodeDeliveryState, Router, RoutingPlan, Session, ShareTarget};
+use dunlin_text::display::{format_thousands, node_label};
+use dunlin_topic::TopicName;
+
+use super::recipients::{BridgeDelivery, ClientQueue, Recipients, reaches_a_group};
+use super::step::Step;
+use crate::bridge_state::BridgeState;
+use crate::queue_state::{BACK_PRESSURE_TEXT, ClientQueueState};
+
+/// Maximum number of subscribers listed by name.
+const MAX_NAMED: usize = 5;
+const BRIDGES_TITLE: &str = "Bridges and webhooks";
+
+/// Returns the steps from routing to delivery. `nodes` contains the recipients on this node and on the other nodes that
+/// have listed theirs. `node_name` returns the name of the node with a session store.
+pub fn steps(
+    plan: &RoutingPlan,
+    nodes: &[Recipients],
+    node_name: impl Fn(u16) -> String,
+) -> Vec<Step> {
+    let (mut down, mut unchecked) = (Vec::new(), Vec::new());
+    for node in &plan.nodes {
+        let name = node_name(node.store_id);
+        if node.state == NodeDeliveryState::Dropped {
+            down.push(node_label(&name));
+        } else if !nodes.iter().any(|it| it.node.as_ref() == Some(&name)) {
+            unchecked.push(node_label(&name));
+        }
+    }
+    let reaches_unknown = reaches_a_group(plan) || !unchecked.is_empty();
+    let reaches_clients = nodes.iter().any(|it| it.full_queues < it.total_clients);
+    let bridges: Vec<_> = nodes.iter().flat_map(|it| &it.bridges).collect();
+    let mut steps = vec![subscribers(plan, nodes, &down, &unchecked)];
+    let passes_queues = reaches_unknown || reaches_clients || !bridges.is_empty();
+    steps.extend(queues(nodes, passes_queues, !bridges.is_empty()));
+    steps.extend(to_bridges(&bridges, reaches_unknown || reaches_clients));
+    steps
+}
+
+/// Describes whether bridges and webhooks forward a message. Returns `None` if none of them gets it.
+fn to_bridges(bridges: &[&BridgeDelivery], reaches_others: bool) -> Option<Step> {
+    let texts: Vec<_> = bridges.iter().map(|it| it.text.as_str()).collect();
+    match bridges.iter().filter(|it| it.obstacle.is_some()).count() {
+        _ if bridges.is_empty() => None,
+        0 => Some(Step::new(BRIDGES_TITLE, true, texts.join(" "))),
+        blocked => {
+            let passes = reaches_others || blocked < bridges.len();
+            Some(Step::obstacle(BRIDGES_TITLE, passes, texts.join(" ")))
+        }
+    }
+}
+
+/// Lists the subscribers that get a message. The nodes in `down` don't get it, and the subscribers of those in
+/// `unchecked` are unknown.
+fn subscribers(
+    plan: &RoutingPlan,
+    nodes: &[Recipients],
+    down: &[String],
+    unchecked: &[String],
+) -> Step {
+    const TITLE: &str = "Subscribers";
+    let (mut names, mut excluded, mut unlisted) = (Vec::new(), Vec::new(), 0);
+    for name in down {
+        excluded.push(format!(
+            "Clients on {name} do not get the message, because the node is down."
+        ));
+    }
+    for name in unchecked {
+        names.push(format!("clients on {name}"));
+        excluded.push(format!(
+            "Queues and bridges on {name} could not be checked."
+        ));
+    }
+    for node in nodes {
+        names.extend(node.bridges.iter().map(|bridge| match &bridge.obstacle {
+            Some(obstacle) => format!("{} ({obstacle})", node.locate(&bridge.name)),
+            None => node.locate(&bridge.name),
+        }));
+    }
+    for node in nodes {
+        names.extend(node.clients.iter().map(|it| node.locate(&it.client_id)));
+        unlisted += node.total_clients.saturating_sub(node.clients.len());
+        for client_id in &node.denied {
+            let name = node.locate(client_id);
+            excluded.push(format!("{name} may not read this topic."));
+        }
+    }
+    for session in plan.sessions.iter().filter(|it| it.qos.is_none()) {
+        let client_id = &session.client_id;
+        excluded.push(format!(
+            "{client_id} does not get its own message (No Local)."
+        ));
+    }
+    for group in &plan.groups {
+        let subscription = &group.subscription;
+        if group.target == ShareTarget::Unavailable {
+            excluded.push(format!("No member of {subscription} is available."));
+        } else {
+            names.push(format!("one member of {subscription}"));
+        }
+    }
+    let more = unlisted + names.len().saturating_sub(MAX_NAMED);
+    names.truncate(MAX_NAMED);
+    let mut sentences = match (names.join(", "), more) {
+        _ if names.is_empty() && excluded.is_empty() => {
+            vec!["No subscriptions match this topic.".to_owned()]
+        }
+        _ if names.is_empty() => Vec::new(),
+        (names, 0) => vec![format!("Matching subscribers: {names}.")],
+        (names, more) => vec![format!(
+            "Matching subscribers: {names} and {} more.",
+            format_thousands(more as u64)
+        )],
+    };
+    sentences.extend(excluded.into_iter().take(MAX_NAMED));
+    let mut bridges = nodes.iter().flat_map(|node| &node.bridges);
+    if down.is_empty() && unchecked.is_empty() && bridges.all(|it| it.obstacle.is_none()) {
+        Step::new(TITLE, !names.is_empty(), sentences.join(" "))
+    } else {
+        Step::obstacle(TITLE, !names.is_empty(), sentences.join(" "))
+    }
+}
+
+/// Describes whether the queues of the subscribed clients have room, and whether earlier messages in them delay the
+/// message. Returns `None` if no known client gets the message. The message `passes` if any subscriber accepts it.
+fn queues(nodes: &[Recipients], passes: bool, has_bridges: bool) -> Option<Step> {
+    const TITLE: &str = "Queues";
+    let clients = || {
+        let nodes = nodes.iter();
+        nodes.flat_map(|node| {
+            node.clients
+                .iter()
+                .map(|it| (node.locate(&it.client_id), it))
+        })
+    };
+    let (slowest, queue) = clients().max_by_key(|(_, it)| it.queued_messages)?;
+    let slows_publishers = |it: &ClientQueue| it.queue_full && it.connected && !it.queue_dropping;
+    let waits = clients().find(|(_, it)| slows_publishers(it));
+    if let Some((first, _)) = clients().find(|(_, it)| it.queue_full && !slows_publishers(it)) {
+        let who = match nodes.iter().map(|it| it.full_queues).sum::<usize>() {
+            0 | 1 => format!("{first} does not get the message because its queue is full"),
+            all => format!(
+                "{first} and {} more do not get the message because their queues are full",
+                format_thousands(all as u64 - 1)
+            ),
+        };
+        let text = format!("{who} (limits.queued_messages, limits.queued_bytes).");
+        return Some(Step::obstacle(TITLE, passes || waits.is_some(), text));
+    }
+    if let Some((slow, _)) = waits {
+        let text = format!("The queue of {slow} is full. {BACK_PRESSURE_TEXT}");
+        return Some(Step::obstacle(TITLE, true, text));
+    }
+    if let Some((slow, _)) = clients().find(|(_, it)| it.queue_dropping) {
+        let text = format!(
+            "{slow} loses messages because its queue keeps filling up (limits.queued_messages, limits.queued_bytes)."
+        );
+        return Some(Step::obstacle(TITLE, true, text));
+    }
+    if let Some((offline, _)) = clients().find(|(_, it)| !it.connected) {
+        let text = format!(
+            "{offline} is offline and gets the message after reconnecting, unless it has QoS 0."
+        );
+        return Some(Step::obstacle(TITLE, true, text));
+    }
+    let text = match queue.queued_messages {
+        0 if has_bridges => "Delivered immediately to clients.".to_owned(),
+        0 => "Delivered immediately.".to_owned(),
+        messages => format!(
+            "Delayed for {slowest}: {} messages are queued before it.",
+            format_thousands(messages as u64)
+        ),
+    };
+    Some(Step::new(TITLE, true, text))
+}
+
+/// Checks the delivery of a message to one client. `bridge` is set if the client is a bridge or webhook.
+pub fn to_client(
+    router: &Router,
+    session: &Arc<Session>,
+    topic: TopicName<'_>,
+    bridge: Option<&BridgeState>,
+) -> Vec<Step> {
+    const TITLE: &str = "Subscriptions";
+    let all = router.subscriptions_of(session);
+    let matching = all
+        .iter()
+        .find(|subscription| subscription.as_subscription().filter.matches(topic));
+    let Some(matching) = matching else {
+        let text = match &all[..] {
+            [] => "The client has no subscriptions.".to_owned(),
+            [only] => format!(
+                "The client's only subscription, {}, does not match this topic.",
+                only.as_str()
+            ),
+            all => format!(
+                "None of the client's {} subscriptions matches this topic.",
+                format_thousands(all.len() as u64)
+            ),
+        };
+        return vec![Step::new(TITLE, false, text)];
+    };
+    let text = match matching.as_subscription().share {
+        Some(_) => format!(
+            "{} matches. Each message goes to one member of the group.",
+            matching.as_str()
+        ),
+        None => format!("The subscription {} matches.", matching.as_str()),
+    };
+    if let Some(bridge) = bridge {
+        let forwarded = to_bridges(&[&BridgeDelivery::new(bridge, false)], false);
+        let matches = Step::new(TITLE, true, text);
+        return [matches].into_iter().chain(forwarded).collect();
+    }
+    let queue = ClientQueueState::read(router, session);
+    vec![
+        Step::new(TITLE, true, text),
+        queue_of_client(&queue, session.is_connected()),
+    ]
+}
+
+/// Describes whether a message fits into the queue of one client, and when the client gets it.
+fn queue_of_client(queue: &ClientQueueState, is_connected: bool) -> Step {
+    const TITLE: &str = "Queue";
+    let waiting = format_thousands(queue.messages as u64);
+    let (percent, setting) = queue.nearest_limit();
+    if queue.is_full() && is_connected && !queue.is_dropping() {
+        let text =
+            format!("The queue is full with {waiting} messages ({setting}). {BACK_PRESSURE_TEXT}");
+        Step::obstacle(TITLE, true, text)
+    } else if queue.is_full() {
+        let text = format!(
+            "The queue is full with {waiting} messages, and new ones are dropped ({setting})."
+        );
+        Step::obstacle(TITLE, false, text)
+    } else if queue.is_dropping() {
+        let text = format!(
+            "The queue keeps filling up, and then drops new messages ({setting}). Queued: {waiting}. Dropped so far: {}.",
+            format_thousands(queue.dropped())
+        );
+        Step::obstacle(TITLE, true, text)
+    } else if !is_connected {
+        let text =
+            "The client is offline and gets the message after reconnecting, unless it has QoS 0.";
+        Step::obstacle(TITLE, true, text)
+    } else if queue.is_nearly_full() {
+        let text =
+            format!("The queue is nearly full: {waiting} messages use {percent} % of {setting}.");
+        Step::obstacle(TITLE, true, text)
+    } else if queue.messages > 0 {
+        let text = format!("Delayed: {waiting} messages are queued before it.");
+        Step::new(TITLE, true, text)
+    } else {
+        Step::new(TITLE, true, "Delivered immediately.")
+    }
+}
+
+#[cfg(test)]
+mod tests;

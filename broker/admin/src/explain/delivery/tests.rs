@@ -1,0 +1,121 @@
+use dunlin_codec::Qos;
+use dunlin_router::{NodeDelivery, PlannedGroup, PlannedSession, QueueState};
+
+use super::*;
+use crate::explain::recipients::ClientQueue;
+
+fn client(client_id: &str, queued_messages: usize, queue_full: bool) -> ClientQueue {
+    ClientQueue {
+        client_id: client_id.into(),
+        connected: true,
+        queue_full,
+        queue_dropping: queue_full,
+        queued_messages,
+    }
+}
+
+fn recipients(clients: Vec<ClientQueue>) -> Recipients {
+    Recipients {
+        total_clients: clients.len(),
+        full_queues: clients.iter().filter(|it| it.queue_full).count(),
+        clients,
+        ..Recipients::default()
+    }
+}
+
+fn node(store_id: u16, state: NodeDeliveryState) -> NodeDelivery {
+    NodeDelivery {
+        store_id,
+        qos: Qos::AtLeastOnce,
+        state,
+    }
+}
+
+/// Returns the result and the text of each step.
+fn explained(plan: &RoutingPlan, nodes: &[Recipients]) -> Vec<String> {
+    let steps = steps(plan, nodes, |store_id| format!("node-{store_id}"));
+    let line = |step: &Step| match (step.passed, step.is_warning) {
+        (false, _) => format!("stop: {}", step.text),
+        (true, true) => format!("warn: {}", step.text),
+        (true, false) => format!("ok: {}", step.text),
+    };
+    steps.iter().map(line).collect()
+}
+
+#[test]
+fn subscribers_that_miss_the_message_are_explained() {
+    let mut plan = RoutingPlan::default();
+    let none = "stop: No subscriptions match this topic.";
+    assert_eq!(explained(&plan, &[]), [none]);
+    plan.sessions.push(PlannedSession {
+        client_id: "pump".into(),
+        qos: None,
+        identifiers: Vec::new(),
+        queue: QueueState::default(),
+    });
+    plan.nodes.push(node(2, NodeDeliveryState::Dropped));
+    let excluded = "stop: Clients on node-2 do not get the message, because the node is down. pump does not get \
+                    its own message (No Local).";
+    assert_eq!(explained(&plan, &[]), [excluded]);
+    plan.nodes.push(node(3, NodeDeliveryState::Queued));
+    plan.groups.push(PlannedGroup {
+        subscription: "$share/g/a".into(),
+        target: ShareTarget::Unavailable,
+    });
+    let text = explained(&plan, &[recipients(vec![client("wall", 0, false)])]).remove(0);
+    for part in [
+        "warn: Matching subscribers: clients on node-3, wall.",
+        "Queues and bridges on node-3 could not be checked.",
+        "No member of $share/g/a is available.",
+    ] {
+        assert!(text.contains(part), "{text}");
+    }
+}
+
+#[test]
+fn a_message_arrives_unless_all_queues_are_full() {
+    let mut plan = RoutingPlan::default();
+    plan.nodes.push(node(2, NodeDeliveryState::Sent));
+    let full = || Recipients {
+        node: Some("node-2".into()),
+        ..recipients(vec![client("a", 9, true)])
+    };
+    let text = "a on node-2 does not get the message because its queue is full (limits.queued_messages, \
+                limits.queued_bytes).";
+    assert_eq!(explained(&plan, &[full()])[1], format!("stop: {text}"));
+    let slow = || recipients(vec![client("a", 0, false), client("b", 1500, false)]);
+    let both = explained(&plan, &[slow(), full()]);
+    assert_eq!(both[1], format!("warn: {text}"));
+    let delayed = "ok: Delayed for b: 1,500 messages are queued before it.";
+    assert_eq!(explained(&plan, &[slow()])[1], delayed);
+    let mut waiting = full();
+    waiting.clients[0].queue_dropping = false;
+    let waits = "warn: The queue of a on node-2 is full. Publishers of QoS 1 and 2 wait";
+    assert!(explained(&plan, &[waiting])[1].starts_with(waits));
+    let mut dropping = slow();
+    dropping.clients[1].queue_dropping = true;
+    assert!(explained(&plan, &[dropping])[1].starts_with("warn: b loses messages"));
+    let mut offline = slow();
+    offline.clients[0].connected = false;
+    assert!(explained(&plan, &[offline])[1].starts_with("warn: a is offline"));
+}
+
+#[test]
+fn a_failed_bridge_stops_a_message_that_has_no_other_subscriber() {
+    let with_bridge = |clients| Recipients {
+        bridges: vec![BridgeDelivery {
+            name: "bridge cloud".into(),
+            obstacle: Some("not connected".into()),
+            text: "Down.".into(),
+        }],
+        ..recipients(clients)
+    };
+    let plan = RoutingPlan::default();
+    let listed = "warn: Matching subscribers: bridge cloud (not connected).";
+    let alone = explained(&plan, &[with_bridge(Vec::new())]);
+    assert_eq!(alone, [listed, "stop: Down."]);
+    let shared = explained(&plan, &[with_bridge(vec![client("a", 0, false)])]);
+    assert_eq!(shared[2], "warn: Down.");
+    let full = explained(&plan, &[with_bridge(vec![client("a", 9, true)])]);
+    assert_eq!(full[2], "stop: Down.");
+}

@@ -1,0 +1,185 @@
+//! Checks the limits, access rules and plugins that apply to a message.
+
+use std::io::{BufRead, BufReader};
+use std::path::Path;
+
+use dunlin_auth::{AccessRequest, Action, Decision, Explanation};
+use dunlin_codec::{Publish, Qos};
+use dunlin_connection::{PermittedPublish, PublishRefusal, check_publish};
+use dunlin_text::display::capitalize;
+use dunlin_topic::TopicName;
+use serde_json::{Value, json};
+
+use super::client::Client;
+use super::step::Step;
+
+const TITLE: &str = "Permission";
+/// Number of lines shown before and after the line with the access rule that decided.
+const CONTEXT_LINES: usize = 2;
+/// Maximum number of bytes shown of a line in a configuration file; the rest is cut off.
+const LINE_MAX: usize = 200;
+
+/// Checks whether the client may publish a message, and lists the filter plugins that process the message before
+/// routing. `topic` is the name that the client uses.
+pub async fn publish(
+    client: &Client,
+    topic: &str,
+    qos: Qos,
+    payload: &[u8],
+    is_storage_low: bool,
+) -> Vec<Step> {
+    let Some(listener) = &client.listener else {
+        return publish_without_listener(qos, is_storage_low);
+    };
+    let message = Publish {
+        topic,
+        qos,
+        payload,
+        ..Publish::default()
+    };
+    match check_publish(listener, &client.principal, &message, is_storage_low) {
+        Ok(permitted) => {
+            let has_plugins = !listener.access.load().filters().is_empty();
+            let plugins = has_plugins.then(|| plugins(&permitted));
+            let allowed = explained(TITLE, true, permitted.explanation).await;
+            [allowed].into_iter().chain(plugins).collect()
+        }
+        Err(refused) => {
+            let title = match refused.refusal {
+                PublishRefusal::Limit(_) => "Topic",
+                PublishRefusal::StorageFull => "Disk space",
+                _ => TITLE,
+            };
+            vec![explained(title, false, refused.explanation).await]
+        }
+    }
+}
+
+/// Checks whether the client may receive messages from a topic, which includes the listener's mount point.
+pub async fn receive(client: &Client, topic: TopicName<'_>) -> Step {
+    let Some(listener) = &client.listener else {
+        return unknown_listener();
+    };
+    let question = AccessRequest::new(Action::Receive, topic);
+    let access = listener.access.load_full();
+    let allowed = access.authorize(&client.principal, &question).decision == Decision::Allow;
+    let reason = access.explain(&client.principal, &question);
+    explained(TITLE, allowed, reason).await
+}
+
+/// Checks a message of a client whose last listener is closed or unknown. Messages that need disk space are refused on
+/// every listener while the disk is full.
+fn publish_without_listener(qos: Qos, is_storage_low: bool) -> Vec<Step> {
+    let mut steps = vec![unknown_listener()];
+    let cause = PublishRefusal::StorageFull.cause();
+    if let Some(cause) = cause.filter(|_| is_storage_low && qos != Qos::AtMostOnce) {
+        let text = describe(&cause.into(), false);
+        steps.push(Step::new("Disk space", false, text));
+    }
+    steps
+}
+
+fn unknown_listener() -> Step {
+    let text = "The client's last listener is closed. The rules of its next listener apply.";
+    Step::new(TITLE, true, text)
+}
+
+/// Converts the explanation of a decision, and adds an excerpt of the file with the deciding rule.
+async fn explained(title: &'static str, allowed: bool, reason: Explanation) -> Step {
+    let mut step = Step::new(title, allowed, describe(&reason, allowed));
+    if let Some((file, Some(line))) = reason.location {
+        let read = tokio::task::spawn_blocking(move || excerpt(&file, line as usize));
+        step.excerpt = read.await.ok().flatten();
+    }
+    step
+}
+
+fn describe(reason: &Explanation, allowed: bool) -> String {
+    let verb = if allowed { "allows" } else { "denies" };
+    match &reason.location {
+        Some((file, Some(line))) => {
+            format!("Line {line} of {} {verb} it.", file.display())
+        }
+        Some((file, None)) => format!("{}: {}.", file.display(), reason.text),
+        None => format!("{}.", capitalize(&reason.text)),
+    }
+}
+
+/// Returns the lines around `line` of a file with access rules, or `None` if the file can't be read or no longer has
+/// that line. The file may differ from the rules in effect until the broker has reloaded it after an edit.
+fn excerpt(file: &Path, line: usize) -> Option<Value> {
+    let from = line.saturating_sub(CONTEXT_LINES).max(1);
+    let lines = BufReader::new(std::fs::File::open(file).ok()?).lines();
+    let around = lines.skip(from - 1).take(line - from + 1 + CONTEXT_LINES);
+    let lines: Vec<_> = around.collect::<Result<_, _>>().ok()?;
+    let cut = |line: &String| line[..line.floor_char_boundary(LINE_MAX)].to_owned();
+    (from + lines.len() > line).then(|| {
+        json!({
+            "file": file,
+            "from": from,
+            "line": line,
+            "lines": lines.iter().map(cut).collect::<Vec<_>>(),
+        })
+    })
+}
+
+/// Lists the filter plugins that process a permitted message.
+fn plugins(permitted: &PermittedPublish) -> Step {
+    let names: Vec<_> = permitted.filters.iter().map(|it| it.name()).collect();
+    let text = match &names[..] {
+        [] => "No plugin processes messages of this topic.".to_owned(),
+        [name] => format!("{name} processes the message and may change or drop it."),
+        names => format!(
+            "{} process the message and may change or drop it.",
+            names.join(", ")
+        ),
+    };
+    Step::new("Plugins", true, text)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::PathBuf;
+
+    use super::*;
+
+    #[test]
+    fn an_excerpt_has_the_lines_around_the_rule() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(file.path(), "1\n2\n3\n4\n5\n6\n").expect("it is written");
+        let shown = |line| {
+            let excerpt = excerpt(file.path(), line)?;
+            Some((excerpt["from"].clone(), excerpt["lines"].clone()))
+        };
+        assert_eq!(shown(1), Some((json!(1), json!(["1", "2", "3"]))));
+        assert_eq!(shown(4), Some((json!(2), json!(["2", "3", "4", "5", "6"]))));
+        assert_eq!(shown(6), Some((json!(4), json!(["4", "5", "6"]))));
+        assert_eq!(shown(7), None);
+    }
+
+    #[test]
+    fn a_full_disk_is_reported_without_a_listener() {
+        let passed = |is_storage_low| {
+            let steps = publish_without_listener(Qos::AtLeastOnce, is_storage_low);
+            steps.iter().map(|step| step.passed).collect::<Vec<_>>()
+        };
+        assert_eq!(passed(false), [true]);
+        assert_eq!(passed(true), [true, false]);
+    }
+
+    #[test]
+    fn descriptions_name_the_line_of_the_rule() {
+        let reason = |line, text: &str| Explanation {
+            location: Some((PathBuf::from("acl"), line)),
+            text: text.into(),
+        };
+        let text = describe(&reason(Some(8), "this rule denies it"), false);
+        assert_eq!(text, "Line 8 of acl denies it.");
+        let text = describe(&reason(None, "no rule allows this user to write it"), false);
+        assert_eq!(text, "acl: no rule allows this user to write it.");
+        assert_eq!(
+            describe(&"no plugin allows it".into(), false),
+            "No plugin allows it."
+        );
+    }
+}

@@ -1,0 +1,118 @@
+//! Query strings.
+
+use dunlin_text::percent;
+
+use super::parameter::Parameter;
+
+/// Parses a query string. Unknown parameters are ignored, because some API clients add their own, such as `_=1` to
+/// bypass caches.
+///
+/// # Errors
+/// A known parameter occurs twice or has an invalid value, or a required one is missing.
+pub fn parse(
+    query: Option<&str>,
+    known: &'static [Parameter],
+) -> Result<Vec<(&'static str, String)>, String> {
+    let mut given: Vec<(&Parameter, String)> = Vec::new();
+    let pairs = query.unwrap_or_default().split('&');
+    for pair in pairs.filter(|pair| !pair.is_empty()) {
+        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+        let decoded = |text: &str| percent::decode(&text.replace('+', " "));
+        let name = decoded(name).unwrap_or_default();
+        let Some(parameter) = known.iter().find(|parameter| parameter.name == name) else {
+            continue;
+        };
+        if given.iter().any(|(earlier, _)| earlier.name == name) {
+            return Err(format!("{name} occurs twice"));
+        }
+        let takes = |value: &String| parameter.is_absent(value) || parameter.kind.accepts(value);
+        let value = decoded(value).filter(takes);
+        let value =
+            value.ok_or_else(|| format!("{name}: must be {}", parameter.kind.expected()))?;
+        given.push((parameter, value));
+    }
+    given.retain(|(parameter, value)| !parameter.is_absent(value));
+    let mut found: Vec<(&str, String)> = Vec::new();
+    for (parameter, value) in &given {
+        let Some(newer) = parameter.replaced_by else {
+            found.push((parameter.name, value.clone()));
+            continue;
+        };
+        if !given.iter().any(|(other, _)| other.name == newer.name) {
+            found.push((newer.name, (newer.translate)(value).to_owned()));
+        }
+    }
+    let is_given = |name| found.iter().any(|(known, _)| *known == name);
+    let mut needed = known.iter().filter(|parameter| parameter.is_required);
+    if let Some(missing) = needed.find(|parameter| !is_given(parameter.name)) {
+        let expected = missing.kind.expected();
+        return Err(format!(
+            "{} is required and must be {expected}",
+            missing.name
+        ));
+    }
+    Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::parameter::{AFTER, LIMIT, ParameterType};
+    use super::*;
+
+    #[test]
+    fn known_parameters_occur_once_and_are_validated() {
+        const KNOWN: &[Parameter] = &[
+            LIMIT,
+            AFTER,
+            Parameter::new("state", ParameterType::OneOf(&["away"]), ""),
+        ];
+        let good = parse(Some("limit=10&after=a+%2B&"), KNOWN);
+        assert_eq!(
+            good,
+            Ok(vec![("limit", "10".into()), ("after", "a +".into())])
+        );
+        assert_eq!(parse(None, KNOWN), Ok(vec![]));
+        for blank in ["x=1", "_", "%ff=%ff&x=1&x=2", "after=", "after"] {
+            assert_eq!(parse(Some(blank), KNOWN), Ok(vec![]), "{blank}");
+        }
+        for bad in [
+            "limit",
+            "limit=0",
+            "limit=1001",
+            "limit=+1",
+            "limit=1&limit=1",
+            "after=&after=1",
+            "after=%ff",
+            "state=gone",
+        ] {
+            assert!(parse(Some(bad), KNOWN).is_err(), "{bad}");
+        }
+        const NEEDED: &[Parameter] = &[AFTER.required()];
+        assert!(parse(None, NEEDED).is_err() && parse(Some("after=1"), NEEDED).is_ok());
+    }
+
+    #[test]
+    fn an_old_parameter_is_translated_to_its_replacement() {
+        const KNOWN: &[Parameter] = &[
+            LIMIT,
+            Parameter::new("connected", ParameterType::Flag, "").replaced_by("limit", |value| {
+                match value {
+                    "true" => "1",
+                    _ => "2",
+                }
+            }),
+        ];
+        let limit = |value: &str| Ok(vec![("limit", value.to_owned())]);
+        assert_eq!(parse(Some("connected=true"), KNOWN), limit("1"));
+        assert_eq!(parse(Some("connected=false"), KNOWN), limit("2"));
+        assert_eq!(parse(Some("connected=true&limit=7"), KNOWN), limit("7"));
+        assert_eq!(parse(Some("limit=7&connected=true"), KNOWN), limit("7"));
+        for bad in [
+            "connected=maybe",
+            "connected=",
+            "connected=true&connected=true",
+        ] {
+            assert!(parse(Some(bad), KNOWN).is_err(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! HTTP server on `admin.address`: metrics, health checks, the management API and the dashboard.
+//!
+//! ```text
+//!  server       accepts connections ─┬─▶ health     /livez /readyz /startupz
+//!                                    ├─▶ page       / and the dashboard's files
+//!                                    ├─▶ mqtt       /mqtt, MQTT over WebSocket
+//!                                    └─▶ guard  ─┬─▶ metrics  /metrics
+//!                                        access  └─▶ api      /api/v1/...
+//!                                        checks
+//!  api          table of routes, OpenAPI, requests to all nodes
+//!  clients  topics  messages  explain  overview  cluster  operations  metrics     handlers by topic, each with its `ROUTES`
+//!  route  call  types of routes and of the requests that match them
+//!  bridge_state state and queue of each bridge and webhook
+//!  queue_state  whether the queue of a client is full or drops messages
+//!  peers        requests to the API of other nodes
+//!  context      state of the running broker
+//!  http         responses, event streams, parameters, authentication
+//! ```
+//!
+//! Each of these modules uses only modules below it. To add a route, add it to the `ROUTES` of the module for its
+//! topic, and describe its response in `api/shapes.json`.
+//!
+//! The server starts before the broker has read its sessions and messages from the store. Until the broker is ready, it
+//! answers health checks, and serves the dashboard's files and the metrics of a node without a majority. Other requests
+//! get the status 503 and the reason.
+//!
+//! The server runs on the main thread, which also accepts MQTT connections, and never on a worker thread. The number
+//! and lifetime of its connections and the size of requests are limited.
+
+mod access;
+mod api;
+mod bridge_state;
+mod call;
+mod clients;
+mod cluster;
+mod context;
+mod explain;
+mod http;
+mod messages;
+mod metrics;
+mod operations;
+mod overview;
+mod page;
+mod peers;
+mod queue_state;
+mod route;
+mod server;
+mod topics;
+
+pub use cluster::condition::exchange_conditions;
+pub use context::{
+    ActiveConfig, Admin, AdminTokens, LiveStats, MqttEndpoint, ReloadRequest, Reloaded,
+};
+pub use peers::identity::is_api_request;
+pub use server::connections::{listen, serve_node};
+pub use server::startup::{Startup, StartupStage};

@@ -1,0 +1,59 @@
+//! Publishes messages on behalf of the broker.
+
+use std::time::Duration;
+
+use dunlin_codec::Qos;
+use dunlin_connection::{SampleBatch, TopicSample};
+use dunlin_router::{Publication, Published};
+use dunlin_topic::TopicName;
+use hyper::StatusCode;
+use tokio::time::timeout;
+
+use crate::context::Admin;
+use crate::http::reply::{self, Reply};
+
+/// Time limit for storing a message that an operator publishes.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Publishes a message on behalf of the broker and waits until it is stored.
+///
+/// # Errors
+/// An error response, if the disk is too slow or fails.
+pub async fn publish_as_operator(
+    admin: &Admin,
+    topic: TopicName<'_>,
+    qos: Qos,
+    retain: bool,
+    payload: &[u8],
+) -> Result<Published, Reply> {
+    let unavailable = |what| Err(reply::error(StatusCode::SERVICE_UNAVAILABLE, what));
+    let published = {
+        let mut dispatch = admin.dispatch.borrow_mut();
+        let published = dispatch.publish(Publication::from_server(topic, qos, retain, payload));
+        dispatch.flush();
+        published
+    };
+    let Ok(published) = published else {
+        return unavailable("too many changes are waiting to be written to disk: try again later");
+    };
+    let published = published.complete().await;
+    let mut batch = SampleBatch::default();
+    batch.push(TopicSample {
+        topic: topic.as_str(),
+        client_id: "",
+        payload,
+        payload_bytes: payload.len(),
+        qos,
+        retain,
+        at: admin.router.now().wall,
+        weight: 1,
+    });
+    admin.topic_history.add(&batch);
+    let committed = admin.router.wait_for_commit(published.commit);
+    match timeout(COMMIT_TIMEOUT, committed).await {
+        Ok(()) => Ok(published),
+        Err(_) => unavailable(
+            "timeout while storing the message: subscribers may have received it, but a restart may lose it",
+        ),
+    }
+}

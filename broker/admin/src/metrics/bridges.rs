@@ -1,0 +1,135 @@
+//! Metrics of bridges and webhooks.
+
+use dunlin_bridge::TrafficSnapshot;
+use dunlin_subsystems::bridges::BridgeStats;
+use dunlin_text::prometheus::{histogram_metric, labelled_metric, metric_family};
+use prometheus::proto::{MetricFamily, MetricType};
+
+/// Returns the Prometheus metrics of all bridges and webhooks.
+pub fn families(bridges: &[BridgeStats]) -> Vec<MetricFamily> {
+    if bridges.is_empty() {
+        return Vec::new();
+    }
+    let each = |kind, name, help, value: fn(&BridgeStats) -> u64| {
+        let metrics = bridges.iter();
+        let metrics = metrics
+            .map(|bridge| labelled_metric(kind, value(bridge) as f64, &[("bridge", &bridge.name)]));
+        metric_family(kind, name, help, metrics.collect())
+    };
+    let traffic = |name, help, value: fn(&TrafficSnapshot) -> u64| {
+        let kind = MetricType::COUNTER;
+        let both = bridges.iter().flat_map(|bridge| {
+            let metric = |direction, traffic| {
+                let labels = [("bridge", bridge.name.as_str()), ("direction", direction)];
+                labelled_metric(kind, value(traffic) as f64, &labels)
+            };
+            [
+                metric("out", &bridge.status.outgoing),
+                metric("in", &bridge.status.incoming),
+            ]
+        });
+        metric_family(kind, name, help, both.collect())
+    };
+    let answers = bridges.iter().flat_map(|bridge| {
+        let both = [
+            ("out", &bridge.status.outgoing),
+            ("in", &bridge.status.incoming),
+        ];
+        both.map(|(direction, traffic)| {
+            let labels = [("bridge", bridge.name.as_str()), ("direction", direction)];
+            histogram_metric(&traffic.latencies, &labels)
+        })
+    });
+    vec![
+        metric_family(
+            MetricType::HISTOGRAM,
+            "bridge_answer_seconds",
+            "Time until the remote broker confirms a message above QoS 0, or until a web server \
+             responds to a webhook request.",
+            answers.collect(),
+        ),
+        each(
+            MetricType::GAUGE,
+            "bridge_connected",
+            "1 while the bridge is connected.",
+            |bridge| bridge.status.connected.into(),
+        ),
+        each(
+            MetricType::GAUGE,
+            "bridge_in_flight",
+            "Messages sent by a bridge that are not confirmed yet.",
+            |bridge| bridge.status.in_flight,
+        ),
+        each(
+            MetricType::COUNTER,
+            "bridge_reconnects_total",
+            "Reconnects of a bridge.",
+            |bridge| bridge.status.reconnects,
+        ),
+        traffic(
+            "bridge_messages_total",
+            "Messages transferred by a bridge.",
+            |traffic| traffic.messages,
+        ),
+        traffic(
+            "bridge_bytes_total",
+            "Bytes of messages transferred by a bridge.",
+            |traffic| traffic.bytes,
+        ),
+        traffic(
+            "bridge_dropped_total",
+            "Messages dropped by a bridge because they were too large, expired or refused, or had \
+             QoS 0 while the remote side was disconnected.",
+            |traffic| traffic.dropped,
+        ),
+        traffic(
+            "bridge_skipped_total",
+            "Messages skipped because their destination rejects them permanently or a plugin always \
+             fails on them. They also count as dropped.",
+            |traffic| traffic.skipped,
+        ),
+        traffic(
+            "bridge_dead_letters_total",
+            "Skipped messages that were published on the dead-letter topic.",
+            |traffic| traffic.dead_letters,
+        ),
+        traffic(
+            "bridge_filtered_total",
+            "Messages removed by a bridge, by its map or to prevent loops.",
+            |traffic| traffic.filtered,
+        ),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use dunlin_bridge::StatusSnapshot;
+
+    use super::*;
+
+    #[test]
+    fn metrics_have_labels_for_bridge_and_direction() {
+        assert!(families(&[]).is_empty());
+        let bridge = BridgeStats {
+            name: "cloud".into(),
+            status: StatusSnapshot {
+                connected: true,
+                outgoing: TrafficSnapshot {
+                    messages: 3,
+                    ..TrafficSnapshot::default()
+                },
+                ..StatusSnapshot::default()
+            },
+            ..BridgeStats::default()
+        };
+        let text = prometheus::TextEncoder::new().encode_to_string(&families(&[bridge]));
+        let text = text.expect("metrics");
+        for line in [
+            "dunlin_bridge_connected{bridge=\"cloud\"} 1",
+            "dunlin_bridge_messages_total{bridge=\"cloud\",direction=\"out\"} 3",
+            "dunlin_bridge_messages_total{bridge=\"cloud\",direction=\"in\"} 0",
+        ] {
+            assert!(text.contains(line), "{line} in {text}");
+        }
+    }
+}

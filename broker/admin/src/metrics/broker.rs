@@ -1,0 +1,101 @@
+//! Counters and gauges of the whole broker.
+
+use dunlin_metrics::Counter;
+use dunlin_subsystems::process::usage::resident_memory_bytes;
+
+use super::sample::MetricSample;
+use super::store;
+use crate::context::Admin;
+use crate::overview::census;
+
+/// Returns all counters: those of the workers, summed up, and those of the store.
+pub fn counters(admin: &Admin) -> Vec<MetricSample> {
+    let metrics = admin.router.metrics();
+    let total = |&counter: &Counter| {
+        MetricSample::new(counter.name(), counter.help(), metrics.total(counter))
+    };
+    let mut counters: Vec<_> = Counter::ALL.iter().map(total).collect();
+    counters.extend(store::counters(&admin.storage));
+    counters
+}
+
+/// Returns all gauges.
+pub fn gauges(admin: &Admin) -> Vec<MetricSample> {
+    let Admin {
+        router, admissions, ..
+    } = admin;
+    let total = |counter| router.metrics().total(counter);
+    let opened = total(Counter::ConnectionsOpened);
+    let connected = opened.saturating_sub(total(Counter::ConnectionsClosed));
+    let (retained, retained_bytes) = router.total_retained();
+    let queued = census::current(admin).queued();
+    let uptime = router.now().monotonic.0 / 1000;
+    let mut gauges = vec![
+        MetricSample::new(
+            "connections",
+            "Open sockets, including those that have not sent CONNECT yet.",
+            admissions.connections().into(),
+        ),
+        MetricSample::new("clients_connected", "Connected clients.", connected),
+        MetricSample::new(
+            "sessions",
+            "Sessions of connected and offline clients.",
+            router.total_sessions() as u64,
+        ),
+        MetricSample::new(
+            "subscriptions",
+            "Subscriptions. A shared one counts once per member.",
+            router.total_subscriptions(),
+        ),
+        MetricSample::new("retained_messages", "Retained messages.", retained as u64),
+        MetricSample::new(
+            "retained_bytes",
+            "Memory used by retained messages.",
+            retained_bytes as u64,
+        ),
+        MetricSample::new(
+            "queued_messages",
+            "Messages in the queues of all sessions.",
+            queued.messages as u64,
+        ),
+        MetricSample::new(
+            "queued_bytes",
+            "Bytes in the queues of all sessions. A message counts once per queue.",
+            queued.bytes as u64,
+        ),
+        MetricSample::new(
+            "resident_memory_bytes",
+            "Resident memory size.",
+            resident_memory_bytes().unwrap_or(0),
+        ),
+        MetricSample::new(
+            "short_of_memory",
+            "1 while the process exceeds limits.memory.",
+            router.is_short_of_memory().into(),
+        ),
+        MetricSample::new(
+            "memory_pressure",
+            "Level of memory pressure: 0 none, 1 high use, 2 new persistent sessions and retained topics refused, 3 over \
+             limits.memory, 4 all clients refused.",
+            router.memory_pressure() as u64,
+        ),
+        MetricSample::new(
+            "short_of_storage",
+            "1 while the disk of data_dir is full or below limits.disk_reserve.",
+            router.is_storage_low().into(),
+        ),
+        MetricSample::new(
+            "configuration_rejected",
+            "1 while the broker uses an earlier configuration, because it has refused the current one.",
+            admin.config.rejection().is_some().into(),
+        ),
+        MetricSample::new(
+            "config_fallback",
+            "1 while the broker runs with its last accepted configuration, because the current one was invalid at startup.",
+            admin.config.is_fallback().into(),
+        ),
+        MetricSample::new("uptime_seconds", "Time since the broker started.", uptime),
+    ];
+    gauges.extend(store::gauges(&admin.storage, admin.recovery_time));
+    gauges
+}

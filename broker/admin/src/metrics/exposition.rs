@@ -1,0 +1,71 @@
+//! `/metrics` in Prometheus' text format. The counters of all workers are summed at each scrape.
+//! `broker/metrics/README.md` lists all metrics.
+
+use dunlin_subsystems::version;
+use dunlin_text::prometheus::{labelled_metric, metric_family};
+use hyper::StatusCode;
+use prometheus::proto::{MetricFamily, MetricType};
+use prometheus::{Encoder, TextEncoder};
+
+use super::sample::MetricSample;
+use super::{bridges, broker, limits, plugins, process, traffic};
+use crate::context::Admin;
+use crate::http::reply::{self, Reply};
+
+/// Handles a scrape by Prometheus.
+pub async fn handle(admin: &Admin) -> Reply {
+    let mut families = families(admin);
+    families.extend(admin.cluster.metrics(&admin.router).await);
+    encode(&families)
+}
+
+/// Handles a scrape of a node that has only the metrics of its process and those in `cluster` so far.
+pub fn while_starting(mut cluster: Vec<MetricFamily>) -> Reply {
+    cluster.push(build_info());
+    cluster.extend(process::families());
+    encode(&cluster)
+}
+
+fn encode(families: &[MetricFamily]) -> Reply {
+    let mut text = Vec::new();
+    match TextEncoder::new().encode(families, &mut text) {
+        Ok(()) => reply::new(StatusCode::OK, prometheus::TEXT_FORMAT, text),
+        Err(error) => reply::error(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
+    }
+}
+
+fn families(admin: &Admin) -> Vec<MetricFamily> {
+    let counters = broker::counters(admin).into_iter();
+    let gauges = broker::gauges(admin).into_iter();
+    let plugins = plugins::families(&admin.listeners.borrow().plugins().stats());
+    let bridges = bridges::families(&admin.bridges.borrow().stats());
+    counters
+        .map(|sample| family(MetricType::COUNTER, &sample))
+        .chain(gauges.map(|sample| family(MetricType::GAUGE, &sample)))
+        .chain([build_info()])
+        .chain(traffic::families(admin))
+        .chain(limits::families(admin))
+        .chain(process::families())
+        .chain(plugins)
+        .chain(bridges)
+        .collect()
+}
+
+fn family(kind: MetricType, sample: &MetricSample) -> MetricFamily {
+    let metric = labelled_metric(kind, sample.value, &[]);
+    metric_family(kind, sample.name, sample.help, vec![metric])
+}
+
+fn build_info() -> MetricFamily {
+    let labels = [
+        ("version", version::NUMBER),
+        ("commit", version::COMMIT),
+        ("rust", version::RUST),
+    ];
+    metric_family(
+        MetricType::GAUGE,
+        "build_info",
+        "Version and build of this broker.",
+        vec![labelled_metric(MetricType::GAUGE, 1.0, &labels)],
+    )
+}

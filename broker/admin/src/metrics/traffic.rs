@@ -1,0 +1,133 @@
+//! Metrics of message traffic: latencies, traffic by listener, and disconnects by reason.
+
+use std::collections::BTreeMap;
+
+use dunlin_metrics::{DisconnectReason, Timing};
+use dunlin_subsystems::storage::Storage;
+use dunlin_text::prometheus::{histogram_metric, labelled_metric, metric_family};
+use dunlin_text::timestamps::unix_seconds;
+use prometheus::proto::{MetricFamily, MetricType};
+
+use crate::context::Admin;
+
+/// Returns the latencies of the broker, the traffic of its listeners, and the reasons of disconnects.
+pub fn families(admin: &Admin) -> Vec<MetricFamily> {
+    let mut families = times(admin);
+    families.extend(listeners(admin));
+    families.push(disconnects(admin));
+    families
+}
+
+fn times(admin: &Admin) -> Vec<MetricFamily> {
+    let metrics = admin.router.metrics();
+    let histogram = |name, help, metrics| metric_family(MetricType::HISTOGRAM, name, help, metrics);
+    let one = |timing| vec![histogram_metric(&metrics.histogram(timing), &[])];
+    let deliveries = [
+        ("here", Timing::Delivery),
+        ("node", Timing::DeliveryFromNode),
+    ];
+    let deliveries = deliveries.map(|(publisher, timing)| {
+        let times = metrics.histogram(timing);
+        histogram_metric(&times, &[("publisher", publisher)])
+    });
+    let mut families = vec![
+        histogram(
+            "delivery_seconds",
+            "Time from reading a PUBLISH to writing it to a connected subscriber. At QoS 0, one in 16 is measured. \
+             The publisher is connected here, or to another node.",
+            deliveries.into(),
+        ),
+        histogram(
+            "acknowledgement_seconds",
+            "Time from reading a PUBLISH to sending PUBACK or PUBREC.",
+            one(Timing::Acknowledgement),
+        ),
+        histogram(
+            "authentication_seconds",
+            "Duration of client authentication.",
+            one(Timing::Authentication),
+        ),
+    ];
+    if let Storage::Disk(disk) = &admin.storage {
+        families.push(histogram(
+            "store_commit_seconds",
+            "Duration of a commit.",
+            vec![histogram_metric(&disk.commit_times(), &[])],
+        ));
+    }
+    families
+}
+
+fn listeners(admin: &Admin) -> Vec<MetricFamily> {
+    let listeners = admin.listeners.borrow();
+    let traffic = admin.router.metrics().traffic();
+    let connections = listeners.connection_counts();
+    let connections = connections.iter().map(|(listener, count)| {
+        let labels = [("listener", listener.as_str())];
+        labelled_metric(MetricType::GAUGE, f64::from(*count), &labels)
+    });
+    let bytes = traffic.iter().flat_map(|(listener, total)| {
+        let both = [("in", total.received_bytes), ("out", total.sent_bytes)];
+        both.map(|(direction, bytes)| {
+            let labels = [("listener", &**listener), ("direction", direction)];
+            labelled_metric(MetricType::COUNTER, bytes as f64, &labels)
+        })
+    });
+    let refused = traffic.iter().map(|(listener, total)| {
+        let labels = [("listener", &**listener)];
+        labelled_metric(MetricType::COUNTER, total.refused as f64, &labels)
+    });
+    let mut families = vec![
+        metric_family(
+            MetricType::GAUGE,
+            "listener_connections",
+            "Connections of a listener, including those that have not sent CONNECT yet.",
+            connections.collect(),
+        ),
+        metric_family(
+            MetricType::COUNTER,
+            "listener_bytes_total",
+            "MQTT bytes received and sent by a listener.",
+            bytes.collect(),
+        ),
+        metric_family(
+            MetricType::COUNTER,
+            "listener_refused_total",
+            "Connections refused by a listener, for any reason.",
+            refused.collect(),
+        ),
+    ];
+    // Several listeners may have the same name, if the operating system chose their ports. The earliest expiry is
+    // reported for them.
+    let mut expiries = BTreeMap::new();
+    for (listener, _, expiry) in listeners.certificates() {
+        let first = expiries.entry(listener).or_insert(expiry);
+        *first = expiry.min(*first);
+    }
+    let expiries = expiries.iter().map(|(listener, expiry)| {
+        let labels = [("listener", listener.as_str())];
+        labelled_metric(MetricType::GAUGE, unix_seconds(*expiry), &labels)
+    });
+    families.push(metric_family(
+        MetricType::GAUGE,
+        "certificate_expiry_timestamp_seconds",
+        "Expiry time of a listener's certificate, in seconds since 1970.",
+        expiries.collect(),
+    ));
+    families.retain(|family| !family.get_metric().is_empty());
+    families
+}
+
+fn disconnects(admin: &Admin) -> MetricFamily {
+    let metrics = admin.router.metrics();
+    let counts = DisconnectReason::ALL.iter().map(|reason| {
+        let count = metrics.disconnects(*reason) as f64;
+        labelled_metric(MetricType::COUNTER, count, &[("reason", reason.name())])
+    });
+    metric_family(
+        MetricType::COUNTER,
+        "disconnects_total",
+        "Connections that ended after a successful CONNACK, by reason.",
+        counts.collect(),
+    )
+}

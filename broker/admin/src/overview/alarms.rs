@@ -1,0 +1,151 @@
+//! `alarms`: active and cleared alarms of all nodes.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+
+use crate::call::Call;
+use crate::context::records::{Alarm, Records};
+use crate::http::parameter::{LIMIT, Parameter, ParameterType};
+use crate::http::reply::{self, Reply};
+use crate::route::Route;
+
+const STATE: Parameter = Parameter::new(
+    "state",
+    ParameterType::OneOf(&["active", "cleared"]),
+    "Only alarms in this state",
+);
+
+pub const ROUTES: &[Route] = &[Route::get(
+    "alarms",
+    "Active alarms, followed by cleared ones, newest first",
+    |call| Box::pin(async move { list(&call) }),
+)
+.with_parameters(&[STATE, LIMIT])];
+
+/// Alarm of the whole broker, with the names of the nodes that have reported it.
+#[derive(Clone, Debug)]
+pub struct MergedAlarm {
+    pub alarm: Alarm,
+    pub nodes: BTreeSet<String>,
+}
+
+impl MergedAlarm {
+    /// Returns the alarm in the format of `$SYS`, which clients may be allowed to read. It has no client IDs and addresses,
+    /// and no text, which may quote files and errors.
+    pub fn summary(&self) -> Value {
+        let mut value = self.common_fields();
+        let title = match &*self.alarm.kind {
+            "queue_nearly_full" if self.alarm.title.ends_with(" is full") => {
+                "The queue of a client is full"
+            }
+            "queue_nearly_full" => "The queue of a client is nearly full",
+            "client_flooding" => "A client publishes far more than usual",
+            "shared_client_id" => "Several devices use the same client ID",
+            "login_failures" => "Logins from an address keep failing",
+            _ => return value,
+        };
+        (value["subject"], value["title"]) = ("".into(), title.into());
+        value
+    }
+
+    fn common_fields(&self) -> Value {
+        let alarm = &self.alarm;
+        json!({
+            "kind": alarm.kind,
+            "subject": alarm.subject,
+            "title": alarm.title,
+            "nodes": self.nodes,
+            "raised_at": alarm.raised_at,
+            "cleared_at": alarm.cleared_at,
+        })
+    }
+
+    fn to_json(&self) -> Value {
+        let mut value = self.common_fields();
+        value["text"] = json!(self.alarm.text);
+        value["page"] = json!(self.alarm.page);
+        value
+    }
+}
+
+/// Returns the alarms of all nodes: active ones first, then the newest first. Alarms that several nodes have for one
+/// problem at the same time become one. `own_name` is the name of this node.
+pub fn merged(records: &Records, own_name: &str) -> Vec<MergedAlarm> {
+    let copies = records.copies.values().map(|it| (&*it.name, &it.record));
+    let mut alarms = Vec::new();
+    for (node, record) in copies.chain([(own_name, &records.own)]) {
+        alarms.extend(record.alarms.alarms().iter().map(|alarm| (node, alarm)));
+    }
+    alarms.sort_by_key(|&(_, alarm)| (&alarm.kind, &alarm.subject, alarm.raised_at));
+    let end = |alarm: &Alarm| alarm.cleared_at.unwrap_or(u64::MAX);
+    let mut merged = Vec::<MergedAlarm>::new();
+    for (node, alarm) in alarms {
+        match merged.last_mut() {
+            Some(last)
+                if last.alarm.has_same_problem(alarm) && alarm.raised_at <= end(&last.alarm) =>
+            {
+                if end(alarm) > end(&last.alarm) {
+                    last.alarm = Alarm {
+                        raised_at: last.alarm.raised_at,
+                        ..alarm.clone()
+                    };
+                }
+                last.nodes.insert(node.to_owned());
+            }
+            _ => merged.push(MergedAlarm {
+                alarm: alarm.clone(),
+                nodes: [node.to_owned()].into(),
+            }),
+        }
+    }
+    merged.sort_by_key(|it| (!it.alarm.is_active(), Reverse(it.alarm.raised_at)));
+    merged
+}
+
+fn list(call: &Call) -> Reply {
+    let records = call.admin.live_stats.records.borrow();
+    let mut alarms = merged(&records, &call.admin.name);
+    if let Some(state) = call.text(STATE.name) {
+        alarms.retain(|it| it.alarm.is_active() == (state == "active"));
+    }
+    let shown = alarms.iter().take(call.limit()).map(MergedAlarm::to_json);
+    reply::json(&json!({
+        "alarms": shown.collect::<Vec<_>>(),
+        "total": alarms.len(),
+        "missing": records.missing(),
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn overlapping_alarms_of_several_nodes_become_one() {
+        let alarm = |subject: &str, raised_at, cleared_at| Alarm {
+            subject: subject.into(),
+            raised_at,
+            cleared_at,
+            ..Alarm::default()
+        };
+        let mut records = Records::default();
+        let own = vec![alarm("x", 10, Some(20)), alarm("x", 40, Some(50))];
+        records.own.alarms.update_from_owner(own);
+        let copy = records.copies.entry("2".into()).or_default();
+        copy.name = "b".into();
+        let other = vec![alarm("x", 12, Some(25)), alarm("y", 5, None)];
+        copy.record.alarms.update_from_owner(other);
+        let found: Vec<_> = merged(&records, "a")
+            .into_iter()
+            .map(|it| (it.alarm, Vec::from_iter(it.nodes).concat()))
+            .collect();
+        let expected = [
+            (alarm("y", 5, None), "b".to_owned()),
+            (alarm("x", 40, Some(50)), "a".to_owned()),
+            (alarm("x", 10, Some(25)), "ab".to_owned()),
+        ];
+        assert_eq!(found, expected);
+    }
+}

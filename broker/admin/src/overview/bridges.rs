@@ -1,0 +1,122 @@
+//! Problems of bridges, webhooks and connectors.
+
+use dunlin_text::display::{capitalize, format_thousands};
+
+use super::problem::Problem;
+use crate::bridge_state::BridgeState;
+
+/// Percentage of the queue limit from which a queue is reported.
+const MIN_QUEUE_PERCENT: usize = 80;
+
+/// Returns the problems of a remote system that fails or can't keep up. A failure, a nearly full queue and the loss of
+/// messages are separate problems, so that each raises its own alarm.
+pub fn find(bridge: &BridgeState) -> Vec<Problem> {
+    let (name, status) = (&bridge.stats.name, &bridge.stats.status);
+    let subject = format!("{} \"{name}\"", capitalize(bridge.stats.kind));
+    let (queue, keys) = (bridge.queue_text(), bridge.limit_keys());
+    let mut problems = Vec::new();
+    let mut add = |kind, title: String, mut text: String| {
+        if bridge.dropped() > 0 {
+            text += &format!(" Dropped so far: {}.", format_thousands(bridge.dropped()));
+        }
+        problems.push(Problem::new(kind, name, title, text, &["bridges"]));
+    };
+    let error = bridge.error_text().unwrap_or_default();
+    let advice = status.blocking.as_ref().map(|_| {
+        format!(" If a message causes the error, `dunlin bridges --skip {name}` skips it.")
+    });
+    let advice = advice.unwrap_or_default();
+    let is_failing = bridge.condition() == "failing";
+    if is_failing {
+        let effect = bridge.effect_text();
+        add(
+            "bridge_disconnected",
+            format!("{subject} is {}", bridge.down_text()),
+            format!("Last error: {error}. The broker keeps retrying. {effect}{advice}"),
+        );
+    }
+    if bridge.is_queue_full || bridge.queue_percent() >= MIN_QUEUE_PERCENT {
+        let address = &bridge.stats.address;
+        let (state, cause) = if is_failing {
+            (
+                "is running out of queue space",
+                format!("{address} accepts no messages."),
+            )
+        } else if status.blocking.is_some() {
+            ("cannot keep up", format!("Last error: {error}.{advice}"))
+        } else {
+            (
+                "cannot keep up",
+                format!("{address} does not accept messages fast enough."),
+            )
+        };
+        add(
+            "bridge_queue_nearly_full",
+            format!("{subject} {state}"),
+            format!("{cause} Queued: {queue}. A full queue drops new messages ({keys})."),
+        );
+    }
+    if bridge.is_queue_full {
+        add(
+            "bridge_queue_full",
+            format!("{subject} loses messages"),
+            format!("Its queue is full ({queue}), so new messages are dropped ({keys})."),
+        );
+    }
+    problems
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn titles(bridge: &BridgeState) -> Vec<String> {
+        find(bridge).into_iter().map(|it| it.title).collect()
+    }
+
+    #[test]
+    fn a_webhook_is_not_called_a_bridge() {
+        let mut webhook = BridgeState {
+            queue_limit: 500,
+            queued: 73,
+            ..BridgeState::default()
+        };
+        (webhook.stats.kind, webhook.stats.name) = ("webhook", "alarms".into());
+        assert_eq!((webhook.condition(), find(&webhook)), ("idle", Vec::new()));
+        webhook.stats.status.last_error = Some("status 500".into());
+        assert_eq!(titles(&webhook), ["Webhook \"alarms\" is failing"]);
+        let text = find(&webhook).remove(0).text;
+        assert!(text.contains("73 of 500"), "{text}");
+        (webhook.stats.status.connected, webhook.queued) = (true, 400);
+        assert_eq!(titles(&webhook), ["Webhook \"alarms\" cannot keep up"]);
+    }
+
+    #[test]
+    fn a_failure_hides_neither_the_limit_in_bytes_nor_the_loss_of_messages() {
+        let mut connector = BridgeState {
+            queue_limit: 2_000_000,
+            queued: 66_437,
+            bytes: 120 << 20,
+            bytes_limit: 128 << 20,
+            ..BridgeState::default()
+        };
+        (connector.stats.kind, connector.stats.name) = ("connector", "kafka".into());
+        connector.stats.status.last_error = Some("down".into());
+        let kinds = |it: &BridgeState| find(it).into_iter().map(|it| it.kind).collect::<Vec<_>>();
+        let all = [
+            "bridge_disconnected",
+            "bridge_queue_nearly_full",
+            "bridge_queue_full",
+        ];
+        assert_eq!(kinds(&connector), all[..2]);
+        let text = find(&connector).remove(1).text;
+        for part in [
+            "66,437, with 120 MiB of 128 MiB",
+            "queued_bytes of the connector",
+        ] {
+            assert!(text.contains(part), "{text}");
+        }
+        connector.is_queue_full = true;
+        assert_eq!(kinds(&connector), all);
+    }
+}

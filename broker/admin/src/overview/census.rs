@@ -1,0 +1,89 @@
+//! Counts queued messages and finds notable sessions, so that no request has to visit a large number of sessions.
+//!
+//! Counting at each change of a queue would slow down every message. Instead, a request visits all sessions if there
+//! are few. Otherwise it gets the figures of a background task, which visits the sessions at a fixed rate.
+
+use std::cell::Ref;
+use std::time::Duration;
+
+use dunlin_router::{Listing, NODE_CLIENT_ID_PREFIX, Router};
+use tokio::task::yield_now;
+use tokio::time::sleep;
+
+use crate::clients::busiest;
+use crate::context::Admin;
+use crate::context::census::{Census, ShardCensus};
+use crate::queue_state::ClientQueueState;
+
+/// Maximum number of sessions that a request visits.
+const MAX_VISITED_PER_REQUEST: usize = 10_000;
+/// Pause of the background task for each session that it has visited: 50,000 sessions take a second.
+const PAUSE_PER_SESSION: Duration = Duration::from_micros(20);
+/// Number of sessions after which the background task pauses.
+const SESSIONS_PER_STEP: usize = 2000;
+/// Interval at which the background task checks whether there are too many sessions for a request.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Returns the figures of all sessions. They are current unless there are more than [`MAX_VISITED_PER_REQUEST`].
+pub fn current(admin: &Admin) -> Ref<'_, Census> {
+    let (router, census) = (&admin.router, &admin.live_stats.census);
+    let first = if has_few_sessions(router) {
+        0
+    } else {
+        census.borrow().shards.len()
+    };
+    for shard in first..Listing::SHARD_COUNT {
+        visit(admin, shard);
+    }
+    census.borrow()
+}
+
+/// Keeps the figures up to date while there are many sessions. Never returns.
+pub async fn run(admin: &Admin) {
+    // The first pass doesn't pause, because a request would have to complete it.
+    for shard in 0..Listing::SHARD_COUNT {
+        visit(admin, shard);
+        yield_now().await;
+    }
+    let mut visited = 0;
+    for shard in (0..Listing::SHARD_COUNT).cycle() {
+        while has_few_sessions(&admin.router) {
+            sleep(IDLE_INTERVAL).await;
+        }
+        visited += visit(admin, shard);
+        if visited >= SESSIONS_PER_STEP {
+            sleep(PAUSE_PER_SESSION * std::mem::take(&mut visited) as u32).await;
+        }
+    }
+}
+
+fn has_few_sessions(router: &Router) -> bool {
+    router.total_sessions() <= MAX_VISITED_PER_REQUEST
+}
+
+/// Updates the figures of one shard. Returns the number of its sessions.
+fn visit(admin: &Admin, shard: usize) -> usize {
+    let router = &admin.router;
+    let sessions = router.sessions_in_shard(shard).unwrap_or_default();
+    let (count, mut found, mut others) = (sessions.len(), ShardCensus::default(), Vec::new());
+    for session in sessions {
+        let (messages, bytes) = session.queue_usage();
+        found.queued.messages += messages;
+        found.queued.bytes += bytes;
+        if session.client_id.starts_with(NODE_CLIENT_ID_PREFIX) {
+            continue;
+        }
+        found.queued.for_clients += messages;
+        if messages > 0 && ClientQueueState::read(router, &session).is_nearly_full() {
+            found.notable.push(session);
+        } else {
+            others.push(session);
+        }
+    }
+    if !others.is_empty() {
+        let now = router.now().monotonic;
+        found.notable.extend(busiest::select(&others, now));
+    }
+    admin.live_stats.census.borrow_mut().set(shard, found);
+    count
+}

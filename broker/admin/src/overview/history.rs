@@ -1,0 +1,163 @@
+//! `history`: statistics of the whole broker over up to 24 hours, including nodes that have failed since.
+
+use std::time::SystemTime;
+
+use dunlin_text::timestamps::unix_millis;
+use serde_json::{Value, json};
+
+use super::alarms::merged;
+use super::problems::NODE_UNREACHABLE;
+use crate::call::Call;
+use crate::context::records::{Point, RANGES, Range, Records};
+use crate::http::parameter::{Parameter, ParameterType};
+use crate::http::reply::{self, Reply};
+use crate::route::Route;
+
+/// Maximum time between a node's last sample and the alarm about it, if the outage is to begin at that sample.
+const MAX_ALARM_DELAY_MS: u64 = 60_000;
+
+const RANGE: Parameter = Parameter::new(
+    "range",
+    ParameterType::OneOf(&[
+        RANGES[0].name,
+        RANGES[1].name,
+        RANGES[2].name,
+        RANGES[3].name,
+    ]),
+    "Time range up to now; default 5m",
+);
+
+pub const ROUTES: &[Route] = &[Route::get(
+    "history",
+    "Statistics of up to 24 hours, and the times at which nodes were unreachable",
+    |call| Box::pin(async move { get(&call) }),
+)
+.with_parameters(&[RANGE])];
+
+fn get(call: &Call) -> Reply {
+    let range = RANGES
+        .into_iter()
+        .find(|it| Some(it.name) == call.text(RANGE.name));
+    let (admin, now) = (&call.admin, unix_millis(SystemTime::now()));
+    let records = admin.live_stats.records.borrow();
+    reply::json(&history(
+        &records,
+        &admin.name,
+        range.unwrap_or(RANGES[0]),
+        now,
+    ))
+}
+
+fn history(records: &Records, own_name: &str, range: Range, now: u64) -> Value {
+    let first = range.first_step(now);
+    let points_at = |step| {
+        let copies = records.copies.values();
+        let copies = copies.map(|it| it.record.series.point(range, step, it.is_current()));
+        let own = records.own.series.point(range, step, true);
+        copies.chain([own]).flatten().collect::<Vec<_>>()
+    };
+    let steps: Vec<_> = (first..first + range.points).map(points_at).collect();
+    let column = |value: fn(&Point) -> Option<f32>, combine: fn(f32, f32) -> f32| -> Value {
+        let values = steps
+            .iter()
+            .map(|points| points.iter().filter_map(value).reduce(combine));
+        let round = |value: f32| (f64::from(value) * 100.0).round() / 100.0;
+        values.map(|value| json!(value.map(round))).collect()
+    };
+    let add = |one: f32, other: f32| one + other;
+    let from_at = first * range.step_ms;
+    json!({
+        "range": range.name,
+        "from_at": from_at,
+        "step_seconds": range.step_ms / 1000,
+        "in": column(|it| Some(it.received), add),
+        "out": column(|it| Some(it.sent), add),
+        "clients": column(|it| Some(it.clients), add),
+        // Delivery times are those of the slowest node, so that fast nodes don't hide it.
+        "p50_ms": column(|it| (it.timed > 0).then_some(it.p50_ms), f32::max),
+        "p99_ms": column(|it| (it.timed > 0).then_some(it.p99_ms), f32::max),
+        "outages": outages(records, own_name, from_at, now),
+        "missing": records.missing(),
+    })
+}
+
+/// Returns the periods since `from_at` in which nodes were unreachable, oldest first.
+fn outages(records: &Records, own_name: &str, from_at: u64, now: u64) -> Vec<Value> {
+    let last_sample = |node: &str, at| {
+        let copy = records.copies.values().find(|copy| copy.name == node);
+        let own = (node == own_name).then_some(&records.own);
+        let record = copy.map(|copy| &copy.record).or(own)?;
+        record.series.last_sample_ms(at)
+    };
+    let mut outages = Vec::new();
+    for alarm in merged(records, own_name).into_iter().map(|it| it.alarm) {
+        if alarm.kind == NODE_UNREACHABLE && alarm.cleared_at.is_none_or(|end| end >= from_at) {
+            // Detecting a failure takes several seconds.
+            let start = last_sample(&alarm.subject, alarm.raised_at);
+            let start = start.filter(|at| alarm.raised_at - at <= MAX_ALARM_DELAY_MS);
+            outages.push((
+                start.unwrap_or(alarm.raised_at),
+                alarm.subject,
+                alarm.cleared_at,
+            ));
+        }
+    }
+    // The charts lack the values of a failed node before its alarm is raised.
+    let copies = records.copies.values();
+    for copy in copies.filter(|it| it.is_member && !it.is_instance && it.has_failed()) {
+        let start = copy.record.series.last_sample_ms(now);
+        let is_listed = |start| {
+            let mut of_node = outages.iter().filter(|(_, node, _)| *node == copy.name);
+            of_node.any(|(_, _, end)| end.is_none_or(|end| end >= start))
+        };
+        if let Some(start) = start.filter(|start| !is_listed(*start)) {
+            outages.push((start, copy.name.clone(), None));
+        }
+    }
+    outages.sort();
+    let to_json = |(start, node, end)| json!({ "node": node, "from_at": start, "until_at": end });
+    outages.into_iter().map(to_json).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::context::records::Alarm;
+
+    #[test]
+    fn a_failed_node_stays_in_the_history_until_its_last_sample() {
+        let sample = |clients| Point {
+            samples: 1,
+            clients,
+            ..Point::default()
+        };
+        let mut records = Records::default();
+        (100..300).for_each(|second| records.own.series.add(second * 1000, sample(25.0)));
+        let copy = records.copies.entry("2".into()).or_default();
+        (copy.name, copy.is_member) = ("b".into(), true);
+        (100..200).for_each(|second| copy.record.series.add(second * 1000, sample(10.0)));
+        (0..2).for_each(|_| copy.count_failure());
+        let outages = json!([{ "node": "b", "from_at": 200_000, "until_at": null }]);
+        let found = history(&records, "a", RANGES[0], 299_000);
+        let clients = [50, 150, 250].map(|second| found["clients"][second].as_f64());
+        assert_eq!(clients, [None, Some(35.0), Some(25.0)]);
+        assert_eq!(
+            (&found["outages"], &found["missing"]),
+            (&outages, &json!(["b"]))
+        );
+        assert_eq!(found["p99_ms"][150], Value::Null);
+
+        let problem = Alarm {
+            kind: NODE_UNREACHABLE.into(),
+            subject: "b".into(),
+            ..Alarm::default()
+        };
+        for now in [212_000, 215_000] {
+            records.own.alarms.check(now, vec![problem.clone()]);
+        }
+        assert_eq!(
+            history(&records, "a", RANGES[1], 299_000)["outages"],
+            outages
+        );
+    }
+}

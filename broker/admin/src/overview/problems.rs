@@ -1,0 +1,341 @@
+//! Problems that require an operator, each with a description and a remedy.
+
+use std::cmp::Reverse;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use dunlin_router::{BRIDGE_CLIENT_ID_PREFIX, MemoryPressure, Router, Session};
+use serde_json::Value;
+
+use super::members::{describe_sessions, is_running};
+pub use super::problem::Problem;
+use super::{bridges, flood, password_queue, refusals};
+use crate::bridge_state;
+use crate::context::Admin;
+use crate::queue_state::{BACK_PRESSURE_TEXT, ClientQueueState};
+use dunlin_text::display::{capitalize, format_thousands, node_label};
+
+/// Kind of the problem that a node is down or unreachable.
+pub const NODE_UNREACHABLE: &str = "node_unreachable";
+/// Maximum number of nearly full queues that are reported individually. The others are only counted.
+const MAX_NAMED: usize = 3;
+/// A certificate is reported as a problem if it expires within this time.
+const MIN_CERTIFICATE_VALIDITY: Duration = Duration::from_secs(30 * DAY);
+const DAY: u64 = 24 * 60 * 60;
+/// Maximum number of cluster changes that a node may have left to apply. With more, it is reported as lagging.
+const MAX_LAG: u64 = 1000;
+
+/// Returns all current problems, starting with those of the disk, the memory and the cluster. `sessions` contains at
+/// least the sessions whose queues are nearly full, and the two that publish the most messages.
+pub async fn current(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
+    let mut problems = resources(admin);
+    problems.extend(password_queue::find(admin));
+    if let Some(status) = admin.cluster.brief_status().await {
+        // The overview merges the problems of all nodes, so it must say which node has them.
+        for problem in &mut problems {
+            problem.title = format!("{} on {}", problem.title, node_label(&admin.name));
+        }
+        problems.extend(nodes(&status));
+    }
+    let certificates = admin.listeners.borrow().certificates();
+    problems.extend(certificates.iter().filter_map(|(listener, file, end)| {
+        expiring_certificate(listener, file, end.duration_since(SystemTime::now()).ok())
+    }));
+    let busy = bridge_state::failing_or_busy(admin);
+    problems.extend(busy.iter().flat_map(bridges::find));
+    problems.extend(plugins(admin));
+    let incidents = admin.router.metrics().incidents().recent(0);
+    let is_partial = admin.cluster.has_live_peers();
+    problems.extend(refusals::find(&incidents, SystemTime::now(), is_partial));
+    problems.extend(flood::find(admin, sessions));
+    problems.extend(queues(sessions, &admin.router));
+    problems
+}
+
+fn resources(admin: &Admin) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    if let Some(why) = admin.storage.full_reason() {
+        let text = format!(
+            "{why}. Retained messages and messages above QoS 0 are rejected. Free some space, or \
+             lower limits.disk_reserve."
+        );
+        problems.push(Problem::new(
+            "disk_full",
+            &admin.name,
+            "Disk full",
+            text,
+            &["settings"],
+        ));
+    }
+    if let Some(error) = admin.config.rejection() {
+        let text = format!(
+            "{error}. The broker keeps its previous configuration. Correct the error: without --fallback-config, it prevents a restart."
+        );
+        problems.push(Problem::new(
+            "configuration_rejected",
+            &admin.name,
+            "Configuration rejected",
+            text,
+            &["settings"],
+        ));
+    }
+    let pressure = admin.router.memory_pressure();
+    if pressure >= MemoryPressure::High {
+        let text = format!(
+            "{pressure}. Raise limits.memory, delete unused sessions and retained messages, or check \
+             which clients have long queues."
+        );
+        problems.push(Problem::new(
+            "memory_low",
+            &admin.name,
+            "Memory low",
+            text,
+            &["clients"],
+        ));
+    }
+    problems
+}
+
+/// Finds nodes that are down or lagging, and problems between nodes, in the status of the cluster.
+fn nodes(status: &Value) -> Vec<Problem> {
+    let index = status["index"].as_u64().unwrap_or_default();
+    let nodes = status["nodes"].as_array().into_iter().flatten();
+    let troubles = || status["problems"].as_array().into_iter().flatten();
+    let problem = |node: &Value| {
+        let name = node["name"].as_str()?;
+        let is_instance = node["failover_instance"] == true;
+        let label = if is_instance {
+            capitalize(&node_label(name))
+        } else {
+            name.to_owned()
+        };
+        let is_lost = !is_running(node) && !is_instance;
+        if let Some(error) = node["error"].as_str().or(is_lost.then_some("No response")) {
+            let end = if error.ends_with(['.', '?']) { "" } else { "." };
+            let state = if node["status"] == "down" {
+                "down"
+            } else {
+                "unreachable"
+            };
+            let is_voter = troubles().any(|it| it["kind"] == "voters" && it["subject"] == name);
+            let vote = if is_voter {
+                " The cluster lacks its vote."
+            } else {
+                ""
+            };
+            let sessions = describe_sessions(status, node);
+            let remedy = if is_instance {
+                "Check the node that runs it.".to_owned()
+            } else {
+                format!("Restart the node, or remove it permanently: dunlin cluster remove {name}.")
+            };
+            let text = format!("{error}{end}{vote} {sessions} {remedy}");
+            return Some(Problem::new(
+                NODE_UNREACHABLE,
+                name,
+                format!("{label} is {state}"),
+                text,
+                &["cluster"],
+            ));
+        }
+        let behind = index.saturating_sub(node["applied"].as_u64()?);
+        (behind > MAX_LAG).then(|| {
+            let text = format!(
+                "The node has {} cluster changes left to apply and delays its clients until then. If this \
+                 persists, its disk or CPU is too slow.",
+                format_thousands(behind)
+            );
+            Problem::new("node_lagging", name, format!("{label} is lagging"), text, &["cluster"])
+        })
+    };
+    // Each node reports its own disk and configuration, and unreachable voters are listed as nodes.
+    let is_listed = |it: &Value| {
+        matches!(
+            it["kind"].as_str(),
+            Some("disk" | "configuration" | "voters")
+        )
+    };
+    let troubles = troubles().filter(|it| !is_listed(it));
+    let troubles = troubles.filter_map(|it| {
+        let kind = format!("cluster_{}", it["kind"].as_str()?);
+        let title = format!("Cluster: {}", it["title"].as_str()?);
+        let (subject, text) = (it["subject"].as_str()?, it["text"].as_str()?);
+        Some(Problem::new(&kind, subject, title, text, &["cluster"]))
+    });
+    nodes.filter_map(problem).chain(troubles).collect()
+}
+
+/// Reports a certificate that expires soon. `left` is its remaining validity, or `None` if it has expired.
+fn expiring_certificate(listener: &str, file: &Path, left: Option<Duration>) -> Option<Problem> {
+    if left.is_some_and(|left| left > MIN_CERTIFICATE_VALIDITY) {
+        return None;
+    }
+    let title = match left.map(|left| left.as_secs() / DAY) {
+        None => "A certificate has expired".to_owned(),
+        Some(0) => "A certificate expires today".to_owned(),
+        Some(1) => "A certificate expires tomorrow".to_owned(),
+        Some(days) => format!("A certificate expires in {days} days"),
+    };
+    let text = format!(
+        "Listener {listener}, file {}. Replace the file; the broker loads it without a restart.",
+        file.display()
+    );
+    Some(Problem::new(
+        "certificate_expiring",
+        listener,
+        title,
+        text,
+        &["settings"],
+    ))
+}
+
+/// Finds plugins that fail.
+fn plugins(admin: &Admin) -> Vec<Problem> {
+    let plugins = admin.listeners.borrow().plugins().stats();
+    let plugins = plugins.into_iter().filter_map(|plugin| {
+        let text = "The plugin failed repeatedly and is paused. Requests that it decides are refused \
+                    until then. See the log for the errors. A changed file is loaded immediately.";
+        let fails = plugin.breaker != "closed";
+        let title = format!("Plugin \"{}\" is failing", plugin.name);
+        fails.then(|| Problem::new("plugin_failing", &plugin.name, title, text, &["bridges"]))
+    });
+    plugins.collect()
+}
+
+/// Describes a queue that is full or nearly full.
+fn full_queue(session: &Session, queue: &ClientQueueState) -> Problem {
+    let why = if session.is_connected() {
+        "The client reads too slowly."
+    } else {
+        "The client is offline."
+    };
+    let (state, then) = if queue.is_dropping() || queue.is_full() && !session.is_connected() {
+        ("full", "New messages are dropped.")
+    } else if queue.is_full() {
+        ("full", BACK_PRESSURE_TEXT)
+    } else if session.is_connected() {
+        (
+            "nearly full",
+            "When it is full, publishers wait or messages are dropped.",
+        )
+    } else {
+        ("nearly full", "When it is full, new messages are dropped.")
+    };
+    let so_far = match queue.dropped() {
+        0 => String::new(),
+        dropped => format!(" Dropped so far: {}.", format_thousands(dropped)),
+    };
+    let (percent, setting) = queue.nearest_limit();
+    let messages = format_thousands(queue.messages as u64);
+    let text =
+        format!("{messages} messages are queued, {percent} % of {setting}. {why} {then}{so_far}");
+    let id = &*session.client_id;
+    let title = format!("Queue of {id} is {state}");
+    Problem::new("queue_nearly_full", id, title, text, &["clients", id])
+}
+
+/// Finds clients whose queues are nearly full, fullest first.
+fn queues(sessions: &[Arc<Session>], router: &Router) -> Vec<Problem> {
+    let clients = sessions.iter();
+    let clients = clients.filter(|it| !it.client_id.starts_with(BRIDGE_CLIENT_ID_PREFIX));
+    let queues = clients.map(|session| (session, ClientQueueState::read(router, session)));
+    let mut nearly_full_queues: Vec<_> =
+        queues.filter(|(_, queue)| queue.is_nearly_full()).collect();
+    // Equally full queues are sorted by client ID, so that each check names the same ones.
+    nearly_full_queues.sort_by_cached_key(|(session, queue)| {
+        let percent = if queue.is_overloaded() {
+            usize::MAX
+        } else {
+            queue.nearest_limit().0
+        };
+        (Reverse(percent), session.client_id.clone())
+    });
+    let named = nearly_full_queues.iter().take(MAX_NAMED);
+    let named = named.map(|(session, queue)| full_queue(session, queue));
+    let mut problems: Vec<_> = named.collect();
+    if nearly_full_queues.len() > MAX_NAMED {
+        let title = format!(
+            "{} more queues are full or nearly full",
+            format_thousands((nearly_full_queues.len() - MAX_NAMED) as u64)
+        );
+        let text = "If this affects many clients, look for a common cause, such as the network or a topic \
+                    with too many messages.";
+        problems.push(Problem::new(
+            "more_queues_nearly_full",
+            "",
+            title,
+            text,
+            &["clients"],
+        ));
+    }
+    problems
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn certificates_are_reported_in_their_last_thirty_days() {
+        let title = |days: Option<u64>| {
+            let left = days.map(|days| Duration::from_secs(days * DAY + 60));
+            expiring_certificate("tls", Path::new("server.pem"), left).map(|problem| problem.title)
+        };
+        assert_eq!(title(Some(30)), None);
+        assert_eq!(
+            title(Some(29)).as_deref(),
+            Some("A certificate expires in 29 days")
+        );
+        assert_eq!(
+            title(Some(0)).as_deref(),
+            Some("A certificate expires today")
+        );
+        assert_eq!(title(None).as_deref(), Some("A certificate has expired"));
+    }
+
+    #[test]
+    fn a_failed_node_names_the_replica_once_that_serves_its_sessions() {
+        let text = |instance: &str, state: &str| {
+            let status = json!({ "nodes": [
+                { "name": "c", "status": "down" },
+                { "name": instance, "status": state, "failover_instance": true },
+            ] });
+            nodes(&status).remove(0).text
+        };
+        let served = text("c beside b", "ready");
+        assert!(
+            served.contains("The replica on b serves") && !served.contains("queue"),
+            "{served}"
+        );
+        for queued in [text("c beside b", "down"), text("d beside b", "ready")] {
+            assert!(queued.contains("Other nodes queue messages"), "{queued}");
+        }
+    }
+
+    #[test]
+    fn nodes_that_are_down_or_lagging_are_reported() {
+        let status = json!({ "index": 5000, "nodes": [
+            { "name": "a", "applied": 4990, "error": null },
+            { "name": "b", "applied": 10, "error": null },
+            { "name": "c", "applied": null, "error": "no answer from 10.0.0.3:7883" },
+        ], "problems": [
+            { "kind": "clock", "subject": "b", "title": "the clock of b differs", "text": "3 hours behind" },
+            { "kind": "voters", "subject": "c", "text": "voter c is unreachable" },
+        ] });
+        let titles: Vec<_> = nodes(&status)
+            .into_iter()
+            .map(|it| format!("{} {}: {}", it.kind, it.subject, it.title))
+            .collect();
+        assert_eq!(
+            titles,
+            [
+                "node_lagging b: b is lagging",
+                "node_unreachable c: c is unreachable",
+                "cluster_clock b: Cluster: the clock of b differs"
+            ]
+        );
+    }
+}

@@ -1,0 +1,58 @@
+//! Samples the statistics for the dashboard.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use tokio::time::{MissedTickBehavior, interval};
+
+use super::collect::collect;
+use crate::context::{Admin, Counts};
+use crate::messages::incident_json;
+
+/// Interval between samples of the statistics.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+/// Number of samples after which dashboards also get an update of the full overview.
+const SAMPLES_PER_OVERVIEW: u64 = 5;
+/// Maximum number of new incidents that dashboards get per sample, so that they don't displace other events.
+const MAX_DROP_EVENTS: usize = 32;
+
+/// Samples statistics every second and broadcasts them to open dashboards. Never returns.
+pub async fn run(admin: Rc<Admin>) {
+    let stats = &admin.live_stats;
+    let metrics = admin.router.metrics();
+    let mut tick = interval(SAMPLE_INTERVAL);
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    tick.tick().await;
+    let mut before = Counts::of(metrics);
+    let (mut last_incident, mut bridge_drops) = (0, 0);
+    for second in 1_u64.. {
+        tick.tick().await;
+        // The sum falls if a bridge is removed or restarted.
+        let earlier = std::mem::replace(&mut bridge_drops, dropped_by_running_bridges(&admin));
+        stats.add_dropped_by_bridges(bridge_drops.saturating_sub(earlier));
+        let sample = stats.sample(&mut before, metrics);
+        let entries = metrics.incidents().recent(last_incident);
+        last_incident = entries
+            .iter()
+            .map(|entry| entry.number)
+            .fold(last_incident, u64::max);
+        if !stats.has_subscribers() {
+            continue;
+        }
+        stats.broadcast("figures", sample.to_json());
+        for entry in entries.iter().take(MAX_DROP_EVENTS).rev() {
+            stats.broadcast("drop", incident_json(&admin.name, entry));
+        }
+        if second % SAMPLES_PER_OVERVIEW == 0 {
+            stats.broadcast("overview", collect(&admin).await);
+        }
+    }
+}
+
+fn dropped_by_running_bridges(admin: &Admin) -> u64 {
+    let bridges = admin.bridges.borrow().stats();
+    let statuses = bridges.iter().map(|bridge| &bridge.status);
+    statuses
+        .map(|it| it.outgoing.dropped + it.incoming.dropped)
+        .sum()
+}

@@ -1,0 +1,105 @@
+//! Receives the event streams of other nodes.
+
+use std::time::Duration;
+
+use dunlin_subsystems::cluster::{Cluster, Member};
+use http_body_util::BodyExt;
+use serde_json::Value;
+use tokio::sync::mpsc;
+use tokio::task::spawn_local;
+use tokio::time::sleep;
+
+use crate::peers::request::{BoxError, NodeRequest};
+
+/// Event received from the event stream of another node.
+pub struct NodeEvent {
+    pub node: String,
+    /// Name of the event, such as `packet`.
+    pub event: String,
+    pub data: Value,
+}
+
+/// Delay before reopening an event stream from another node that has ended.
+const RECONNECT_INTERVAL: Duration = Duration::from_secs(2);
+/// Maximum size of an event in bytes.
+const EVENT_MAX: usize = 1024 * 1024;
+/// Maximum number of events from other nodes that wait to be read.
+const MAX_BUFFERED: usize = 256;
+
+/// Sends a request for an event stream to all other nodes. The returned receiver gets the events of all of them.
+/// Dropping it closes the streams.
+pub async fn subscribe(request: NodeRequest, cluster: &Cluster) -> mpsc::Receiver<NodeEvent> {
+    let (sender, receiver) = mpsc::channel(MAX_BUFFERED);
+    for member in cluster.other_members().await {
+        let (request, cluster, sender) = (request.clone(), cluster.clone(), sender.clone());
+        spawn_local(async move {
+            let reads = async {
+                loop {
+                    if let Err(error) = read_events(&request, &cluster, &member, &sender).await {
+                        tracing::debug!(node = member.name, %error, "event stream of node failed, reconnecting");
+                    }
+                    sleep(RECONNECT_INTERVAL).await;
+                }
+            };
+            tokio::select! {
+                () = reads => {}
+                () = sender.closed() => {}
+            }
+        });
+    }
+    receiver
+}
+
+async fn read_events(
+    request: &NodeRequest,
+    cluster: &Cluster,
+    member: &Member,
+    to: &mpsc::Sender<NodeEvent>,
+) -> Result<(), BoxError> {
+    let mut body = request.open(cluster, member).await?;
+    let mut received = Vec::new();
+    while let Some(frame) = body.frame().await {
+        let Ok(bytes) = frame?.into_data() else {
+            continue;
+        };
+        received.extend_from_slice(&bytes);
+        while let Some(end) = received.windows(2).position(|two| two == b"\n\n") {
+            let event: Vec<u8> = received.drain(..end + 2).collect();
+            if let Some(event) = parse(&member.name, event.trim_ascii_end()) {
+                // Sending fails if the receiver was dropped. This task then ends too.
+                let _ = to.send(event).await;
+            }
+        }
+        if received.len() > EVENT_MAX {
+            return Err("event exceeds the maximum size".into());
+        }
+    }
+    Ok(())
+}
+
+/// Parses a server-sent event. Returns `None` for comments, which only keep the connection alive, and for malformed
+/// events.
+fn parse(node: &str, text: &[u8]) -> Option<NodeEvent> {
+    let text = std::str::from_utf8(text).ok()?;
+    let (event, data) = text.strip_prefix("event: ")?.split_once("\ndata: ")?;
+    Some(NodeEvent {
+        node: node.to_owned(),
+        event: event.to_owned(),
+        data: serde_json::from_str(data).ok()?,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn events_are_parsed_and_comments_skipped() {
+        let event = parse("a", b"event: drop\ndata: {\"count\":1}").expect("an event");
+        assert_eq!(
+            (event.event.as_str(), &event.data["count"]),
+            ("drop", &1.into())
+        );
+        assert!(parse("a", b":").is_none());
+    }
+}

@@ -1,0 +1,252 @@
+//! API requests to other nodes.
+
+use std::error::Error;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dunlin_config::AdminRole;
+use dunlin_subsystems::cluster::{Cluster, Member};
+use dunlin_text::percent::encode;
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Incoming;
+use hyper::client::conn::http1;
+use hyper::header::{CONTENT_TYPE, HOST};
+use hyper::http::request::Parts;
+use hyper::{Method, Request, Response, StatusCode};
+use hyper_util::rt::TokioIo;
+use serde_json::Value;
+use tokio::task::{JoinSet, spawn_local};
+use tokio::time::timeout;
+
+use super::identity;
+use super::replies::NodeReply;
+use crate::http::caller::Caller;
+use crate::http::parameter::NODE;
+use crate::http::reply::{self, Reply};
+use crate::http::stream;
+
+/// Time limit for another node's reply to a GET request.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time limit for another node's reply to a request that changes something.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum size of another node's reply in bytes.
+const REPLY_MAX: usize = 16 * 1024 * 1024;
+
+/// API request that can be sent to other nodes.
+#[derive(Clone)]
+pub struct NodeRequest {
+    caller: Caller,
+    method: Method,
+    /// URL path and query string of the request.
+    target: String,
+    body: Bytes,
+}
+
+pub type BoxError = Box<dyn Error + Send + Sync>;
+
+impl NodeRequest {
+    /// Copies an API request, to send it to other nodes. The copy leaves out the parameter `node`, and unknown
+    /// parameters, which nodes of earlier versions reject.
+    pub fn new(
+        caller: &Caller,
+        head: &Parts,
+        parameters: &[(&'static str, String)],
+        body: &Bytes,
+    ) -> Self {
+        let mut target = head.uri.path().to_owned();
+        let parameters = parameters.iter().filter(|(name, _)| *name != NODE.name);
+        for (at, (name, value)) in parameters.enumerate() {
+            target.push(if at == 0 { '?' } else { '&' });
+            target.push_str(&format!("{name}={}", encode(value)));
+        }
+        NodeRequest {
+            caller: caller.clone(),
+            method: head.method.clone(),
+            target,
+            body: body.clone(),
+        }
+    }
+
+    /// Creates a GET request that this node sends to other nodes for itself, not on behalf of an API client.
+    pub fn from_this_node(target: &str) -> Self {
+        NodeRequest {
+            caller: Caller {
+                name: None,
+                token: None,
+                role: AdminRole::Read,
+                address: None,
+                is_node: true,
+            },
+            method: Method::GET,
+            target: target.to_owned(),
+            body: Bytes::new(),
+        }
+    }
+
+    /// Creates a GET request to other nodes on behalf of `caller`.
+    pub fn get(caller: &Caller, target: String) -> Self {
+        NodeRequest {
+            caller: caller.clone(),
+            method: Method::GET,
+            target,
+            body: Bytes::new(),
+        }
+    }
+
+    /// Sends the request to one node and parses the reply, so that it can be merged with replies of other nodes.
+    ///
+    /// # Errors
+    /// An error response, if the node is unknown or doesn't reply.
+    pub async fn send_to(&self, cluster: &Cluster, node: &str) -> Result<NodeReply, Reply> {
+        let member = find(cluster, node).await?;
+        let reply = timeout(self.timeout(), self.fetch(cluster, &member)).await;
+        let reply = reply.map_err(BoxError::from).flatten();
+        reply.map_err(|error| unreachable(node, &*error))
+    }
+
+    /// Sends the request to one node and returns its response, which may be an event stream.
+    pub async fn forward_to(&self, cluster: &Cluster, node: &str) -> Reply {
+        let member = match find(cluster, node).await {
+            Ok(member) => member,
+            Err(refusal) => return refusal,
+        };
+        let response = async {
+            let response = self.send(cluster, &member).await?;
+            let kind = response.headers().get(CONTENT_TYPE);
+            if kind.is_some_and(|kind| kind == stream::MEDIA_TYPE) {
+                return Ok(stream::forward(response.into_body()));
+            }
+            let status = response.status();
+            let body = read(response).await?;
+            Ok::<_, BoxError>(reply::new(status, "application/json", body))
+        };
+        let response = timeout(self.timeout(), response).await;
+        let response = response.map_err(BoxError::from).flatten();
+        response.unwrap_or_else(|error| unreachable(node, &*error))
+    }
+
+    /// Sends the request to all other nodes. Returns their replies and the names of nodes that didn't reply.
+    pub async fn send_to_all(&self, cluster: &Cluster) -> (Vec<NodeReply>, Vec<String>) {
+        let mut tasks = JoinSet::new();
+        for member in cluster.other_members().await {
+            let (request, cluster) = (self.clone(), cluster.clone());
+            tasks.spawn_local(async move {
+                let reply = request.fetch(&cluster, &member);
+                let reply = timeout(request.timeout(), reply).await;
+                (member, reply.map_err(BoxError::from).flatten())
+            });
+        }
+        let mut replies_by_member = tasks.join_all().await;
+        replies_by_member.sort_by(|(one, _), (other, _)| one.name.cmp(&other.name));
+        let (mut replies, mut missing) = (Vec::new(), Vec::new());
+        for (member, reply) in replies_by_member {
+            match reply {
+                Ok(reply) => replies.push(reply),
+                Err(error) => {
+                    tracing::debug!(node = member.name, %error, "admin request to another node got no reply");
+                    missing.push(member.name);
+                }
+            }
+        }
+        (replies, missing)
+    }
+
+    /// Sends the request to one node, and returns the body of the response while it is still being received.
+    ///
+    /// # Errors
+    /// The node doesn't reply.
+    pub async fn open(&self, cluster: &Cluster, member: &Member) -> Result<Incoming, BoxError> {
+        let response = timeout(REPLY_TIMEOUT, self.send(cluster, member)).await??;
+        Ok(response.into_body())
+    }
+
+    async fn fetch(&self, cluster: &Cluster, member: &Member) -> Result<NodeReply, BoxError> {
+        let response = self.send(cluster, member).await?;
+        let status = response.status();
+        let body = read(response).await?;
+        let value = if body.is_empty() {
+            Value::Null
+        } else {
+            serde_json::from_slice(&body)?
+        };
+        Ok(NodeReply {
+            node: member.name.clone(),
+            status,
+            value,
+        })
+    }
+
+    async fn send(
+        &self,
+        cluster: &Cluster,
+        member: &Member,
+    ) -> Result<Response<Incoming>, BoxError> {
+        let stream = cluster
+            .open_stream(member, &identity::describe(&self.caller))
+            .await?;
+        let (mut requests, connection) = http1::handshake(TokioIo::new(stream)).await?;
+        // This task drives the connection until the response is complete. It doesn't handle errors, because reading the
+        // response then fails too.
+        spawn_local(connection);
+        let request = Request::builder()
+            .method(self.method.clone())
+            .uri(&self.target)
+            .header(HOST, "node")
+            .header(CONTENT_TYPE, "application/json")
+            .body(Full::new(self.body.clone()))?;
+        Ok(requests.send_request(request).await?)
+    }
+
+    fn timeout(&self) -> Duration {
+        match self.method {
+            Method::GET | Method::HEAD => REPLY_TIMEOUT,
+            _ => CHANGE_TIMEOUT,
+        }
+    }
+}
+
+async fn find(cluster: &Cluster, node: &str) -> Result<Member, Reply> {
+    let mut others = cluster.other_members().await.into_iter();
+    let member = others.find(|other| other.matches(node));
+    member.ok_or_else(|| reply::not_found(&format!("no node is called {node}: see /api/v1/nodes")))
+}
+
+fn unreachable(node: &str, error: &(dyn Error + Send + Sync)) -> Reply {
+    let what = format!("node {node} does not respond: {error}");
+    reply::error(StatusCode::BAD_GATEWAY, &what)
+}
+
+async fn read(response: Response<Incoming>) -> Result<Bytes, BoxError> {
+    let body = Limited::new(response.into_body(), REPLY_MAX);
+    Ok(body.collect().await?.to_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::http::parameter::{AFTER, Parameter, ParameterType};
+    use crate::http::query;
+
+    /// Nodes of version 0.1 reject unknown or empty parameters with 400.
+    #[test]
+    fn other_nodes_get_no_unknown_or_empty_parameters() {
+        const KNOWN: &[Parameter] = &[
+            NODE,
+            AFTER,
+            Parameter::new("state", ParameterType::Text, ""),
+            Parameter::new("connected", ParameterType::Flag, "")
+                .replaced_by("state", |_| "connected"),
+        ];
+        let target = |uri: &str| {
+            let (head, ()) = Request::get(uri).body(()).expect("a request").into_parts();
+            let parameters = query::parse(head.uri.query(), KNOWN).expect("parameters");
+            let caller = NodeRequest::from_this_node("").caller;
+            NodeRequest::new(&caller, &head, &parameters, &Bytes::new()).target
+        };
+        assert_eq!(target("/clients?_=1&node=a&after="), "/clients");
+        assert_eq!(
+            target("/clients/a%2Fb?connected=true&x&after=%2B+1"),
+            "/clients/a%2Fb?state=connected&after=%2B%201"
+        );
+    }
+}

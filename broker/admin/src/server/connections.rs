@@ -1,0 +1,185 @@
+//! TCP connections to the admin address, with limits on their number and lifetime.
+
+use std::cell::Cell;
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dunlin_connection::PreAuthenticated;
+use dunlin_net::{ByteStream, with_ipv4_fallback};
+use hyper::body::Incoming;
+use hyper::header::{CONNECTION, HeaderValue};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Request, StatusCode};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Semaphore, SetOnce};
+use tokio::task::{AbortHandle, spawn_local};
+use tokio::time::{sleep, timeout};
+
+use super::requests::{ConnectionContext, handle};
+use super::startup::Startup;
+use crate::api::dispatch;
+use crate::http::body::{Body, MAX_STREAM_DURATION};
+use crate::http::reply::{self, Reply};
+use crate::peers::identity;
+
+/// Maximum number of connections to the admin address. When it is reached, a new connection replaces the oldest
+/// unauthenticated one. If all connections are authenticated, the new one waits.
+const MAX_CONNECTIONS: usize = 128;
+/// Maximum number of admin connections that stream events. The remaining connections stay available for health checks
+/// and other requests.
+const MAX_STREAMS: usize = 64;
+/// Time limit for receiving the headers of an HTTP request, and for idle connections.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time after which an admin connection is closed and its client has to reconnect. Event streams may last longer.
+const LIFETIME: Duration = Duration::from_secs(60);
+/// Extra time for completing the last response on a connection whose `LIFETIME` has passed. It exceeds the time limits
+/// for request bodies and for replies of other nodes together.
+const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(45);
+/// Time in which a client that has lost its access may read the end of its event stream.
+const REVOKED_STREAM_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Admin connection that may be closed to make room for a new one, as long as no request on it was authenticated.
+struct Evictable {
+    connection: AbortHandle,
+    is_authenticated: Rc<Cell<bool>>,
+}
+
+/// Starts the admin server on `address`, and returns the address that it listens on.
+///
+/// # Errors
+/// The address cannot be bound.
+pub async fn listen(address: SocketAddr, startup: Rc<Startup>) -> std::io::Result<SocketAddr> {
+    let listener = TcpListener::bind(with_ipv4_fallback(address)).await?;
+    let address = listener.local_addr()?;
+    tokio::task::spawn_local(accept(listener, startup));
+    Ok(address)
+}
+
+/// Accepts connections to the admin address. Never returns.
+async fn accept(listener: TcpListener, startup: Rc<Startup>) {
+    let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    let streams = Arc::new(Semaphore::new(MAX_STREAMS));
+    // Connections without an authenticated request, oldest first.
+    let mut unauthenticated: VecDeque<Evictable> = VecDeque::new();
+    loop {
+        let (stream, address) = match listener.accept().await {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                tracing::debug!(%error, "cannot accept a connection to the admin address, retrying");
+                sleep(Duration::from_millis(100)).await;
+                continue;
+            }
+        };
+        unauthenticated.retain(|connection| {
+            !connection.is_authenticated.get() && !connection.connection.is_finished()
+        });
+        if permits.available_permits() == 0
+            && let Some(oldest) = unauthenticated.pop_front()
+        {
+            oldest.connection.abort();
+        }
+        // Acquiring a permit only fails if the semaphore is closed, which never happens.
+        let Ok(permit) = permits.clone().acquire_owned().await else {
+            return;
+        };
+        let is_authenticated = Rc::new(Cell::new(false));
+        let context = ConnectionContext {
+            address,
+            startup: startup.clone(),
+            is_authenticated: is_authenticated.clone(),
+            stream_reader: SetOnce::new(),
+        };
+        let streams = streams.clone();
+        let connection = spawn_local(async move {
+            // A revoked stream ends by itself, unless its client has stopped reading.
+            let revoked = async {
+                context.wait_for_revocation().await;
+                sleep(REVOKED_STREAM_TIMEOUT).await;
+            };
+            tokio::select! {
+                () = revoked => {}
+                () = connection(stream, &context, streams) => {}
+            }
+            drop(permit);
+        });
+        unauthenticated.push_back(Evictable {
+            connection: connection.abort_handle(),
+            is_authenticated,
+        });
+    }
+}
+
+async fn connection(stream: TcpStream, context: &ConnectionContext, streams: Arc<Semaphore>) {
+    let is_stream = Cell::new(false);
+    let answer = service_fn(|request| async {
+        let reply = limit_streams(handle(context, request).await, &streams);
+        is_stream.set(matches!(reply.body(), Body::Stream(_)));
+        Ok::<_, Infallible>(reply)
+    });
+    let connection = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEAD_TIMEOUT)
+        .serve_connection(TokioIo::new(stream), answer)
+        .with_upgrades();
+    let mut connection = std::pin::pin!(connection);
+    let outcome = tokio::select! {
+        outcome = connection.as_mut() => Ok(outcome),
+        () = sleep(LIFETIME) => {
+            connection.as_mut().graceful_shutdown();
+            let last = if is_stream.get() { MAX_STREAM_DURATION + LAST_RESPONSE_TIMEOUT } else { LAST_RESPONSE_TIMEOUT };
+            timeout(last, connection).await
+        }
+    };
+    if let Ok(Err(error)) = outcome {
+        tracing::debug!(%error, "a connection to the admin address failed");
+    }
+}
+
+/// Limits the number of event streams: assigns one of [`MAX_STREAMS`] permits to a response that streams events, or
+/// replaces the response with an error if no permit is left.
+fn limit_streams(mut reply: Reply, streams: &Arc<Semaphore>) -> Reply {
+    if let Body::Stream(events) = reply.body_mut() {
+        match streams.clone().try_acquire_owned() {
+            Ok(permit) => events.permit = Some(permit),
+            Err(_) => {
+                let what = format!("limit of {MAX_STREAMS} event streams reached: close one first");
+                let mut refusal = reply::error(StatusCode::SERVICE_UNAVAILABLE, &what);
+                // The connection counts as that of a stream, and can't get another one.
+                let close = HeaderValue::from_static("close");
+                refusal.headers_mut().insert(CONNECTION, close);
+                return refusal;
+            }
+        }
+    }
+    reply
+}
+
+/// Handles API requests that another node sends over `stream`. `client` describes their caller: an API client of the
+/// other node, or the node itself.
+pub async fn serve_node(
+    stream: Box<dyn ByteStream>,
+    client: PreAuthenticated,
+    startup: Rc<Startup>,
+) {
+    let caller = identity::caller(client);
+    let answer = service_fn(|request: Request<Incoming>| async {
+        let reply = match startup.admin() {
+            Ok(admin) => dispatch::handle(admin.clone(), caller.clone(), request).await,
+            Err(starting) => reply::error(StatusCode::SERVICE_UNAVAILABLE, &starting),
+        };
+        Ok::<_, Infallible>(reply)
+    });
+    let connection = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEAD_TIMEOUT)
+        .serve_connection(TokioIo::new(stream), answer);
+    if let Err(error) = connection.await {
+        tracing::debug!(%error, "connection for an API request of another node failed");
+    }
+}

@@ -1,0 +1,58 @@
+//! Health checks: `/livez`, `/readyz` and `/startupz`. Requests for health checks need no token.
+
+use dunlin_router::MemoryPressure;
+use hyper::StatusCode;
+
+use super::startup::Startup;
+use crate::context::Admin;
+use crate::http::reply::{self, Reply};
+
+/// Handles a health check; returns `None` for other paths.
+pub fn handle(startup: &Startup, path: &str) -> Option<Reply> {
+    let error = match path {
+        "/livez" => None,
+        "/startupz" => startup.admin().err(),
+        "/readyz" => match startup.admin() {
+            Ok(admin) => admin
+                .unready_reason()
+                .map(|reason| reason.to_owned() + &problems(admin)),
+            Err(starting) => Some(starting),
+        },
+        _ => return None,
+    };
+    Some(match error {
+        None => reply::text(StatusCode::OK, &ok_text(startup)),
+        Some(why) => reply::text(StatusCode::SERVICE_UNAVAILABLE, &why),
+    })
+}
+
+/// Returns the text of a successful health check: `ok`, with warnings about memory pressure, failing plugins and
+/// [other problems](problems).
+/// Failing plugins don't make a node unready, because they fail on every node alike. Memory pressure does so only at
+/// its highest level, because offline clients that connect empty their queues and free memory.
+fn ok_text(startup: &Startup) -> String {
+    let mut text = "ok".to_owned();
+    let Ok(admin) = startup.admin() else {
+        return text;
+    };
+    let pressure = admin.router.memory_pressure();
+    if pressure > MemoryPressure::Normal {
+        text.push_str(&format!("; {pressure}"));
+    }
+    for plugin in admin.listeners.borrow().plugins().stats() {
+        if plugin.breaker != "closed" {
+            text.push_str(&format!("; plugin {} fails and is paused", plugin.name));
+        }
+    }
+    text + &problems(admin)
+}
+
+/// Lists the problems of the cluster and a rejected configuration, each after a semicolon. They don't make this node
+/// unready: it still serves its clients, and the same configuration is usually rejected by all nodes.
+fn problems(admin: &Admin) -> String {
+    let mut titles = admin.cluster_problems.borrow().clone();
+    if admin.cluster.sessions().is_none() && admin.config.rejection().is_some() {
+        titles.push("the configuration was rejected".into());
+    }
+    titles.iter().flat_map(|title| ["; ", title]).collect()
+}

@@ -1,0 +1,65 @@
+//! Upgrades HTTP connections to MQTT over WebSocket.
+
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::str::FromStr;
+
+use dunlin_net::accept_upgrade;
+use hyper::body::Incoming;
+use hyper::header::{HeaderName, HeaderValue, UPGRADE};
+use hyper::{Method, Request, StatusCode};
+
+use crate::context::Admin;
+use crate::http::guard;
+use crate::http::reply::{self, Reply};
+
+/// URL path for MQTT over WebSocket on the admin address.
+pub const PATH: &str = "/mqtt";
+
+/// Handles a WebSocket upgrade request for [`PATH`].
+pub fn handle(admin: &Rc<Admin>, mut request: Request<Incoming>, address: SocketAddr) -> Reply {
+    if admin.tokens.accepted().is_empty() {
+        // If no token is required, only checks of the Host and Origin headers keep foreign web pages from connecting.
+        if let Err(refusal) = guard::check(&Method::GET, request.headers(), &[]) {
+            return refusal.reply();
+        }
+        if guard::is_cross_origin(request.headers()) {
+            return guard::Refusal::Origin.reply();
+        }
+    }
+    if request.method() != Method::GET {
+        return reply::method_not_allowed("GET");
+    }
+    let headers = request.headers().iter();
+    let headers = headers.map(|(name, value)| (name.as_str(), value.as_bytes()));
+    let accepted = match accept_upgrade(headers) {
+        Ok(accepted) => accepted,
+        Err(refusal) => {
+            let mut reply = reply::error(StatusCode::UPGRADE_REQUIRED, refusal.reason());
+            let headers = reply.headers_mut();
+            headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
+            return reply;
+        }
+    };
+    let upgrade = hyper::upgrade::on(&mut request);
+    let admin = admin.clone();
+    tokio::task::spawn_local(async move {
+        let result = match upgrade.await {
+            Ok(upgraded) => admin.mqtt_endpoint.accept(upgraded, address),
+            Err(error) => Err(error.to_string()),
+        };
+        if let Err(error) = result {
+            tracing::warn!(%address, error, "a client's MQTT connection over WebSocket to the admin address failed");
+        }
+    });
+    let mut reply = reply::no_content();
+    *reply.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+    let headers = reply.headers_mut();
+    headers.clear();
+    for (name, value) in accepted {
+        if let (Ok(name), Ok(value)) = (HeaderName::from_str(name), HeaderValue::from_str(&value)) {
+            headers.insert(name, value);
+        }
+    }
+    reply
+}

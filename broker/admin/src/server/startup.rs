@@ -1,0 +1,126 @@
+//! Startup of the broker, during which the admin server already answers health checks.
+
+use std::cell::{OnceCell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use dunlin_config::{AdminRole, AdminToken, Config, StoreKind};
+use dunlin_router::Router;
+use dunlin_subsystems::cluster::{Cluster, ClusterWait, leader_metric};
+use dunlin_subsystems::local_token;
+use dunlin_subsystems::storage::RestoreProgress;
+use hyper::{HeaderMap, Method};
+use tokio::task::spawn_local;
+
+use crate::clients::bans;
+use crate::context::Admin;
+use crate::http::guard;
+use crate::http::reply::Reply;
+use crate::metrics::exposition;
+use crate::overview::{alarm_checks, exchange, sampling};
+
+/// State of the broker's startup. The admin server uses it to answer requests until the broker is ready.
+pub struct Startup {
+    progress: Arc<RestoreProgress>,
+    stage: RefCell<StartupStage>,
+    /// Source of the cluster's metrics, once this process is a member.
+    member: OnceCell<(Cluster, Arc<Router>)>,
+    /// Tokens that may read metrics during the startup. If the list is empty, requests need no token.
+    tokens: Vec<AdminToken>,
+    admin: OnceCell<Rc<Admin>>,
+}
+
+/// Current activity of a starting broker.
+pub enum StartupStage {
+    ReadingStore,
+    /// Joining a cluster, or opening the metadata log.
+    Connecting,
+    /// Loading plugins, users and access rules, and starting bridges.
+    Configuring,
+    Waiting(ClusterWait),
+}
+
+impl Startup {
+    /// Creates the state of a broker that has just been started with this configuration.
+    pub fn new(config: &Config) -> Self {
+        // Whether clients have to log in is known only once the managed users have arrived from the cluster. A token
+        // in the data directory shows that they had to before. Without a data directory, assume that they have to.
+        let mut tokens = config.admin.all_tokens();
+        let created = local_token::kept(&config.data_dir);
+        if created.is_some() || config.store != StoreKind::Disk {
+            let has_admin_token = tokens.iter().any(|it| it.role == AdminRole::Admin);
+            tokens.push(AdminToken {
+                name: String::new(),
+                // A configured admin token replaces the created one. `None` matches no request.
+                token: created.filter(|_| !has_admin_token),
+                role: AdminRole::Metrics,
+            });
+        }
+        Startup {
+            progress: Arc::default(),
+            stage: RefCell::new(StartupStage::ReadingStore),
+            member: OnceCell::new(),
+            tokens,
+            admin: OnceCell::new(),
+        }
+    }
+
+    /// Returns the progress of reading the store at startup.
+    pub fn progress(&self) -> &Arc<RestoreProgress> {
+        &self.progress
+    }
+
+    /// Sets the activity that health checks and other requests report.
+    pub fn set_stage(&self, stage: StartupStage) {
+        self.stage.replace(stage);
+    }
+
+    /// Sets the source of the cluster's metrics.
+    pub fn set_cluster(&self, cluster: &Cluster, router: &Arc<Router>) {
+        self.member
+            .get_or_init(|| (cluster.clone(), router.clone()));
+    }
+
+    /// Marks the broker as started, and accepts MQTT on the admin address. Starts to sample statistics for the
+    /// dashboard, to check for alarms, and to synchronize history and bans with other nodes. Must be called once.
+    pub fn finish(&self, admin: Rc<Admin>) {
+        admin.mqtt_endpoint.set_tokens(&admin.tokens.accepted());
+        spawn_local(bans::sync_from_nodes(admin.clone()));
+        spawn_local(sampling::run(admin.clone()));
+        spawn_local(exchange::run(admin.clone()));
+        spawn_local(alarm_checks::run(admin.clone()));
+        let is_first = self.admin.set(admin).is_ok();
+        debug_assert!(is_first, "the broker starts only once");
+    }
+
+    /// Returns the running broker, or a message with the progress of its startup.
+    pub fn admin(&self) -> Result<&Rc<Admin>, String> {
+        self.admin.get().ok_or_else(|| match &*self.stage.borrow() {
+            StartupStage::ReadingStore => {
+                format!("starting: {} % of data_dir read", self.progress.percent())
+            }
+            StartupStage::Connecting => {
+                "starting: connecting to the cluster; the log shows failed attempts".into()
+            }
+            StartupStage::Configuring => {
+                "starting: loading plugins, access rules and bridges".into()
+            }
+            StartupStage::Waiting(wait) => format!("starting: {}", wait.text),
+        })
+    }
+
+    /// Returns the metrics of a node that waits for a majority, if the request may read them. In other stages, scrapes
+    /// fail, so that monitoring sees either a node without a leader or one that is down.
+    pub async fn metrics(&self, headers: &HeaderMap) -> Option<Reply> {
+        let lacks_majority =
+            matches!(&*self.stage.borrow(), StartupStage::Waiting(wait) if !wait.has_leader);
+        if !lacks_majority || guard::check(&Method::GET, headers, &self.tokens).is_err() {
+            return None;
+        }
+        Some(exposition::while_starting(match self.member.get() {
+            Some((cluster, router)) => cluster.metrics(router).await,
+            // A child process is the member while the sessions of this node are copied back.
+            None => vec![leader_metric(false)],
+        }))
+    }
+}

@@ -1,0 +1,231 @@
+//! `topics/list` and `topics/tree`: topics with their rates and latest values, as a list or one level at a time.
+
+use std::collections::HashMap;
+
+use dunlin_session::Message;
+use dunlin_subsystems::topic_history::Rate;
+use dunlin_text::percent::encode;
+use dunlin_topic::{TopicFilter, TopicName};
+use serde_json::{Value, json};
+use tokio::task::yield_now;
+
+use super::activity::{self, NodeActivity, TOPICS_PER_STEP};
+use super::rows::{Page, Row, Rows};
+use super::selection::{SORT_KEYS, Selection};
+use super::value::{self, rounded};
+use crate::call::Call;
+use crate::context::Admin;
+use crate::http::parameter::{LIMIT, Parameter, ParameterType};
+use crate::http::reply::{self, Reply};
+use crate::peers::request::NodeRequest;
+use crate::route::Route;
+
+/// Number of bytes that a row contains of a retained payload.
+const ROW_PAYLOAD_BYTES: usize = 1024;
+
+const SORT: Parameter = Parameter::new(
+    "sort",
+    ParameterType::OneOf(SORT_KEYS),
+    "Order: by topic (default), or by messages or bytes per second, highest first",
+);
+const AFTER: Parameter = Parameter::new(
+    "after",
+    ParameterType::Text,
+    "Value of `next` on the previous page; ignored unless sorted by topic",
+)
+.allow_empty();
+const LIST_PARAMETERS: &[Parameter] = &[
+    Parameter::new(
+        "search",
+        ParameterType::Text,
+        "Part of the topic, in upper or lower case",
+    ),
+    Parameter::new(
+        "filter",
+        ParameterType::Filter,
+        "Only topics that match this filter",
+    ),
+    SORT,
+    LIMIT,
+    AFTER,
+];
+const TREE_PARAMETERS: &[Parameter] = &[
+    Parameter::new(
+        "prefix",
+        ParameterType::Topic,
+        "Levels above the requested level, such as `factory/hall7/`; default: none",
+    )
+    .allow_empty(),
+    SORT,
+    LIMIT,
+    AFTER,
+];
+
+pub const ROUTES: &[Route] = &[
+    Route::get(
+        "topics/list",
+        "Retained and recently used topics with estimated rates and latest values",
+        |call| Box::pin(list(call)),
+    )
+    .with_parameters(LIST_PARAMETERS),
+    Route::get(
+        "topics/tree",
+        "One level of the topic tree; rates include the topics below each entry",
+        |call| Box::pin(tree(call)),
+    )
+    .with_parameters(TREE_PARAMETERS),
+];
+
+async fn list(call: Call) -> Reply {
+    let target = node_target(&call, "list", LIST_PARAMETERS);
+    let default = default_filter(call.text("search").unwrap_or_default());
+    respond(&call, target, call.text("filter").unwrap_or(&default), None).await
+}
+
+/// Returns the filter for a search without one. `#` doesn't match topics that start with `$`, so a search for such a
+/// topic looks below its first level.
+fn default_filter(search: &str) -> String {
+    match search.split('/').next() {
+        Some(level) if level.starts_with('$') && !level.contains(['+', '#']) => {
+            format!("{level}/#")
+        }
+        _ => "#".into(),
+    }
+}
+
+async fn tree(call: Call) -> Reply {
+    let mut prefix = call.text("prefix").unwrap_or_default().to_owned();
+    if !prefix.is_empty() && !prefix.ends_with('/') {
+        prefix.push('/');
+    }
+    let target = node_target(&call, "tree", TREE_PARAMETERS);
+    respond(&call, target, &format!("{prefix}#"), Some(&prefix)).await
+}
+
+/// Returns the path and query with which other nodes get the request.
+fn node_target(call: &Call, route: &str, parameters: &[Parameter]) -> String {
+    let pairs = parameters
+        .iter()
+        .filter_map(|Parameter { name, .. }| Some(format!("{name}={}", encode(call.text(name)?))));
+    let query = pairs.collect::<Vec<_>>().join("&");
+    format!("/api/v1/topics/{route}?{query}")
+}
+
+async fn respond(call: &Call, node_target: String, filter: &str, prefix: Option<&str>) -> Reply {
+    let filter = match TopicFilter::new_bounded(filter, usize::MAX) {
+        Ok(filter) => filter,
+        Err(error) => return reply::bad_request(&format!("invalid topic filter: {error}")),
+    };
+    let sort = call.text("sort").unwrap_or("topic");
+    let selection = Selection {
+        filter,
+        search: call.text("search").map(str::to_lowercase),
+        prefix,
+        sort,
+        after: call.text("after").filter(|_| sort == "topic"),
+        limit: call.limit(),
+    };
+    let admin = &*call.admin;
+    let own = activity::collect(admin, &selection).await;
+    if call.caller.is_node {
+        return reply::json(&json!(own));
+    }
+    let request = NodeRequest::get(&call.caller, node_target);
+    let (replies, mut missing) = request.send_to_all(&admin.cluster).await;
+    let mut nodes = vec![own];
+    for reply in replies {
+        match serde_json::from_value(reply.value) {
+            Ok(activity) => nodes.push(activity),
+            // Nodes of version 0.1 have no topic history, and return an error.
+            Err(_) => missing.push(reply.node),
+        }
+    }
+    missing.sort();
+    let page = merge(admin, &selection, &nodes).await;
+    let latest = latest_values(&nodes);
+    let rows = page.rows.iter();
+    let rows = rows.map(|(name, row)| describe(admin, name, row, latest.get(&**name).copied()));
+    let has_next = page.has_more && selection.is_by_name();
+    // A row with an empty name can't be a cursor. No other row sorts before the cursor `/`.
+    let next = page.rows.last().filter(|_| has_next);
+    let next = next.map(|(name, _)| if name.is_empty() { "/" } else { name.as_str() });
+    reply::json(&json!({
+        "topics": rows.collect::<Vec<_>>(),
+        "total": page.total_rows,
+        "total_topics": page.total_topics,
+        "next": next,
+        "history_enabled": admin.topic_history.is_enabled(),
+        "history_full": nodes.iter().any(|node| node.is_full),
+        "missing": missing,
+    }))
+}
+
+async fn merge(admin: &Admin, selection: &Selection<'_>, nodes: &[NodeActivity]) -> Page {
+    let mut rows = Rows::new(selection);
+    for node in nodes {
+        for step in node.topics.chunks(TOPICS_PER_STEP) {
+            for &(ref topic, messages, bytes) in step {
+                rows.add_active(topic, Rate { messages, bytes });
+            }
+            yield_now().await;
+        }
+    }
+    let mut from = None;
+    loop {
+        let step = admin.router.scan_retained(selection.filter, from.as_ref());
+        for (topic, _) in &step.matches {
+            rows.add_retained(topic);
+        }
+        from = step.next;
+        if from.is_none() {
+            return rows.into_page();
+        }
+        yield_now().await;
+    }
+}
+
+/// Returns the newest value of each topic among all nodes.
+fn latest_values(nodes: &[NodeActivity]) -> HashMap<&str, &Value> {
+    let mut values: Vec<_> = nodes.iter().flat_map(|node| &node.latest).collect();
+    values.sort_by_key(|(_, value)| value["at"].as_u64());
+    let values = values.into_iter();
+    values.map(|(name, value)| (name.as_str(), value)).collect()
+}
+
+fn describe(admin: &Admin, name: &str, row: &Row, recent: Option<&Value>) -> Value {
+    let topic = TopicName::new_bounded(name, usize::MAX).ok();
+    let retained = topic.and_then(|topic| admin.router.retained_message(topic));
+    json!({
+        "topic": name,
+        "is_topic": row.is_topic,
+        "subtopics": row.subtopics,
+        "messages_per_second": rounded(row.rate.messages),
+        "bytes_per_second": rounded(row.rate.bytes),
+        "retained": retained.is_some(),
+        "value": current_value(recent, retained.as_ref()),
+    })
+}
+
+/// Returns the value to show for a topic. If the latest sample was retained but the retained message differs, the
+/// sample is outdated: a will or a message that wasn't sampled has replaced it.
+fn current_value(recent: Option<&Value>, retained: Option<&Message>) -> Option<Value> {
+    let retained = retained.map(|message| value::retained(message, ROW_PAYLOAD_BYTES));
+    let (Some(recent), Some(retained)) = (recent, &retained) else {
+        return recent.cloned().or(retained);
+    };
+    let fields = ["bytes", "payload", "payload_base64"];
+    let is_same = fields.iter().all(|field| recent[field] == retained[field]);
+    let is_outdated = recent["retain"] == true && !is_same;
+    Some(if is_outdated { retained } else { recent }.clone())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_search_for_a_reserved_topic_selects_its_first_level() {
+        let filters = ["", "hall7", "$aws", "$SYS/broker/up", "$+"].map(default_filter);
+        assert_eq!(filters, ["#", "#", "$aws/#", "$SYS/#", "#"]);
+    }
+}

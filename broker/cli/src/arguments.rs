@@ -1,0 +1,315 @@
+//! Command line definition.
+
+mod access;
+mod api;
+mod cluster;
+mod diagnose;
+mod hidden_token;
+mod import;
+mod operator;
+mod serve;
+#[cfg(test)]
+mod tests;
+mod topics;
+
+use std::path::PathBuf;
+
+use clap::{Args, Parser, Subcommand, ValueEnum};
+use dunlin_client::{Publish, Subscribe};
+use dunlin_load::scenario::Scenario;
+
+pub use self::access::{AclCommand, ChangeOptions, ListOptions, PasswordOptions, UsersCommand};
+pub use self::api::ApiOptions;
+pub use self::cluster::ClusterCommand;
+pub use self::diagnose::{DropFilter, ExplainQuestion};
+pub use self::hidden_token::hide_token;
+pub use self::import::ImportOptions;
+pub use self::operator::{ClientColumn, ClientFilter, OperatorCommand};
+pub use self::serve::{CONFIG_VARIABLE, ServeOptions};
+pub use self::topics::TopicListOptions;
+use dunlin_subsystems::version;
+
+/// Command line of `dunlin`.
+#[derive(Clone, Debug, PartialEq, Parser)]
+#[command(
+    name = "dunlin",
+    version = version::TEXT,
+    about = "Dunlin MQTT broker. With no command, starts the broker.",
+    args_conflicts_with_subcommands = true,
+    after_help = "Every configuration key can also be set with an environment variable, such as DUNLIN__LOGGING__LEVEL=debug."
+)]
+pub struct Cli {
+    #[command(subcommand)]
+    command: Option<Command>,
+    #[command(flatten)]
+    serve: ServeOptions,
+}
+
+impl Cli {
+    /// Returns the selected command. The default is [`Command::Serve`].
+    pub fn into_command(self) -> Command {
+        self.command.unwrap_or(Command::Serve(self.serve))
+    }
+}
+
+/// Subcommand of `dunlin`.
+#[derive(Clone, Debug, PartialEq, Subcommand)]
+pub enum Command {
+    /// Start the broker
+    Serve(ServeOptions),
+    /// Check the configuration and print the resulting settings
+    Check(ServeOptions),
+    /// Add, change or delete a user in a password file
+    Passwd(PasswdOptions),
+    /// Migrate from Mosquitto: the whole service with --install, or a single file
+    ImportMosquitto(ImportOptions),
+    /// Inspect the data directory of a stopped broker, without changing it
+    Store {
+        /// Store command
+        #[command(subcommand)]
+        command: StoreCommand,
+    },
+    /// Create and manage a cluster
+    Cluster {
+        /// Cluster command
+        #[command(subcommand)]
+        command: ClusterCommand,
+    },
+    /// List, add and delete the users of a running broker or cluster
+    Users {
+        /// User command
+        #[command(subcommand)]
+        command: UsersCommand,
+    },
+    /// List, add and delete the access rules of a running broker or cluster
+    Acl {
+        /// Rule command
+        #[command(subcommand)]
+        command: AclCommand,
+    },
+    /// Create, build and test plugins
+    Plugin {
+        /// Plugin command
+        #[command(subcommand)]
+        command: PluginCommand,
+    },
+    /// Show information about the configuration file
+    Config {
+        /// Configuration command
+        #[command(subcommand)]
+        command: ConfigCommand,
+    },
+    #[command(flatten)]
+    Operator(OperatorCommand),
+    /// Print a link to the dashboard of a running broker, which logs the browser in
+    Dashboard(ApiOptions),
+    /// Live view of a running broker: traffic, clients, nodes and open problems
+    Top(ApiOptions),
+    /// Live view of topics with their latest messages, or a list with their rates
+    Topics {
+        /// Show only topics that match this filter
+        filter: Option<String>,
+        #[command(flatten)]
+        list: TopicListOptions,
+        #[command(flatten)]
+        api: ApiOptions,
+    },
+    /// Show the recent values of a topic, with their times and publishers
+    Topic {
+        /// Name of the topic
+        name: String,
+        #[command(flatten)]
+        api: ApiOptions,
+    },
+    /// List active and past alarms, with their times
+    Alarms {
+        /// Only alarms that are still active
+        #[arg(long)]
+        active: bool,
+        /// Maximum number of alarms to list
+        #[arg(long, default_value_t = 100, value_name = "COUNT")]
+        limit: u16,
+        #[command(flatten)]
+        api: ApiOptions,
+    },
+    /// Show traffic, clients and latency of up to 24 hours, and outages of nodes
+    History {
+        /// Time range up to now
+        #[arg(long, default_value = "5m", value_parser = ["5m", "1h", "6h", "24h"])]
+        range: String,
+        #[command(flatten)]
+        api: ApiOptions,
+    },
+    /// Explain whether a client can publish to a topic, without publishing
+    Explain {
+        #[command(flatten)]
+        question: ExplainQuestion,
+        #[command(flatten)]
+        api: ApiOptions,
+    },
+    /// List recently refused logins and refused or dropped messages, with the reason
+    #[command(alias = "refused")]
+    Drops {
+        #[command(flatten)]
+        filter: DropFilter,
+        #[command(flatten)]
+        api: ApiOptions,
+    },
+    /// List bridges, webhooks and connectors with their state, queue and dropped messages
+    Bridges {
+        /// Restart this bridge, webhook or connector instead, so that it retries at once
+        #[arg(long, value_name = "NAME")]
+        reconnect: Option<String>,
+        /// Skip the one message that blocks this bridge, webhook or connector, and publish it as a dead letter
+        #[arg(long, value_name = "NAME", conflicts_with = "reconnect")]
+        skip: Option<String>,
+        #[command(flatten)]
+        api: ApiOptions,
+    },
+    /// Live view of the packets of a client or the messages on a topic
+    Trace {
+        #[command(flatten)]
+        target: TraceTarget,
+        #[command(flatten)]
+        api: ApiOptions,
+    },
+    /// Publish one message, or one per line of the input
+    Pub(Box<Publish>),
+    /// Subscribe to topics and print received messages
+    Sub(Box<Subscribe>),
+    /// Benchmark the broker on this machine, including CPU time per message
+    Bench {
+        /// Benchmark scenario
+        #[command(subcommand)]
+        scenario: Scenario,
+    },
+    /// Detects when the process of a node ends, and notifies the other nodes. Started by the node
+    /// itself.
+    #[cfg(feature = "cluster")]
+    #[command(hide = true)]
+    Witness,
+    /// Print a shell completion script
+    Completions {
+        /// Shell
+        shell: Shell,
+    },
+    /// Print the manual page
+    Man,
+}
+
+/// Packets that `dunlin trace` shows.
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub struct TraceTarget {
+    /// Client ID
+    #[arg(required_unless_present = "topic")]
+    pub client: Option<String>,
+    /// Show messages of all clients on topics that match this filter
+    #[arg(short, long, conflicts_with = "client")]
+    pub topic: Option<String>,
+    /// Include payloads
+    #[arg(long)]
+    pub payloads: bool,
+}
+
+/// Shells with completion scripts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Shell {
+    /// Enable with: source <(dunlin completions bash)
+    Bash,
+    /// Install with: dunlin completions zsh > "${fpath[1]}/_dunlin"
+    Zsh,
+    /// Install with: dunlin completions fish > ~/.config/fish/completions/dunlin.fish
+    Fish,
+}
+
+/// Commands for the configuration file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Subcommand)]
+pub enum ConfigCommand {
+    /// Print all keys with their values, defaults and descriptions as a Markdown table
+    Reference,
+}
+
+/// Commands for plugins.
+#[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
+pub enum PluginCommand {
+    /// Create a crate with a working plugin
+    New {
+        /// Kind of plugin
+        kind: PluginKind,
+        /// Directory to create; its last part becomes the name of the plugin
+        directory: PathBuf,
+    },
+    /// Compile a crate to a WebAssembly component
+    Build {
+        /// Directory of the plugin's crate
+        #[arg(default_value = ".")]
+        directory: PathBuf,
+    },
+    /// Show the kind and required permissions of a plugin, and check that this broker can load it
+    Check {
+        /// WebAssembly component
+        file: PathBuf,
+    },
+    /// Run test cases against a plugin
+    Test {
+        /// WebAssembly component
+        file: PathBuf,
+        /// Test cases, one JSON object per line
+        cases: PathBuf,
+        /// Plugin settings in JSON, as passed to `configure`
+        #[arg(long, value_name = "FILE")]
+        config: Option<PathBuf>,
+        /// Keys of the [[plugins]] or [[connectors]] table in TOML; without them, the plugin has
+        /// all permissions
+        #[arg(long, value_name = "FILE")]
+        settings: Option<PathBuf>,
+    },
+}
+
+/// Kind of plugin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum PluginKind {
+    /// Authorize publishing and subscribing
+    Acl,
+    /// Authenticate clients
+    Auth,
+    /// Transform messages on bridges
+    Bridge,
+    /// Exchange messages with a remote system, such as a database
+    Connector,
+    /// Filter or change published messages
+    Filter,
+}
+
+/// Commands for data directories.
+#[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
+pub enum StoreCommand {
+    /// Verify all checksums and print a summary
+    Check {
+        /// Data directory
+        directory: PathBuf,
+    },
+    /// Print sessions, retained messages and messages, one JSON object per line
+    Dump {
+        /// Data directory
+        directory: PathBuf,
+        /// Include payloads, encoded in Base64
+        #[arg(long)]
+        payloads: bool,
+    },
+}
+
+/// Options of `dunlin passwd`.
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub struct PasswdOptions {
+    /// Password file, which is created if missing
+    pub file: PathBuf,
+    /// User name
+    pub user: String,
+    /// Delete the user
+    #[arg(short = 'D', long)]
+    pub delete: bool,
+    /// Read the password from the first line of standard input instead of prompting for it
+    #[arg(long, conflicts_with = "delete")]
+    pub password_stdin: bool,
+}

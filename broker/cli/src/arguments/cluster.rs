@@ -1,0 +1,81 @@
+//! Subcommands of `dunlin cluster`.
+
+use clap::{Args, Subcommand};
+use dunlin_subsystems::cluster::MAX_TOKEN_NODES;
+
+use super::api::ApiOptions;
+use super::serve::ServeOptions;
+
+/// Options for a new join token.
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub struct TokenOptions {
+    /// Number of nodes that can join with the token
+    #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=i64::from(MAX_TOKEN_NODES)))]
+    pub nodes: u16,
+}
+
+/// Commands for clusters.
+#[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
+pub enum ClusterCommand {
+    /// Create a cluster with this node, and print the command for others to join
+    Init {
+        #[command(flatten)]
+        token_options: TokenOptions,
+        #[command(flatten)]
+        options: ServeOptions,
+    },
+    /// Show the nodes of the cluster and their state
+    Status(ApiOptions),
+    /// Print a new join token, which is valid for one day
+    Token {
+        #[command(flatten)]
+        token_options: TokenOptions,
+        #[command(flatten)]
+        api: ApiOptions,
+    },
+    /// Permanently remove nodes from the cluster
+    Remove {
+        /// Names or IDs of the nodes to remove
+        #[arg(required = true)]
+        nodes: Vec<String>,
+        /// Remove nodes even if their persistent sessions and queued messages get lost
+        #[arg(long)]
+        with_sessions: bool,
+        /// Ignore nodes that are not members of the cluster
+        #[arg(long)]
+        if_member: bool,
+        #[command(flatten)]
+        api: ApiOptions,
+    },
+    /// After the permanent loss of most nodes, create a new cluster from this stopped node
+    Recover {
+        /// Perform the recovery instead of only showing what would get lost
+        #[arg(long)]
+        yes: bool,
+        #[command(flatten)]
+        token_options: TokenOptions,
+        #[command(flatten)]
+        options: ServeOptions,
+    },
+    /// Gradually redirect clients from overloaded nodes to others
+    Rebalance(ApiOptions),
+    /// Transfer the leadership of the metadata log to another node
+    TransferLeader(ApiOptions),
+    /// Replace the certificate authority for connections between nodes, without interrupting
+    /// clients
+    RotateCa {
+        /// Time in which the old authority remains trusted; offline nodes must return before it
+        /// ends
+        #[arg(long, value_name = "TIME", default_value = "7d")]
+        overlap: String,
+        #[command(flatten)]
+        api: ApiOptions,
+    },
+    /// Set the number of nodes that vote on the metadata log: 1, 3 or 5
+    Voters {
+        /// Number of voters: 1 tolerates no failures, 3 tolerate one, 5 tolerate two
+        count: u16,
+        #[command(flatten)]
+        api: ApiOptions,
+    },
+}

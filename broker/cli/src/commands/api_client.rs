@@ -1,0 +1,465 @@
+//! Client for the HTTP API of a running broker.
+
+use std::cell::Cell;
+use std::io::{self, BufRead, BufReader, ErrorKind, Read};
+use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use dunlin_config::{
+    AdminConfig, AdminToken, Config, ConfigRequest, ConfigSource, Diagnostic, INSTALLED_CONFIG,
+    InvalidConfig, Secret, StoreKind,
+};
+use dunlin_subsystems::{local_nodes, local_token};
+use dunlin_text::percent::encode;
+use serde_json::Value;
+
+use crate::arguments::{ApiOptions, CONFIG_VARIABLE};
+use crate::commands::api_connection::{self, ApiConnection};
+use crate::commands::credentials::Credentials;
+
+/// Time limit for probes during an event stream, which should outlast a reload that compiles a plugin.
+const STREAM_PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum size of a response in bytes.
+const RESPONSE_BYTES_MAX: u64 = 256 * 1024 * 1024;
+
+/// Client for the HTTP API of a broker, with its address and credentials.
+pub struct ApiClient {
+    address: String,
+    credentials: Credentials,
+    /// Whether the broker has answered a request of this client.
+    has_answered: Cell<bool>,
+}
+
+/// Server-sent event of the HTTP API.
+pub struct Event {
+    pub name: String,
+    pub data: Value,
+}
+
+/// Rules for finding a broker without `--admin`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Lookup {
+    OneNode,
+    AnyNode,
+    /// Like `AnyNode`, and an invalid configuration file is ignored.
+    DespiteInvalidFile,
+}
+
+impl ApiClient {
+    /// Creates a client for the broker selected by `options`, or else for the local one, using the
+    /// address from its configuration. Without a configuration, uses another node on this machine
+    /// if the one at the default address doesn't answer.
+    ///
+    /// # Errors
+    /// The configuration is invalid or disables the HTTP API.
+    pub fn new(options: &ApiOptions) -> Result<ApiClient, String> {
+        Self::find(options, Lookup::AnyNode)
+    }
+
+    /// Like [`new`](Self::new), but never uses another node instead.
+    ///
+    /// # Errors
+    /// The configuration is invalid or disables the HTTP API.
+    pub fn for_one_node(options: &ApiOptions) -> Result<ApiClient, String> {
+        Self::find(options, Lookup::OneNode)
+    }
+
+    /// Like [`new`](Self::new), but ignores an invalid configuration file with a warning, because a running broker
+    /// keeps its previous configuration. The defaults may select another broker, so use this only to read the status.
+    ///
+    /// # Errors
+    /// The environment contains invalid settings, or disables the HTTP API.
+    pub fn despite_invalid_config(options: &ApiOptions) -> Result<Self, String> {
+        Self::find(options, Lookup::DespiteInvalidFile)
+    }
+
+    fn find(options: &ApiOptions, lookup: Lookup) -> Result<Self, String> {
+        let token = options.admin_token.clone();
+        let token = token.or_else(|| std::env::var("DUNLIN__ADMIN__TOKEN").ok());
+        // Treats an empty environment variable like a missing one.
+        let token = token.filter(|token| !token.is_empty());
+        if let Some(address) = &options.admin {
+            let address = address.trim_start_matches("http://").trim_end_matches('/');
+            let found = || {
+                // Unresolvable host names are ignored here, and cause an error when the request is
+                // sent.
+                let targets = address.to_socket_addrs().map(Vec::from_iter);
+                local_token::find(&targets.unwrap_or_default(), None)
+            };
+            return Ok(ApiClient {
+                address: address.into(),
+                credentials: Credentials::new(token, found),
+                has_answered: Cell::new(false),
+            });
+        }
+        let named = || std::env::var_os(CONFIG_VARIABLE).map(PathBuf::from);
+        let source = options
+            .config
+            .clone()
+            .or_else(named)
+            .or_else(installed_config);
+        let is_default = source.is_none() && std::env::var_os("DUNLIN__ADMIN__ADDRESS").is_none();
+        let mut request = ConfigRequest {
+            source: source.map_or(ConfigSource::Defaults, ConfigSource::Toml),
+            variables: std::env::vars_os().collect(),
+            ..ConfigRequest::default()
+        };
+        let mut loaded = load_admin_settings(&request);
+        if lookup == Lookup::DespiteInvalidFile
+            && let ConfigSource::Toml(file) = &request.source
+            && std::fs::File::open(file).is_ok()
+            && let Err(invalid) = &loaded
+        {
+            eprintln!(
+                "{invalid}\nIgnoring this file, and using admin.address from the environment or its default"
+            );
+            request.source = ConfigSource::Defaults;
+            loaded = load_admin_settings(&request);
+        }
+        let config = loaded.map_err(|invalid| {
+            format!(
+                "{invalid}\nTo connect to a broker anyway, use sudo, or set its admin.address with \
+                 --admin"
+            )
+        })?;
+        let address = config.admin.address.ok_or(
+            "the HTTP API is disabled (admin.address = \"off\"); select another broker with \
+             --admin",
+        )?;
+        let mut address = reachable_address(address);
+        if is_default && lookup != Lookup::OneNode {
+            address = answering_node(address);
+        }
+        let found = || {
+            let data_dir = (config.store == StoreKind::Disk).then_some(&*config.data_dir);
+            let mut found = local_token::find(&[address], data_dir);
+            // The configured token is tried last, because a token created by the broker may have
+            // more permissions.
+            found.tokens.extend(configured_token(&config.admin));
+            found
+        };
+        Ok(ApiClient {
+            address: address.to_string(),
+            credentials: Credentials::new(token, found),
+            has_answered: Cell::new(false),
+        })
+    }
+
+    /// Returns a link to the dashboard, which logs the browser in if necessary.
+    ///
+    /// # Errors
+    /// The broker cannot be reached or returned an error.
+    pub fn dashboard_url(&self) -> Result<String, String> {
+        // This request finds out whether the broker is reachable, and which admin token it accepts.
+        self.get("listeners")?;
+        let address = &self.address;
+        // The token is in the fragment after `#`, which browsers don't send to the server.
+        Ok(match self.credentials.token() {
+            Some(token) => format!("http://{address}/#token={}", encode(&token)),
+            None => format!("http://{address}/"),
+        })
+    }
+
+    /// Returns the text of `/readyz`.
+    ///
+    /// # Errors
+    /// The broker cannot be reached or is not ready.
+    pub fn readiness(&self) -> Result<String, String> {
+        let (status, answer) = self.send_once("GET", "/readyz", None)?;
+        let mut text = String::new();
+        let read = answer.take(RESPONSE_BYTES_MAX).read_to_string(&mut text);
+        read.map_err(|error| self.read_error(&error))?;
+        if status.contains(" 200") && text.starts_with("ok") {
+            Ok(text.trim_end().to_owned())
+        } else {
+            Err(self.unexpected_response(&status, &text))
+        }
+    }
+
+    pub fn get(&self, path: &str) -> Result<Value, String> {
+        self.request("GET", path, None)
+    }
+
+    pub fn post(&self, path: &str) -> Result<Value, String> {
+        self.request("POST", path, None)
+    }
+
+    /// Sends a request for a path below `/api/v1/`. Returns null if the response is empty.
+    ///
+    /// # Errors
+    /// The broker cannot be reached or returned an error.
+    pub fn request(&self, method: &str, path: &str, body: Option<&Value>) -> Result<Value, String> {
+        let (_, answer) = self.fetch(method, path, body)?;
+        match answer["error"].as_str() {
+            Some(error) => Err(error.to_owned()),
+            None => Ok(answer),
+        }
+    }
+
+    /// Deletes the resource at `path` below `/api/v1/`. Returns whether it existed.
+    ///
+    /// # Errors
+    /// The broker cannot be reached or returned an error.
+    pub fn delete(&self, path: &str) -> Result<bool, String> {
+        let (status, answer) = self.fetch("DELETE", path, None)?;
+        match answer["error"].as_str() {
+            Some(_) if status.contains(" 404") => Ok(false),
+            Some(error) => Err(error.to_owned()),
+            None => Ok(true),
+        }
+    }
+
+    /// Sends a request. Returns the HTTP status line and the parsed JSON response, which may
+    /// contain an error.
+    fn fetch(
+        &self,
+        method: &str,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<(String, Value), String> {
+        let (status, answer) = self.send(method, path, body)?;
+        let mut text = String::new();
+        let read = answer.take(RESPONSE_BYTES_MAX).read_to_string(&mut text);
+        read.map_err(|error| self.read_error(&error))?;
+        if text.is_empty() && status.contains(" 2") {
+            return Ok((status, Value::Null));
+        }
+        let answer =
+            serde_json::from_str(&text).map_err(|_| self.unexpected_response(&status, &text))?;
+        Ok((status, answer))
+    }
+
+    /// Returns the server-sent events of a path below `/api/v1/`, until the broker closes the
+    /// stream.
+    ///
+    /// # Errors
+    /// The broker cannot be reached or returned an error.
+    pub fn events(
+        &self,
+        path: &str,
+    ) -> Result<impl Iterator<Item = Result<Event, String>>, String> {
+        let (status, mut answer) = self.send("GET", path, None)?;
+        if !status.contains(" 200") {
+            let mut text = String::new();
+            // A truncated response is good enough for an error message.
+            let _ = answer.take(RESPONSE_BYTES_MAX).read_to_string(&mut text);
+            let error_body: Value = serde_json::from_str(&text).unwrap_or_default();
+            let error = error_body["error"].as_str().map(str::to_owned);
+            return Err(error.unwrap_or_else(|| self.unexpected_response(&status, &text)));
+        }
+        let mut name = String::new();
+        answer.get_mut().probe_timeout = Some(STREAM_PROBE_TIMEOUT);
+        Ok(answer.lines().filter_map(move |line| {
+            let line = match line {
+                Ok(line) => line,
+                Err(error) => return Some(Err(self.read_error(&error))),
+            };
+            if let Some(event) = line.strip_prefix("event: ") {
+                name = event.to_owned();
+            }
+            let data = serde_json::from_str(line.strip_prefix("data: ")?).ok()?;
+            let name = std::mem::take(&mut name);
+            Some(Ok(Event { name, data }))
+        }))
+    }
+
+    /// Sends a request, and retries with the next admin token if the broker rejects the current
+    /// one. Returns the status line and a reader for the body.
+    fn send(
+        &self,
+        method: &str,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<(String, BufReader<ApiConnection>), String> {
+        let path = format!("/api/v1/{path}");
+        loop {
+            let (status, answer) = self.send_once(method, &path, body)?;
+            if !status.contains(" 401") {
+                return Ok((status, answer));
+            }
+            self.credentials.use_next_token(&self.address)?;
+        }
+    }
+
+    /// Sends a request for an absolute path, without retries. Returns the status line and a reader
+    /// for the body, which ends when the connection is closed, as in HTTP 1.0.
+    fn send_once(
+        &self,
+        method: &str,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<(String, BufReader<ApiConnection>), String> {
+        let mut stream = ApiConnection::open(&self.address).map_err(|error| {
+            let address = &self.address;
+            format!("cannot connect to a broker at {address}: {error}; set its admin.address with --admin")
+        })?;
+        let failed = |error| self.read_error(&error);
+        if method != "GET" {
+            // A frozen broker would make the change when it continues, long after the command has failed.
+            if !self.has_answered.get() {
+                stream.probe().map_err(failed)?;
+            }
+            // The change itself may keep the broker from answering probes, for example by compiling a plugin.
+            stream.probe_timeout = None;
+        }
+        let token = self.credentials.token();
+        let token = token.map(|token| format!("Authorization: Bearer {token}\r\n"));
+        let body = body.map_or(String::new(), Value::to_string);
+        let request = format!(
+            "{method} {path} HTTP/1.0\r\nHost: {}\r\nContent-Type: application/json\r\n\
+             Content-Length: {}\r\n{}\r\n{body}",
+            self.address,
+            body.len(),
+            token.unwrap_or_default()
+        );
+        stream.send(&request).map_err(failed)?;
+        let mut answer = BufReader::new(stream);
+        let mut status = String::new();
+        answer.read_line(&mut status).map_err(failed)?;
+        let mut header = status.clone();
+        while !header.trim_end().is_empty() {
+            header.clear();
+            answer.read_line(&mut header).map_err(failed)?;
+        }
+        self.has_answered.set(true);
+        Ok((status, answer))
+    }
+
+    /// Describes the failure of an established connection.
+    fn read_error(&self, error: &io::Error) -> String {
+        let address = &self.address;
+        if error.kind() == ErrorKind::TimedOut {
+            format!(
+                "the broker at {address} accepts connections but doesn't answer; it may be frozen or \
+                 overloaded. In a cluster, ask another node with --admin"
+            )
+        } else {
+            format!("lost the connection to the broker at {address}: {error}")
+        }
+    }
+
+    /// Describes a response without the JSON that the HTTP API returns.
+    fn unexpected_response(&self, status: &str, text: &str) -> String {
+        let address = &self.address;
+        if status.contains(" 414") {
+            format!(
+                "the broker at {address} refused the request because its path is longer than \
+                 65,534 bytes. Characters other than ASCII letters and digits are encoded with \
+                 three bytes each"
+            )
+        } else if status.contains(" 503") {
+            format!("the broker at {address} is not ready: {}", text.trim_end())
+        } else {
+            format!("{address} is not a Dunlin broker: unexpected response {status:?}")
+        }
+    }
+}
+
+/// Returns the default address, or that of another node on this machine if only that one answers.
+fn answering_node(default: SocketAddr) -> SocketAddr {
+    let others = local_nodes::others(default);
+    if others.is_empty() || api_connection::answers(default) {
+        return default;
+    }
+    let other = others.into_iter().find(|it| api_connection::answers(*it));
+    other
+        .inspect(|other| eprintln!("No answer from {default}, asking the node at {other}."))
+        .unwrap_or(default)
+}
+
+/// Loads a configuration to find its broker and admin token. Errors in unrelated keys are only printed, because a running
+/// broker keeps its previous configuration.
+fn load_admin_settings(request: &ConfigRequest) -> Result<Config, InvalidConfig> {
+    let (config, errors) = dunlin_config::load_leniently(request);
+    let is_unrelated = |error: &Diagnostic| {
+        // Errors without a key are about the whole file. A misspelt section could be the one that is needed.
+        let section = error.key.split(['.', '[']).next().unwrap_or_default();
+        let is_unknown_section = section == error.key && error.text.starts_with("unknown key");
+        !["", "admin", "data_dir", "store"].contains(&section) && !is_unknown_section
+    };
+    if !errors.iter().all(is_unrelated) {
+        return Err(InvalidConfig(errors));
+    }
+    errors.iter().for_each(|error| eprintln!("{error}"));
+    Ok(config)
+}
+
+/// Returns the configured admin token with the most permissions.
+fn configured_token(admin: &AdminConfig) -> Option<String> {
+    let tokens = admin.all_tokens();
+    // `max_by_key` returns the last maximum. Reversing the list prefers `admin.token`.
+    let best = tokens.iter().rev().max_by_key(|token| token.role);
+    let secret = |token: &AdminToken| token.token.as_ref().map(Secret::reveal).map(str::to_owned);
+    best.and_then(secret)
+}
+
+/// Returns the configuration file of the installed service, if it exists.
+pub fn installed_config() -> Option<PathBuf> {
+    Some(PathBuf::from(INSTALLED_CONFIG)).filter(|path| path.exists())
+}
+
+/// Returns the address for connections to a local listener: the loopback address if it listens on
+/// all addresses.
+fn reachable_address(address: SocketAddr) -> SocketAddr {
+    if address.ip().is_unspecified() {
+        (Ipv4Addr::LOCALHOST, address.port()).into()
+    } else {
+        address
+    }
+}
+
+/// Adds query parameters to a URL path, except those without a value.
+pub fn with_query(path: &str, parameters: &[(&str, Option<&str>)]) -> String {
+    let given = parameters.iter();
+    let given = given.filter_map(|(name, value)| Some(format!("{name}={}", encode((*value)?))));
+    match given.collect::<Vec<_>>().join("&") {
+        query if query.is_empty() => path.into(),
+        query => format!("{path}?{query}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn query_parameters_are_encoded() {
+        let parameters = [
+            ("filter", Some("a/#")),
+            ("limit", None),
+            ("client", Some("x")),
+        ];
+        assert_eq!(
+            with_query("topics", &parameters),
+            "topics?filter=a%2F%23&client=x"
+        );
+        assert_eq!(with_query("topics", &[("limit", None)]), "topics");
+    }
+
+    #[test]
+    fn address_is_read_from_configurations_with_inaccessible_files() {
+        let file = tempfile::NamedTempFile::new().expect("write file");
+        let text = "admin.address = \"127.0.0.1:7\"\naccess.password_file = \"not/here\"\n";
+        std::fs::write(file.path(), text).expect("write file");
+        let api = ApiClient::new(&ApiOptions {
+            admin: None,
+            admin_token: None,
+            config: Some(file.path().into()),
+            json: false,
+        });
+        assert_eq!(api.expect("valid address").address, "127.0.0.1:7");
+    }
+
+    #[test]
+    fn unspecified_addresses_are_reached_on_loopback() {
+        for (listener, expected) in [
+            ("0.0.0.0:1", "127.0.0.1:1"),
+            ("[::]:1", "127.0.0.1:1"),
+            ("10.0.0.1:1", "10.0.0.1:1"),
+        ] {
+            let address = reachable_address(listener.parse().expect("valid address"));
+            assert_eq!(address.to_string(), expected);
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! `dunlin check`: validates a configuration without starting the broker.
+
+mod awaited;
+mod queues;
+mod report;
+
+use std::fs::File;
+use std::io::ErrorKind;
+use std::path::Path;
+
+use dunlin_auth::AccessPolicy;
+use dunlin_config::{ConfigRequest, ConfigSource};
+use dunlin_subsystems::logging::log_warnings_to_stderr;
+use dunlin_subsystems::managed_access;
+use dunlin_subsystems::process::machine;
+use dunlin_subsystems::referenced_files::check_referenced_files;
+use dunlin_subsystems::wiring::has_logins;
+
+use crate::arguments::ServeOptions;
+use crate::commands::api_client::installed_config;
+use crate::commands::output::print;
+use crate::commands::owner::become_owner;
+pub use report::{Findings, describe_limits, report};
+
+/// Runs `dunlin check`. Without options, it checks the configuration of the installed service, if
+/// there is one.
+///
+/// # Errors
+/// The reason why the broker would not start.
+pub fn check(options: ServeOptions) -> Result<(), String> {
+    log_warnings_to_stderr();
+    let mut request = options.into_request(std::env::vars_os());
+    if let Some(path) = installed_config().filter(|_| has_no_options(&request)) {
+        request.source = ConfigSource::Toml(path.clone());
+        print(&format!(
+            "Checking {}, which the installed service uses.\n",
+            path.display()
+        ))?;
+        run_like_service(&path, &request)?;
+    } else {
+        print(&heading(&request.source))?;
+    }
+    if let Some(directory) = awaited::first_empty_directory()? {
+        dunlin_config::load_without_file_checks(&request).map_err(|invalid| invalid.to_string())?;
+        return print(&format!(
+            "warning: {} is still empty, so files, plugins and bridges were not checked\n\
+             The values of the configuration are valid.\n",
+            directory.display()
+        ));
+    }
+    let loaded = dunlin_config::load(&request).map_err(|invalid| invalid.to_string())?;
+    let (plugins, rules) = check_referenced_files(&loaded.config)?;
+    let managed = managed_access::file::check(&loaded.config)?;
+    let rules: Vec<_> = rules.iter().map(|it| it.with_managed(&managed)).collect();
+    let findings = Findings {
+        plugins: plugins.describe(),
+        schemas: plugins.schemas(),
+        anonymous: rules.iter().map(AccessPolicy::anonymous).collect(),
+        has_managed_users: managed.has_users(),
+        has_logins: rules.iter().any(has_logins),
+    };
+    print(&report(&loaded, &findings, &machine::detect()))
+}
+
+/// Whether the command line contains no options that select or change the configuration.
+fn has_no_options(request: &ConfigRequest) -> bool {
+    request.source == ConfigSource::Defaults
+        && request.key_options.is_empty()
+        && request.ports.is_empty()
+}
+
+fn heading(source: &ConfigSource) -> String {
+    match source {
+        ConfigSource::Defaults => {
+            "No configuration file was given. Checking only defaults and environment \
+             variables.\n"
+                .into()
+        }
+        ConfigSource::Toml(path) | ConfigSource::Mosquitto(path) => {
+            format!("Checking {}.\n", path.display())
+        }
+    }
+}
+
+/// Makes the process access files like the installed service: relative to the directory of its
+/// configuration file, and with the permissions of its user.
+fn run_like_service(file: &Path, request: &ConfigRequest) -> Result<(), String> {
+    if let Err(error) = File::open(file)
+        && error.kind() == ErrorKind::PermissionDenied
+    {
+        let file = file.display();
+        return Err(format!(
+            "{file}: permission denied; run the command with sudo"
+        ));
+    }
+    let directory = file.parent().unwrap_or(Path::new("/"));
+    std::env::set_current_dir(directory)
+        .map_err(|error| format!("{}: {error}", directory.display()))?;
+    // Errors in the configuration are ignored here, because `check` reports them afterwards.
+    match dunlin_config::load_without_file_checks(request) {
+        Ok(loaded) => become_owner(&loaded.config.data_dir),
+        Err(_) => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn options_select_the_configuration() {
+        assert!(has_no_options(&ConfigRequest::default()));
+        let request = |change: fn(&mut ConfigRequest)| {
+            let mut request = ConfigRequest::default();
+            change(&mut request);
+            request
+        };
+        for request in [
+            request(|request| request.source = ConfigSource::Toml("a.toml".into())),
+            request(|request| request.ports = vec![1884]),
+            request(|request| request.key_options = vec![("--data-dir", "data_dir", "x".into())]),
+        ] {
+            assert!(!has_no_options(&request), "{request:?}");
+        }
+        let output = heading(&ConfigSource::Defaults);
+        assert!(output.contains("only defaults"), "{output}");
+        let output = heading(&ConfigSource::Toml("a.toml".into()));
+        assert_eq!(output, "Checking a.toml.\n");
+    }
+}

@@ -1,0 +1,192 @@
+//! `dunlin cluster remove`: permanently removes nodes, and prevents accidental loss of the majority
+//! or of sessions.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use dunlin_text::percent::encode;
+use serde_json::Value;
+
+use crate::commands::api_client::ApiClient;
+
+/// Timeout for the remaining nodes to agree on new voters.
+const VOTERS_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Timeout for replicating the sessions of a node to another one.
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Removes nodes one after another, and prints a line for each.
+///
+/// # Errors
+/// The removal would lose data, or the broker returned an error. Nodes that were removed before the
+/// error remain removed.
+pub fn remove(
+    api: &ApiClient,
+    nodes: &[String],
+    with_sessions: bool,
+    if_member: bool,
+) -> Result<(), String> {
+    let mut timeout = Duration::ZERO;
+    for name in nodes {
+        if !wait_until_removable(api, name, with_sessions, timeout)? {
+            if if_member {
+                println!("{name} is not a member");
+                timeout = REPLICATION_TIMEOUT;
+                continue;
+            }
+            return Err(format!(
+                "node {name} not found, see `dunlin cluster status`"
+            ));
+        }
+        // Sessions of the removed node may have moved to the next one. They must be replicated
+        // again before the next one can be removed.
+        timeout = REPLICATION_TIMEOUT;
+        api.post(&format!("cluster/remove/{}", encode(name)))?;
+        wait_for_voters(api)?;
+        println!(
+            "{name} was removed from the cluster; it can join again with an empty data \
+                  directory"
+        );
+    }
+    Ok(())
+}
+
+/// Waits until a node can be removed safely. Returns `false` if there is no node with this name.
+fn wait_until_removable(
+    api: &ApiClient,
+    name: &str,
+    with_sessions: bool,
+    timeout: Duration,
+) -> Result<bool, String> {
+    let begin = Instant::now();
+    loop {
+        let status = api.get("cluster")?;
+        let Some(node) = member(&status, name) else {
+            return Ok(false);
+        };
+        match check_removal(&status, node, with_sessions) {
+            Ok(()) => return Ok(true),
+            Err(why) if begin.elapsed() >= timeout => return Err(why),
+            Err(_) => sleep(Duration::from_millis(200)),
+        }
+    }
+}
+
+fn members(status: &Value) -> impl Iterator<Item = &Value> {
+    status["nodes"].as_array().into_iter().flatten()
+}
+
+fn member<'a>(status: &'a Value, name: &str) -> Option<&'a Value> {
+    members(status).find(|node| node["name"] == name || node["id"] == name)
+}
+
+/// Checks that most of the other voters are up, and that removing `node` deletes no sessions
+/// unless `with_sessions` is set.
+fn check_removal(status: &Value, node: &Value, with_sessions: bool) -> Result<(), String> {
+    let name = node["name"].as_str().unwrap_or_default();
+    let left = members(status).filter(|other| other["id"] != node["id"]);
+    let (up, down): (Vec<_>, Vec<_>) = left
+        .filter(|other| other["role"] == "voter")
+        .partition(|other| other["status"] == "ready" || other["status"] == "unready");
+    if up.len() <= down.len() {
+        let names = down.iter().filter_map(|other| other["name"].as_str());
+        return Err(if down.is_empty() {
+            format!("{name} is the only voter; add two other nodes first")
+        } else {
+            format!(
+                "without {name} the cluster would have no majority, because these voters are down: \
+                 {}. Start them first",
+                names.collect::<Vec<_>>().join(", ")
+            )
+        });
+    }
+    // A node also serves the sessions of failed nodes, which the status lists as "FAILED beside
+    // NODE". These sessions are safe if another node has a replica.
+    let failover_suffix = format!(" beside {name}");
+    let is_served_here = |other: &&Value| {
+        let name = other["name"].as_str().unwrap_or_default();
+        other["id"] == node["id"] || name.ends_with(&failover_suffix)
+    };
+    let unreplicated = members(status)
+        .filter(is_served_here)
+        .filter(|it| !it["copy"].is_string());
+    let moving = status["moving"].as_array().into_iter().flatten();
+    let moving = moving.filter(|it| it["to"] == node["name"]);
+    let unreplicated = unreplicated.chain(moving);
+    match unreplicated.filter_map(|it| it["sessions"].as_u64()).sum() {
+        count @ 1.. if !with_sessions => Err(format!(
+            "{name} has {count} persistent sessions, which would be deleted with their queued \
+             messages. Use --with-sessions to confirm"
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Waits until all voters are members of the cluster again, after a voter was removed. Removing
+/// another node earlier could lose the majority.
+fn wait_for_voters(api: &ApiClient) -> Result<(), String> {
+    let begin = Instant::now();
+    loop {
+        let status = api.get("cluster")?;
+        let voters = members(&status).filter(|node| node["role"] == "voter");
+        if status["voters"] == voters.count() {
+            return Ok(());
+        }
+        if begin.elapsed() > VOTERS_TIMEOUT {
+            return Err("timeout while waiting for new voters, see `dunlin cluster status`".into());
+        }
+        sleep(Duration::from_millis(200));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn check(nodes: &[(&str, &str, &str, u64)], with_sessions: bool) -> Result<(), String> {
+        let node = |(name, role, status, sessions): &(&str, &str, &str, u64)| json!({ "id": name, "name": name, "role": role, "status": status, "sessions": sessions });
+        let status = json!({ "nodes": nodes.iter().map(node).collect::<Vec<_>>() });
+        check_removal(&status, &status["nodes"][0], with_sessions)
+    }
+
+    #[test]
+    fn remaining_nodes_need_a_majority() {
+        let voter = |name, status| (name, "voter", status, 0);
+        let all = [
+            voter("a", "ready"),
+            voter("b", "ready"),
+            voter("c", "ready"),
+        ];
+        assert_eq!(check(&all, false), Ok(()));
+        assert_eq!(check(&[voter("a", "down"), all[1], all[2]], false), Ok(()));
+        let error = check(&[all[0], all[1], voter("c", "down")], true).expect_err("one of two");
+        assert!(error.contains("these voters are down: c."), "{error}");
+        let learner = ("b", "learner", "ready", 0);
+        let error = check(&[all[0], learner], true).expect_err("no other voter");
+        assert!(error.contains("only voter"), "{error}");
+        assert_eq!(check(&[learner, all[0]], false), Ok(()));
+    }
+
+    #[test]
+    fn deleting_sessions_must_be_confirmed() {
+        let nodes = [("a", "voter", "ready", 7), ("b", "voter", "ready", 0)];
+        let error = check(&nodes, false).expect_err("sessions would be lost");
+        assert!(error.contains("a has 7 persistent sessions"), "{error}");
+        assert_eq!(check(&nodes, true), Ok(()));
+        let nodes = [
+            ("a", "voter", "ready", 0),
+            ("b", "voter", "ready", 0),
+            ("c beside a", "learner", "ready", 2),
+        ];
+        check(&nodes, false).expect_err("sessions would be lost");
+        let mut status = json!({ "nodes": [
+            { "id": "a", "name": "a", "role": "voter", "status": "ready", "sessions": 1, "copy": "b" },
+            { "id": "b", "name": "b", "role": "voter", "status": "ready", "sessions": 0 },
+        ] });
+        assert_eq!(check_removal(&status, &status["nodes"][0], false), Ok(()));
+        status["moving"] = json!([{ "to": "a", "sessions": 2 }]);
+        check_removal(&status, &status["nodes"][0], false).expect_err("sessions would be lost");
+    }
+}

@@ -1,0 +1,101 @@
+//! Admin tokens for requests to a broker.
+
+use std::cell::Cell;
+
+use dunlin_subsystems::local_token::FoundTokens;
+
+/// Admin tokens for requests: either one set by the user, or those found on this machine.
+pub struct Credentials {
+    given: Option<String>,
+    found: FoundTokens,
+    /// Number of found tokens that the broker has rejected.
+    refused: Cell<usize>,
+}
+
+impl Credentials {
+    /// Creates credentials. Calls `find` to look for admin tokens only if none is given.
+    pub fn new(given: Option<String>, find: impl FnOnce() -> FoundTokens) -> Self {
+        let found = if given.is_none() {
+            find()
+        } else {
+            FoundTokens::default()
+        };
+        Credentials {
+            given,
+            found,
+            refused: Cell::new(0),
+        }
+    }
+
+    /// Returns the admin token for the next request.
+    pub fn token(&self) -> Option<String> {
+        let found = self.found.tokens.get(self.refused.get());
+        self.given.as_ref().or(found).cloned()
+    }
+
+    /// Selects the next admin token after the broker at `address` rejected the current one.
+    ///
+    /// # Errors
+    /// There are no more tokens. The error suggests a fix.
+    pub fn use_next_token(&self, address: &str) -> Result<(), String> {
+        self.refused.set(self.refused.get() + 1);
+        if self.given.is_some() {
+            return Err(format!(
+                "the broker at {address} rejected the admin token. A token that a node has created works only on \
+                 that node; for one that works on all, set the same admin.token on each"
+            ));
+        }
+        if self.refused.get() < self.found.tokens.len() {
+            return Ok(());
+        }
+        let why = match &self.found.unreadable {
+            Some(path) => format!("the current user cannot read it from {}", path.display()),
+            None => "no readable token was found".into(),
+        };
+        Err(format!(
+            "the broker at {address} requires an admin token, and {why}; run the command as the \
+             broker's user or with sudo, or set a token with --admin-token"
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn found(tokens: &[&str]) -> FoundTokens {
+        FoundTokens {
+            tokens: tokens.iter().map(|token| (*token).to_owned()).collect(),
+            unreadable: None,
+        }
+    }
+
+    #[test]
+    fn found_tokens_are_tried_in_order() {
+        let credentials = Credentials::new(None, || found(&["one", "two"]));
+        assert_eq!(credentials.token().as_deref(), Some("one"));
+        assert_eq!(credentials.use_next_token("here"), Ok(()));
+        assert_eq!(credentials.token().as_deref(), Some("two"));
+        let error = credentials
+            .use_next_token("here")
+            .expect_err("no third one");
+        assert!(error.contains("with sudo"), "{error}");
+
+        let credentials = Credentials::new(Some("mine".into()), || panic!("one is named"));
+        assert_eq!(credentials.token().as_deref(), Some("mine"));
+        let error = credentials
+            .use_next_token("here")
+            .expect_err("no other one");
+        assert!(error.contains("rejected"), "{error}");
+    }
+
+    #[test]
+    fn unreadable_token_files_are_reported() {
+        let credentials = Credentials::new(None, || FoundTokens {
+            tokens: Vec::new(),
+            unreadable: Some("/run/dunlin/127.0.0.1:9883".into()),
+        });
+        let error = credentials.use_next_token("here").expect_err("no token");
+        assert!(error.contains("from /run/dunlin/127.0.0.1:9883"), "{error}");
+    }
+}

@@ -1,0 +1,59 @@
+//! `dunlin drops`: lists refused logins and refused or dropped messages.
+
+use crate::arguments::{ApiOptions, DropFilter};
+use crate::commands::api_client::{ApiClient, with_query};
+use crate::commands::live::time_of_day;
+use crate::commands::output::{cell, missing_nodes, name_cell, print, topic_cell};
+use crate::commands::table::format_table;
+
+/// Runs `dunlin drops`. Prints one line per reason, with the time of its latest occurrence.
+///
+/// # Errors
+/// The broker cannot be reached or returned an error.
+pub fn drops(options: &ApiOptions, filter: &DropFilter) -> Result<(), String> {
+    let parameters = [
+        ("client", filter.client.as_deref()),
+        ("reason", filter.reason.as_deref()),
+        ("node", filter.node.as_deref()),
+        ("limit", filter.limit.as_deref()),
+    ];
+    let answer = ApiClient::new(options)?.get(&with_query("drops", &parameters))?;
+    if options.json {
+        return print(&format!("{answer}\n"));
+    }
+    let drops = answer["drops"].as_array().into_iter().flatten();
+    let rows = drops.map(|drop| {
+        [
+            time_of_day(&drop["at"]),
+            name_cell(&drop["client_id"]),
+            topic_cell(&drop["topic"]),
+            cell(&drop["count"]),
+            cell(&drop["reason"]),
+            name_cell(&drop["user"]),
+            cell(&drop["address"]),
+            cell(&drop["node"]),
+            cell(&drop["text"]),
+        ]
+    });
+    let rows: Vec<_> = rows.collect();
+    let titles = [
+        "TIME", "CLIENT", "TOPIC", "COUNT", "WHAT", "USER", "ADDRESS", "NODE", "WHY",
+    ];
+    let mut out = if !rows.is_empty() {
+        format_table(titles, &rows)
+    } else if filter.client.is_some() || filter.reason.is_some() {
+        "No entry matches the filter.\n".to_owned()
+    } else {
+        "Nothing was dropped or refused.\n".to_owned()
+    };
+    let shown = rows.len() as u64;
+    if let Some(total) = answer["total"].as_u64().filter(|total| *total > shown) {
+        out += &format!(
+            "{shown} of {total} shown; use --limit to show more, or --client and --reason to filter\n"
+        );
+    }
+    if let Some(omitted @ 1..) = answer["omitted"].as_u64() {
+        out += &format!("The list is full: {omitted} occurrences are not listed.\n");
+    }
+    print(&(out + &missing_nodes(&answer)))
+}

@@ -1,0 +1,40 @@
+//! `dunlin plugin`: tools for plugin development.
+
+mod build;
+mod new;
+
+use dunlin_subsystems::plugins;
+
+use crate::arguments::PluginCommand;
+
+/// Runs `dunlin plugin`, which creates, builds, checks and tests plugins.
+///
+/// # Errors
+/// The cause, the affected file and a suggested fix.
+pub fn plugin(command: &PluginCommand) -> Result<(), String> {
+    match command {
+        PluginCommand::New { kind, directory } => {
+            new::create(*kind, directory)?;
+            let shown = directory.display();
+            println!("created {shown}; next steps: cd {shown}, cargo test, dunlin plugin build");
+            Ok(())
+        }
+        PluginCommand::Build { directory } => {
+            let component = build::build(directory)?;
+            let bytes = component.metadata().map_or(0, |found| found.len());
+            println!(
+                "built {}, {} KiB",
+                component.display(),
+                bytes.div_ceil(1024)
+            );
+            Ok(())
+        }
+        PluginCommand::Check { file } => plugins::tool::check(file),
+        PluginCommand::Test {
+            file,
+            cases,
+            config,
+            settings,
+        } => plugins::tool::test(file, cases, config.as_deref(), settings.as_deref()),
+    }
+}

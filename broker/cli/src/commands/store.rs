@@ -1,0 +1,92 @@
+//! `dunlin store`: inspects the data directory of a stopped broker without changing it.
+
+mod check;
+mod dump;
+
+use std::fs;
+use std::io::{self, ErrorKind, Write};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use dunlin_log::{Directory, RecoveryProgress};
+use dunlin_store::{StoreContents, inspect};
+use dunlin_subsystems::storage::version;
+use dunlin_time::Clock;
+
+use crate::arguments::StoreCommand;
+
+/// Interval between progress messages while a store is read.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Runs `dunlin store`.
+///
+/// # Errors
+/// The directory contains no store, is in use or is damaged. The error suggests a fix.
+pub fn store(command: &StoreCommand) -> Result<(), String> {
+    let path = match command {
+        StoreCommand::Check { directory } | StoreCommand::Dump { directory, .. } => directory,
+    };
+    let contents = read(path)?;
+    let mut out = io::BufWriter::new(io::stdout().lock());
+    let written = match command {
+        StoreCommand::Check { .. } => check::write(
+            &mut out,
+            path,
+            &contents,
+            Clock::resume(contents.state.clock()).now().wall,
+        ),
+        StoreCommand::Dump { payloads, .. } => dump::write(&mut out, &contents, *payloads),
+    };
+    match written.and_then(|()| out.flush()) {
+        // The reader of the output, such as `head`, has closed the pipe.
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
+        result => result.map_err(|error| format!("cannot write the output: {error}")),
+    }
+}
+
+fn read(path: &Path) -> Result<StoreContents, String> {
+    expect_store(path)?;
+    let directory = Directory::open(path).map_err(|error| error.to_string())?;
+    let mut last_message = Instant::now();
+    let contents = inspect(&directory, &mut |progress| {
+        if last_message.elapsed() >= PROGRESS_INTERVAL {
+            last_message = Instant::now();
+            print_progress(progress);
+        }
+    });
+    contents.map_err(|error| {
+        let why = version::explain(&error, path);
+        format!("{}: {why}", path.display())
+    })
+}
+
+/// Checks that the directory contains a store. Opening it would otherwise create the directory and
+/// a lock file.
+fn expect_store(path: &Path) -> Result<(), String> {
+    let shown = path.display();
+    let entries = fs::read_dir(path).map_err(|error| match error.kind() {
+        ErrorKind::NotFound => format!(
+            "{shown}: directory not found; use the data_dir of a \
+                                        broker"
+        ),
+        ErrorKind::NotADirectory => format!(
+            "{shown} is not a directory; use the data_dir of a \
+                                             broker"
+        ),
+        _ => format!("{shown}: cannot read the directory: {error}"),
+    })?;
+    let is_ours = |name: &Path| name == "lock" || name.extension().is_some_and(|end| end == "log");
+    let mut names = entries.flatten().map(|entry| entry.file_name());
+    if names.any(|name| is_ours(Path::new(&name))) {
+        Ok(())
+    } else {
+        Err(format!(
+            "{shown} is not a data directory; use the data_dir of a broker"
+        ))
+    }
+}
+
+fn print_progress(progress: RecoveryProgress) {
+    let percent = progress.bytes * 100 / progress.total_bytes.max(1);
+    eprintln!("reading: {percent} %, {} records", progress.records);
+}

@@ -1,0 +1,71 @@
+//! Selects the implementation of a command.
+
+use dunlin_client::Failure;
+use dunlin_config::{Config, ConfigRequest, reference};
+use dunlin_subsystems::process::machine;
+
+use crate::arguments::{Command, ConfigCommand, hide_token};
+use crate::commands::{
+    bridges, check, cluster, describe_limits, drops, history, import, live, operator, passwd,
+    plugin, print, store, top, topics,
+};
+use crate::help;
+
+/// Runs a command. `serve` runs the broker.
+///
+/// # Errors
+/// The command failed. The error contains the message for the user and the exit code.
+pub fn run(
+    command: Command,
+    serve: impl FnOnce(ConfigRequest) -> Result<(), String>,
+) -> Result<(), Failure> {
+    let done = match command {
+        Command::Pub(options) => return options.run(),
+        Command::Sub(options) => return options.run(),
+        Command::Operator(command) => operator::run(&command),
+        Command::Dashboard(api) => operator::dashboard(&api),
+        Command::Top(api) => top(&api),
+        Command::Topics { filter, list, api } => topics::topics(&api, filter.as_deref(), &list),
+        Command::Topic { name, api } => topics::topic(&api, &name),
+        Command::Alarms { active, limit, api } => history::alarms(&api, active, limit),
+        Command::History { range, api } => history::history(&api, &range),
+        Command::Explain { question, api } => live::explain(&api, &question),
+        Command::Drops { filter, api } => drops(&api, &filter),
+        Command::Bridges {
+            reconnect,
+            skip,
+            api,
+        } => bridges(&api, reconnect.as_deref(), skip.as_deref()),
+        Command::Trace { target, api } => live::trace(&api, &target),
+        Command::Bench { scenario } => match scenario.run() {
+            Ok(true) => Ok(()),
+            Ok(false) => Err("the broker lost or repeated messages".into()),
+            Err(error) => Err(error.to_string()),
+        },
+        #[cfg(feature = "cluster")]
+        Command::Witness => {
+            dunlin_subsystems::cluster::run_exit_notifier().map_err(|error| error.to_string())
+        }
+        Command::Completions { shell } => help::completions(shell),
+        Command::Man => help::manual(),
+        Command::Serve(options) => {
+            hide_token();
+            serve(options.into_request(std::env::vars_os()))
+        }
+        Command::Check(options) => check(options),
+        Command::Passwd(options) => passwd(&options),
+        Command::ImportMosquitto(options) => import(&options),
+        Command::Store { command } => store(&command),
+        Command::Cluster { command } => cluster(command),
+        Command::Users { command } => operator::access::users(&command),
+        Command::Acl { command } => operator::access::acl(&command),
+        Command::Plugin { command } => plugin(&command),
+        Command::Config {
+            command: ConfigCommand::Reference,
+        } => {
+            let limits = describe_limits(&Config::default(), &machine::detect());
+            print(&format!("{}\n{limits}", reference::markdown()))
+        }
+    };
+    Ok(done?)
+}

@@ -1,0 +1,140 @@
+//! Top-level configuration and the settings of the broker process.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use crate::remote_systems::RemoteSystems;
+use crate::schema::declare::section;
+use crate::schema::scalar::{Scalar, setting_from_scalar};
+use crate::schema::tree::Value;
+use crate::sections::access::AccessConfig;
+use crate::sections::admin::AdminConfig;
+use crate::sections::bans::BansConfig;
+use crate::sections::cluster::ClusterConfig;
+use crate::sections::limits::LimitsConfig;
+use crate::sections::listener::ListenerConfig;
+use crate::sections::logging::LoggingConfig;
+use crate::sections::opentelemetry::OpenTelemetryConfig;
+use crate::sections::plugin::PluginConfig;
+use crate::sections::storage::{Durability, StoreKind};
+
+section! {
+    /// Configuration of the broker. Without a configuration file, Dunlin listens for MQTT on port
+    /// 1883 of all addresses and accepts anonymous clients from the same machine only. Relative
+    /// paths start at the working directory of `dunlin`.
+    pub struct Config {
+        /// Number of worker threads, which share the connections. Lower it to leave CPU cores to
+        /// other programs.
+        pub workers: WorkerCount = WorkerCount::Auto,
+        /// Maximum time after SIGTERM for bridges to finish their messages and for clients to
+        /// disconnect, before the broker stops. Keep it shorter than the stop timeout of your
+        /// service manager.
+        pub drain_timeout: Duration = Duration::from_secs(10); 0..=600_000,
+        /// File for the process ID, for init scripts that need one.
+        pub pid_file: Option<PathBuf> = None,
+        /// Where to store sessions, queued messages and retained messages: `"disk"` or `"memory"`.
+        /// With `"memory"` a restart deletes them.
+        pub store: StoreKind = StoreKind::Disk,
+        /// Data directory, which must be on a local disk. It is created if missing. Only one broker
+        /// can use it at a time.
+        pub data_dir: PathBuf = "dunlin-data".into(),
+        /// When the broker acknowledges a message. With `"fsync"`, acknowledged messages survive
+        /// crashes and power loss. With `"os"`, they survive crashes of the broker, but power loss
+        /// may destroy those of the last seconds. Use `"os"` if throughput matters more.
+        pub durability: Durability = Durability::Fsync,
+        /// Cluster settings.
+        pub cluster: ClusterConfig = ClusterConfig::default(),
+        /// Listeners. Defaults to one on `[::]:1883`.
+        pub listeners: Vec<ListenerConfig> = vec![ListenerConfig::default()],
+        /// Authentication and authorization of clients.
+        pub access: AccessConfig = AccessConfig::default(),
+        /// WebAssembly plugins for authentication, authorization, message filters and bridges.
+        pub plugins: Vec<PluginConfig> = Vec::new(),
+        /// Bridges, webhooks and other remote systems. Each kind has its own key in this table.
+        pub remote_systems: RemoteSystems = RemoteSystems::default(),
+        /// Settings for automatic bans of clients.
+        pub bans: BansConfig = BansConfig::default(),
+        /// Resource limits.
+        pub limits: LimitsConfig = LimitsConfig::default(),
+        /// Session settings.
+        pub sessions: SessionsConfig = SessionsConfig::default(),
+        /// Log settings.
+        pub logging: LoggingConfig = LoggingConfig::default(),
+        /// Export of OpenTelemetry traces.
+        pub opentelemetry: OpenTelemetryConfig = OpenTelemetryConfig::default(),
+        /// Settings for the statistics topics under `$SYS/broker`.
+        pub sys: SysConfig = SysConfig::default(),
+        /// Settings for the dashboard, metrics, health checks and HTTP API.
+        pub admin: AdminConfig = AdminConfig::default(),
+    }
+}
+
+impl Config {
+    /// Returns a copy for display, in which plugin settings, HTTP headers and the secrets of remote
+    /// systems are masked.
+    #[must_use]
+    pub fn masked(&self) -> Config {
+        let mut config = self.clone();
+        for plugin in &mut config.plugins {
+            plugin.config = plugin.config.masked();
+        }
+        config.opentelemetry.headers = config.opentelemetry.headers.masked();
+        config.remote_systems.mask();
+        config
+    }
+}
+
+/// Number of worker threads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WorkerCount {
+    /// One worker thread per CPU core that is available to the process.
+    Auto,
+    /// Fixed number of worker threads, at least one.
+    Fixed(u16),
+}
+
+impl Scalar for WorkerCount {
+    const EXPECTED: &'static str = "a number or \"auto\"";
+
+    fn from_text(text: &str) -> Option<Self> {
+        (text == "auto").then_some(WorkerCount::Auto)
+    }
+
+    fn from_integer(number: i64) -> Option<Self> {
+        (1..=1024)
+            .contains(&number)
+            .then(|| u16::from_integer(number).map(WorkerCount::Fixed))?
+    }
+
+    fn to_value(&self) -> Value {
+        match self {
+            WorkerCount::Auto => Value::Text("auto".into()),
+            WorkerCount::Fixed(count) => count.to_value(),
+        }
+    }
+}
+
+setting_from_scalar!(WorkerCount);
+
+section! {
+    /// Session settings.
+    pub struct SessionsConfig {
+        /// Maximum time that the session of a disconnected client is kept, even if the client
+        /// requests more. Raise it for devices that sleep longer. Lower it if clients keep
+        /// connecting with new client IDs.
+        pub session_expiry_max: Option<Duration> = Some(Duration::from_secs(30 * 86_400)),
+        /// Whether to queue QoS 0 messages for offline clients, too.
+        pub queue_qos0: bool = false,
+        /// Whether to deliver messages with the QoS of the subscription even if they were published
+        /// with a lower one. The MQTT specification does not allow this.
+        pub upgrade_outgoing_qos: bool = false,
+    }
+}
+
+section! {
+    /// Settings for the statistics topics under `$SYS/broker`.
+    pub struct SysConfig {
+        /// Interval for publishing the `$SYS` topics; `"0s"` disables them.
+        pub interval: Duration = Duration::from_secs(10); 0..=86_400_000,
+    }
+}

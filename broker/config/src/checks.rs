@@ -1,0 +1,32 @@
+//! Checks that involve several keys or the file system: contradicting values and missing files.
+
+mod listeners;
+mod plugins;
+mod process;
+
+use crate::broker::Config;
+use crate::remote_systems::foreign_placeholders;
+use crate::schema::checker::Checker;
+
+/// Checks a configuration whose individual values are valid. Errors and warnings are reported to
+/// `checker`.
+pub fn check(config: &Config, checker: &mut Checker<'_>) {
+    process::check(config, checker);
+    let access = &config.access;
+    checker.check_file("access.password_file", access.password_file.as_deref());
+    checker.check_file("access.acl_file", access.acl_file.as_deref());
+    listeners::check(config, checker);
+    plugins::check(config, checker);
+    config.remote_systems.check(checker);
+    // Only the plugins that map messages have templates.
+    for (index, plugin) in config.plugins.iter().enumerate() {
+        let mut systems = config.remote_systems.iter();
+        if systems.any(|(_, system)| system.map() == Some(&plugin.name)) {
+            let key = format!("plugins[{index}].config");
+            foreign_placeholders::check_table(&plugin.config, &key, checker);
+        }
+    }
+    if let Err(problem) = config.opentelemetry.traces_url() {
+        checker.report_error("opentelemetry.endpoint", problem);
+    }
+}

@@ -1,0 +1,107 @@
+//! Checks of the settings for the whole process, the admin address and the cluster.
+
+use crate::broker::Config;
+use crate::schema::checker::Checker;
+use crate::schema::secret::Secret;
+use crate::sections::admin::AdminConfig;
+use crate::sections::cluster::ClusterConfig;
+use crate::sections::logging::LogDestination;
+use crate::sections::storage::StoreKind;
+
+/// Minimum length of `cluster.secret` in characters.
+const SECRET_MIN: usize = 32;
+/// Minimum length of admin tokens in characters.
+const TOKEN_MIN: usize = 16;
+
+pub fn check(config: &Config, checker: &mut Checker<'_>) {
+    if config.listeners.is_empty() {
+        checker.report_error(
+            "listeners",
+            "is empty, so no client could connect; remove it to use the default",
+        );
+    }
+    checker.check_whole_seconds("limits.keepalive", config.limits.keepalive);
+    if let LogDestination::File(path) = &config.logging.destination
+        && let Some(text) = checker.creation_error(path)
+    {
+        checker.report_error("logging.destination", &text);
+    }
+    if let Some(path) = &config.pid_file
+        && let Some(text) = checker.creation_error(path)
+    {
+        checker.report_warning("pid_file", &format!("will not be written: {text}"));
+    }
+    if config.store == StoreKind::Disk
+        && let Some(text) = checker.write_error(&config.data_dir)
+    {
+        checker.report_error("data_dir", &text);
+    }
+    check_admin(&config.admin, checker);
+    check_cluster(&config.cluster, checker);
+}
+
+fn check_admin(admin: &AdminConfig, checker: &mut Checker<'_>) {
+    let is_public = admin
+        .address
+        .is_some_and(|address| !address.ip().is_loopback());
+    let tokens = admin.all_tokens();
+    if is_public && tokens.is_empty() {
+        checker.report_error(
+            "admin.address",
+            "is reachable from other machines; set admin.token, or listen on 127.0.0.1",
+        );
+    }
+    let others = tokens.len() - admin.tokens.len();
+    for (at, token) in tokens.iter().enumerate() {
+        let path = match at.checked_sub(others) {
+            Some(index) => format!("admin.tokens[{index}]"),
+            None => "admin".into(),
+        };
+        let secret = token.token.as_ref().map_or("", Secret::reveal);
+        if secret.len() < TOKEN_MIN {
+            let text = format!("is too short; use at least {TOKEN_MIN} characters");
+            checker.report_error(&format!("{path}.token"), &text);
+        }
+        let earlier = &tokens[..at];
+        if token.name.is_empty() {
+            let text = "is missing; it identifies the token in the log";
+            checker.report_error(&format!("{path}.name"), text);
+        } else if earlier.iter().any(|other| other.name == token.name) {
+            let text = format!("another token is already named {:?}", token.name);
+            checker.report_error(&format!("{path}.name"), &text);
+        }
+        if earlier.iter().any(|other| other.token == token.token) {
+            checker.report_error(&format!("{path}.token"), "is already used by another token");
+        }
+    }
+}
+
+fn check_cluster(cluster: &ClusterConfig, checker: &mut Checker<'_>) {
+    if cluster.token.is_some() && cluster.token_file.is_some() {
+        let text = "conflicts with cluster.token; remove one of them";
+        checker.report_error("cluster.token_file", text);
+    }
+    let Some(secret) = &cluster.secret else {
+        return;
+    };
+    if secret.reveal().trim().len() < SECRET_MIN {
+        let text = format!(
+            "is too short; use at least {SECRET_MIN} random characters, for example from \
+             `openssl rand -hex 32`"
+        );
+        checker.report_error("cluster.secret", &text);
+    } else if cluster.join.is_empty() {
+        let text = "needs cluster.join, the nodes that create the cluster together";
+        checker.report_error("cluster.secret", text);
+    } else if cluster.token.is_some() {
+        checker.report_error(
+            "cluster.token",
+            "is not needed with cluster.secret; remove it",
+        );
+    } else if cluster.token_file.is_some() {
+        checker.report_error(
+            "cluster.token_file",
+            "is not needed with cluster.secret; remove it",
+        );
+    }
+}

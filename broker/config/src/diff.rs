@@ -1,0 +1,141 @@
+//! Differences between two configurations.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::flat::{FlatConfig, flatten, format_value};
+use crate::restart::needs_restart;
+use crate::{Config, reference};
+
+/// Differences between two configurations.
+///
+/// File paths are compared, but not the contents of the files: a reload always reads certificates,
+/// password files and ACL files again.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ConfigDiff {
+    /// Changes that take effect on reload.
+    pub live: Vec<SettingChange>,
+    /// Changes that require a restart.
+    pub restart: Vec<SettingChange>,
+}
+
+/// Change to the value of a configuration key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SettingChange {
+    /// Key, as `limits.connections`.
+    pub key: String,
+    /// Previous value, formatted as in TOML.
+    pub old: String,
+    /// New value, formatted as in TOML.
+    pub new: String,
+}
+
+impl Config {
+    /// Compares two configurations.
+    pub fn diff(old: &Config, new: &Config) -> ConfigDiff {
+        let (live, restart) = keys(old, new)
+            .into_iter()
+            .partition(|c| !needs_restart(&c.key));
+        ConfigDiff { live, restart }
+    }
+}
+
+impl ConfigDiff {
+    /// Whether the configurations are equal.
+    pub fn is_empty(&self) -> bool {
+        self.live.is_empty() && self.restart.is_empty()
+    }
+}
+
+fn keys(old: &Config, new: &Config) -> Vec<SettingChange> {
+    let rows = reference::rows().into_iter();
+    let defaults: BTreeMap<_, _> = rows.map(|row| (row.key, row.default)).collect();
+    // Changes are detected in the original values, but displayed with masked secrets.
+    let (before, after) = (flatten(old), flatten(new));
+    let (old, new) = (flatten(&old.masked()), flatten(&new.masked()));
+    let value = |of: &FlatConfig, key: &String| match (of.get(key), defaults.get(key)) {
+        (Some(value), _) => format_value(value),
+        (None, Some(default)) => default.clone(),
+        // The key belongs to a list entry that exists in only one of the configurations.
+        (None, None) => "not set".into(),
+    };
+    let written: BTreeSet<_> = before.keys().chain(after.keys()).collect();
+    let changed = written.into_iter();
+    let changed = changed.filter(|key| before.get(*key) != after.get(*key));
+    let change = |key: &String| SettingChange {
+        key: key.clone(),
+        old: value(&old, key),
+        new: value(&new, key),
+    };
+    changed.map(change).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::load::from_toml;
+    use crate::{ByteSize, LogLevel, WorkerCount};
+
+    #[test]
+    fn equal_configurations_have_no_diff() {
+        assert!(Config::diff(&Config::default(), &Config::default()).is_empty());
+    }
+
+    #[test]
+    fn changes_have_both_values() {
+        let old = Config::default();
+        let mut new = Config {
+            workers: WorkerCount::Fixed(2),
+            ..Config::default()
+        };
+        new.limits.packet_size = ByteSize::mib(2);
+        new.logging.level = LogLevel::Debug;
+        new.access.acl_file = Some("rules".into());
+        let changes = Config::diff(&old, &new);
+        let describe = |all: &[SettingChange]| -> Vec<String> {
+            all.iter()
+                .map(|c| format!("{}: {} -> {}", c.key, c.old, c.new))
+                .collect()
+        };
+        assert_eq!(
+            describe(&changes.live),
+            [
+                "access.acl_file: \"\" -> \"rules\"",
+                "limits.packet_size: \"1 MiB\" -> \"2 MiB\"",
+                "logging.level: \"info\" -> \"debug\"",
+            ]
+        );
+        assert_eq!(describe(&changes.restart), ["workers: \"auto\" -> 2"]);
+    }
+
+    #[test]
+    fn changed_secrets_are_masked() {
+        let load = |text: &str| from_toml(text).expect("valid configuration").config;
+        let listener = "[[listeners]]\naddress = \"127.0.0.1:1\"\n";
+        let webhook = "[[webhooks]]\nname = \"app\"\ntopics = [\"#\"]\n";
+        let text = |secret: &str, more: &str| {
+            format!(
+                "admin.token = \"0123456789abcdef{secret}\"\ncluster.copies = 1\n{listener}{more}\
+                 {webhook}url = \"http://a/{secret}\"\nheaders = {{ X = \"{secret}\" }}\n"
+            )
+        };
+        let more = "[[listeners]]\naddress = \"127.0.0.1:2\"\n";
+        let (old, new) = (load(&text("one", "")), load(&text("two", more)));
+        let changes = Config::diff(&old, &new);
+        let keys: Vec<_> = changes.live.iter().map(|change| &*change.key).collect();
+        let expected = [
+            "admin.token",
+            "listeners[1].address",
+            "webhooks[0].headers.X",
+            "webhooks[0].url",
+        ];
+        assert_eq!(keys, expected);
+        let added = &changes.live[1];
+        let values = (added.old.as_str(), added.new.as_str());
+        assert_eq!(values, ("not set", "\"127.0.0.1:2\""));
+        let shown = format!("{changes:?}");
+        assert!(!shown.contains("one") && !shown.contains("two"), "{shown}");
+        // The added listener has only default values.
+        let (old, new) = (load(listener), load(&format!("{listener}[[listeners]]\n")));
+        assert_eq!(Config::diff(&old, &new).live[0].key, "listeners[1]");
+    }
+}

@@ -1,0 +1,72 @@
+//! Configuration of the broker: its sections, defaults and loading.
+//!
+//! Values come from `dunlin.toml`, a `mosquitto.conf` ([`crate::mosquitto`]), environment variables
+//! and the command line. All sources are merged into one untyped tree, whose nodes record where they
+//! were written. The declarations of the sections convert the tree into a [`Config`], and also
+//! generate the configuration [`reference`]. Then `checks` validates constraints that involve
+//! several keys. All errors are reported at once.
+//!
+//! ```text
+//!  diff  effective  print  reference   compare and display a configuration
+//!  fallback  snapshot                  copies of an accepted configuration
+//!  load                                reads all sources and checks the result
+//!  checks  environment  file  request
+//!  broker                              Config, the table that contains all sections
+//!  sections, remote_systems            one declaration for each section
+//!  schema                              untyped values, and what declares sections
+//! ```
+//!
+//! This crate starts nothing, and only writes the copy of an accepted configuration. It reads the configuration and
+//! checks the files and directories that it names. Start reading at [`load()`].
+
+pub mod broker;
+mod checks;
+pub mod diff;
+pub mod effective;
+mod environment;
+mod fallback;
+pub mod file;
+mod flat;
+pub mod load;
+pub mod mosquitto;
+pub mod print;
+pub mod reference;
+mod referenced;
+pub mod remote_systems;
+mod request;
+mod restart;
+pub mod schema;
+mod sections;
+mod snapshot;
+
+pub use broker::{Config, SessionsConfig, SysConfig, WorkerCount};
+pub use diff::{ConfigDiff, SettingChange};
+pub use fallback::AcceptedConfig;
+pub use load::{LoadedConfig, load, load_leniently, load_without_file_checks};
+pub use referenced::referenced_files;
+pub use request::{ConfigRequest, ConfigSource, INSTALLED_CONFIG};
+pub use sections::access::{AccessConfig, AccessOverrides, AnonymousAccess};
+pub use sections::admin::{AdminConfig, AdminRole, AdminToken};
+pub use sections::bans::BansConfig;
+pub use sections::cluster::ClusterConfig;
+pub use sections::limits::{EffectiveLimits, LimitsConfig, MachineResources, MemoryBudget};
+pub use sections::listener::{ListenerConfig, Protocol, ProxyTls, TlsConfig, WebSocketConfig};
+pub use sections::logging::{LogDestination, LogFormat, LogLevel, LoggingConfig};
+pub use sections::opentelemetry::{OpenTelemetryConfig, OtlpProtocol};
+pub use sections::plugin::{KeySetConfig, OnFailure, PluginConfig, PluginGrants, PluginLimits};
+pub use sections::storage::{Durability, StoreKind};
+pub use snapshot::{ConfigSnapshot, FileCopies};
+
+pub use crate::remote_systems::connector::ConnectorConfig;
+pub use crate::remote_systems::mqtt::{
+    BridgeConfig, BridgeDirection, BridgeStart, BridgeTls, BridgeTopic,
+};
+pub use crate::remote_systems::webhook::WebhookConfig;
+pub use crate::schema::address::ListenAddress;
+pub use crate::schema::collection::{Auto, Override};
+pub use crate::schema::diagnostic::{Diagnostic, InvalidConfig};
+pub use crate::schema::digest::Sha256Digest;
+pub use crate::schema::freeform::FreeformTable;
+pub use crate::schema::quantity::ByteSize;
+pub use crate::schema::secret::Secret;
+pub use crate::schema::versions::{MqttVersion, TlsVersion};

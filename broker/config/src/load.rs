@@ -1,0 +1,294 @@
+//! Loads and checks a configuration, starting from the command line.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+
+use crate::request::{ConfigRequest, ConfigSource};
+use crate::schema::checker::{Checker, FileChecks};
+use crate::schema::diagnostic::{Diagnostic, InvalidConfig};
+use crate::schema::raw_config::RawConfig;
+use crate::schema::setting::{Reader, Setting};
+use crate::schema::text_file::name_invisible_characters;
+use crate::schema::tree::{Node, Origin, PathStep, Value};
+use crate::{Config, ListenAddress, StoreKind, checks, environment, file, mosquitto};
+
+/// Valid configuration, with its warnings and the origins of its values.
+#[derive(Clone, Debug, PartialEq)]
+pub struct LoadedConfig {
+    /// Parsed configuration.
+    pub config: Config,
+    /// Warnings for the operator, which do not prevent the broker from starting.
+    pub warnings: Vec<Diagnostic>,
+    /// Configuration files and directories that were read. The broker watches them for changes.
+    pub files: Vec<PathBuf>,
+    /// Place where each configuration key was written. Keys that were not written are missing.
+    pub origins: BTreeMap<String, Origin>,
+    /// Whether the configuration is for a failover instance, which serves the sessions of a failed
+    /// node.
+    pub is_failover: bool,
+    /// Number of the failover instance among those of its node, or 0.
+    pub failover_number: u16,
+    /// Values from which the configuration was parsed.
+    pub(super) values: WrittenValues,
+    /// Values of the configuration file alone.
+    pub(super) file_values: WrittenValues,
+}
+
+/// Values of the configuration file, the environment and the command line. They contain secrets as text, so they are
+/// never displayed.
+#[derive(Clone, PartialEq)]
+pub(super) struct WrittenValues(pub Node);
+
+impl fmt::Debug for WrittenValues {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("WrittenValues(..)")
+    }
+}
+
+impl LoadedConfig {
+    /// Whether the configuration files set no keys at all, for example after they were saved on a
+    /// full disk.
+    pub fn is_blank(&self) -> bool {
+        let in_a_file =
+            |origin: &Origin| matches!(origin, Origin::Line { .. } | Origin::Directive { .. });
+        !self.files.is_empty() && !self.origins.values().any(in_a_file)
+    }
+}
+
+/// Loads and checks the configuration. Environment variables override the file, and the command
+/// line overrides both. Also used for reloads, with the same request.
+///
+/// # Errors
+/// All errors in the configuration.
+pub fn load(request: &ConfigRequest) -> Result<LoadedConfig, InvalidConfig> {
+    read(request, FileChecks::Required)
+}
+
+/// Loads a configuration without checking that the files named in it exist. Use it to inspect the
+/// configuration of another machine or user.
+///
+/// # Errors
+/// All errors in the configuration.
+pub fn load_without_file_checks(request: &ConfigRequest) -> Result<LoadedConfig, InvalidConfig> {
+    read(request, FileChecks::Skipped)
+}
+
+/// Loads a mosquitto.conf without checking that the files named in it exist.
+///
+/// # Errors
+/// All errors in the file, including directives that Dunlin does not support.
+pub fn load_mosquitto_conf(mosquitto_conf: PathBuf) -> Result<LoadedConfig, InvalidConfig> {
+    load_without_file_checks(&ConfigRequest {
+        source: ConfigSource::Mosquitto(mosquitto_conf),
+        ..ConfigRequest::default()
+    })
+}
+
+/// Parses the text of a TOML configuration file.
+///
+/// # Errors
+/// All errors in the text.
+pub fn from_toml(text: &str) -> Result<LoadedConfig, InvalidConfig> {
+    let mut raw = RawConfig::default();
+    match file::parse(&Path::new("dunlin.toml").into(), text) {
+        Ok(root) => raw.root = root,
+        Err(error) => raw.errors.push(error),
+    }
+    finish(raw, &ConfigRequest::default(), FileChecks::Skipped)
+}
+
+/// Parses the text of a mosquitto.conf.
+///
+/// # Errors
+/// All errors in the text. `include_dir` also causes one, because it is only supported in files.
+pub fn from_mosquitto(text: &str) -> Result<LoadedConfig, InvalidConfig> {
+    let raw = mosquitto::parse(&Path::new("mosquitto.conf").into(), text);
+    finish(raw, &ConfigRequest::default(), FileChecks::Skipped)
+}
+
+/// Parses values that a node has accepted and checked, for its failover instance with this name and data directory.
+pub(super) fn load_for_failover_instance(
+    root: Node,
+    name: &str,
+    data_dir: &Path,
+) -> Result<LoadedConfig, InvalidConfig> {
+    let mut reader = Reader::default();
+    let config = Config::read(&root, &mut reader);
+    let Some(mut config) = config.filter(|_| reader.errors.is_empty()) else {
+        return Err(InvalidConfig(reader.errors));
+    };
+    config.cluster.name = Some(name.to_owned());
+    config.data_dir = data_dir.to_owned();
+    Ok(LoadedConfig {
+        config: for_failover_instance(config),
+        warnings: Vec::new(),
+        files: Vec::new(),
+        origins: reader.origins,
+        is_failover: true,
+        failover_number: 0,
+        file_values: WrittenValues(root.clone()),
+        values: WrittenValues(root),
+    })
+}
+
+/// Parses the values of a configuration file that a broker has accepted earlier. `replace_paths` is called after the
+/// environment and the command line are applied.
+pub(super) fn load_accepted(
+    root: Node,
+    request: &ConfigRequest,
+    replace_paths: impl FnOnce(&mut Node),
+) -> Result<LoadedConfig, InvalidConfig> {
+    let mut raw = RawConfig {
+        root: root.clone(),
+        files: request
+            .source
+            .path()
+            .map(Path::to_owned)
+            .into_iter()
+            .collect(),
+        ..RawConfig::default()
+    };
+    apply_overrides(&mut raw, request);
+    replace_paths(&mut raw.root);
+    parse(raw, root, FileChecks::Skipped)
+}
+
+/// Loads as much of a configuration as possible, to find a broker whose file has become invalid. Invalid values are
+/// replaced with their defaults. Also returns the errors of syntax and values.
+pub fn load_leniently(request: &ConfigRequest) -> (Config, Vec<Diagnostic>) {
+    let mut raw = read_raw(request);
+    if let ConfigSource::Toml(path) = &request.source
+        && !raw.errors.is_empty()
+        && let Some(root) = file::read_despite_errors(path)
+    {
+        raw.root = root;
+    }
+    apply_overrides(&mut raw, request);
+    let mut reader = Reader::default();
+    let config = Config::read(&raw.root, &mut reader).unwrap_or_default();
+    raw.errors.append(&mut reader.errors);
+    name_invisible_characters(&mut raw.errors);
+    (config, raw.errors)
+}
+
+fn read(request: &ConfigRequest, file_checks: FileChecks) -> Result<LoadedConfig, InvalidConfig> {
+    finish(read_raw(request), request, file_checks).map_err(|mut invalid| {
+        name_invisible_characters(&mut invalid.0);
+        invalid
+    })
+}
+
+fn finish(
+    mut raw: RawConfig,
+    request: &ConfigRequest,
+    file_checks: FileChecks,
+) -> Result<LoadedConfig, InvalidConfig> {
+    if !raw.uses_default_listeners && !request.ports.is_empty() {
+        raw.warnings.push(Diagnostic {
+            origin: Origin::Argument("-p"),
+            key: String::new(),
+            text: "is ignored because the configuration file defines listeners".into(),
+        });
+    }
+    let file_values = raw.root.clone();
+    apply_overrides(&mut raw, request);
+    parse(raw, file_values, file_checks)
+}
+
+/// Overrides the values of the configuration file with those of the environment and the command line.
+fn apply_overrides(RawConfig { root, errors, .. }: &mut RawConfig, request: &ConfigRequest) {
+    errors.extend(environment::overlay(root, &request.variables));
+    for (option, key, value) in &request.key_options {
+        let value = Value::Raw(value.clone());
+        set(root, key, value, Origin::Argument(option));
+    }
+    if request.verbose {
+        let value = Value::Text("debug".into());
+        set(root, "logging.level", value, Origin::Argument("-v"));
+    }
+}
+
+fn parse(
+    raw: RawConfig,
+    file_values: Node,
+    file_checks: FileChecks,
+) -> Result<LoadedConfig, InvalidConfig> {
+    let RawConfig {
+        root,
+        mut errors,
+        mut warnings,
+        files,
+        ..
+    } = raw;
+    let mut reader = Reader::default();
+    // The root is always a table, so the default is never needed.
+    let config = Config::read(&root, &mut reader).unwrap_or_default();
+    errors.append(&mut reader.errors);
+    let mut checker = Checker::new(&reader.origins, file_checks);
+    checks::check(&config, &mut checker);
+    errors.append(&mut checker.errors);
+    warnings.append(&mut checker.warnings);
+    if errors.is_empty() {
+        Ok(LoadedConfig {
+            is_failover: false,
+            failover_number: 0,
+            values: WrittenValues(root),
+            file_values: WrittenValues(file_values),
+            config,
+            warnings,
+            files,
+            origins: reader.origins,
+        })
+    } else {
+        Err(InvalidConfig(errors))
+    }
+}
+
+/// Adapts the configuration of a broker for a failover instance on the same machine. Other nodes
+/// pass clients to this instance and need the settings of its listeners. So the listeners are kept,
+/// but bound to the loopback address.
+fn for_failover_instance(mut config: Config) -> Config {
+    for listener in &mut config.listeners {
+        listener.address = ListenAddress::Socket((Ipv4Addr::LOCALHOST, 0).into());
+        listener.proxy_protocol = false;
+    }
+    config.pid_file = None;
+    config.admin.address = None;
+    // Replicated sessions are always on disk, even if the broker on this machine keeps its own
+    // sessions in memory.
+    config.store = StoreKind::Disk;
+    config
+}
+
+fn read_raw(request: &ConfigRequest) -> RawConfig {
+    let mut raw = RawConfig::default();
+    match &request.source {
+        ConfigSource::Defaults => {}
+        ConfigSource::Mosquitto(path) => return mosquitto::read(path, &request.ports),
+        ConfigSource::Toml(path) => {
+            match file::read(path, &mut raw.warnings) {
+                Ok(root) => raw.root = root,
+                Err(error) => raw.errors.push(error),
+            }
+            raw.uses_default_listeners = raw.root.get("listeners").is_none();
+            raw.files.push(path.clone());
+        }
+    }
+    if raw.uses_default_listeners {
+        for (index, port) in request.ports.iter().enumerate() {
+            let address = Value::Text(format!("[::]:{port}"));
+            let path = format!("listeners.{index}.address");
+            set(&mut raw.root, &path, address, Origin::Argument("-p"));
+        }
+    }
+    raw
+}
+
+/// Sets the value at `path`. If the configuration file contains a value of another type on that
+/// path, the error is reported when the tree is parsed.
+fn set(root: &mut Node, path: &str, value: Value, origin: Origin) {
+    root.insert(&PathStep::parse_path(path), Node { value, origin })
+        .ok();
+}

@@ -1,0 +1,145 @@
+//! Directives for persistence, and the data directory derived from them.
+
+use std::ffi::OsString;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use Scope::Global;
+use Treatment::{Handler, Ignored, Key};
+
+use super::directive::{Directive, Treatment, row};
+use crate::mosquitto::arguments::{ArgumentKind, MISSING_VALUE, parse_bool};
+use crate::mosquitto::lines::Line;
+use crate::mosquitto::translation::{Scope, Translation};
+use crate::schema::tree::{Origin, Value};
+
+/// Mosquitto's default for `persistence_file`.
+pub const FILE: &str = "mosquitto.db";
+/// Dunlin's default for `data_dir`.
+const DATA_DIR: &str = "dunlin-data";
+
+const AUTOSAVE: &str = "changes are written immediately";
+
+/// Directives for persistence.
+pub const DIRECTIVES: &[Directive] = &[
+    row("autosave_interval", Global, Ignored(AUTOSAVE)).with_default("1800"),
+    row("autosave_on_changes", Global, Ignored(AUTOSAVE)).with_default("false"),
+    row("persistence", Global, Handler(store)),
+    row("persistence_file", Global, Handler(file)),
+    row(
+        "persistence_location",
+        Global,
+        Key("data_dir", ArgumentKind::Path),
+    ),
+    row(
+        "store_clean_interval",
+        Global,
+        Ignored("it has had no effect since Mosquitto 1.5"),
+    ),
+    row("retained_persistence", Global, Handler(store)),
+];
+
+/// Handles Mosquitto's directives `persistence true | false` and `retained_persistence true |
+/// false`.
+fn store(translation: &mut Translation, line: &Line) -> Result<(), String> {
+    let store = if parse_bool(line.first_word())? {
+        "disk"
+    } else {
+        "memory"
+    };
+    translation.set_text("store", store, line);
+    Ok(())
+}
+
+/// Handles Mosquitto's directive `persistence_file name`. Mosquitto brokers that share a
+/// `persistence_location` use different file names.
+fn file(translation: &mut Translation, line: &Line) -> Result<(), String> {
+    if line.argument.is_empty() {
+        return Err(MISSING_VALUE.into());
+    }
+    translation.persistence_file = Some(line.clone());
+    Ok(())
+}
+
+/// Sets `store` and `data_dir` after all `lines` were processed. By default, persistence is off. The
+/// data directory is created in `persistence_location`, next to Mosquitto's file.
+pub fn finish(translation: &mut Translation, lines: &[Line]) {
+    let is_switch =
+        |line: &&Line| ["persistence", "retained_persistence"].contains(&line.name.as_str());
+    let switch = lines.iter().rfind(is_switch);
+    let location = PathBuf::from(translation.get_text("data_dir").unwrap_or_default());
+    let file = translation.persistence_file.take();
+    let name = file.as_ref().map_or(FILE, |line| &line.argument);
+    let own = directory(&location, name);
+    let earlier = earlier_directory(&own);
+    let is_earlier = !own.exists() && earlier.exists();
+    let data_dir = if is_earlier { &earlier } else { &own };
+    let text = data_dir.to_string_lossy().into();
+    translation.replace_value("data_dir", Value::Text(text));
+    match (switch, &file) {
+        _ if translation.get_text("store").as_deref() != Some("disk") => {
+            translation.set_default("store", Value::Text("memory".into()));
+        }
+        (_, Some(file)) if is_earlier => {
+            let text = format!(
+                "sessions and retained messages are stored in {}, the directory of earlier \
+                 versions, because {1} does \
+                 not exist; if they belong to another broker, create {1} to start with an empty store",
+                earlier.display(),
+                own.display(),
+            );
+            translation.warn(file, text);
+        }
+        (Some(line), _) => {
+            let text = format!(
+                "sessions and retained messages are stored in {0}; to import those of Mosquitto, \
+                 run `dunlin import-mosquitto {1} --data-dir {0}` before the first start",
+                own.display(),
+                location.join(name).display(),
+            );
+            translation.warn(line, text);
+        }
+        (None, _) => {}
+    }
+}
+
+/// Returns the data directory for the given `persistence_file`.
+fn directory(location: &Path, file: &str) -> PathBuf {
+    let mut name = OsString::from(DATA_DIR);
+    if file != FILE {
+        name.push("-");
+        name.push(file.replace('/', "-"));
+    }
+    location.join(name)
+}
+
+/// Returns the data directory that early builds of Dunlin 0.1 used in the parent directory of
+/// `own`, regardless of `persistence_file`.
+fn earlier_directory(own: &Path) -> PathBuf {
+    own.with_file_name(DATA_DIR)
+}
+
+/// Returns the [data directory of early Dunlin 0.1 builds](earlier_directory) if it contains a
+/// store but the broker now uses another directory, `data_dir`. `origin` is the place where that was
+/// configured.
+pub fn unused_store(data_dir: &Path, origin: Option<&Origin>) -> Option<PathBuf> {
+    if !matches!(origin?, Origin::Default | Origin::Directive { .. }) {
+        return None;
+    }
+    let earlier = earlier_directory(data_dir);
+    let is_segment = |path: PathBuf| path.extension().is_some_and(|end| end == "log");
+    let mut files = fs::read_dir(&earlier).ok()?.flatten();
+    let is_store = files.any(|file| is_segment(file.path()));
+    (earlier != data_dir && is_store).then_some(earlier)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::DATA_DIR;
+    use crate::Config;
+
+    #[test]
+    fn the_name_of_the_data_directory_is_the_default() {
+        assert_eq!(Config::default().data_dir.to_str(), Some(DATA_DIR));
+    }
+}

@@ -1,0 +1,38 @@
+//! Configuration reference, generated from the declarations of the configuration types.
+
+use crate::Config;
+use crate::restart::needs_restart;
+pub use crate::schema::key_reference::KeyReference;
+use crate::schema::setting::Setting;
+
+/// Returns the documentation of all configuration keys.
+pub fn rows() -> Vec<KeyReference> {
+    let mut rows = Vec::new();
+    Config::rows(Some(&Config::default()), KeyReference::default(), &mut rows);
+    rows
+}
+
+/// Formats the configuration reference as a Markdown table.
+pub fn markdown() -> String {
+    let mut out =
+        String::from("| Key | Value | Default | Reload | Meaning |\n|---|---|---|---|---|\n");
+    for row in rows() {
+        let bounds = row
+            .bounds
+            .map_or_else(String::new, |bounds| format!(", {bounds}"));
+        let default = match row.default.as_str() {
+            "" => String::new(),
+            default => format!("`{default}`"),
+        };
+        let reload = if needs_restart(&row.key) {
+            "restart"
+        } else {
+            "live"
+        };
+        let key = format!("`{}`", row.key);
+        let cells = [key, row.kind + &bounds, default, reload.into(), row.meaning];
+        let cells = cells.map(|cell| cell.replace('|', "\\|"));
+        out.push_str(&format!("| {} |\n", cells.join(" | ")));
+    }
+    out
+}

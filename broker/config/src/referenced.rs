@@ -1,0 +1,36 @@
+//! Files that a configuration refers to.
+
+use std::path::PathBuf;
+
+use crate::Config;
+use crate::remote_systems::connector::ConnectorConfig;
+
+/// Returns the files that a configuration refers to, such as ACL files, certificates and plugins.
+pub fn referenced_files(config: &Config) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for listener in &config.listeners {
+        let access = config.access.for_listener(&listener.access);
+        files.extend(access.password_file);
+        files.extend(access.acl_file);
+        if let Some(tls) = &listener.tls {
+            files.extend([tls.certificate.clone(), tls.key.clone()]);
+            files.extend(tls.intermediates.iter().cloned());
+            files.extend(tls.client_ca.iter().cloned());
+            files.extend(tls.crl.clone());
+        }
+    }
+    let remote_systems = config.remote_systems.iter();
+    files.extend(remote_systems.flat_map(|(_, system)| system.referenced_files()));
+    let connectors = config.remote_systems.connectors.iter();
+    files.extend(connectors.flat_map(ConnectorConfig::plugin_files));
+    files.extend(config.opentelemetry.headers.referenced_files());
+    files.extend(config.opentelemetry.authorities.iter().cloned());
+    for plugin in &config.plugins {
+        files.push(plugin.path.clone());
+        files.extend(plugin.config.referenced_files());
+        files.extend(plugin.cases.clone());
+        let secrets = plugin.key_sets.iter();
+        files.extend(secrets.filter_map(|key_set| key_set.secret_file.clone()));
+    }
+    files
+}

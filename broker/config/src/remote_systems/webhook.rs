@@ -1,0 +1,97 @@
+//! Webhooks: HTTP servers that receive messages.
+
+mod config;
+#[cfg(feature = "webhooks")]
+mod settings;
+
+use std::path::PathBuf;
+
+use dunlin_bridge::SystemSettings;
+
+use super::foreign_placeholders;
+use super::system_config::{ConnectorPlugins, SessionLimits, SystemConfig, inflight_bytes};
+use crate::schema::checker::Checker;
+
+pub use config::WebhookConfig;
+
+impl SystemConfig for WebhookConfig {
+    fn kind(&self) -> &'static str {
+        "webhook"
+    }
+
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn address(&self) -> String {
+        self.masked_url()
+    }
+
+    fn local_username(&self) -> Option<&String> {
+        self.local_username.as_ref()
+    }
+
+    fn map(&self) -> Option<&String> {
+        self.map.as_ref()
+    }
+
+    fn dead_letter_topic(&self) -> Option<&String> {
+        self.dead_letter_topic.as_ref()
+    }
+
+    fn referenced_files(&self) -> Vec<PathBuf> {
+        let mut files = self.authorities.clone();
+        files.extend(self.headers.referenced_files());
+        files
+    }
+
+    fn session_limits(&self) -> Option<SessionLimits> {
+        Some(SessionLimits {
+            queued_messages: self.queued_messages.0,
+            queued_bytes: self.queued_bytes.0.map(|size| size.0),
+            // Configurations for Dunlin 0.2.0 raise the limits of clients to give a webhook a longer queue.
+            has_client_minimum: true,
+            keep_qos_0: self.queue_qos0,
+            inflight_bytes: inflight_bytes(self.batch_messages, self.batch_bytes.0),
+        })
+    }
+
+    fn check(&self, path: &str, checker: &mut Checker<'_>) {
+        if self.url.is_empty() {
+            let text = "is missing; set the URL for requests, such as \"https://example.org/mqtt\"";
+            checker.report_error(&format!("{path}.url"), text);
+        }
+        if self.topics.is_empty() {
+            let text = "is missing; without topics nothing is sent";
+            checker.report_error(&format!("{path}.topics"), text);
+        }
+        for (at, authority) in self.authorities.iter().enumerate() {
+            checker.check_file_or_directory(&format!("{path}.authorities[{at}]"), authority);
+        }
+        for (key, template) in [
+            ("path_template", &self.path_template),
+            ("body_template", &self.body_template),
+        ] {
+            let text = template.as_deref().unwrap_or_default();
+            foreign_placeholders::check_text(text, &format!("{path}.{key}"), checker);
+        }
+        let key = format!("{path}.header_templates");
+        foreign_placeholders::check_table(&self.header_templates, &key, checker);
+    }
+
+    fn mask(&mut self) {
+        self.mask_secrets();
+    }
+
+    #[cfg(feature = "webhooks")]
+    fn settings(&self, _: &dyn ConnectorPlugins) -> Result<Box<dyn SystemSettings>, String> {
+        Ok(Box::new(settings::webhook_settings(self)?))
+    }
+
+    #[cfg(not(feature = "webhooks"))]
+    fn settings(&self, _: &dyn ConnectorPlugins) -> Result<Box<dyn SystemSettings>, String> {
+        let text =
+            "this dunlin was built without webhooks; use one built with the default features";
+        Err(text.into())
+    }
+}

@@ -1,0 +1,57 @@
+//! Configuration keys whose changes require a restart.
+
+/// Prefixes of the keys that are only read at startup.
+const AT_START: &[&str] = &[
+    "workers",
+    "store",
+    "data_dir",
+    "durability",
+    "limits.backpressure_timeout",
+    "limits.disk_reserve",
+    "pid_file",
+    "limits.queued_",
+    "limits.retained_",
+    "limits.sessions",
+    "limits.subscriptions",
+    "limits.tcp_keepalive",
+    "sessions.queue_qos0",
+    "sessions.upgrade_outgoing_qos",
+    "logging.format",
+    "logging.destination",
+    "logging.timestamps",
+    "opentelemetry.",
+    "admin.address",
+    "cluster.address",
+    "cluster.advertise",
+    "cluster.name",
+    "cluster.zone",
+    "cluster.machine",
+    "cluster.copies",
+    "cluster.takeover",
+    "cluster.join",
+    "cluster.secret",
+    "cluster.instance",
+    "cluster.token",
+];
+
+/// Whether changing this key requires a restart. Other keys take effect on reload, some of them
+/// only for new connections.
+pub fn needs_restart(key: &str) -> bool {
+    AT_START.iter().any(|start| key.starts_with(start))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::needs_restart;
+    use crate::reference;
+
+    #[test]
+    fn cluster_settings_need_a_restart() {
+        for row in reference::rows() {
+            if row.key.starts_with("cluster.") {
+                let is_live = row.key == "cluster.server_reference";
+                assert_eq!(needs_restart(&row.key), !is_live, "{}", row.key);
+            }
+        }
+    }
+}

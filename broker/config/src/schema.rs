@@ -1,0 +1,37 @@
+//! Declares configuration sections, and converts untyped values to them.
+//!
+//! A section is a table of the configuration with its keys. One declaration provides its type,
+//! defaults, parser, printer and documentation. The sections themselves are in
+//! [`config`](crate) and [`remote_systems`](crate::remote_systems).
+//!
+//! ```text
+//!  address  digest  freeform
+//!  quantity  versions                      types of values
+//!  declare                                 section! and choices!
+//!  collection  scalar                      texts, numbers, lists and optional values
+//!  setting                                 conversion between untyped and typed values
+//!  checker                                 reports problems that involve several keys
+//!  key_reference  raw_config
+//!  diagnostic  text_file
+//!  tree  secret                            untyped values with the places where they were written
+//! ```
+//!
+//! Each module only uses those below it. Start reading at [`declare`].
+
+pub mod address;
+pub mod checker;
+pub mod collection;
+pub mod declare;
+pub mod diagnostic;
+pub mod digest;
+pub mod freeform;
+pub mod key_reference;
+pub mod quantity;
+pub mod raw_config;
+pub mod scalar;
+mod secrecy;
+pub mod secret;
+pub mod setting;
+pub mod text_file;
+pub mod tree;
+pub mod versions;

@@ -1,0 +1,166 @@
+//! Plugin settings: files, options, permissions and limits.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use crate::schema::collection::Override;
+use crate::schema::declare::{choices, section};
+use crate::schema::digest::Sha256Digest;
+use crate::schema::freeform::FreeformTable;
+use crate::schema::quantity::ByteSize;
+use crate::schema::secret::Secret;
+
+section! {
+    /// A plugin. Authentication plugins run after the password file, ACL plugins in addition to the
+    /// ACL file. Plugins run in the order in which they are configured.
+    pub struct PluginConfig {
+        /// Name of the plugin in logs and metrics. May contain lowercase letters, digits and `-`.
+        pub name: String = String::new(),
+        /// Path of the plugin's WebAssembly component.
+        pub path: PathBuf = PathBuf::new(),
+        /// Required SHA-256 digest of the plugin file, in hexadecimal. Use it if other users may
+        /// write to the file.
+        pub sha256: Option<Sha256Digest> = None,
+        /// Settings of the plugin itself, see its documentation. A table with the single key
+        /// `from_file` or `from_env` is replaced with the text from that file or environment
+        /// variable.
+        pub config: FreeformTable = FreeformTable::default(),
+        /// Permissions of the plugin, in addition to logging, metrics and the clock.
+        pub grants: PluginGrants = PluginGrants::default(),
+        /// Keys with which the plugin can verify tokens, such as JSON Web Tokens.
+        pub key_sets: Vec<KeySetConfig> = Vec::new(),
+        /// Names of the listeners that use the plugin; all if empty. Bridges, webhooks and
+        /// connectors are named `"bridge/NAME"`. Plugins that transform bridge messages serve the
+        /// bridges that refer to them.
+        pub listeners: Vec<String> = Vec::new(),
+        /// What to do with a message if a filter plugin fails.
+        pub on_failure: OnFailure = OnFailure::Refuse,
+        /// File with test cases, as for `dunlin plugin test`. The broker only loads versions of the
+        /// plugin that pass them.
+        pub cases: Option<PathBuf> = None,
+        /// Resource limits of the plugin.
+        pub limits: PluginLimits = PluginLimits::default(),
+    }
+}
+
+section! {
+    /// Permissions of a plugin, in addition to logging, metrics and the clock.
+    pub struct PluginGrants {
+        /// Permission to use cryptographically secure random numbers.
+        pub random: bool = false,
+        /// Permission to use the functions for passwords, tokens and HMAC.
+        pub crypto: bool = false,
+        /// Permission to publish messages, disconnect clients and clear cached access decisions.
+        pub broker: bool = false,
+        /// Origins that the plugin may send HTTP requests to, such as `https://idp.example.org`.
+        /// Host names that resolve to a private address need the prefix `private:`.
+        pub http: Vec<String> = Vec::new(),
+    }
+}
+
+section! {
+    /// Keys with which a plugin can verify tokens, from a URL, a file or a shared secret.
+    pub struct KeySetConfig {
+        /// Name that the plugin uses for the key set.
+        pub name: String = String::new(),
+        /// URL of a JWKS. It is fetched every five minutes, and when a token refers to an unknown
+        /// key.
+        pub url: Option<String> = None,
+        /// File with a JWKS or a public key in PEM format. It is read again when it changes.
+        pub file: Option<PathBuf> = None,
+        /// Shared secret for HS256, HS384 and HS512, with at least 32 bytes.
+        pub secret: Option<Secret> = None,
+        /// File that contains the shared secret.
+        pub secret_file: Option<PathBuf> = None,
+        /// Accepted issuers (`iss`) of tokens; all if empty.
+        pub issuers: Vec<String> = Vec::new(),
+        /// Accepted audiences (`aud`) of tokens. A token needs at least one of them; if the list is
+        /// empty, all are accepted.
+        pub audiences: Vec<String> = Vec::new(),
+        /// Accepted signature algorithms of tokens; if the list is empty, all that fit the keys.
+        pub algorithms: Vec<String> = Vec::new(),
+    }
+}
+
+section! {
+    /// Resource limits of a plugin.
+    pub struct PluginLimits {
+        /// Maximum memory of each plugin instance.
+        pub memory: ByteSize = ByteSize(16 << 20); 65_536..=268_435_456,
+        /// Maximum duration of a call to the plugin. `"inherit"` is 1 ms for ACLs and filters, 50
+        /// ms for bridges and 5 s for authentication. Calls with large messages get more time.
+        pub deadline: Override<Duration> = Override(None); 1..=60_000,
+        /// Maximum number of plugin instances. Each handles one call at a time. `"inherit"` is one
+        /// per CPU core, but at least 4, for ACLs and filters, 1 for bridges and 16 for
+        /// authentication.
+        pub instances: Override<u32> = Override(None); 1..=128,
+    }
+}
+
+choices! {
+    /// Handling of a message if a filter plugin fails.
+    pub enum OnFailure {
+        /// Refuse the message.
+        Refuse = "refuse",
+        /// Forward the message unchanged.
+        Pass = "pass",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::load::from_toml;
+
+    #[test]
+    fn plugin_settings_include_referenced_secrets() {
+        let file = tempfile::NamedTempFile::new().expect("write file");
+        std::fs::write(file.path(), "hunter2\n").expect("write file");
+        let text = format!(
+            "[[plugins]]\nname = \"p\"\npath = \"p.wasm\"\n\
+             config = {{ ratio = 0.5, list = [1, true], user = {{ password = {{ from_file = {:?} }} }} }}\n",
+            file.path()
+        );
+        let loaded = from_toml(&text).expect("valid configuration");
+        let config = loaded.config.plugins[0]
+            .config
+            .resolve("config")
+            .expect("resolved settings");
+        let expected = serde_json::json!({
+            "ratio": 0.5, "list": [1, true], "user": { "password": "hunter2" },
+        });
+        assert_eq!(config, expected);
+        assert_eq!(
+            loaded.config.plugins[0].config.referenced_files(),
+            [file.path()]
+        );
+        assert!(!format!("{:?}", loaded.config).contains("hunter2"));
+
+        let missing = text.replace("from_file", "from_env");
+        let loaded = from_toml(&missing).expect("valid configuration");
+        let error = loaded.config.plugins[0]
+            .config
+            .resolve("config")
+            .expect_err("no variable");
+        assert!(
+            error.starts_with("config.user.password: environment variable"),
+            "{error}"
+        );
+    }
+
+    #[test]
+    fn digests_need_64_hexadecimal_digits() {
+        let with = |sha256: &str| {
+            let head = "[[plugins]]\nname = \"p\"\npath = \"p.wasm\"\n";
+            from_toml(&format!("{head}sha256 = {sha256:?}\n"))
+        };
+        let digest = "0123456789abcdef".repeat(4);
+        assert!(with(&digest).is_ok());
+        for wrong in [
+            &digest[1..],
+            &digest.replace('0', "g"),
+            &digest.replace('0', "é"),
+        ] {
+            assert!(with(wrong).is_err(), "{wrong}");
+        }
+    }
+}

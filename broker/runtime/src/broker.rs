@@ -1,0 +1,38 @@
+//! Parts of a running broker.
+
+use std::rc::Rc;
+
+use dunlin_admin::{Admin, ReloadRequest};
+use dunlin_config::LoadedConfig;
+use dunlin_subsystems::cluster::Failover;
+use dunlin_subsystems::housekeeping::system_topics::SystemTopics;
+use dunlin_subsystems::logging::LogHandle;
+use dunlin_subsystems::process::pid_file::PidFile;
+use dunlin_subsystems::process::supervisor::Supervisor;
+use dunlin_subsystems::storage::StoreThreads;
+use dunlin_time::Clock;
+use tokio::sync::mpsc;
+
+/// Status text that the process supervisor shows for a running broker.
+pub const READY_STATUS: &str = "ready for clients";
+
+/// A running broker.
+pub struct Broker {
+    /// Router, listeners, bridges and other parts that the API shows and controls, too.
+    pub admin: Rc<Admin>,
+    /// Configuration in effect.
+    pub loaded: LoadedConfig,
+    /// `None` if the broker belongs to no cluster.
+    pub failover: Option<Rc<Failover>>,
+    pub log: LogHandle,
+    pub clock: Clock,
+    pub supervisor: Rc<Supervisor>,
+    pub store_threads: StoreThreads,
+    /// Resident memory in bytes after the store was loaded and before the first client connected.
+    pub restored_memory: u64,
+    pub system_topics: SystemTopics,
+    /// Reload requests from the API.
+    pub reloads: mpsc::Receiver<ReloadRequest>,
+    /// Deletes the PID file when the broker has stopped.
+    pub _pid_file: Option<PidFile>,
+}

@@ -1,0 +1,49 @@
+//! Refuses clients while a node is starting, and delays them until it has applied missed changes of users and rules.
+
+use std::pin::Pin;
+use std::sync::{Arc, OnceLock};
+
+use dunlin_connection::{SessionLocation, SessionLocator, SessionRequest};
+use dunlin_subsystems::managed_access::store::AccessBarrier;
+
+/// Searches for sessions only after the node has started.
+pub struct ClientGate {
+    locator: Arc<dyn SessionLocator>,
+    /// Set when the start of the node is complete. A node that waits for its cluster already has open listeners, but
+    /// must not serve clients before its bridges have subscribed.
+    barrier: OnceLock<AccessBarrier>,
+}
+
+impl ClientGate {
+    /// Creates a closed gate in front of `locator`.
+    pub fn new(locator: Arc<dyn SessionLocator>) -> Arc<Self> {
+        Arc::new(ClientGate {
+            locator,
+            barrier: OnceLock::new(),
+        })
+    }
+
+    /// Admits clients from now on.
+    pub fn open(&self, barrier: AccessBarrier) {
+        self.barrier.get_or_init(|| barrier);
+    }
+}
+
+impl SessionLocator for ClientGate {
+    fn locate<'a>(
+        &'a self,
+        request: SessionRequest<'a>,
+    ) -> Pin<Box<dyn Future<Output = Result<SessionLocation, String>> + 'a>> {
+        Box::pin(async move {
+            let barrier = self.barrier.get().ok_or("waiting for the cluster")?;
+            // A node that was cut off learns of missed changes when it becomes ready, which `locate` may wait for.
+            // Connections check their user again after this call.
+            let location = self.locator.locate(request).await?;
+            if barrier.wait().await {
+                Ok(location)
+            } else {
+                Err("the managed users and rules of this node are outdated".into())
+            }
+        })
+    }
+}

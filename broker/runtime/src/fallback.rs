@@ -1,0 +1,89 @@
+//! Choice of the configuration at startup, and `--fallback-config`.
+
+use dunlin_config::{AcceptedConfig, ConfigRequest, FileCopies, LoadedConfig};
+use dunlin_subsystems::referenced_files::check_referenced_files;
+use tokio::task::spawn_blocking;
+
+/// Configuration with which a broker starts.
+pub struct InitialConfig {
+    pub loaded: LoadedConfig,
+    /// Copy to save once the broker has started. `None` without `--fallback-config`.
+    pub accepted: Option<AcceptedConfig>,
+    /// Errors of the current configuration, one per line, if `loaded` is the last accepted one instead.
+    pub rejection: Option<String>,
+}
+
+impl InitialConfig {
+    /// Loads the configuration. With `--fallback-config`, replaces an invalid one with the last accepted one, whose files
+    /// are then kept in `copies`.
+    ///
+    /// # Errors
+    /// The configuration is invalid, and there is no replacement.
+    pub fn load(request: &ConfigRequest, copies: &mut FileCopies) -> Result<Self, String> {
+        let loaded = dunlin_config::load(request).map_err(|invalid| invalid.to_string());
+        if !request.allows_fallback {
+            return loaded.map(InitialConfig::from);
+        }
+        let saved = AcceptedConfig::find(request);
+        let current = loaded.and_then(|loaded| {
+            let accepted = AcceptedConfig::capture(&loaded, &loaded.config.data_dir);
+            // Without an alternative, the start itself finds the errors, and plugins are loaded only once.
+            if saved.as_ref().is_ok_and(|saved| *saved != accepted) {
+                check_referenced_files(&loaded.config)?;
+            }
+            Ok(InitialConfig {
+                accepted: Some(accepted),
+                ..loaded.into()
+            })
+        });
+        current.or_else(|errors| {
+            let fallback = saved.and_then(|saved| Ok((saved.load(request, copies)?, saved)));
+            let (loaded, saved) = fallback.map_err(|cause| {
+                let errors = errors.trim_end();
+                format!("{errors}\n--fallback-config has no accepted configuration to use instead: {cause}")
+            })?;
+            Ok(InitialConfig {
+                loaded,
+                accepted: Some(saved),
+                rejection: Some(errors),
+            })
+        })
+    }
+
+    /// Logs the warnings of the configuration, or the errors because of which it was replaced.
+    pub fn log_problems(&self) {
+        for warning in &self.loaded.warnings {
+            tracing::warn!("{warning}");
+        }
+        for problem in self.rejection.iter().flat_map(|errors| errors.lines()) {
+            tracing::error!(
+                "invalid configuration, starting with the last accepted one until this is corrected: {problem}"
+            );
+        }
+    }
+}
+
+impl From<LoadedConfig> for InitialConfig {
+    fn from(loaded: LoadedConfig) -> Self {
+        InitialConfig {
+            loaded,
+            accepted: None,
+            rejection: None,
+        }
+    }
+}
+
+/// Saves a configuration that the broker has accepted, for its next start.
+pub async fn save(accepted: AcceptedConfig) {
+    let write = move || {
+        if let Err(error) = accepted.save() {
+            tracing::warn!(
+                path = %accepted.path().display(),
+                %error,
+                "cannot save the accepted configuration, so --fallback-config would use an older one or none"
+            );
+        }
+    };
+    // The task only fails if the runtime stops.
+    let _ = spawn_blocking(write).await;
+}

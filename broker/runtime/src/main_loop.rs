@@ -1,0 +1,152 @@
+//! Main loop of the broker: waits for signals, changed files and requests of the API.
+
+use dunlin_admin::{Admin, ReloadRequest, exchange_conditions};
+use dunlin_config::ConfigRequest;
+use dunlin_subsystems::bridges::Bridges;
+use dunlin_subsystems::housekeeping;
+use dunlin_subsystems::process::signals::{SignalRequest, Signals};
+use tokio::task::spawn_local;
+
+use crate::broker::Broker;
+use crate::file_watch::{FileWatch, until_valid};
+use crate::parent::Parent;
+use crate::reload::reload;
+use crate::shutdown::shut_down;
+
+/// An event for the main loop of the broker.
+enum Event {
+    /// Reload the configuration. The sender of the request, if any, gets the result.
+    Reload(Option<ReloadRequest>),
+    /// Shut down the broker.
+    Stop,
+    /// Shut down the broker with this error, because this node was removed from its cluster.
+    Removed(&'static str),
+}
+
+/// Runs the main loop until shutdown. Configuration files that have changed since `read` was recorded cause a reload. A
+/// failover instance gets its configuration from `parent` instead.
+///
+/// # Errors
+/// This node was removed from its cluster.
+pub async fn run(
+    mut broker: Broker,
+    request: &ConfigRequest,
+    read: &FileWatch,
+    signals: &mut Signals,
+    mut parent: Option<&mut Parent>,
+) -> Result<(), String> {
+    spawn_housekeeping(&broker);
+    let mut watch = FileWatch::new(&broker.loaded).with_baseline(read);
+    let mut is_invalid = broker.admin.config.is_fallback();
+    loop {
+        let changed = config_changed(request, &mut watch, is_invalid, parent.as_deref_mut());
+        match next_event(&mut broker, changed, signals).await {
+            Event::Reload(reply) => {
+                // Record the modification times before reading the files, so that a change during the read causes
+                // another reload.
+                let mut before = FileWatch::new(&broker.loaded);
+                let wanted = match &mut parent {
+                    Some(parent) => parent.config().map_err(|error| error.to_string()),
+                    None => dunlin_config::load(request).map_err(|invalid| invalid.to_string()),
+                };
+                let was_valid = wanted.is_ok();
+                if let Ok(wanted) = &wanted {
+                    before = before.merge(FileWatch::new(wanted));
+                }
+                let is_accepted = tokio::select! {
+                    is_accepted = reload(&mut broker, wanted, reply) => is_accepted,
+                    // Don't let a reload that waits for a bridge delay the shutdown.
+                    () = signals.wait_for_stop() => {
+                        shut_down(broker, signals).await;
+                        return Ok(());
+                    }
+                };
+                watch = FileWatch::new(&broker.loaded).with_baseline(&before);
+                if !is_accepted {
+                    // Keep watching the files of the rejected configuration: one of them may be corrected.
+                    watch = watch.merge(before);
+                }
+                is_invalid = !is_accepted && !was_valid;
+            }
+            Event::Stop => {
+                shut_down(broker, signals).await;
+                return Ok(());
+            }
+            Event::Removed(error) => {
+                shut_down(broker, signals).await;
+                // The removal of a failover instance is its regular end.
+                return parent.map_or(Err(error.into()), |_| Ok(()));
+            }
+        }
+    }
+}
+
+/// Waits until the configuration must be reloaded. `is_invalid` is set if the last configuration could not be loaded.
+async fn config_changed(
+    request: &ConfigRequest,
+    watch: &mut FileWatch,
+    is_invalid: bool,
+    parent: Option<&mut Parent>,
+) {
+    match parent {
+        Some(parent) => parent.config_changed().await,
+        None => tokio::select! {
+            () = watch.changed() => {}
+            () = until_valid(request), if is_invalid => {}
+        },
+    }
+}
+
+/// Waits for the next event. Meanwhile, watches the memory use and publishes the `$SYS` topics, according to the
+/// current configuration.
+async fn next_event(
+    broker: &mut Broker,
+    config_changed: impl Future<Output = ()>,
+    signals: &mut Signals,
+) -> Event {
+    let Admin {
+        router,
+        cluster,
+        listeners,
+        dispatch,
+        bridges,
+        ..
+    } = &*broker.admin;
+    let (config, restored) = (&broker.loaded.config, broker.restored_memory);
+    let topics = &mut broker.system_topics;
+    tokio::select! {
+        request = signals.next() => match request {
+            SignalRequest::Reload => Event::Reload(None),
+            SignalRequest::Stop => Event::Stop,
+        },
+        () = config_changed => Event::Reload(None),
+        error = cluster.wait_until_removed() => Event::Removed(error),
+        () = cluster.wait_for_failback(router), if broker.loaded.is_failover => Event::Stop,
+        Some(reply) = broker.reloads.recv() => Event::Reload(Some(reply)),
+        never = housekeeping::watch_memory(router, config, restored, dispatch) => match never {},
+        never = Bridges::end_orphaned_sessions(bridges, &broker.loaded) => match never {},
+        never = topics.run(router, config.sys.interval, listeners, dispatch) => match never {},
+    }
+}
+
+/// Spawns the housekeeping tasks that run until the process exits, independent of reloads.
+fn spawn_housekeeping(broker: &Broker) {
+    let Admin {
+        router,
+        dispatch,
+        storage,
+        ..
+    } = &*broker.admin;
+    spawn_local(housekeeping::process_due_sessions(
+        router.clone(),
+        dispatch.clone(),
+    ));
+    spawn_local(exchange_conditions(broker.admin.clone()));
+    spawn_local(housekeeping::expire_retained(router.clone()));
+    spawn_local(housekeeping::summarize_incidents(dispatch.clone()));
+    spawn_local(housekeeping::watch_disk_space(
+        router.clone(),
+        storage.clone(),
+    ));
+    spawn_local(housekeeping::save_clock(broker.clock, storage.clone()));
+}

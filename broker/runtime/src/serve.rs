@@ -1,0 +1,97 @@
+//! `dunlin serve`: starts the broker, runs its main loop and shuts it down.
+
+use std::rc::Rc;
+
+use dunlin_config::{ConfigRequest, FileCopies};
+use dunlin_store::Preload;
+use dunlin_subsystems::listeners::InheritedSockets;
+use dunlin_subsystems::logging::{self, LogHandle};
+use dunlin_subsystems::process::open_files;
+use dunlin_subsystems::process::signals::Signals;
+use dunlin_subsystems::process::supervisor::Supervisor;
+use dunlin_subsystems::{cluster, wiring};
+use tokio::runtime::{Builder, LocalOptions};
+
+use crate::fallback::InitialConfig;
+use crate::file_watch::FileWatch;
+use crate::parent::Parent;
+
+/// Runs a broker until it is stopped, usually by a signal.
+///
+/// # Errors
+/// The configuration is invalid, or the system refused a resource. The error message names the cause and the fix.
+pub fn run(request: ConfigRequest) -> Result<(), String> {
+    if request.is_failover {
+        return run_failover_instance(&request);
+    }
+    let mut copies = FileCopies::default();
+    let initial = InitialConfig::load(&request, &mut copies)?;
+    let log = logging::start(&initial.loaded.config.logging, None)?;
+    if cluster::is_copier() {
+        let outcome = cluster::run_copier(initial.loaded);
+        log.flush();
+        return outcome.map_err(|error| format!("cannot copy sessions back: {error}"));
+    }
+    initial.log_problems();
+    let outcome = run_broker(&request, initial, &log, None, Preload::default());
+    log.flush();
+    outcome
+}
+
+/// Runs a process that serves the sessions of another node, with the configuration of the node that has started it.
+fn run_failover_instance(request: &ConfigRequest) -> Result<(), String> {
+    let failed = |error| format!("cannot start a failover instance: {error}");
+    let (mut parent, reader) = Parent::connect(request).map_err(failed)?;
+    let logging = parent.config().map_err(failed)?.config.logging;
+    let log = logging::start(&logging, Some(&parent.start.name))?;
+    reader.spawn(log.clone()).map_err(failed)?;
+    let outcome = parent.stand_by().and_then(|preload| {
+        let loaded = parent.config().map_err(failed)?;
+        run_broker(request, loaded.into(), &log, Some(parent), preload)
+    });
+    // The error is logged instead of returned, so that its line has the name of the instance.
+    let outcome = outcome.map_err(|error| {
+        tracing::error!(error, "cannot serve the sessions of another node, exiting");
+        String::new()
+    });
+    log.flush();
+    outcome
+}
+
+fn run_broker(
+    request: &ConfigRequest,
+    initial: InitialConfig,
+    log: &LogHandle,
+    mut parent: Option<Parent>,
+    preload: Preload,
+) -> Result<(), String> {
+    let read = FileWatch::new(&initial.loaded);
+    let inherited = InheritedSockets::from_env();
+    open_files::raise_limit(wiring::effective_limits(&initial.loaded.config).connections);
+    let runtime = Builder::new_current_thread()
+        .enable_all()
+        .build_local(LocalOptions::default())
+        .map_err(|error| format!("cannot start: {error}"))?;
+    runtime.block_on(async {
+        let mut signals =
+            Signals::new().map_err(|error| format!("cannot install signal handlers: {error}"))?;
+        let supervisor = Rc::new(Supervisor::from_env());
+        let started = crate::start::start(
+            request,
+            initial,
+            log.clone(),
+            supervisor.clone(),
+            inherited,
+            preload,
+        );
+        let broker = tokio::select! {
+            broker = started => broker?,
+            never = supervisor.extend_start_timeout() => match never {},
+            () = signals.wait_for_stop() => {
+                tracing::info!("stopped before startup was complete");
+                return Ok(());
+            }
+        };
+        crate::main_loop::run(broker, request, &read, &mut signals, parent.as_mut()).await
+    })
+}

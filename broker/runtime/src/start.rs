@@ -1,0 +1,457 @@
+//! Starts the parts of the broker in the order in which they depend on each other.
+
+use std::cell::{Cell, RefCell};
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use dunlin_admin::{
+    ActiveConfig, Admin, AdminTokens, LiveStats, MqttEndpoint, Startup, StartupStage,
+};
+use dunlin_config::{Config, ConfigRequest, LoadedConfig, mosquitto};
+use dunlin_connection::{Admissions, PreAuthenticated, SessionLocator, Traces};
+use dunlin_metrics::{Registry, WorkerCounters};
+use dunlin_net::{AcceptedConnection, ByteStream};
+use dunlin_router::{Dispatch, Router};
+use dunlin_store::Preload;
+use dunlin_subsystems::bridges::{self, Bridges};
+use dunlin_subsystems::clients::bans;
+use dunlin_subsystems::cluster::{self, Cluster, Failover};
+use dunlin_subsystems::housekeeping::system_topics::SystemTopics;
+use dunlin_subsystems::internal_connections::ConnectorFactory;
+use dunlin_subsystems::listeners::{
+    AcceptLimits, AcceptorState, HandshakeLimiter, InheritedSockets, Listeners,
+};
+use dunlin_subsystems::logging::LogHandle;
+use dunlin_subsystems::managed_access::store::AccessStore;
+use dunlin_subsystems::plugins::Plugins;
+use dunlin_subsystems::process::pid_file::PidFile;
+use dunlin_subsystems::process::supervisor::Supervisor;
+use dunlin_subsystems::process::usage::{CpuUsage, resident_memory_bytes};
+use dunlin_subsystems::process::workers::{Heartbeat, Workers};
+use dunlin_subsystems::storage::restore::{Restored, restore};
+use dunlin_subsystems::storage::{Storage, StoreThreads};
+use dunlin_subsystems::telemetry::{self, Collector, Resource};
+use dunlin_subsystems::topic_history::TopicHistory;
+use dunlin_subsystems::{housekeeping, local_nodes, version};
+use dunlin_time::Clock;
+use tokio::sync::mpsc;
+use tokio::task::spawn_local;
+use tokio::time::timeout;
+
+use crate::broker::{Broker, READY_STATUS};
+use crate::client_gate::ClientGate;
+use crate::fallback::{self, InitialConfig};
+
+/// Maximum number of reload requests from the API that are queued.
+const MAX_QUEUED_RELOADS: usize = 4;
+
+/// Time for which the clients of a starting node wait for the cluster. Afterwards, they are refused, so that they can try
+/// another node.
+const CLUSTER_WAIT: Duration = Duration::from_secs(4);
+
+/// Parts of the broker that run before it opens bridges and listeners.
+struct Core {
+    storage: Storage,
+    store_threads: StoreThreads,
+    /// Time spent reading the store.
+    recovery_time: Duration,
+    clock: Clock,
+    router: Arc<Router>,
+    cluster: Cluster,
+    gate: Option<Arc<ClientGate>>,
+    workers: Workers,
+    heartbeats: Vec<Heartbeat>,
+    /// Counters of the main thread.
+    counters: Arc<WorkerCounters>,
+    /// Access of the main thread to the router.
+    dispatch: Rc<RefCell<Dispatch>>,
+    traces: Arc<Traces>,
+    topic_history: Rc<TopicHistory>,
+}
+
+/// Starts a broker with this configuration. `preload` is the part of the store that was already read.
+///
+/// # Errors
+/// The configuration cannot be applied, or the system refused a resource. The error message names the cause and the
+/// fix.
+pub async fn start(
+    request: &ConfigRequest,
+    initial: InitialConfig,
+    log: LogHandle,
+    supervisor: Rc<Supervisor>,
+    inherited: InheritedSockets,
+    preload: Preload,
+) -> Result<Broker, String> {
+    let InitialConfig {
+        loaded,
+        accepted,
+        rejection,
+    } = initial;
+    let config = &loaded.config;
+    log_start(config);
+    let startup = Rc::new(Startup::new(config));
+    let address = open_admin(&loaded, startup.clone()).await?;
+    spawn_local(housekeeping::enable_large_pages());
+    let report_wait = |wait| startup.set_stage(StartupStage::Waiting(wait));
+    let preload = cluster::prepare_data_dir(&loaded, report_wait)
+        .await?
+        .unwrap_or(preload);
+    let Core {
+        storage,
+        store_threads,
+        recovery_time,
+        clock,
+        router,
+        cluster,
+        gate,
+        workers,
+        heartbeats,
+        counters,
+        dispatch,
+        traces,
+        topic_history,
+    } = start_core(&loaded, &startup, preload).await?;
+    let failover = Failover::start(&cluster, &router, &loaded);
+    let limits = AcceptLimits::from_config(config);
+    let admissions = Admissions::new(limits.admission);
+    if let Some(path) = bans::restore(config, &admissions) {
+        spawn_local(bans::save_on_change(
+            path,
+            admissions.clone(),
+            router.clone(),
+        ));
+    }
+    cluster.evict_moved_sessions(&router, &dispatch);
+    let plugins = Plugins::start(&loaded, &router, &dispatch)?;
+    let connectors = || ConnectorFactory::new(workers.clone(), &admissions);
+    let remote_systems = Bridges::new(router.clone(), connectors(), cluster.clone());
+    let remote_systems = Rc::new(RefCell::new(remote_systems));
+    let node_connectors = connectors();
+    let mqtt_endpoint = MqttEndpoint::new(workers.clone(), &admissions, config);
+    let shared = Arc::new(AcceptorState {
+        workers,
+        router: router.clone(),
+        admissions: admissions.clone(),
+        handshake_limiter: HandshakeLimiter::new(limits.handshakes_per_second),
+        cells: counters,
+        inherited,
+        is_draining: AtomicBool::new(false),
+    });
+    let listeners = Rc::new(RefCell::new(Listeners::new(shared, plugins)));
+    let access = open_managed_access(&loaded, &cluster, &listeners, &remote_systems)?;
+    let plugins = listeners.borrow().plugins().load(config)?;
+    let files = listeners.borrow().read_files(config);
+    let files = files.await?;
+    let staged = listeners.borrow().stage(config, &plugins, &files)?;
+    let prepared = bridges::prepare(
+        config,
+        &plugins,
+        &files,
+        listeners.borrow().generation() + 1,
+    )?;
+    // Restored sessions need their read permissions before bridges and other nodes publish to them.
+    let review = || listeners.borrow().review_completion();
+    review().wait().await;
+    let starting = remote_systems
+        .borrow_mut()
+        .apply(config, &plugins, prepared);
+    let mut ready = Box::pin(async {
+        cluster.wait_until_ready(&loaded, report_wait).await?;
+        startup.set_stage(StartupStage::Configuring);
+        access.catch_up()?;
+        listeners.borrow_mut().review_restored_logins();
+        review().wait().await;
+        // Bridges must be subscribed before clients can publish, or they would miss messages.
+        starting.wait_until_subscribed().await;
+        Ok::<_, String>(())
+    });
+    let mut is_ready = timeout(CLUSTER_WAIT, &mut ready)
+        .await
+        .ok()
+        .transpose()?
+        .is_some();
+    // Only a node that still waits for its cluster opens its listeners early, to refuse clients.
+    if !is_ready && cluster.not_ready_reason().is_none() {
+        (&mut ready).await?;
+        is_ready = true;
+    }
+    // Write the PID file before the listeners are logged, because scripts wait for these log lines and expect the file
+    // to exist.
+    let pid_file = config.pid_file.as_deref().and_then(PidFile::write);
+    listeners
+        .borrow_mut()
+        .apply(config, staged, plugins, files)?;
+    listeners.borrow_mut().log_anonymous(config);
+    if !is_ready {
+        (&mut ready).await?;
+    }
+    drop(ready);
+    if let Some(gate) = &gate {
+        gate.open(access.barrier());
+    }
+    let accept = accept_from_nodes(listeners.clone(), startup.clone(), failover.clone());
+    cluster.serve_nodes(&router, &dispatch, &node_connectors, config, accept);
+    cluster.publish_file_digests(config);
+    let (sender, reloads) = mpsc::channel(MAX_QUEUED_RELOADS);
+    let is_exposed = config
+        .admin
+        .address
+        .is_some_and(|address| !address.ip().is_loopback());
+    let admin = Rc::new(Admin {
+        name: cluster::node_name(config),
+        config: ActiveConfig::new(request.clone(), &loaded, sender),
+        tokens: AdminTokens::new(address, is_exposed),
+        mqtt_endpoint,
+        cpu: CpuUsage::default(),
+        router,
+        dispatch,
+        admissions,
+        storage,
+        recovery_time,
+        listeners,
+        bridges: remote_systems,
+        access,
+        cluster,
+        traces,
+        topic_history,
+        live_stats: LiveStats::default(),
+        is_stopping: Cell::new(false),
+        cluster_problems: RefCell::default(),
+        is_last_resort: Cell::new(false),
+    });
+    if let Some(errors) = rejection {
+        admin.config.set_fallback(&errors);
+    }
+    if let Some(accepted) = accepted {
+        fallback::save(accepted).await;
+    }
+    follow_logins(&admin);
+    startup.finish(admin.clone());
+    tracing::info!("ready for clients");
+    supervisor.notify_ready(READY_STATUS);
+    spawn_local(supervisor.clone().run_watchdog(heartbeats));
+    Ok(Broker {
+        admin,
+        loaded,
+        failover,
+        log,
+        clock,
+        supervisor,
+        store_threads,
+        restored_memory: resident_memory_bytes().unwrap_or(0),
+        system_topics: SystemTopics::default(),
+        reloads,
+        _pid_file: pid_file,
+    })
+}
+
+/// Reads the store, joins the cluster and starts the worker threads.
+async fn start_core(
+    loaded: &LoadedConfig,
+    startup: &Startup,
+    preload: Preload,
+) -> Result<Core, String> {
+    let collector = Collector::from_config(&loaded.config.opentelemetry)?;
+    let metrics = Arc::new(Registry::default());
+    startup.set_stage(StartupStage::ReadingStore);
+    let Restored {
+        storage,
+        clock,
+        router,
+        duration: recovery_time,
+    } = restore(loaded, &metrics, startup.progress(), preload).await?;
+    warn_unused_store(loaded, &router);
+    let cannot_write = |error| format!("cannot start the threads that write to data_dir: {error}");
+    let mut store_threads = storage.start_writer().map_err(cannot_write)?;
+    startup.set_stage(StartupStage::Connecting);
+    let cluster = Cluster::start(loaded, &router, clock, storage.format()).await?;
+    startup.set_cluster(&cluster, &router);
+    startup.set_stage(StartupStage::Configuring);
+    cluster.start_replication(&storage, loaded)?;
+    store_threads.start_compaction().map_err(cannot_write)?;
+    let traces = Arc::default();
+    let gate = cluster.sessions().map(ClientGate::new);
+    let locator = gate.clone().map(|gate| gate as Arc<dyn SessionLocator>);
+    let topic_history = TopicHistory::start(loaded.config.admin.topic_history_bytes.0);
+    let samples = topic_history.sender();
+    let counters = metrics.register_thread();
+    let spans = collector.map(|collector| {
+        let resource = Resource {
+            service_name: loaded.config.opentelemetry.service_name.clone(),
+            node_name: cluster::node_name(&loaded.config),
+        };
+        telemetry::start_export(collector, resource, clock, counters.clone())
+    });
+    let (workers, heartbeats) = Workers::start(
+        &router,
+        clock,
+        &metrics,
+        locator,
+        &traces,
+        spans.as_ref(),
+        samples,
+    )
+    .await
+    .map_err(|error| format!("cannot start the workers: {error}"))?;
+    let dispatch = Rc::new(RefCell::new(router.dispatch(None, counters.clone())));
+    Ok(Core {
+        storage,
+        store_threads,
+        recovery_time,
+        clock,
+        router,
+        cluster,
+        gate,
+        workers,
+        heartbeats,
+        counters,
+        dispatch,
+        traces,
+        topic_history,
+    })
+}
+
+/// Loads the managed users and rules, and applies them and their changes to listeners and remote systems.
+fn open_managed_access(
+    loaded: &LoadedConfig,
+    cluster: &Cluster,
+    listeners: &Rc<RefCell<Listeners>>,
+    bridges: &Rc<RefCell<Bridges>>,
+) -> Result<Rc<AccessStore>, String> {
+    let store = AccessStore::open(loaded, cluster, listeners.borrow().hashing_pool())?;
+    let (listeners, bridges) = (Rc::downgrade(listeners), Rc::downgrade(bridges));
+    store.observe(move |managed, have_rules_changed| {
+        if let (Some(listeners), Some(bridges)) = (listeners.upgrade(), bridges.upgrade()) {
+            listeners
+                .borrow_mut()
+                .set_managed(managed, have_rules_changed);
+            bridges.borrow_mut().set_managed(managed);
+        }
+    });
+    Ok(store)
+}
+
+/// Applies the admin tokens, now and after each change of the managed users: the first user makes a token necessary.
+fn follow_logins(admin: &Rc<Admin>) {
+    let weak = Rc::downgrade(admin);
+    admin.access.observe(move |_, _| {
+        let Some(admin) = weak.upgrade() else { return };
+        let config = &admin.config.running().current.config;
+        admin.update_tokens(config);
+        admin.listeners.borrow_mut().log_anonymous(config);
+    });
+}
+
+/// Returns a function that serves the API requests, relayed clients and handovers of other nodes.
+fn accept_from_nodes(
+    listeners: Rc<RefCell<Listeners>>,
+    startup: Rc<Startup>,
+    failover: Option<Rc<Failover>>,
+) -> impl Fn(Box<dyn ByteStream>, PreAuthenticated) -> Result<(), String> + 'static {
+    move |stream, client| {
+        if dunlin_admin::is_api_request(&client) {
+            spawn_local(dunlin_admin::serve_node(stream, client, startup.clone()));
+            return Ok(());
+        }
+        if let Some(failover) = failover.as_ref().filter(|it| it.is_handover(&client)) {
+            spawn_local(failover.clone().take_over(stream));
+            return Ok(());
+        }
+        let accepted = AcceptedConnection::from_stream(stream);
+        listeners.borrow().accept_forwarded(accepted, client)
+    }
+}
+
+/// Starts to listen on the admin address, and returns the address. Fails only if the address was configured explicitly.
+async fn open_admin(
+    loaded: &LoadedConfig,
+    startup: Rc<Startup>,
+) -> Result<Option<SocketAddr>, String> {
+    let Some(address) = loaded.config.admin.address else {
+        return Ok(None);
+    };
+    let is_configured = loaded.origins.contains_key("admin.address");
+    let listening = if !is_configured && cluster::is_clustered(&loaded.config) {
+        listen_on_free_port(address, &startup).await
+    } else {
+        dunlin_admin::listen(address, startup).await
+    };
+    match listening {
+        Ok(address) => {
+            tracing::info!(url = %format_args!("http://{address}/"), "dashboard, metrics and API");
+            Ok(Some(address))
+        }
+        Err(error) if is_configured => Err(format!(
+            "admin.address: cannot listen on {address}: {error}; choose another address, or set it to \"off\""
+        )),
+        Err(error) => {
+            tracing::warn!(
+                %address,
+                %error,
+                "cannot listen on the admin address, continuing without dashboard, metrics and API; set admin.address"
+            );
+            Ok(None)
+        }
+    }
+}
+
+/// Starts the admin server of a cluster node on the first free port from the default on, because nodes may share a
+/// machine.
+async fn listen_on_free_port(default: SocketAddr, startup: &Rc<Startup>) -> io::Result<SocketAddr> {
+    for candidate in local_nodes::candidates(default) {
+        let address = match dunlin_admin::listen(candidate, startup.clone()).await {
+            Err(error) if error.kind() == ErrorKind::AddrInUse => continue,
+            listening => listening?,
+        };
+        if address != default {
+            match local_nodes::register(address) {
+                // Like the admin server, the registration lasts until the process ends.
+                Ok(file) => std::mem::forget(file),
+                Err(error) => {
+                    tracing::warn!(%error, %address, "cannot register the admin address; commands need --admin for this node")
+                }
+            }
+        }
+        return Ok(address);
+    }
+    Err(ErrorKind::AddrInUse.into())
+}
+
+fn log_start(config: &Config) {
+    let (version, commit) = (version::NUMBER, version::commit());
+    match config.store {
+        dunlin_config::StoreKind::Memory => tracing::info!(
+            version,
+            commit,
+            "starting dunlin, sessions and retained messages are kept in memory only"
+        ),
+        dunlin_config::StoreKind::Disk => {
+            let path = std::path::absolute(&config.data_dir);
+            let path = path.unwrap_or_else(|_| config.data_dir.clone());
+            tracing::info!(
+                version,
+                commit,
+                data_dir = %path.display(),
+                "starting dunlin, sessions and retained messages are kept on disk"
+            );
+        }
+    }
+}
+
+/// Warns if the store is empty and an earlier version of Dunlin has left another store next to it.
+fn warn_unused_store(loaded: &LoadedConfig, router: &Router) {
+    let is_empty = router.total_retained().0 == 0 && router.list_sessions(1).is_empty();
+    let (data_dir, origin) = (&loaded.config.data_dir, loaded.origins.get("data_dir"));
+    if let Some(unused) = mosquitto::unused_store(data_dir, origin).filter(|_| is_empty) {
+        tracing::error!(
+            data_dir = %data_dir.display(),
+            unused = %unused.display(),
+            "the store is empty, but an earlier version left another one next to it; if that one belongs to \
+             this broker, stop the broker and replace data_dir with it"
+        );
+    }
+}

@@ -1,0 +1,239 @@
+//! Runs the configured remote systems, such as bridges and webhooks, each on its own thread. A remote system is a
+//! client of this broker, connected over a socket pair. Remote systems whose settings and files are unchanged survive a
+//! reload.
+
+mod prepared;
+mod removed;
+mod replaceable;
+mod running;
+mod session;
+mod starting;
+mod stats;
+
+use std::cell::RefCell;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use dunlin_auth::{AccessPolicy, AllowAnonymous, ManagedAccess};
+use dunlin_bridge::SkipOutcome;
+use dunlin_config::{Config, LoadedConfig, remote_systems};
+use dunlin_router::Router;
+use tokio::sync::oneshot;
+use tokio::time::sleep;
+
+use crate::cluster::Cluster;
+use crate::internal_connections::{ConnectionTerms, ConnectorFactory};
+use crate::plugins::Plugins;
+use crate::wiring;
+pub use prepared::{PreparedSystem, prepare};
+use removed::QueuedMessages;
+use running::RunningSystem;
+use session::{SystemSession, systems_with_sessions};
+pub use starting::StartingBridges;
+pub use stats::BridgeStats;
+
+/// Interval at which a process checks whether it may end the sessions of remote systems that are no longer configured.
+const ORPHAN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The remote systems of this broker.
+pub struct Bridges {
+    router: Arc<Router>,
+    connectors: ConnectorFactory,
+    cluster: Cluster,
+    running: Vec<RunningSystem>,
+    managed: ManagedAccess,
+    /// Names and threads of remote systems that are stopping.
+    stopping: Vec<(String, JoinHandle<()>)>,
+    /// Whether the store may have sessions of remote systems that only a previous process ran.
+    may_have_orphans: bool,
+    queues_of_removed: QueuedMessages,
+}
+
+impl Bridges {
+    /// Creates an empty set of remote systems.
+    pub fn new(router: Arc<Router>, connectors: ConnectorFactory, cluster: Cluster) -> Self {
+        Bridges {
+            router,
+            connectors,
+            cluster,
+            running: Vec::new(),
+            managed: ManagedAccess::default(),
+            stopping: Vec::new(),
+            may_have_orphans: true,
+            queues_of_removed: QueuedMessages::Keep,
+        }
+    }
+
+    /// Runs the remote systems in `prepared`, and stops all others. Unchanged systems continue with updated access
+    /// rules. A changed system starts after its previous instance has stopped. Returns the systems that are starting.
+    pub fn apply(
+        &mut self,
+        config: &Config,
+        plugins: &Plugins,
+        prepared: Vec<PreparedSystem>,
+    ) -> StartingBridges {
+        let mut starting = StartingBridges::default();
+        let mut before = std::mem::take(&mut self.running);
+        for (number, prepared) in prepared.into_iter().enumerate() {
+            let PreparedSystem {
+                instance,
+                access,
+                limits,
+            } = prepared;
+            let name = instance.spec.name.clone();
+            let label = remote_systems::label(&name);
+            let access = plugins.extend_bridge_policy(access, &label);
+            let terms = ConnectionTerms {
+                access: access.with_managed(&self.managed),
+                inflight_bytes: limits.map(|limits| limits.inflight_bytes),
+            };
+            let queue = limits.map(|limits| wiring::system_queue_limits(config, limits));
+            self.router
+                .set_bridge_limits(&remote_systems::local_client_id(&name), queue);
+            let at = before.iter().position(|running| running.spec.name == name);
+            let earlier = match at.map(|at| before.remove(at)) {
+                Some(mut running) if running.can_continue_as(&instance) => {
+                    running.update(config, terms, &instance);
+                    self.running.push(running);
+                    continue;
+                }
+                Some(running) => Some(running.stop().1),
+                None => self.take_stopping(&name),
+            };
+            let connector = self.connectors.create(config, &label, number, terms);
+            let session = SystemSession::new(&name, self.router.clone(), connector.clone());
+            let cluster = self.cluster.clone();
+            match RunningSystem::start(instance, session, connector, earlier, cluster) {
+                Ok((running, subscribed)) => {
+                    starting.add(name, subscribed);
+                    self.running.push(running);
+                }
+                Err(error) => {
+                    tracing::error!(bridge = name, %error, "cannot start the thread of a bridge or webhook, which therefore does not run: raise the limit of threads and reload the configuration");
+                }
+            }
+        }
+        self.stopping.retain(|(_, thread)| !thread.is_finished());
+        for (name, thread) in before.into_iter().map(RunningSystem::stop) {
+            self.end_removed(config, name, Some(thread));
+        }
+        starting
+    }
+
+    /// Replaces the managed access rules of all remote systems.
+    pub fn set_managed(&mut self, managed: &ManagedAccess) {
+        self.managed = managed.clone();
+        for running in &self.running {
+            running.set_managed(managed);
+        }
+    }
+
+    /// Ends the sessions of remote systems that a previous process ran and that are no longer configured, once per
+    /// process. Never returns. Cancel safe.
+    ///
+    /// A failover instance waits until the node that the sessions belong to has left the cluster, because that node may
+    /// have bridges that are not configured on this machine.
+    pub async fn end_orphaned_sessions(
+        bridges: &RefCell<Self>,
+        loaded: &LoadedConfig,
+    ) -> Infallible {
+        let cluster = bridges.borrow().cluster.clone();
+        while bridges.borrow().may_have_orphans {
+            if cluster.owns_sessions_permanently().await {
+                let router = bridges.borrow().router.clone();
+                let names = systems_with_sessions(&router).await;
+                bridges.borrow_mut().end_orphans(loaded, names);
+            } else {
+                sleep(ORPHAN_CHECK_INTERVAL).await;
+            }
+        }
+        std::future::pending().await
+    }
+
+    fn end_orphans(&mut self, loaded: &LoadedConfig, with_sessions: Vec<String>) {
+        let config = &loaded.config;
+        if loaded.is_failover {
+            self.queues_of_removed = QueuedMessages::Delete;
+        }
+        self.may_have_orphans = false;
+        for name in with_sessions {
+            if !config
+                .remote_systems
+                .iter()
+                .any(|(_, it)| it.name() == name)
+            {
+                let earlier = self.take_stopping(&name);
+                self.end_removed(config, name, earlier);
+            }
+        }
+    }
+
+    fn end_removed(&mut self, config: &Config, name: String, earlier: Option<JoinHandle<()>>) {
+        let label = remote_systems::label(&name);
+        let terms = ConnectionTerms {
+            access: AccessPolicy::new(AllowAnonymous::Yes),
+            inflight_bytes: None,
+        };
+        let connector = self.connectors.create(config, &label, 0, terms);
+        let session = SystemSession::new(&name, self.router.clone(), connector);
+        let ending = removed::end_session(
+            name.clone(),
+            earlier,
+            session,
+            self.cluster.clone(),
+            self.queues_of_removed,
+        );
+        self.stopping.extend(ending.map(|thread| (name, thread)));
+    }
+
+    /// Removes the thread of a stopping remote system from the list, and returns the thread.
+    fn take_stopping(&mut self, name: &str) -> Option<JoinHandle<()>> {
+        let at = self.stopping.iter().position(|(its, _)| its == name)?;
+        Some(self.stopping.swap_remove(at).1)
+    }
+
+    /// Tells all remote systems to stop. They have 5 s to complete messages in flight.
+    pub fn stop(&mut self) {
+        let all = self.running.drain(..);
+        self.stopping.extend(all.map(RunningSystem::stop));
+    }
+
+    /// Makes the next reload of the configuration restart a remote system. Returns whether it exists.
+    pub fn mark_for_restart(&mut self, name: &str) -> bool {
+        let mut running = self.running.iter_mut();
+        let found = running.find(|running| running.spec.name == name);
+        found.map(|running| running.needs_restart = true).is_some()
+    }
+
+    /// Asks a remote system to skip the message that blocks it. Returns `None` if it doesn't run on this node.
+    pub fn request_skip(&self, name: &str) -> Option<oneshot::Receiver<SkipOutcome>> {
+        self.find(name)?.request_skip()
+    }
+
+    /// Returns the statistics of a remote system, or `None` if it doesn't run on this node.
+    pub fn stats_of(&self, name: &str) -> Option<BridgeStats> {
+        self.find(name)?.stats()
+    }
+
+    fn find(&self, name: &str) -> Option<&RunningSystem> {
+        self.running
+            .iter()
+            .find(|running| running.spec.name == name)
+    }
+
+    /// Whether all stopping remote systems have ended.
+    pub fn are_stopped(&self) -> bool {
+        let mut threads = self.stopping.iter().map(|(_, thread)| thread);
+        threads.all(JoinHandle::is_finished)
+    }
+
+    /// Returns the statistics of the remote systems that run on this node.
+    pub fn stats(&self) -> Vec<BridgeStats> {
+        self.running
+            .iter()
+            .filter_map(RunningSystem::stats)
+            .collect()
+    }
+}

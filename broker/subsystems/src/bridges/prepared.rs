@@ -1,0 +1,149 @@
+//! Remote systems from the configuration, ready to start. A reload restarts a running system only if its specification
+//! has changed.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use dunlin_auth::{AccessPolicy, AllowAnonymous};
+use dunlin_bridge::{RemoteSystem, SystemSettings};
+use dunlin_config::Config;
+use dunlin_config::remote_systems::{SessionLimits, SystemConfig};
+
+use super::replaceable::ReplaceableMapper;
+use crate::plugins::Plugins;
+use crate::wiring::AccessFiles;
+
+/// Settings and files from which a remote system was created. A reload of the configuration compares them to detect
+/// changes.
+pub struct SystemSpec {
+    /// Name of the remote system in the configuration.
+    pub name: String,
+    /// Address of the remote system, without secrets.
+    pub address: String,
+    /// Topic on which skipped messages are published.
+    pub dead_letter_topic: Option<String>,
+    settings: Box<dyn SystemSettings>,
+    /// Modification times of the files that the settings refer to.
+    files: Vec<Option<SystemTime>>,
+}
+
+impl PartialEq for SystemSpec {
+    fn eq(&self, other: &Self) -> bool {
+        *self.settings == *other.settings && self.files == other.files
+    }
+}
+
+impl SystemSpec {
+    /// Applies the parts of an equal specification that can change while the remote system runs.
+    pub fn update(&mut self, next: &SystemSpec) {
+        self.settings.update(&*next.settings);
+        self.address.clone_from(&next.address);
+    }
+
+    /// Returns the kind of the remote system, such as `webhook`.
+    pub fn kind(&self) -> &'static str {
+        self.settings.id().kind().name
+    }
+
+    /// Returns the topic filters in this broker on which messages are exchanged.
+    pub fn topics(&self) -> Vec<String> {
+        let topics = self.settings.local_topics().into_iter();
+        topics.map(|(filter, _)| filter).collect()
+    }
+}
+
+/// A configured remote system whose settings and files have been checked.
+pub struct PreparedSystem {
+    pub instance: SystemInstance,
+    /// Access rules for the connections to this broker.
+    pub access: AccessPolicy,
+    /// Limits of the session in this broker, if it has its own.
+    pub limits: Option<SessionLimits>,
+}
+
+/// A remote system that can be started, and the specification from which it was created.
+pub struct SystemInstance {
+    pub spec: SystemSpec,
+    pub system: RemoteSystem,
+    pub mapper: Arc<ReplaceableMapper>,
+}
+
+/// Checks the configured remote systems and reads their files. Starts nothing.
+///
+/// # Errors
+/// A remote system cannot run with its settings.
+pub fn prepare(
+    config: &Config,
+    plugins: &Plugins,
+    files: &AccessFiles,
+    generation: u32,
+) -> Result<Vec<PreparedSystem>, String> {
+    let systems = config.remote_systems.iter();
+    let prepared = systems.map(|(_, system)| {
+        let prepared = PreparedSystem::new(system, config, plugins, files, generation);
+        prepared.map_err(|error| format!("{} {}: {error}", system.kind(), system.name()))
+    });
+    prepared.collect()
+}
+
+impl PreparedSystem {
+    fn new(
+        system: &dyn SystemConfig,
+        config: &Config,
+        plugins: &Plugins,
+        files: &AccessFiles,
+        generation: u32,
+    ) -> Result<Self, String> {
+        let settings = system.settings(plugins)?;
+        let map = system
+            .map()
+            .map(|plugin| plugins.bridge_mapper(plugin, system.name()))
+            .transpose()?;
+        let mapper = Arc::new(ReplaceableMapper::new(map));
+        let instance = SystemInstance {
+            system: settings.prepare(mapper.clone())?,
+            mapper,
+            spec: SystemSpec {
+                name: system.name().to_owned(),
+                address: system.address(),
+                dead_letter_topic: system.dead_letter_topic().cloned(),
+                files: system.referenced_files().iter().map(modified).collect(),
+                settings,
+            },
+        };
+        let access = access(config, files, system.local_username(), generation)?;
+        Ok(PreparedSystem {
+            instance,
+            access,
+            limits: system.session_limits(),
+        })
+    }
+}
+
+fn modified(file: &PathBuf) -> Option<SystemTime> {
+    let data = std::fs::metadata(file);
+    data.and_then(|data| data.modified()).ok()
+}
+
+/// Returns the access policy of a remote system. Remote systems need no authentication. If a user name is configured,
+/// the ACL file and managed rules apply to this user.
+///
+/// # Errors
+/// The ACL file cannot be read or is invalid.
+fn access(
+    config: &Config,
+    files: &AccessFiles,
+    user: Option<&String>,
+    generation: u32,
+) -> Result<AccessPolicy, String> {
+    let access = AccessPolicy::new(AllowAnonymous::Yes).with_generation(generation);
+    if user.is_none() {
+        return Ok(access);
+    }
+    let access = access.accepting_managed_rules();
+    let Some(file) = &config.access.acl_file else {
+        return Ok(access);
+    };
+    Ok(access.with_acl_file(files.rules(file)?))
+}

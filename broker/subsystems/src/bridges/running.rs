@@ -1,0 +1,180 @@
+//! Running remote systems, each on its own thread.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use dunlin_auth::ManagedAccess;
+use dunlin_bridge::{RemoteSystem, SkipOutcome, SystemStatus};
+use dunlin_config::Config;
+use tokio::runtime::Builder;
+use tokio::sync::oneshot;
+use tokio::time::sleep;
+
+use super::prepared::{SystemInstance, SystemSpec};
+use super::replaceable::ReplaceableMapper;
+use super::session::SystemSession;
+use super::stats::BridgeStats;
+use crate::cluster::Cluster;
+use crate::internal_connections::{ConnectionTerms, Connector};
+
+/// Interval at which a remote system checks whether this node may run it, while it waits for another node of the
+/// cluster.
+const CLAIM_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A remote system that was started on this node. Dropping it stops the remote system.
+pub struct RunningSystem {
+    pub spec: SystemSpec,
+    connector: Arc<Connector>,
+    mapper: Arc<ReplaceableMapper>,
+    status: Arc<SystemStatus>,
+    /// Whether this node of the cluster runs the remote system, and not another node.
+    runs_here: Arc<AtomicBool>,
+    thread: JoinHandle<()>,
+    /// Whether the next reload of the configuration restarts the remote system, even if its settings are unchanged.
+    pub needs_restart: bool,
+    /// Stops the remote system when dropped.
+    _stop: oneshot::Sender<()>,
+}
+
+impl RunningSystem {
+    /// Starts a remote system after the thread `earlier`, which uses the same session, has ended. `connector` opens the
+    /// connections of `session`. The returned receiver completes when the remote system has subscribed on the local
+    /// broker, has ended, or waits for another node.
+    ///
+    /// # Errors
+    /// The thread cannot be started.
+    pub fn start(
+        instance: SystemInstance,
+        session: SystemSession,
+        connector: Arc<Connector>,
+        earlier: Option<JoinHandle<()>>,
+        cluster: Cluster,
+    ) -> std::io::Result<(Self, oneshot::Receiver<()>)> {
+        let SystemInstance {
+            spec,
+            system,
+            mapper,
+        } = instance;
+        let subscribed = session.subscribed_signal();
+        let (stop, stopped) = oneshot::channel::<()>();
+        let runs_here = Arc::new(AtomicBool::new(false));
+        let (status, name) = (system.status(), spec.name.clone());
+        let thread = std::thread::Builder::new().name("bridge".into()).spawn({
+            let runs_here = runs_here.clone();
+            move || {
+                // Wait for the previous instance of the remote system to end, because both use the same session.
+                let _ = earlier.map(JoinHandle::join);
+                let run = run(system, Arc::new(session), &cluster, &runs_here, stopped);
+                let ended = match Builder::new_current_thread().enable_all().build() {
+                    Ok(runtime) => runtime.block_on(run),
+                    Err(error) => Err(error.to_string()),
+                };
+                if let Err(error) = ended {
+                    tracing::warn!(
+                        bridge = name,
+                        error,
+                        "bridge failed and stopped: fix the error and reload the configuration"
+                    );
+                }
+            }
+        })?;
+        let running = RunningSystem {
+            spec,
+            connector,
+            mapper,
+            status,
+            runs_here,
+            thread,
+            needs_restart: false,
+            _stop: stop,
+        };
+        Ok((running, subscribed))
+    }
+
+    /// Whether the remote system can continue after a reload of the configuration, instead of being replaced by `next`.
+    pub fn can_continue_as(&self, next: &SystemInstance) -> bool {
+        !self.needs_restart && !self.thread.is_finished() && self.spec == next.spec
+    }
+
+    /// Applies a new configuration that doesn't require a restart.
+    pub fn update(&mut self, config: &Config, terms: ConnectionTerms, next: &SystemInstance) {
+        self.connector.update(config, terms);
+        self.mapper.replace(&next.mapper);
+        self.spec.update(&next.spec);
+    }
+
+    /// Replaces the managed access rules.
+    pub fn set_managed(&self, managed: &ManagedAccess) {
+        self.connector.set_managed(managed);
+    }
+
+    /// Tells the remote system to stop. Returns its name and its thread.
+    pub fn stop(self) -> (String, JoinHandle<()>) {
+        (self.spec.name, self.thread)
+    }
+
+    /// Asks the remote system to skip the message that blocks it. Returns `None` if it doesn't run on this node.
+    pub fn request_skip(&self) -> Option<oneshot::Receiver<SkipOutcome>> {
+        let is_running = self.runs_here.load(Ordering::Relaxed) && !self.thread.is_finished();
+        is_running.then(|| self.status.request_skip())
+    }
+
+    /// Returns the statistics of the remote system, or `None` if another node runs it.
+    pub fn stats(&self) -> Option<BridgeStats> {
+        if !self.runs_here.load(Ordering::Relaxed) {
+            return None;
+        }
+        let mut status = self.status.snapshot();
+        status.connected &= !self.thread.is_finished();
+        Some(BridgeStats {
+            name: self.spec.name.clone(),
+            kind: self.spec.kind(),
+            address: self.spec.address.clone(),
+            topics: self.spec.topics(),
+            dead_letter_topic: self.spec.dead_letter_topic.clone(),
+            status,
+        })
+    }
+}
+
+/// Runs a remote system until `stopped` completes, as soon as this node may do so.
+///
+/// # Errors
+/// The remote system gave up.
+async fn run(
+    system: RemoteSystem,
+    session: Arc<SystemSession>,
+    cluster: &Cluster,
+    runs_here: &AtomicBool,
+    mut stopped: oneshot::Receiver<()>,
+) -> Result<(), String> {
+    tokio::select! {
+        () = wait_for_claim(cluster, &session) => {}
+        _ = &mut stopped => return Ok(()),
+    }
+    runs_here.store(true, Ordering::Relaxed);
+    let stop = async {
+        let _ = stopped.await;
+    };
+    let ended = system.run(session, stop).await;
+    ended.map_err(|gave_up| gave_up.to_string())
+}
+
+/// Waits until this node may run the remote system. If it can't do so at once, usually because another node of the
+/// cluster runs the remote system or still has its queued messages, the start of this broker doesn't wait for it.
+async fn wait_for_claim(cluster: &Cluster, session: &SystemSession) {
+    let client_id = session.client_id();
+    if cluster.claim_bridge(client_id).await {
+        return;
+    }
+    tracing::info!(
+        client_id,
+        "this node cannot run the bridge yet, usually because another node runs it or has its queued messages, retrying"
+    );
+    session.release_waiters();
+    while !cluster.claim_bridge(client_id).await {
+        sleep(CLAIM_INTERVAL).await;
+    }
+}

@@ -1,0 +1,147 @@
+//! Sessions of remote systems in this broker.
+
+use std::io::{self, Write};
+use std::os::unix::net::UnixStream;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dunlin_bridge::{LocalBroker, PendingCommit, TransitMessage};
+use dunlin_codec::{Connect, Disconnect, Packet, Qos, Version, encode};
+use dunlin_config::remote_systems::local_client_id;
+use dunlin_connection::BRIDGE_CLIENT_ID_PREFIX;
+use dunlin_router::Router;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use crate::clients::sessions;
+use crate::internal_connections::Connector;
+
+/// Timeout for ending a session.
+const END_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Returns the names of all remote systems that have a session in this broker.
+pub async fn systems_with_sessions(router: &Router) -> Vec<String> {
+    let mut names = Vec::new();
+    sessions::for_each(router, |session| {
+        let name = session.client_id.strip_prefix(BRIDGE_CLIENT_ID_PREFIX);
+        names.extend(name.map(str::to_owned));
+    })
+    .await;
+    names
+}
+
+/// Access of a remote system to its session in this broker.
+pub struct SystemSession {
+    client_id: String,
+    router: Arc<Router>,
+    connector: Arc<Connector>,
+    /// Notified when the remote system has subscribed in this broker.
+    subscribed: Mutex<Option<oneshot::Sender<()>>>,
+}
+
+impl SystemSession {
+    /// Creates access to the session of the remote system with this name.
+    pub fn new(name: &str, router: Arc<Router>, connector: Arc<Connector>) -> Self {
+        SystemSession {
+            client_id: local_client_id(name),
+            router,
+            connector,
+            subscribed: Mutex::new(None),
+        }
+    }
+
+    /// Returns the client ID of the session.
+    pub fn client_id(&self) -> &str {
+        &self.client_id
+    }
+
+    /// Returns a receiver that completes when the remote system has subscribed, or needn't be waited for.
+    pub fn subscribed_signal(&self) -> oneshot::Receiver<()> {
+        let (sender, receiver) = oneshot::channel();
+        *self.subscribed.lock() = Some(sender);
+        receiver
+    }
+
+    /// Ends the wait for the subscriptions of the remote system, because it can't start yet.
+    pub fn release_waiters(&self) {
+        *self.subscribed.lock() = None;
+    }
+
+    /// Returns the number of messages queued for the session. If its client is offline, includes unacknowledged
+    /// messages.
+    pub fn queued_messages(&self) -> usize {
+        self.router.pending_messages(&self.client_id)
+    }
+
+    /// Ends the session by connecting with a clean start and no session expiry.
+    ///
+    /// # Errors
+    /// The system has no sockets left, or the broker does not respond in time.
+    pub fn end(&self) -> io::Result<()> {
+        if self.router.session(&self.client_id).is_none() {
+            return Ok(());
+        }
+        let connect = Packet::Connect(Connect {
+            version: Version::Mqtt5,
+            client_id: &self.client_id,
+            clean_start: true,
+            ..Connect::default()
+        });
+        let mut bytes = Vec::new();
+        for packet in [connect, Packet::Disconnect(Disconnect::default())] {
+            encode(&packet, Version::Mqtt5, &mut bytes).map_err(io::Error::other)?;
+        }
+        let mut stream = self.connector.open()?;
+        stream.set_read_timeout(Some(END_TIMEOUT))?;
+        stream.write_all(&bytes)?;
+        io::copy(&mut stream, &mut io::sink()).map(drop)
+    }
+}
+
+impl LocalBroker for SystemSession {
+    fn connect(&self) -> io::Result<UnixStream> {
+        self.connector.open()
+    }
+
+    fn subscriptions(&self) -> Vec<String> {
+        let session = self.router.session(&self.client_id);
+        let filters = session.map(|session| self.router.subscriptions_of(&session));
+        let filters = filters.unwrap_or_default().into_iter();
+        filters.map(|filter| filter.to_string()).collect()
+    }
+
+    fn accept_qos_0(&self, accepts: bool) -> u32 {
+        let session = self.router.session(&self.client_id);
+        session.map_or(0, |session| session.accept_qos_0(accepts))
+    }
+
+    fn on_subscribed(&self) {
+        if let Some(subscribed) = self.subscribed.lock().take() {
+            // Sending fails if the receiver was dropped.
+            let _ = subscribed.send(());
+        }
+    }
+
+    fn may_serve(&self) -> bool {
+        self.router.may_serve(self.router.now().monotonic)
+    }
+
+    fn commit(&self) -> PendingCommit {
+        let (router, recorded) = (self.router.clone(), self.router.last_recorded());
+        Box::pin(async move { router.commit_now(recorded).await })
+    }
+
+    fn check_publish(&self, message: &TransitMessage) -> Result<(), String> {
+        let options = self.connector.options();
+        if message.payload.len() > options.maximum_payload_bytes {
+            return Err("its payload exceeds limits.payload_size".into());
+        }
+        // The broker would close the connection because of an invalid topic or response topic.
+        let check = |topic| options.check_message(Qos::AtMostOnce, false, topic);
+        check(&message.topic).map_err(|limit| limit.to_string())?;
+        if let Some(topic) = message.properties.as_properties().response_topic() {
+            check(topic).map_err(|limit| format!("response topic: {limit}"))?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,190 @@
+//! The child process that copies the sessions of a returning node back from its failover instance.
+//!
+//! The copier is the node's member of the cluster meanwhile. It is a separate process because a member cannot change its
+//! store, whereas the loaded sessions must stay in the memory of the process that is going to serve them.
+
+use std::cell::Cell;
+use std::io::{self, Write};
+use std::os::fd::AsFd;
+use std::os::unix::net::UnixStream;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dunlin_config::{ByteSize, Config, LoadedConfig, StoreKind};
+use dunlin_connection::PreAuthenticated;
+use dunlin_journal::FormatVersion;
+use dunlin_node::{
+    FailoverRecord, Node, REPLICATION_LISTENER, accept_relayed_clients, remove_stale_replicas,
+    replica_truncations,
+};
+use dunlin_store::Preload;
+use rustix::process::{Signal, set_parent_process_death_signal};
+use serde::{Deserialize, Serialize};
+use tokio::io::AsyncReadExt;
+use tokio::runtime::{Builder, LocalOptions};
+use tokio::task::spawn_local;
+use tokio::time::sleep;
+
+use super::identity::directory;
+use super::problems::report_condition;
+use super::replication::receive_replica;
+use super::view::{ClusterWait, OwnCondition};
+use super::{removal, start, waiting};
+use crate::process::instance_channel::LOADED;
+use crate::process::machine;
+use crate::process::signals::Signals;
+use crate::storage::restore::restore;
+
+/// Environment variable that makes `dunlin serve` a copier. Its standard input is then a socket to the parent process.
+pub const COPIER_VARIABLE: &str = "_DUNLIN_COPIER";
+
+/// Interval at which the copier checks whether the failback is complete. Clients wait meanwhile.
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// Interval at which a failed disk operation is repeated.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Message from the copier to its parent process, as one line of JSON.
+#[derive(Serialize, Deserialize)]
+pub enum CopierReport {
+    /// The copier now waits for something else.
+    Waiting(ClusterWait),
+    /// The replica is complete. The parent discards what it has read, loads the replica, and responds with [`LOADED`].
+    Load,
+    /// This node owns its store again. `is_unchanged` is set if the replica has only grown since the last `Load`.
+    Returned { is_unchanged: bool },
+    /// This node was removed from its cluster.
+    Removed,
+    /// The copier has failed with this error.
+    Failed(String),
+}
+
+/// Returns whether this process was started as a copier.
+pub fn is_copier() -> bool {
+    std::env::var_os(COPIER_VARIABLE).is_some()
+}
+
+/// Runs the copier until the failback is complete or has failed, and reports the result to the parent process.
+///
+/// # Errors
+/// The parent process has exited, or the system refused a resource.
+pub fn run(mut loaded: LoadedConfig) -> io::Result<()> {
+    set_parent_process_death_signal(Some(Signal::KILL))?;
+    let parent = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
+    parent.set_nonblocking(true)?;
+    loaded.config.store = StoreKind::Memory;
+    // The sessions that are copied back replace the existing store, so the disk reserve doesn't apply.
+    loaded.config.limits.disk_reserve = ByteSize(0);
+    let mut runtime = Builder::new_current_thread();
+    let runtime = runtime.enable_all().build_local(LocalOptions::default())?;
+    runtime.block_on(async {
+        // Signals for the whole process group are left to the parent process, which ends this one.
+        let _signals = Signals::new()?;
+        let mut input = tokio::net::UnixStream::from_std(parent.try_clone()?)?;
+        let loads = Cell::new(0);
+        let count_loads = async {
+            while let Ok(LOADED) = input.read_u8().await {
+                loads.set(loads.get() + 1);
+            }
+        };
+        tokio::select! {
+            result = copy(&loaded, &parent, &loads) => send(&parent, &result.unwrap_or_else(CopierReport::Failed)),
+            () = count_loads => Err(io::ErrorKind::BrokenPipe.into()),
+        }
+    })
+}
+
+/// Joins the cluster and receives the sessions. `loads` is the number of times that the parent has loaded the replica.
+async fn copy(
+    loaded: &LoadedConfig,
+    parent: &UnixStream,
+    loads: &Cell<u64>,
+) -> Result<CopierReport, String> {
+    let config = &loaded.config;
+    let record = FailoverRecord::load(&directory(config)).map_err(|error| error.to_string())?;
+    let record = record.ok_or("this node has no sessions to copy back")?;
+    let empty = restore(loaded, &Arc::default(), &Arc::default(), Preload::default()).await?;
+    let node = start::start(loaded, &empty.router, empty.clock, FormatVersion::OLDEST).await?;
+    let node = node.ok_or("this broker belongs to no cluster")?;
+    accept_replica(&node, config.clone());
+    // If the parent process has exited, `run` ends the copier.
+    let report = |wait| drop(send(parent, &CopierReport::Waiting(wait)));
+    tokio::select! {
+        never = waiting::report_changes(&node, "copying its sessions back from another node", report) => match never {},
+        returned = wait_for_store(&node, config, record, parent, loads) => returned,
+        () = removal::wait_until_removed(&node) => Ok(CopierReport::Removed),
+    }
+}
+
+fn accept_replica(node: &Arc<Node>, config: Config) {
+    let accept = move |stream, client: PreAuthenticated| match &*client.listener {
+        REPLICATION_LISTENER => {
+            receive_replica(stream, &config, None).map_err(|error| error.to_string())
+        }
+        // Other nodes repeat their requests when this node is ready.
+        _ => Ok(()),
+    };
+    spawn_local(accept_relayed_clients(node.clone(), Rc::new(accept)));
+}
+
+/// Waits until this node owns its store again, and has the parent load the replica before.
+async fn wait_for_store(
+    node: &Node,
+    config: &Config,
+    record: FailoverRecord,
+    parent: &UnixStream,
+    loads: &Cell<u64>,
+) -> Result<CopierReport, String> {
+    let data = &config.data_dir;
+    let machine = config.cluster.machine.clone().or_else(machine::boot_id);
+    let (mut requested_loads, mut truncations_at_load, mut was_loaded) = (0, None, None);
+    while let Some(view) = node.view().await {
+        let mut pause = CHECK_INTERVAL;
+        let is_unchanged = truncations_at_load == Some(replica_truncations());
+        if record.is_over(node, &view) {
+            if view.has_full_replica {
+                return Ok(CopierReport::Returned { is_unchanged });
+            }
+            let Err(error) = record.discard_replica(data) else {
+                let is_unchanged = false;
+                return Ok(CopierReport::Returned { is_unchanged });
+            };
+            tracing::error!(%error, "cannot write to data_dir, so this node cannot take its sessions back, retrying");
+            pause = RETRY_INTERVAL;
+        }
+        // Delete outdated replicas of other nodes, because the disk may have room for only two stores: the old and the
+        // new one of this node.
+        if record.is_active(node, &view)
+            && let Err(error) = remove_stale_replicas(data, node.id(), &view.state)
+        {
+            tracing::warn!(%error, "cannot delete the outdated replica of another node in data_dir, retrying");
+            pause = RETRY_INTERVAL;
+        }
+        let store = view.state.store(record.store);
+        if !is_unchanged && store.is_some_and(|store| store.follower == Some(node.id())) {
+            truncations_at_load = Some(replica_truncations());
+            requested_loads += 1;
+            send(parent, &CopierReport::Load).map_err(|error| error.to_string())?;
+        }
+        // The failover instance keeps the sessions while this node reports a reason.
+        let is_loaded = is_unchanged && loads.get() == requested_loads;
+        if was_loaded.replace(is_loaded) != Some(is_loaded) {
+            let condition = OwnCondition {
+                machine: machine.clone().unwrap_or_default(),
+                unready_reason: (!is_loaded).then_some("copying its sessions back"),
+                is_disk_full: false,
+                configuration_error: None,
+            };
+            report_condition(node, condition);
+        }
+        sleep(pause).await;
+    }
+    Err("the node stopped during failback".into())
+}
+
+/// Sends a report. There are so few that they always fit into the buffer of the socket.
+fn send(mut parent: &UnixStream, report: &CopierReport) -> io::Result<()> {
+    let mut line = serde_json::to_vec(report)?;
+    line.push(b'\n');
+    parent.write_all(&line)
+}

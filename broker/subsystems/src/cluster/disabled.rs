@@ -1,0 +1,287 @@
+//! Replaces the `cluster` module in builds without the feature `cluster`. All functions behave as on a broker that
+//! belongs to no cluster, or report that clusters are missing from this build.
+
+#[path = "commit_error.rs"]
+mod commit_error;
+#[path = "view.rs"]
+mod view;
+
+use std::borrow::Cow;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use dunlin_config::{Config, LoadedConfig};
+use dunlin_connection::{PreAuthenticated, SessionLocator};
+use dunlin_journal::FormatVersion;
+use dunlin_net::ByteStream;
+use dunlin_router::{Dispatch, Router};
+use dunlin_store::Preload;
+use dunlin_time::Clock;
+use prometheus::proto::MetricFamily;
+use serde_json::Value;
+
+use crate::internal_connections::ConnectorFactory;
+use crate::process::machine;
+use crate::storage::Storage;
+pub use commit_error::CommitError;
+use view::ClusterNodes;
+pub use view::{ClusterWait, OwnCondition, leader_metric};
+
+const ABSENT: &str =
+    "this dunlin was built without clusters; use one built with the default features";
+
+/// Maximum number of nodes that one join token admits.
+pub const MAX_TOKEN_NODES: u16 = 100;
+
+/// Placeholder for cluster membership.
+#[derive(Clone)]
+pub struct Cluster(());
+
+impl Cluster {
+    /// Returns the placeholder, because this build has no clusters.
+    ///
+    /// # Errors
+    /// The configuration contains a cluster to join.
+    pub async fn start(
+        loaded: &LoadedConfig,
+        _: &Arc<Router>,
+        _: Clock,
+        _: FormatVersion,
+    ) -> Result<Self, String> {
+        if loaded.config.cluster.join.is_empty() {
+            Ok(Cluster(()))
+        } else {
+            Err(format!("cluster.join: {ABSENT}"))
+        }
+    }
+
+    pub async fn claim_bridge(&self, _: &str) -> bool {
+        true
+    }
+
+    pub async fn owns_sessions_permanently(&self) -> bool {
+        true
+    }
+
+    pub async fn release_bridge(&self, _: &str) {}
+
+    pub async fn wait_until_ready(
+        &self,
+        _: &LoadedConfig,
+        _: impl Fn(ClusterWait),
+    ) -> Result<(), String> {
+        Ok(())
+    }
+
+    pub fn evict_moved_sessions(&self, _: &Arc<Router>, _: &Rc<RefCell<Dispatch>>) {}
+
+    pub fn has_live_peers(&self) -> bool {
+        false
+    }
+
+    pub fn not_ready_reason(&self) -> Option<&'static str> {
+        None
+    }
+
+    pub fn sessions(&self) -> Option<Arc<dyn SessionLocator>> {
+        None
+    }
+
+    pub fn serve_nodes(
+        &self,
+        _: &Arc<Router>,
+        _: &Rc<RefCell<Dispatch>>,
+        _: &ConnectorFactory,
+        _: &Config,
+        _: impl Fn(Box<dyn ByteStream>, PreAuthenticated) -> Result<(), String> + 'static,
+    ) {
+    }
+
+    /// Allows the newest store format, because no other node needs to read the store.
+    pub fn start_replication(&self, storage: &Storage, _: &LoadedConfig) -> Result<(), String> {
+        storage.allow_format(FormatVersion::NEWEST);
+        Ok(())
+    }
+
+    pub async fn wait_for_failback(&self, _: &Router) {
+        std::future::pending().await
+    }
+
+    pub fn publish_file_digests(&self, _: &Config) {}
+
+    pub fn report_condition(&self, _: OwnCondition) {}
+
+    pub async fn problem_titles(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    pub async fn is_last_resort(&self) -> bool {
+        false
+    }
+
+    pub async fn stop(&self) {}
+
+    pub fn start_draining(&self) {}
+
+    pub async fn finish_wills(&self) {}
+
+    pub async fn status(&self) -> Option<Value> {
+        None
+    }
+
+    pub async fn brief_status(&self) -> Option<Value> {
+        None
+    }
+
+    pub async fn command(&self, _: &str, _: &str) -> Result<(), String> {
+        Err(ABSENT.into())
+    }
+
+    pub async fn wait_until_removed(&self) -> &'static str {
+        std::future::pending().await
+    }
+
+    pub async fn create_token(&self, _: u16) -> Result<String, String> {
+        Err(ABSENT.into())
+    }
+}
+
+/// Managed users and rules of a cluster. Never constructed in this build.
+#[derive(Clone)]
+pub struct AccessLog(());
+
+impl AccessLog {
+    pub fn of(_: &Cluster) -> Option<Self> {
+        None
+    }
+
+    pub fn version(&self) -> u64 {
+        0
+    }
+
+    pub fn document(&self) -> (u64, Arc<BTreeMap<String, String>>) {
+        (0, Arc::default())
+    }
+
+    pub async fn stores_generations(&self) -> bool {
+        false
+    }
+
+    pub async fn changed(&mut self) -> bool {
+        false
+    }
+
+    pub async fn edit(&self, _: u64, _: BTreeMap<String, String>) -> Result<(), CommitError> {
+        Err(CommitError::Unavailable(ABSENT.into()))
+    }
+
+    pub async fn import(&self, _: u64, _: BTreeMap<String, String>) -> Result<(), CommitError> {
+        Err(CommitError::Unavailable(ABSENT.into()))
+    }
+}
+
+/// Moves sessions between the machines of a cluster. Never constructed in this build.
+pub struct Failover(());
+
+impl Failover {
+    pub fn start(_: &Cluster, _: &Arc<Router>, _: &LoadedConfig) -> Option<Rc<Self>> {
+        None
+    }
+
+    pub fn stage_config(&self, _: &LoadedConfig) -> impl FnOnce() + use<> {
+        || ()
+    }
+
+    pub fn reopen_logs(&self) {}
+
+    pub fn is_handover(&self, _: &PreAuthenticated) -> bool {
+        false
+    }
+
+    pub async fn take_over(self: Rc<Self>, _: Box<dyn ByteStream>) {}
+
+    pub async fn prepare_stop(&self, _: &Config) -> Option<()> {
+        None
+    }
+
+    pub async fn move_sessions(&self, (): ()) {}
+}
+
+pub fn is_clustered(_: &Config) -> bool {
+    false
+}
+
+pub async fn prepare_data_dir(
+    _: &LoadedConfig,
+    _: impl Fn(ClusterWait),
+) -> Result<Option<Preload>, String> {
+    Ok(None)
+}
+
+pub fn is_copier() -> bool {
+    false
+}
+
+pub fn run_copier(_: LoadedConfig) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+pub fn name_of_node(_: &str) -> Option<String> {
+    None
+}
+
+pub fn with_node_names(text: &str) -> Cow<'_, str> {
+    text.into()
+}
+
+pub fn node_name(_: &Config) -> String {
+    machine::hostname()
+}
+
+/// Another node of the cluster. Never constructed in this build.
+pub struct Member {
+    pub name: String,
+}
+
+impl Member {
+    pub fn matches(&self, text: &str) -> bool {
+        self.name == text
+    }
+}
+
+impl Cluster {
+    pub fn has_id(&self, _: &str) -> bool {
+        false
+    }
+
+    pub async fn other_members(&self) -> Vec<Member> {
+        Vec::new()
+    }
+
+    pub async fn view(&self, _: &Router) -> Option<ClusterNodes> {
+        None
+    }
+
+    pub async fn metrics(&self, _: &Router) -> Vec<MetricFamily> {
+        Vec::new()
+    }
+
+    pub async fn open_stream(
+        &self,
+        _: &Member,
+        _: &PreAuthenticated,
+    ) -> io::Result<Box<dyn ByteStream>> {
+        Err(io::Error::other(ABSENT))
+    }
+}
+
+pub fn recover(_: &Config, _: &str, _: bool, _: u16) -> Result<String, String> {
+    Err(ABSENT.into())
+}
+
+pub fn init(_: &Config, _: &str, _: u16) -> Result<String, String> {
+    Err(ABSENT.into())
+}

@@ -1,0 +1,123 @@
+//! Connects a starting broker to its cluster.
+
+use std::io::ErrorKind;
+use std::sync::Arc;
+
+use dunlin_config::LoadedConfig;
+use dunlin_journal::FormatVersion;
+use dunlin_net::with_ipv4_fallback;
+use dunlin_node::{Node, Settings, Versions, record_instance};
+use dunlin_router::Router;
+use dunlin_time::Clock;
+use tokio::task::spawn_local;
+
+use super::identity::{advertised_addresses, directory, node_name};
+use super::join::{join, secret};
+use super::port::{self, ReservedPort};
+use super::view::ClusterWait;
+use super::{exit_notifier, failover_port, removal, waiting};
+use crate::version;
+
+/// Number of times that a node without a configured address tries another port.
+const PORT_RETRIES: usize = 3;
+
+const _: () = assert!(
+    FormatVersion::NEWEST.number() == Versions::SUPPORTED.newest,
+    "a release that changes a format raises both numbers"
+);
+
+/// Joins the configured cluster, or reconnects to the one that the data directory belongs to. Returns `None` without
+/// either. `stored` is the format version of the data in the store.
+///
+/// # Errors
+/// The cluster refused this node, or the system refused a resource. The error message names the fix.
+pub async fn start(
+    loaded: &LoadedConfig,
+    router: &Arc<Router>,
+    clock: Clock,
+    stored: FormatVersion,
+) -> Result<Option<Arc<Node>>, String> {
+    let config = &loaded.config;
+    let directory = directory(config);
+    let is_member = dunlin_node::is_member(&directory).map_err(|error| error.to_string())?;
+    if !is_member && config.cluster.join.is_empty() {
+        return Ok(None);
+    }
+    let mut wanted = with_ipv4_fallback(config.cluster.address);
+    let mut is_fixed = loaded.origins.contains_key("cluster.address") && wanted.port() != 0;
+    if loaded.is_failover {
+        wanted = failover_port::choose(wanted, loaded.failover_number)?;
+        is_fixed = wanted.port() != 0;
+    }
+    let is_default = !is_fixed && wanted.port() != 0;
+    if is_default && is_member {
+        wanted.set_port(port::remembered(&directory).unwrap_or(wanted.port()));
+    }
+    let mut reserved = (!is_fixed).then(|| ReservedPort::new(wanted));
+    let listen = reserved.as_ref().map_or(wanted, |port| port.address);
+    let mut settings = Settings {
+        listen,
+        name: node_name(config),
+        zone: config.cluster.zone.clone(),
+        addresses: advertised_addresses(loaded, listen.port()),
+        threads: router.settings().workers,
+        directory,
+        secret: secret(config),
+        software: version::TEXT.into(),
+        oldest_version: stored.number(),
+    };
+    if settings.secret.is_some() {
+        // Nodes with a common secret already listen on their port while they join.
+        reserved = None;
+    }
+    if !is_member {
+        join(loaded, &settings).await?;
+        port::remember(&settings.directory, wanted.port(), listen.port())
+            .map_err(|error| format!("data_dir: {error}"))?;
+    }
+    drop(reserved);
+    let mut retries = if is_fixed { 0 } else { PORT_RETRIES };
+    let node = loop {
+        match Node::start(settings.clone(), router, clock) {
+            Ok(node) => break node,
+            // Another node on this machine has taken the port while this one opened its metadata log.
+            Err(error) if error.kind() == ErrorKind::AddrInUse && retries > 0 => retries -= 1,
+            Err(error) => {
+                return Err(format!(
+                    "cluster: {error}; see cluster.address and data_dir"
+                ));
+            }
+        }
+        settings.listen = ReservedPort::new(wanted).address;
+        settings.addresses = advertised_addresses(loaded, settings.listen.port());
+    };
+    tracing::info!(node = %node.id(), port = settings.listen.port(), "listening for other nodes");
+    spawn_local(exit_notifier::keep_running(node.clone()));
+    Ok(Some(node))
+}
+
+/// Waits until this node can serve clients. Meanwhile, tells `report` what it waits for.
+///
+/// # Errors
+/// The node has stopped, the data directory cannot be written, or the node was removed from its cluster and cannot
+/// [rejoin](removal::rejoin) it.
+pub async fn wait_until_ready(
+    node: &Node,
+    loaded: &LoadedConfig,
+    report: impl Fn(ClusterWait),
+) -> Result<(), String> {
+    tokio::select! {
+        ready = node.wait_until_ready() => match ready {
+            Err(_) if node.is_removed() => return removal::rejoin(loaded),
+            ready => ready.map_err(|error| format!("cluster: {error}"))?,
+        },
+        () = removal::wait_until_removed(node) => return removal::rejoin(loaded),
+        never = waiting::report_changes(node, "catching up with the cluster", report) => match never {},
+    }
+    let config = &loaded.config;
+    match &config.cluster.instance {
+        Some(instance) => record_instance(&config.data_dir, instance)
+            .map_err(|error| format!("data_dir: {error}")),
+        None => Ok(()),
+    }
+}

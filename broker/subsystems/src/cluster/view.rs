@@ -1,0 +1,41 @@
+//! State of a cluster's nodes, as this node sees them.
+
+use dunlin_text::prometheus::{labelled_metric, metric_family};
+use prometheus::proto::{MetricFamily, MetricType};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+/// State of this node and of the other cluster members, in the format of `GET nodes`.
+pub struct ClusterNodes {
+    pub own: Map<String, Value>,
+    pub others: Vec<Value>,
+    pub cluster: Value,
+}
+
+/// Condition of this broker, which it reports to the other nodes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OwnCondition {
+    /// Value of `cluster.machine`, or else the kernel's boot ID. Empty if neither is known.
+    pub machine: String,
+    /// Reason why `/readyz` fails.
+    pub unready_reason: Option<&'static str>,
+    /// Whether the disk is full or below `limits.disk_reserve`.
+    pub is_disk_full: bool,
+    /// Error of the last reload, if it was refused.
+    pub configuration_error: Option<String>,
+}
+
+/// Reason why a starting node can't serve clients yet.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterWait {
+    /// What the node waits for, such as `waiting for two and three: ...`.
+    pub text: String,
+    pub has_leader: bool,
+}
+
+/// Returns the metric that tells whether this node is connected to a majority.
+pub fn leader_metric(has_leader: bool) -> MetricFamily {
+    let value = labelled_metric(MetricType::GAUGE, u8::from(has_leader).into(), &[]);
+    let help = "1 if this node knows the cluster's leader.";
+    metric_family(MetricType::GAUGE, "cluster_has_leader", help, vec![value])
+}

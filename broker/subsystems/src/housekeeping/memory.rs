@@ -1,0 +1,97 @@
+//! Watches the memory use of the process.
+
+use std::cell::RefCell;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use dunlin_config::Config;
+use dunlin_router::{Dispatch, MemoryBudget, MemoryPressure, Router};
+use tokio::time::Instant;
+
+use super::interval::every;
+use crate::process::allocator;
+use crate::process::usage::{budgeted_memory_bytes, resident_memory_bytes};
+use crate::wiring;
+
+/// Interval at which the memory use of the process is measured.
+const MEMORY_INTERVAL: Duration = Duration::from_millis(100);
+/// Memory use in bytes above which the process uses huge pages.
+const LARGE_PAGES_MIN_BYTES: u64 = 64 << 20;
+/// Minimum interval between two rounds of dropping queued messages to free memory. The memory freed by one round must
+/// be returned to the system first.
+const SHED_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval at which unused memory is returned to the system while memory use is high but within the budget.
+const RELEASE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Enables huge pages once the memory use of the process is high enough.
+pub async fn enable_large_pages() {
+    let mut tick = every(MEMORY_INTERVAL);
+    while resident_memory_bytes().is_some_and(|resident| resident < LARGE_PAGES_MIN_BYTES) {
+        tick.tick().await;
+    }
+    allocator::allow_large_pages(true);
+}
+
+/// Compares the memory use of the node and its failover instances with its limit.
+/// Above the limit, drops messages that are queued only in
+/// memory. Never returns. `restored` is the memory use in bytes after the store was loaded.
+pub async fn watch_memory(
+    router: &Router,
+    config: &Config,
+    restored: u64,
+    dispatch: &RefCell<Dispatch>,
+) -> Infallible {
+    let budget = MemoryBudget {
+        limit: wiring::effective_limits(config).memory_bytes,
+        restored,
+    };
+    let mut tick = every(MEMORY_INTERVAL);
+    let mut returned: Option<Instant> = None;
+    loop {
+        tick.tick().await;
+        let Some(resident) = budgeted_memory_bytes() else {
+            continue;
+        };
+        let before = router.memory_pressure();
+        let pressure = budget.pressure(resident, before);
+        if pressure != before {
+            router.set_memory_pressure(pressure);
+            report_pressure(before, pressure, resident, budget.limit);
+        }
+        let is_due = |pause| returned.is_none_or(|at| at.elapsed() >= pause);
+        if pressure >= MemoryPressure::Over && is_due(SHED_INTERVAL) {
+            returned = Some(Instant::now());
+            router.shed_largest_queues(dispatch.borrow().counters());
+            allocator::release_unused();
+        } else if pressure > MemoryPressure::Normal && is_due(RELEASE_INTERVAL) {
+            returned = Some(Instant::now());
+            allocator::release_unused();
+        }
+    }
+}
+
+fn report_pressure(
+    before: MemoryPressure,
+    pressure: MemoryPressure,
+    resident: u64,
+    limit: Option<u64>,
+) {
+    let stage = pressure as u8;
+    if pressure > before {
+        tracing::warn!(resident, limit, stage, "{pressure}");
+    } else if before >= MemoryPressure::Over && pressure < MemoryPressure::Over {
+        tracing::info!(
+            resident,
+            limit,
+            stage,
+            "memory use is within limits.memory again: {pressure}"
+        );
+    } else {
+        tracing::info!(
+            resident,
+            limit,
+            stage,
+            "memory use has decreased: {pressure}"
+        );
+    }
+}

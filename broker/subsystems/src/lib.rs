@@ -1,0 +1,44 @@
+//! Parts of a running broker. Each one connects a crate of the core to the configuration and the operating system.
+//!
+//! ```text
+//!  referenced_files                             validates the files that a configuration refers to
+//!  managed_access                               users and rules that operators edit while the broker runs
+//!  housekeeping  bridges  listeners  cluster
+//!  clients  storage  internal_connections  telemetry
+//!  wiring                                       converts the configuration into the settings of other crates
+//!  plugins  process  logging                    plugins · worker threads, memory and signals · log
+//!  topic_history  message_limits                recent values of topics · limits for the API's and plugins' messages
+//!  local_nodes  local_token                     files through which commands find the brokers of this machine
+//!  version
+//! ```
+//!
+//! Modules use only modules below them or next to them. `dunlin-runtime` starts the parts in the right order, and
+//! `dunlin-admin` shows and controls them. Start reading at [`listeners`].
+
+pub mod bridges;
+pub mod clients;
+#[cfg(not(feature = "cluster"))]
+#[path = "cluster/disabled.rs"]
+pub mod cluster;
+#[cfg(feature = "cluster")]
+pub mod cluster;
+pub mod housekeeping;
+pub mod internal_connections;
+pub mod listeners;
+pub mod local_nodes;
+pub mod local_token;
+pub mod logging;
+pub mod managed_access;
+pub mod message_limits;
+#[cfg(not(feature = "plugins"))]
+#[path = "plugins/disabled.rs"]
+pub mod plugins;
+#[cfg(feature = "plugins")]
+pub mod plugins;
+pub mod process;
+pub mod referenced_files;
+pub mod storage;
+pub mod telemetry;
+pub mod topic_history;
+pub mod version;
+pub mod wiring;

@@ -1,0 +1,53 @@
+//! Rule for clients without a user name, for the log.
+
+use dunlin_auth::AllowAnonymous;
+use dunlin_config::{AnonymousAccess, Config};
+
+use super::running::RunningListener;
+
+/// Rule for clients without a user name, if it is worth a line in the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AnonymousNotice {
+    /// Clients without a user name are accepted only through loopback addresses and Unix sockets.
+    Local,
+    /// Clients without a user name are refused, because logins are configured.
+    Refused,
+}
+
+impl AnonymousNotice {
+    /// Returns the notice for the running listeners.
+    pub fn of(running: &[RunningListener], config: &Config) -> Option<Self> {
+        let mut refused = None;
+        for running in running {
+            let Some(rules) = running.access() else {
+                continue;
+            };
+            let configured = config
+                .access
+                .for_listener(&running.listener.access)
+                .allow_anonymous;
+            match (configured, rules.anonymous()) {
+                (_, AllowAnonymous::LoopbackOnly) => return Some(AnonymousNotice::Local),
+                (AnonymousAccess::Auto, AllowAnonymous::No) => {
+                    refused = Some(AnonymousNotice::Refused);
+                }
+                _ => {}
+            }
+        }
+        refused
+    }
+
+    /// Logs which clients may connect without a user name.
+    pub fn log(&self) {
+        match self {
+            AnonymousNotice::Local => tracing::info!(
+                "clients without a user name are accepted from this machine only; other clients need a user in \
+                 access.password_file (see `dunlin passwd`), or set access.allow_anonymous = true"
+            ),
+            AnonymousNotice::Refused => tracing::info!(
+                "listeners with logins refuse clients without a user name, also from this machine; change this \
+                 with access.allow_anonymous"
+            ),
+        }
+    }
+}

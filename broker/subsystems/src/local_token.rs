@@ -1,0 +1,391 @@
+//! The admin token that a broker creates for itself, and how commands on the same machine find it.
+//!
+//! ```text
+//!  broker ─┬─▶ data_dir/admin-token           the token, kept across restarts
+//!          └─▶ /run/dunlin/127.0.0.1:9883     a copy, named after the admin address ─▶ commands
+//! ```
+//!
+//! Only the broker's user and root can read these files. The broker holds a lock on them while it runs. Commands
+//! ignore a file that isn't locked, so they never send a token to another process that has taken over the address.
+
+use std::fmt::Write as _;
+use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
+use std::io::{self, Read, Seek, Write};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use dunlin_config::Secret;
+use dunlin_config::schema::scalar::Scalar;
+use rustix::fs::OFlags;
+use rustix::process::geteuid;
+
+/// Name of the file in the data directory that contains the admin token.
+const TOKEN_FILE: &str = "admin-token";
+/// Runtime directory of the packaged systemd service.
+const SERVICE_DIRECTORY: &str = "/run/dunlin";
+/// Directories in which the broker creates its runtime directory if `/run/dunlin` doesn't exist or belongs to another
+/// user. Only root can use `/run`. `/run/user` isn't suitable, because its directories are deleted when the user logs
+/// out.
+const RUNTIME_PARENTS: [&str; 2] = ["/run", "/tmp"];
+/// Prefix of the runtime directory's name, which is followed by the user ID.
+const DIRECTORY_PREFIX: &str = "dunlin-";
+/// Length of an admin token in hexadecimal digits.
+const TOKEN_CHARS: usize = 48;
+/// Maximum number of brokers with the same admin address, each in its own network namespace.
+const MAX_SAME_ADDRESS: usize = 8;
+
+/// The admin token in use, with locks on the files that contain it.
+pub struct LocalToken {
+    /// The admin token.
+    pub token: Secret,
+    /// Token files, locked until this value is dropped.
+    _files: Vec<File>,
+}
+
+impl LocalToken {
+    /// Loads the admin token of the previous process, or creates one, and stores it where commands on this machine find
+    /// it. If a file can't be written, this is only logged.
+    ///
+    /// Without a data directory, the admin token is kept until the machine restarts.
+    ///
+    /// # Errors
+    /// The system has no random bytes.
+    pub fn publish(address: SocketAddr, data_dir: Option<&Path>) -> Result<Self, String> {
+        LocalToken::publish_in(runtime_directory(), address, data_dir)
+    }
+
+    fn publish_in(
+        runtime: io::Result<PathBuf>,
+        address: SocketAddr,
+        data_dir: Option<&Path>,
+    ) -> Result<Self, String> {
+        let mut copy = runtime.and_then(|directory| lock_unused_file(&directory, address));
+        let kept = data_dir.map(|directory| directory.join(TOKEN_FILE));
+        let earlier = match (&kept, &mut copy) {
+            (Some(path), _) => File::open(path).ok().and_then(|mut file| read(&mut file)),
+            (None, Ok(copy)) => read(copy),
+            (None, Err(_)) => None,
+        };
+        let token = match &earlier {
+            Some(token) => token.clone(),
+            None => random_token()?,
+        };
+        let mut files = Vec::new();
+        if let Some(path) = kept {
+            match store_and_lock(&path, &token, earlier.is_some()) {
+                Ok(file) => files.push(file),
+                Err(error) => tracing::warn!(
+                    path = %path.display(),
+                    %error,
+                    "cannot store the admin token, creating another one at the next start"
+                ),
+            }
+        }
+        match copy.and_then(|copy| write(copy, &token)) {
+            Ok(file) => files.push(file),
+            Err(error) => tracing::warn!(
+                %error,
+                "cannot share the admin token with commands on this machine; run them with --config, or set \
+                 admin.token"
+            ),
+        }
+        Ok(LocalToken {
+            // Can't fail: every text is a valid secret.
+            token: Secret::from_text(&token).ok_or("no admin token")?,
+            _files: files,
+        })
+    }
+}
+
+/// Returns the admin token that an earlier process has created in this data directory.
+pub fn kept(data_dir: &Path) -> Option<Secret> {
+    let mut file = File::open(data_dir.join(TOKEN_FILE)).ok()?;
+    read(&mut file).map(Secret::new)
+}
+
+/// Result of a search for admin tokens.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct FoundTokens {
+    /// The admin tokens that were found. There can be several, for example if brokers in different network namespaces
+    /// have the same address.
+    pub tokens: Vec<String>,
+    /// A token file that exists but that this user may not read.
+    pub unreadable: Option<PathBuf>,
+}
+
+/// Finds the admin tokens of running brokers on this machine that can be reached at `targets` or use `data_dir`.
+pub fn find(targets: &[SocketAddr], data_dir: Option<&Path>) -> FoundTokens {
+    find_in(&searched_directories(), targets, data_dir)
+}
+
+fn find_in(
+    directories: &[PathBuf],
+    targets: &[SocketAddr],
+    data_dir: Option<&Path>,
+) -> FoundTokens {
+    let addresses: Vec<_> = targets.iter().flat_map(listen_addresses).collect();
+    let in_directory = |directory: &PathBuf| {
+        let file_names = addresses.iter().flat_map(|address| file_names(*address));
+        file_names
+            .map(|name| directory.join(name))
+            .collect::<Vec<_>>()
+    };
+    let copies = directories.iter().flat_map(in_directory);
+    let kept = data_dir.map(|directory| directory.join(TOKEN_FILE));
+    let mut found = FoundTokens::default();
+    for path in copies.chain(kept) {
+        match read_if_locked(&path) {
+            Ok(Some(token)) if !found.tokens.contains(&token) => found.tokens.push(token),
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                found.unreadable.get_or_insert(path);
+            }
+            _ => {}
+        }
+    }
+    found
+}
+
+/// Returns the listen addresses of brokers on this machine that can be reached at `target`. Wildcard addresses are
+/// included only for loopback targets: any other address may belong to another machine, which must not get the admin
+/// token.
+fn listen_addresses(target: &SocketAddr) -> Vec<SocketAddr> {
+    let mut addresses = vec![*target];
+    if target.ip().is_loopback() {
+        let port = target.port();
+        addresses.extend([
+            SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)),
+            SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)),
+        ]);
+    }
+    addresses
+}
+
+/// Returns the possible names of the token file for this admin address, in the order in which brokers use them.
+fn file_names(address: SocketAddr) -> impl Iterator<Item = String> {
+    (1..=MAX_SAME_ADDRESS).map(move |n| match n {
+        1 => address.to_string(),
+        n => format!("{address}-{n}"),
+    })
+}
+
+/// Opens and locks the first token file for this admin address that no running broker uses.
+pub(super) fn lock_unused_file(directory: &Path, address: SocketAddr) -> io::Result<File> {
+    for name in file_names(address) {
+        let file = OpenOptions::new()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .mode(0o600)
+            .open(directory.join(name))?;
+        match file.try_lock() {
+            Ok(()) => return Ok(file),
+            Err(TryLockError::WouldBlock) => {}
+            Err(TryLockError::Error(error)) => return Err(error),
+        }
+    }
+    Err(io::Error::other(format!(
+        "{MAX_SAME_ADDRESS} other brokers use the address {address}"
+    )))
+}
+
+/// Replaces the content of a locked token file. Commands that read the file meanwhile ignore incomplete tokens.
+fn write(mut file: File, token: &str) -> io::Result<File> {
+    file.set_len(0)?;
+    file.rewind()?;
+    file.write_all(format!("{token}\n").as_bytes())?;
+    Ok(file)
+}
+
+/// Locks the token file in the data directory. Writes the file first if it doesn't exist.
+fn store_and_lock(path: &Path, token: &str, exists: bool) -> io::Result<File> {
+    if !exists {
+        dunlin_log::replace_file(path, format!("{token}\n").as_bytes())?;
+    }
+    let file = File::open(path)?;
+    // Locking blocks briefly if a command is checking whether the broker runs.
+    file.lock()?;
+    Ok(file)
+}
+
+/// Reads the admin token from a file. Returns `None` if no running broker has locked the file, or the token is
+/// incomplete.
+fn read_if_locked(path: &Path) -> io::Result<Option<String>> {
+    // Commands that root runs also search directories of other users, so don't follow links or block on pipes there.
+    let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK;
+    let mut file = OpenOptions::new()
+        .read(true)
+        .custom_flags(flags.bits().cast_signed())
+        .open(path)?;
+    match file.try_lock_shared() {
+        Err(TryLockError::WouldBlock) => Ok(read(&mut file)),
+        _ => Ok(None),
+    }
+}
+
+/// Reads the admin token from an open file, or returns `None` if the token is incomplete.
+fn read(file: &mut File) -> Option<String> {
+    let mut text = String::new();
+    let most = TOKEN_CHARS as u64 + 1;
+    file.take(most).read_to_string(&mut text).ok()?;
+    let token = text.strip_suffix('\n')?;
+    let is_complete = token.len() == TOKEN_CHARS && token.bytes().all(|c| c.is_ascii_hexdigit());
+    is_complete.then(|| token.to_owned())
+}
+
+fn random_token() -> Result<String, String> {
+    let mut bytes = [0; TOKEN_CHARS / 2];
+    getrandom::fill(&mut bytes)
+        .map_err(|error| format!("cannot create an admin token: no random bytes: {error}"))?;
+    let mut token = String::new();
+    for byte in bytes {
+        // Writing to a `String` can't fail.
+        let _ = write!(token, "{byte:02x}");
+    }
+    Ok(token)
+}
+
+/// Returns the directory for the file in which commands find the admin token. Only the broker's user can write there.
+pub(super) fn runtime_directory() -> io::Result<PathBuf> {
+    let user = geteuid().as_raw();
+    let is_own = |path: &Path| {
+        path.symlink_metadata()
+            .is_ok_and(|found| found.is_dir() && found.uid() == user && found.mode() & 0o022 == 0)
+    };
+    if is_own(Path::new(SERVICE_DIRECTORY)) {
+        return Ok(SERVICE_DIRECTORY.into());
+    }
+    let mut refused = io::Error::from(io::ErrorKind::NotFound);
+    for path in own_directories(user) {
+        match DirBuilder::new().mode(0o700).create(&path) {
+            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => refused = error,
+            _ if is_own(&path) => return Ok(path),
+            _ => refused = io::Error::other(format!("{} belongs to another user", path.display())),
+        }
+    }
+    Err(refused)
+}
+
+fn own_directories(user: u32) -> impl Iterator<Item = PathBuf> {
+    let parents = RUNTIME_PARENTS.iter().map(Path::new);
+    parents.map(move |parent| parent.join(format!("{DIRECTORY_PREFIX}{user}")))
+}
+
+/// Returns the directories that commands of this user search for token files. Root searches the directories of all
+/// users.
+fn searched_directories() -> Vec<PathBuf> {
+    let user = geteuid();
+    let mut directories = vec![PathBuf::from(SERVICE_DIRECTORY)];
+    if !user.is_root() {
+        directories.extend(own_directories(user.as_raw()));
+        return directories;
+    }
+    let entries = RUNTIME_PARENTS
+        .iter()
+        .filter_map(|parent| fs::read_dir(parent).ok());
+    for entry in entries.flatten().flatten() {
+        let name = entry.file_name();
+        let user = name
+            .to_str()
+            .and_then(|name| name.strip_prefix(DIRECTORY_PREFIX));
+        if user.is_some_and(|user| user.parse::<u32>().is_ok()) {
+            directories.push(entry.path());
+        }
+    }
+    directories
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    const ADDRESS: &str = "127.0.0.1:9883";
+
+    fn publish(runtime: &Path, address: &str, data_dir: Option<&Path>) -> LocalToken {
+        let address = address.parse().expect("an address");
+        LocalToken::publish_in(Ok(runtime.to_owned()), address, data_dir).expect("randomness")
+    }
+
+    fn find(runtime: &Path, target: &str, data_dir: Option<&Path>) -> Vec<String> {
+        let target = target.parse().expect("an address");
+        find_in(&[runtime.to_owned()], &[target], data_dir).tokens
+    }
+
+    fn text(token: &LocalToken) -> String {
+        token.token.reveal().to_owned()
+    }
+
+    #[test]
+    fn a_token_is_found_while_its_broker_runs_and_kept_for_the_next_start() {
+        let (runtime, data) = (tempfile::tempdir(), tempfile::tempdir());
+        let (runtime, data) = (runtime.expect("a directory"), data.expect("a directory"));
+        for data_dir in [None, Some(data.path())] {
+            let first = publish(runtime.path(), ADDRESS, data_dir);
+            let token = text(&first);
+            assert_eq!(find(runtime.path(), ADDRESS, None), [token.as_str()]);
+            drop(first);
+            assert_eq!(find(runtime.path(), ADDRESS, data_dir), [""; 0]);
+            let next = publish(runtime.path(), ADDRESS, data_dir);
+            assert_eq!(text(&next), token);
+        }
+    }
+
+    #[test]
+    fn only_the_owner_can_read_the_files() {
+        let (runtime, data) = (tempfile::tempdir(), tempfile::tempdir());
+        let (runtime, data) = (runtime.expect("a directory"), data.expect("a directory"));
+        let _token = publish(runtime.path(), ADDRESS, Some(data.path()));
+        for file in [runtime.path().join(ADDRESS), data.path().join(TOKEN_FILE)] {
+            let mode = fs::metadata(file).expect("a file").permissions().mode();
+            assert_eq!(mode & 0o777, 0o600);
+        }
+    }
+
+    #[test]
+    fn the_data_directory_is_enough() {
+        let (runtime, data) = (tempfile::tempdir(), tempfile::tempdir());
+        let (runtime, data) = (runtime.expect("a directory"), data.expect("a directory"));
+        let missing = Err(io::ErrorKind::NotFound.into());
+        let address = ADDRESS.parse().expect("an address");
+        let token = LocalToken::publish_in(missing, address, Some(data.path()));
+        let token = text(&token.expect("randomness"));
+        // The first `LocalToken` was dropped above, which released the lock, so its token is not found.
+        assert_eq!(find(runtime.path(), ADDRESS, Some(data.path())), [""; 0]);
+        let again = publish(runtime.path(), "127.0.0.1:1", Some(data.path()));
+        assert_eq!(text(&again), token);
+        assert_eq!(find(runtime.path(), ADDRESS, Some(data.path())), [token]);
+    }
+
+    #[test]
+    fn brokers_with_the_same_address_keep_their_tokens_apart() {
+        let runtime = tempfile::tempdir().expect("a directory");
+        let one = publish(runtime.path(), ADDRESS, None);
+        let other = publish(runtime.path(), ADDRESS, None);
+        assert_eq!(
+            find(runtime.path(), ADDRESS, None),
+            [text(&one), text(&other)]
+        );
+        assert_eq!(find(runtime.path(), "127.0.0.1:9884", None), [""; 0]);
+    }
+
+    #[test]
+    fn a_token_is_not_sent_to_other_machines() {
+        let runtime = tempfile::tempdir().expect("a directory");
+        let token = publish(runtime.path(), "[::]:9883", None);
+        assert_eq!(find(runtime.path(), ADDRESS, None), [text(&token)]);
+        assert_eq!(find(runtime.path(), "192.0.2.7:9883", None), [""; 0]);
+    }
+
+    #[test]
+    fn half_a_token_is_replaced() {
+        let data = tempfile::tempdir().expect("a directory");
+        fs::write(data.path().join(TOKEN_FILE), "0123").expect("written");
+        let token = publish(data.path(), ADDRESS, Some(data.path()));
+        assert_eq!(text(&token).len(), TOKEN_CHARS);
+        let kept = fs::read_to_string(data.path().join(TOKEN_FILE)).expect("read");
+        assert_eq!(kept, text(&token) + "\n");
+    }
+}

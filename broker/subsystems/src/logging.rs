@@ -1,0 +1,202 @@
+//! Logging: destinations, levels and the `tracing` subscriber.
+
+mod format;
+mod writer;
+
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, SystemTime};
+
+use dunlin_config::{LogDestination, LogFormat, LogLevel, LoggingConfig};
+use parking_lot::Mutex;
+use tracing::level_filters::LevelFilter;
+use tracing::span::{Attributes, Id, Record};
+use tracing::{Event, Level, Metadata, Subscriber};
+
+use format::LineFormat;
+use writer::LogWriter;
+
+/// Maximum time to write the last log lines when the process exits.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Controls the log of a running broker. Clones control the same log.
+#[derive(Clone)]
+pub struct LogHandle {
+    log: Arc<LogSubscriber>,
+    lines: Option<LogWriter>,
+    /// Whether to reopen the log file before the next write.
+    reopen: Arc<AtomicBool>,
+}
+
+impl LogHandle {
+    /// Sets the minimum level of the log lines that are written.
+    pub fn set_level(&self, level: LogLevel) {
+        *self.log.level.lock() = filter(level);
+        tracing_core::callsite::rebuild_interest_cache();
+    }
+
+    /// Reopens the log file before the next line is written. Call this after log rotation has moved the file.
+    pub fn reopen(&self) {
+        self.reopen.store(true, Ordering::Relaxed);
+    }
+
+    /// Waits briefly until the last log lines are written. Call this before the process exits.
+    pub fn flush(&self) {
+        if let Some(lines) = &self.lines {
+            lines.flush(FLUSH_TIMEOUT);
+        }
+    }
+}
+
+/// The `tracing` subscriber, which formats events and passes them to the writer.
+struct LogSubscriber {
+    /// Minimum level of the events to log. `tracing` caches this level for each callsite, so rebuild its interest cache
+    /// after a change.
+    level: Mutex<LevelFilter>,
+    write: Box<dyn Fn(&Event<'_>) + Send + Sync>,
+}
+
+impl LogSubscriber {
+    fn new(level: LevelFilter, write: impl Fn(&Event<'_>) + Send + Sync + 'static) -> Self {
+        LogSubscriber {
+            level: Mutex::new(level),
+            write: Box::new(write),
+        }
+    }
+}
+
+impl Subscriber for LogSubscriber {
+    fn enabled(&self, what: &Metadata<'_>) -> bool {
+        what.is_event() && what.level() <= &*self.level.lock()
+    }
+
+    fn max_level_hint(&self) -> Option<LevelFilter> {
+        Some(*self.level.lock())
+    }
+
+    fn event(&self, event: &Event<'_>) {
+        (self.write)(event);
+    }
+
+    // Spans are always disabled, so the methods for spans do nothing.
+    fn new_span(&self, _: &Attributes<'_>) -> Id {
+        Id::from_u64(1)
+    }
+    fn record(&self, _: &Id, _: &Record<'_>) {}
+    fn record_follows_from(&self, _: &Id, _: &Id) {}
+    fn enter(&self, _: &Id) {}
+    fn exit(&self, _: &Id) {}
+}
+
+/// Sets up logging for the process. In a failover instance, each line ends with the name `instance`.
+///
+/// # Errors
+/// The log file cannot be opened, or the thread that writes the log cannot be started.
+pub fn start(logging: &LoggingConfig, instance: Option<&str>) -> Result<LogHandle, String> {
+    let reopen = Arc::new(AtomicBool::new(false));
+    let lines = lines(&logging.destination, &reopen)?;
+    let format = LineFormat {
+        format: logging.format,
+        timestamps: logging.timestamps,
+    };
+    let (writer, instance) = (lines.clone(), instance.map(str::to_owned));
+    let log = Arc::new(LogSubscriber::new(filter(logging.level), move |event| {
+        if let Some(lines) = &writer {
+            let mut line = format.line(event, SystemTime::now());
+            if let Some(name) = &instance {
+                format.append_field(&mut line, "failover_instance", name);
+            }
+            lines.push(&line, *event.metadata().level() == Level::ERROR);
+        }
+    }));
+    // Setting the subscriber fails if another broker in the same process, as in tests, has already set one.
+    let _ = tracing::subscriber::set_global_default(log.clone());
+    Ok(LogHandle { log, lines, reopen })
+}
+
+/// Writes warnings and errors to stderr. Used by `dunlin check`.
+pub fn log_warnings_to_stderr() {
+    let format = LineFormat {
+        format: LogFormat::Text,
+        timestamps: false,
+    };
+    let log = LogSubscriber::new(LevelFilter::WARN, move |event| {
+        eprint!("{}", format.line(event, SystemTime::now()));
+    });
+    let _ = tracing::subscriber::set_global_default(log);
+}
+
+fn filter(level: LogLevel) -> LevelFilter {
+    match level {
+        LogLevel::Off => LevelFilter::OFF,
+        LogLevel::Error => LevelFilter::ERROR,
+        LogLevel::Warn => LevelFilter::WARN,
+        LogLevel::Info => LevelFilter::INFO,
+        LogLevel::Debug => LevelFilter::DEBUG,
+        LogLevel::Trace => LevelFilter::TRACE,
+    }
+}
+
+fn lines(
+    destination: &LogDestination,
+    reopen: &Arc<AtomicBool>,
+) -> Result<Option<LogWriter>, String> {
+    let lines = match destination {
+        LogDestination::Stderr => LogWriter::start(io::stderr()),
+        LogDestination::Stdout => LogWriter::start(io::stdout()),
+        LogDestination::Off => return Ok(None),
+        LogDestination::File(path) => LogWriter::start(LogFile {
+            file: open(path)?,
+            path: path.clone(),
+            reopen: reopen.clone(),
+        }),
+    };
+    lines
+        .map(Some)
+        .map_err(|error| format!("cannot start the log writer: {error}"))
+}
+
+fn open(path: &Path) -> Result<File, String> {
+    let directory = path.parent().map_or(Ok(()), std::fs::create_dir_all);
+    // The log contains client IDs and topics, so only the file's owner and its group may read it. Log collectors can
+    // join the group.
+    let mut options = OpenOptions::new();
+    options.create(true).append(true).mode(0o640);
+    let file = directory.and_then(|()| options.open(path));
+    file.map_err(|error| {
+        format!(
+            "logging.destination: cannot open {}: {error}",
+            path.display()
+        )
+    })
+}
+
+/// A log file that can be reopened after log rotation.
+struct LogFile {
+    path: PathBuf,
+    file: File,
+    reopen: Arc<AtomicBool>,
+}
+
+impl io::Write for LogFile {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.reopen.swap(false, Ordering::Relaxed) {
+            match open(&self.path) {
+                Ok(file) => self.file = file,
+                Err(error) => tracing::warn!(
+                    error,
+                    "cannot reopen the log file, still writing to the old one"
+                ),
+            }
+        }
+        self.file.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
+}

@@ -1,0 +1,122 @@
+//! `access.json`, the file with the managed users and rules in the data directory.
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use dunlin_auth::ManagedAccess;
+use dunlin_config::Config;
+use serde::{Deserialize, Serialize};
+
+use super::document::Document;
+
+/// Version of the file format.
+const FORMAT: u32 = 1;
+/// Maximum size of the file. The largest document needs about half of it.
+const MAX_FILE_BYTES: u64 = 64 << 20;
+
+#[derive(Deserialize, Serialize)]
+struct Contents<D> {
+    format: u32,
+    document: D,
+}
+
+/// Returns the path of the file.
+pub fn path(data_dir: &Path) -> PathBuf {
+    data_dir.join("access.json")
+}
+
+/// Reads the file. Returns an empty document if it doesn't exist.
+///
+/// # Errors
+/// The file cannot be read or is invalid.
+pub fn read(path: &Path) -> io::Result<Document> {
+    match fs::metadata(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Document::default()),
+        Ok(file) if file.len() > MAX_FILE_BYTES => {
+            return Err(invalid_data("the file is too large"));
+        }
+        _ => {}
+    }
+    let bytes = fs::read(path)?;
+    // The messages of the parser can quote values, which may be password hashes.
+    let invalid =
+        |error: serde_json::Error| invalid_data(format!("line {} is invalid", error.line()));
+    let Contents::<serde::de::IgnoredAny> { format, .. } =
+        serde_json::from_slice(&bytes).map_err(invalid)?;
+    if format != FORMAT {
+        let problem = format!("format {format} needs a newer version of Dunlin");
+        return Err(invalid_data(problem));
+    }
+    let contents: Contents<Document> = serde_json::from_slice(&bytes).map_err(invalid)?;
+    Ok(contents.document)
+}
+
+/// Reads the users and rules for `dunlin check`. Returns none if the file cannot be opened, because other users than the
+/// broker's may run this command.
+///
+/// # Errors
+/// The file is invalid.
+pub fn check(config: &Config) -> Result<ManagedAccess, String> {
+    let path = path(&config.data_dir);
+    let compiled = match read(&path) {
+        Ok(document) => document.compile(0, &Arc::default()),
+        Err(error) if error.kind() == ErrorKind::InvalidData => Err(error.to_string()),
+        Err(_) => Ok(ManagedAccess::default()),
+    };
+    compiled.map_err(|error| format!("{}: {error}", path.display()))
+}
+
+/// Replaces the file atomically. Only its owner can read it.
+///
+/// # Errors
+/// The file cannot be written.
+pub fn write(path: &Path, document: &Document) -> io::Result<()> {
+    let format = FORMAT;
+    let bytes = serde_json::to_vec_pretty(&Contents { format, document })?;
+    dunlin_log::replace_file(path, &bytes)
+}
+
+fn invalid_data(problem: impl Into<String>) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, problem.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::document::tests::example;
+    use super::*;
+
+    const FORMAT_1: &str = concat!(
+        r#"{"format":1,"document":{"version":3,"head":{"origin":"1f","requires_logins":true,"last_rule":2},"#,
+        r#""users":{"ada":"HASH"},"rules":{"2":{"clients":"user","user":"ada","access":"read","topic":"a/#"}}}}"#
+    );
+
+    #[test]
+    fn the_file_has_the_bytes_of_format_1() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = path(directory.path());
+        assert!(read(&path).expect("no file") == Document::default());
+        write(&path, &example()).expect("it is written");
+        let text = fs::read_to_string(&path).expect("a file");
+        assert_eq!(text.split_whitespace().collect::<String>(), FORMAT_1);
+        assert!(read(&path).expect("a valid file") == example());
+    }
+
+    #[test]
+    fn invalid_and_newer_files_are_refused() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        for (text, expected) in [
+            ("", "line 1 is invalid"),
+            (r#"{"format":1,"document":"HASH"}"#, "line 1 is invalid"),
+            (
+                r#"{"format":2,"document":[]}"#,
+                "format 2 needs a newer version of Dunlin",
+            ),
+        ] {
+            fs::write(&file, text).expect("it is written");
+            let error = read(file.path()).err().expect("an error");
+            assert_eq!(error.to_string(), expected);
+        }
+    }
+}

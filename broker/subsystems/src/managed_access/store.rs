@@ -1,0 +1,354 @@
+//! The managed users and rules in effect, and their storage in a file and in the metadata log.
+
+use std::cell::{Cell, RefCell};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dunlin_auth::{HashingPool, ManagedAccess};
+use dunlin_config::{LoadedConfig, StoreKind};
+use tokio::sync::{Mutex, Notify, watch};
+use tokio::task::{spawn_blocking, spawn_local};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::document::Document;
+use super::file;
+use crate::cluster::{AccessLog, Cluster, CommitError};
+
+/// Interval at which a node repeats a failed write of its file, or a failed import into the metadata log.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// Maximum time to wait until a version of the metadata log is in effect on this node.
+const APPLY_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// Time for which a change is repeated while changes of other nodes come first.
+const CONFLICT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Managed users and rules of this broker.
+pub struct AccessStore {
+    /// Path of the file. `None` for a broker without a data directory, and for failover instances.
+    path: Option<PathBuf>,
+    /// `None` if the broker belongs to no cluster.
+    log: Option<AccessLog>,
+    pool: Arc<HashingPool>,
+    document: RefCell<Arc<Document>>,
+    compiled: RefCell<ManagedAccess>,
+    /// Number of documents compiled so far.
+    revision: Cell<u64>,
+    /// Version of the document in effect.
+    applied: watch::Sender<u64>,
+    observers: RefCell<Vec<Observer>>,
+    /// Whether this node has applied all entries that the metadata log had when the node started.
+    is_caught_up: Cell<bool>,
+    /// Signals that the file of a cluster node is outdated.
+    unsaved: Notify,
+    /// Held during a change on a single broker, and during an import into the metadata log.
+    writing: Mutex<()>,
+    /// Makes the changes of this node take turns, so that they don't conflict with each other.
+    changing: Mutex<()>,
+}
+
+/// Applies changed users and rules to a part of the broker. The flag is set if rules have changed.
+type Observer = Box<dyn Fn(&ManagedAccess, bool)>;
+
+/// Lets any thread wait until this node has applied the users and rules of its metadata log.
+pub struct AccessBarrier {
+    log: Option<AccessLog>,
+    applied: watch::Receiver<u64>,
+}
+
+impl AccessBarrier {
+    /// Returns `false` if the users and rules are still outdated after a short time.
+    pub async fn wait(&self) -> bool {
+        let logged = self.log.as_ref().map_or(0, AccessLog::version);
+        let applied = *self.applied.borrow();
+        applied >= logged || wait_for_version(self.applied.clone(), logged).await
+    }
+}
+
+impl AccessStore {
+    /// Reads the file, and starts to follow the metadata log. Logins of managed users compute their hashes in `pool`.
+    ///
+    /// # Errors
+    /// The file is unreadable or invalid. Starting without it could give clients more access.
+    pub fn open(
+        loaded: &LoadedConfig,
+        cluster: &Cluster,
+        pool: Arc<HashingPool>,
+    ) -> Result<Rc<Self>, String> {
+        let (config, log) = (&loaded.config, AccessLog::of(cluster));
+        let has_file = (config.store == StoreKind::Disk || log.is_some()) && !loaded.is_failover;
+        let store = Rc::new(AccessStore {
+            path: has_file.then(|| file::path(&config.data_dir)),
+            log,
+            pool,
+            document: RefCell::default(),
+            compiled: RefCell::default(),
+            revision: Cell::new(0),
+            applied: watch::Sender::new(0),
+            observers: RefCell::default(),
+            is_caught_up: Cell::new(false),
+            unsaved: Notify::new(),
+            writing: Mutex::new(()),
+            changing: Mutex::new(()),
+        });
+        // A broker with `store = "memory"` can't change the file, but must not ignore its restrictions.
+        let path = file::path(&config.data_dir);
+        if has_file || !loaded.is_failover && path.is_file() {
+            store.load(&path).map_err(|error| {
+                let fix = match store.log {
+                    Some(_) => "delete it to get them from the cluster",
+                    None => "restore it from a backup, or delete it to start without them",
+                };
+                let path = path.display();
+                format!("{path}: cannot read the managed users and rules: {error}; {fix}")
+            })?;
+        }
+        if let Some(log) = store.log.clone() {
+            store.adopt(&log)?;
+            spawn_local(store.clone().follow(log));
+            spawn_local(store.clone().keep_saved());
+        }
+        Ok(store)
+    }
+
+    /// Applies the changes that this node has missed. Call it when the node is ready, before it accepts clients.
+    ///
+    /// # Errors
+    /// The users and rules in the metadata log are invalid.
+    pub fn catch_up(self: &Rc<Self>) -> Result<(), String> {
+        let Some(log) = self.log.clone() else {
+            return Ok(());
+        };
+        self.is_caught_up.set(true);
+        self.adopt(&log)?;
+        spawn_local(self.clone().keep_importing(log));
+        Ok(())
+    }
+
+    /// Calls `observer` now and after each change. Its flag is set if rules have changed.
+    pub fn observe(&self, observer: impl Fn(&ManagedAccess, bool) + 'static) {
+        observer(&self.compiled.borrow(), false);
+        self.observers.borrow_mut().push(Box::new(observer));
+    }
+
+    /// Returns the users and rules in effect.
+    pub fn document(&self) -> Arc<Document> {
+        self.document.borrow().clone()
+    }
+
+    /// Returns a barrier for new clients.
+    pub fn barrier(&self) -> AccessBarrier {
+        AccessBarrier {
+            log: self.log.clone(),
+            applied: self.applied.subscribe(),
+        }
+    }
+
+    /// Waits a short time until this version or a later one is in effect. Returns whether it is.
+    pub async fn wait_for(&self, version: u64) -> bool {
+        wait_for_version(self.applied.subscribe(), version).await
+    }
+
+    /// Returns whether changes can be stored.
+    pub fn is_writable(&self) -> bool {
+        self.path.is_some() || self.log.is_some()
+    }
+
+    /// Stores the successor that `prepare` returns for the newest document, and puts it into effect on this node. With a
+    /// `version`, the newest document must have it. Returns the document that was changed, and whether that succeeded.
+    ///
+    /// # Errors
+    /// `prepare` refuses the change.
+    pub async fn change<E>(
+        &self,
+        version: Option<u64>,
+        prepare: impl Fn(&Document) -> Result<Document, E>,
+    ) -> Result<(Arc<Document>, Result<(), CommitError>), E> {
+        let _turn = self.changing.lock().await;
+        let deadline = Instant::now() + CONFLICT_TIMEOUT;
+        loop {
+            let base = self.document();
+            if version.is_some_and(|version| version != base.version) {
+                return Ok((base, Err(CommitError::Conflict)));
+            }
+            let outcome = self.commit(&base, prepare(&base)?).await;
+            let may_repeat = version.is_none() && Instant::now() < deadline;
+            if outcome != Err(CommitError::Conflict) || !may_repeat {
+                return Ok((base, outcome));
+            }
+            self.wait_for(base.version + 1).await;
+        }
+    }
+
+    async fn commit(&self, base: &Document, mut next: Document) -> Result<(), CommitError> {
+        debug_assert!(self.is_writable() && next.version == base.version + 1);
+        let unavailable = |error: String| CommitError::Unavailable(error);
+        if next.head.origin.is_empty() {
+            let random = getrandom::u64().map_err(|error| unavailable(error.to_string()))?;
+            next.head.origin = format!("{random:016x}");
+        }
+        if let Some(log) = &self.log {
+            self.import(log).await?;
+            // The node may have replaced its own users and rules by those of the cluster, with the same version.
+            self.adopt(log).map_err(unavailable)?;
+            if !log.stores_generations().await {
+                next = next.without_generations();
+            }
+            let own = self.document();
+            if *own != *base && *own != base.clone().without_generations() {
+                return Err(CommitError::Conflict);
+            }
+            log.edit(base.version, next.entries_since(&own)).await?;
+            self.wait_for(next.version).await;
+            return Ok(());
+        }
+        let _writing = self.writing.lock().await;
+        if self.document().version != base.version {
+            return Err(CommitError::Conflict);
+        }
+        let (compiled, next) = (self.compile(&next).map_err(unavailable)?, Arc::new(next));
+        let saved = self.save(next.clone()).await;
+        saved.map_err(CommitError::Storage)?;
+        self.install(next, compiled);
+        Ok(())
+    }
+
+    fn load(&self, path: &Path) -> Result<(), String> {
+        let document = file::read(path).map_err(|error| error.to_string())?;
+        let compiled = self.compile(&document)?;
+        self.install(Arc::new(document), compiled);
+        Ok(())
+    }
+
+    fn compile(&self, document: &Document) -> Result<ManagedAccess, String> {
+        self.revision.set(self.revision.get() + 1);
+        document.compile(self.revision.get(), &self.pool)
+    }
+
+    fn install(&self, document: Arc<Document>, compiled: ManagedAccess) {
+        let before = self.document.replace(document.clone());
+        let have_rules_changed = before.rules != document.rules;
+        for observer in self.observers.borrow().iter() {
+            observer(&compiled, have_rules_changed);
+        }
+        self.compiled.replace(compiled);
+        self.applied.send_replace(document.version);
+        if document.version > 0 {
+            tracing::info!(
+                version = document.version,
+                users = document.users.len(),
+                rules = document.rules.len(),
+                "managed users and rules applied"
+            );
+        }
+    }
+
+    async fn save(&self, document: Arc<Document>) -> Result<(), String> {
+        let Some(path) = self.path.clone() else {
+            return Ok(());
+        };
+        let target = path.clone();
+        let written = spawn_blocking(move || file::write(&target, &document)).await;
+        let written = written.map_err(io::Error::other).flatten();
+        written.map_err(|error| format!("cannot write {}: {error}", path.display()))
+    }
+
+    /// Puts the document of the metadata log into effect. Until the node has caught up, its file may be newer.
+    fn adopt(&self, log: &AccessLog) -> Result<(), String> {
+        let ((version, entries), own) = (log.document(), self.document());
+        if version == 0 || (version <= own.version && !self.is_caught_up.get()) {
+            return Ok(());
+        }
+        let invalid = |error| format!("invalid users or rules in the metadata log: {error}");
+        let logged = Document::from_entries(version, &entries).map_err(invalid)?;
+        if logged == *own {
+            return Ok(());
+        }
+        let compiled = self.compile(&logged).map_err(invalid)?;
+        let is_successor = version > own.version && logged.head.origin == own.head.origin;
+        let is_import = || logged == Document::clone(&own).without_generations();
+        if own.version > 0 && !is_successor && !is_import() {
+            self.keep_replaced_file();
+        }
+        self.install(Arc::new(logged), compiled);
+        self.unsaved.notify_one();
+        Ok(())
+    }
+
+    fn keep_replaced_file(&self) {
+        let Some(path) = &self.path else { return };
+        let copy = path.with_extension("json.replaced");
+        // Unlike a copy, this also works on a full disk.
+        let error = std::fs::rename(path, &copy).err();
+        tracing::warn!(
+            copy = %copy.display(),
+            copy_error = error.map(tracing::field::display),
+            "the cluster has other managed users and rules than this node had, using those of the cluster"
+        );
+    }
+
+    /// Applies each change of the metadata log, until the node stops.
+    async fn follow(self: Rc<Self>, mut log: AccessLog) {
+        while log.changed().await {
+            if let Err(error) = self.adopt(&log) {
+                tracing::error!(
+                    error,
+                    "cannot apply managed users and rules, refusing new clients"
+                );
+            }
+        }
+    }
+
+    /// Keeps the file of a cluster node up to date. Changes take effect even if it cannot be written.
+    async fn keep_saved(self: Rc<Self>) {
+        loop {
+            self.unsaved.notified().await;
+            let mut is_logged = false;
+            while let Err(error) = self.save(self.document()).await {
+                if !std::mem::replace(&mut is_logged, true) {
+                    tracing::warn!(
+                        error,
+                        "cannot store managed users and rules outside the metadata log, retrying"
+                    );
+                }
+                sleep(RETRY_INTERVAL).await;
+            }
+        }
+    }
+
+    /// Copies the users and rules of this node into the metadata log if it is without any, as after
+    /// `dunlin cluster init` or `dunlin cluster recover`.
+    async fn import(&self, log: &AccessLog) -> Result<(), CommitError> {
+        let _writing = self.writing.lock().await;
+        let own = self.document();
+        if own.version == 0 || log.version() > 0 {
+            return Ok(());
+        }
+        let mut own = Document::clone(&own);
+        if !log.stores_generations().await {
+            own = own.without_generations();
+        }
+        let entries = own.entries_since(&Document::default());
+        log.import(own.version, entries).await
+    }
+
+    async fn keep_importing(self: Rc<Self>, log: AccessLog) {
+        let mut logged = None;
+        while let Err(error) = self.import(&log).await {
+            if error != CommitError::Conflict && logged.as_ref() != Some(&error) {
+                tracing::warn!(
+                    %error,
+                    "cannot share managed users and rules with the cluster, so they apply to this node only, retrying"
+                );
+                logged = Some(error);
+            }
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+}
+
+async fn wait_for_version(mut applied: watch::Receiver<u64>, version: u64) -> bool {
+    let reached = applied.wait_for(|applied| *applied >= version);
+    matches!(timeout(APPLY_TIMEOUT, reached).await, Ok(Ok(_)))
+}

@@ -1,0 +1,84 @@
+//! Limits for messages that operators and plugins publish without an MQTT connection.
+
+use std::num::NonZeroU16;
+
+use dunlin_codec::{Packet, Publish, Qos, Version, encoded_len};
+use dunlin_config::Config;
+use dunlin_connection::{CONTROL_TOPIC_REFUSAL, PublishRefusal, is_control_topic};
+use dunlin_topic::{TopicError, TopicName};
+
+/// Limits that the configuration sets for the messages of clients.
+#[derive(Clone, Copy, Debug)]
+pub struct MessageLimits {
+    topic_levels: usize,
+    topic_bytes: usize,
+    payload_bytes: u64,
+    packet_bytes: u64,
+}
+
+impl MessageLimits {
+    pub fn new(config: &Config) -> Self {
+        let limits = &config.limits;
+        MessageLimits {
+            topic_levels: limits.topic_levels.into(),
+            topic_bytes: limits.topic_length.into(),
+            payload_bytes: limits.payload_size.map_or(u64::MAX, |size| size.0),
+            packet_bytes: limits.packet_size.0,
+        }
+    }
+
+    /// Checks a message, and returns its topic.
+    ///
+    /// # Errors
+    /// The topic is invalid or reserved, or a client couldn't send the message. The error starts with the name of the
+    /// offending part.
+    pub fn check<'t>(
+        &self,
+        topic: &'t str,
+        payload: &[u8],
+        qos: Qos,
+    ) -> Result<TopicName<'t>, String> {
+        let exceeds = |part: &str, bytes: u64, key: &str, limit: u64| {
+            if bytes <= limit {
+                return Ok(());
+            }
+            Err(format!(
+                "{part} has {bytes} bytes, but limits.{key} allows {limit}"
+            ))
+        };
+        let (topic_bytes, limit) = (topic.len() as u64, self.topic_bytes as u64);
+        exceeds("topic:", topic_bytes, "topic_length", limit)?;
+        let name = match TopicName::new_bounded(topic, self.topic_levels) {
+            Ok(_) if is_control_topic(topic) => Err(CONTROL_TOPIC_REFUSAL.into()),
+            Ok(name) if name.is_system() => {
+                Err("names that start with $ are reserved for the broker".into())
+            }
+            Err(TopicError::TooDeep) => Err("exceeds limits.topic_levels".into()),
+            other => other.map_err(|error| error.to_string()),
+        };
+        let name = name.map_err(|why: String| format!("topic: {why}"))?;
+        let bytes = payload.len() as u64;
+        exceeds("payload:", bytes, "payload_size", self.payload_bytes)?;
+        let publish = Publish {
+            topic,
+            payload,
+            qos,
+            packet_id: (qos != Qos::AtMostOnce).then_some(NonZeroU16::MIN),
+            ..Publish::default()
+        };
+        let bytes = encoded_len(&Packet::Publish(publish), Version::Mqtt311) as u64;
+        exceeds(
+            "payload: the packet",
+            bytes,
+            "packet_size",
+            self.packet_bytes,
+        )?;
+        Ok(name)
+    }
+}
+
+/// Returns why a message is refused if the disk is low on space, or `None` if the message is never stored.
+pub fn refusal_on_full_disk(qos: Qos, retain: bool) -> Option<&'static str> {
+    let cause = PublishRefusal::StorageFull.cause();
+    cause.filter(|_| retain || qos != Qos::AtMostOnce)
+}

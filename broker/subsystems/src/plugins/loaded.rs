@@ -1,0 +1,361 @@
+//! The loaded plugins.
+
+use std::cell::{Cell, OnceCell, RefCell};
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use dunlin_auth::AccessPolicy;
+use dunlin_bridge::{ConnectorPlugin, Mapper};
+use dunlin_config::remote_systems::{ConnectorPlugins, SystemConfig};
+use dunlin_config::{Config, ListenerConfig, LoadedConfig, StoreKind};
+use dunlin_plugins::{
+    BreakerState, ConnectorDirection, Host, HostSettings, MetricValue, Plugin, PluginClass,
+    PluginSettings,
+};
+use dunlin_router::{Dispatch, Router};
+use tokio::task::spawn_local;
+
+use super::connector::PluginConnector;
+use super::digest::{file_digest, hex};
+use super::mapper::PluginMapper;
+use super::requests::{PluginRequests, execute_requests, request_channel};
+use super::settings::{connector_settings, plugin_settings};
+use super::stats::PluginStats;
+
+/// Loaded plugins, in the order in which they are called.
+pub struct Plugins {
+    /// Runtime for plugins. Created with the first plugin, because it reserves address space.
+    host: OnceCell<Host>,
+    host_settings: HostSettings,
+    requests: Arc<PluginRequests>,
+    loaded: Vec<LoadedPlugin>,
+}
+
+#[derive(Clone)]
+struct LoadedPlugin {
+    name: String,
+    /// Names of the listeners that use the plugin; all if empty.
+    listeners: Vec<String>,
+    settings: PluginSettings,
+    /// Digests of the TLS files from which the plugin was loaded.
+    tls_digests: [Option<[u8; 32]>; 4],
+    plugin: Plugin,
+    /// The plugin as the bridge crate calls it, if it is a connector. A running connector replaces its instances when it
+    /// gets another `Arc`.
+    connector: Option<Arc<PluginConnector>>,
+    /// Whether the next reload of the configuration loads the plugin again, even if its file and settings are
+    /// unchanged.
+    needs_reload: Cell<bool>,
+}
+
+impl Plugins {
+    /// Creates an empty set of plugins. Requests of plugins to the broker are executed on the current thread through
+    /// `dispatch`.
+    ///
+    /// # Errors
+    /// Never fails.
+    pub fn start(
+        loaded: &LoadedConfig,
+        router: &Arc<Router>,
+        dispatch: &Rc<RefCell<Dispatch>>,
+    ) -> Result<Self, String> {
+        let (requests, receiver) = request_channel(&loaded.config);
+        spawn_local(execute_requests(receiver, router.clone(), dispatch.clone()));
+        Ok(Self::empty(
+            code_cache(&loaded.config, loaded.is_failover),
+            requests,
+        ))
+    }
+
+    /// Loads the configured plugins to check them. Their requests to the broker are not executed.
+    ///
+    /// # Errors
+    /// A plugin cannot be loaded.
+    pub fn check(config: &Config) -> Result<Self, String> {
+        Self::empty(code_cache(config, false), request_channel(config).0).load(config)
+    }
+
+    fn empty(code_cache: Option<PathBuf>, requests: PluginRequests) -> Self {
+        let requests = Arc::new(requests);
+        Plugins {
+            host: OnceCell::new(),
+            host_settings: HostSettings {
+                code_cache,
+                broker: requests.clone(),
+            },
+            requests,
+            loaded: Vec::new(),
+        }
+    }
+
+    /// Loads the configured plugins. Reuses plugins with the same settings and file content.
+    ///
+    /// # Errors
+    /// A plugin cannot be loaded. The current plugins are not affected.
+    pub fn load(&self, config: &Config) -> Result<Self, String> {
+        let plugins = config.plugins.iter().map(|it| self.load_plugin(it));
+        let connectors = config.remote_systems.connectors.iter();
+        let connectors = connectors.map(|it| self.load_connector(it));
+        let loaded = plugins.chain(connectors).collect::<Result<_, _>>()?;
+        Ok(Plugins {
+            host: self.host.clone(),
+            host_settings: self.host_settings.clone(),
+            requests: self.requests.clone(),
+            loaded,
+        })
+    }
+
+    /// Applies the limits of a reloaded configuration to the messages that plugins publish.
+    pub fn set_limits(&self, config: &Config) {
+        self.requests.set_limits(config);
+    }
+
+    fn load_plugin(&self, wanted: &dunlin_config::PluginConfig) -> Result<LoadedPlugin, String> {
+        let invalid = |error: &str| format!("plugin {}: {error}", wanted.name);
+        let settings = plugin_settings(wanted).map_err(|error| invalid(&error))?;
+        let mut loaded = self.reuse_or_load(&wanted.name, settings)?;
+        if let Plugin::Connector(_) = loaded.plugin {
+            return Err(invalid("it is a connector; configure it in [[connectors]]"));
+        }
+        loaded.listeners.clone_from(&wanted.listeners);
+        Ok(loaded)
+    }
+
+    fn load_connector(
+        &self,
+        wanted: &dunlin_config::ConnectorConfig,
+    ) -> Result<LoadedPlugin, String> {
+        let invalid = |error: &str| format!("connector {}: {error}", wanted.name);
+        let settings = connector_settings(wanted).map_err(|error| invalid(&error))?;
+        let mut loaded = self.reuse_or_load(&wanted.name, settings)?;
+        let Plugin::Connector(plugin) = &loaded.plugin else {
+            let (path, class) = (wanted.path.display(), loaded.plugin.status().class);
+            let text = format!(
+                "{path} is no connector, its class is {class}; configure it in [[plugins]]"
+            );
+            return Err(invalid(&text));
+        };
+        let directions = [
+            ("topics", &wanted.topics, ConnectorDirection::Send),
+            (
+                "incoming_topics",
+                &wanted.incoming_topics,
+                ConnectorDirection::Receive,
+            ),
+        ];
+        for (key, _, direction) in directions.iter().filter(|it| !it.1.is_empty()) {
+            let checked = plugin.check(*direction);
+            checked.map_err(|error| {
+                invalid(&format!("{key} is set, but the plugin reports: {error}"))
+            })?;
+        }
+        let (address, plugin) = (wanted.address(), plugin.clone());
+        loaded
+            .connector
+            .get_or_insert_with(|| Arc::new(PluginConnector { address, plugin }));
+        Ok(loaded)
+    }
+
+    fn reuse_or_load(&self, name: &str, settings: PluginSettings) -> Result<LoadedPlugin, String> {
+        let (digest, tls) = (file_digest(&settings.path), &settings.tls);
+        let tls_files = [
+            &tls.authorities,
+            &tls.certificate,
+            &tls.key,
+            &tls.pinned_certificates,
+        ];
+        let tls_digests = tls_files.map(|file| file_digest(file.as_ref()?));
+        let same = |loaded: &&LoadedPlugin| {
+            loaded.name == name
+                && !loaded.needs_reload.get()
+                && loaded.settings == settings
+                && loaded.tls_digests == tls_digests
+                && Some(loaded.plugin.status().sha256) == digest
+        };
+        if let Some(loaded) = self.loaded.iter().find(same) {
+            return Ok(loaded.clone());
+        }
+        Ok(LoadedPlugin {
+            name: name.to_owned(),
+            listeners: Vec::new(),
+            plugin: self.load_new(name, &settings)?,
+            settings,
+            tls_digests,
+            connector: None,
+            needs_reload: Cell::new(false),
+        })
+    }
+
+    fn load_new(&self, name: &str, settings: &PluginSettings) -> Result<Plugin, String> {
+        let host = match self.host.get() {
+            Some(host) => host,
+            None => {
+                let host = Host::new(self.host_settings.clone())?;
+                self.host.get_or_init(|| host)
+            }
+        };
+        let plugin = host.load(name, settings);
+        let plugin = plugin.map_err(|error| error.to_string())?;
+        let status = plugin.status();
+        tracing::info!(
+            plugin = name,
+            class = %status.class,
+            version = status.version,
+            sha256 = hex(&status.sha256),
+            compiled = status.was_compiled,
+            "plugin loaded"
+        );
+        Ok(plugin)
+    }
+
+    /// Adds the plugins of a listener to its access policy.
+    pub fn extend_policy(&self, access: AccessPolicy, listener: &ListenerConfig) -> AccessPolicy {
+        self.extend_chain(access, &listener.label(), true)
+    }
+
+    /// Adds the plugins of a bridge to its access policy. `label` identifies the bridge. Authentication plugins are
+    /// skipped, because the configuration defines the identity of a bridge.
+    pub fn extend_bridge_policy(&self, access: AccessPolicy, label: &str) -> AccessPolicy {
+        self.extend_chain(access, label, false)
+    }
+
+    fn extend_chain(
+        &self,
+        mut access: AccessPolicy,
+        label: &str,
+        authenticates: bool,
+    ) -> AccessPolicy {
+        for LoadedPlugin {
+            listeners, plugin, ..
+        } in &self.loaded
+        {
+            if !listeners.is_empty() && !listeners.iter().any(|name| name == label) {
+                continue;
+            }
+            access = match plugin {
+                Plugin::Auth(_) if !authenticates => access,
+                Plugin::Auth(plugin) => access.with_authenticator(plugin.clone()),
+                Plugin::Acl(plugin) => access.with_authorizer(plugin.clone()).with_details(),
+                Plugin::Filter(plugin) => access.with_filter(plugin.clone()).with_details(),
+                // Bridges call these plugins directly, not through access policies.
+                Plugin::Bridge(_) | Plugin::Connector(_) => access,
+            };
+        }
+        access
+    }
+
+    /// Returns the plugin with this name as the mapper of a bridge.
+    ///
+    /// # Errors
+    /// There is no such plugin, or it is not a bridge plugin.
+    pub fn bridge_mapper(&self, name: &str, bridge: &str) -> Result<Arc<dyn Mapper>, String> {
+        let mut loaded = self.loaded.iter();
+        match loaded.find(|loaded| loaded.name == name) {
+            Some(LoadedPlugin {
+                plugin: Plugin::Bridge(plugin),
+                ..
+            }) => Ok(Arc::new(PluginMapper {
+                bridge: bridge.to_owned(),
+                plugin: plugin.clone(),
+            })),
+            Some(_) => Err(format!("map: plugin {name} is not a bridge plugin")),
+            None => Err(format!("map: no plugin is named {name:?}")),
+        }
+    }
+
+    /// Makes the next reload of the configuration load a plugin again. Returns whether the plugin exists.
+    pub fn mark_for_reload(&self, name: &str) -> bool {
+        let mut loaded = self.loaded.iter();
+        let found = loaded.find(|loaded| loaded.name == name);
+        found.map(|loaded| loaded.needs_reload.set(true)).is_some()
+    }
+
+    /// Returns the statistics of all plugins.
+    pub fn stats(&self) -> Vec<PluginStats> {
+        self.loaded.iter().map(stats_of).collect()
+    }
+
+    /// Returns the JSON Schema of each plugin, followed by those of the connectors. Null stands for a missing schema.
+    pub fn schemas(&self) -> Vec<serde_json::Value> {
+        let schemas = self
+            .loaded
+            .iter()
+            .map(|it| it.plugin.manifest().schema.clone());
+        schemas.map(Option::unwrap_or_default).collect()
+    }
+
+    /// Describes each plugin for `dunlin check`.
+    pub fn describe(&self) -> Vec<String> {
+        let describe = |LoadedPlugin {
+                            name,
+                            settings,
+                            plugin,
+                            ..
+                        }: &LoadedPlugin| {
+            let status = plugin.status();
+            let what = match status.class {
+                PluginClass::Auth => "authenticates clients",
+                PluginClass::Acl => "authorizes clients",
+                PluginClass::Filter => "filters published messages",
+                PluginClass::Bridge => "maps bridged messages",
+                PluginClass::Connector => "connects to a remote system",
+            };
+            let path = settings.path.display();
+            format!("{name} {what}: {path}, version {}", status.version)
+        };
+        self.loaded.iter().map(describe).collect()
+    }
+}
+
+impl ConnectorPlugins for Plugins {
+    fn connector(&self, name: &str) -> Result<Arc<dyn ConnectorPlugin>, String> {
+        let loaded = self.loaded.iter().find(|loaded| loaded.name == name);
+        match loaded.and_then(|loaded| loaded.connector.clone()) {
+            Some(connector) => Ok(connector),
+            None => Err("its plugin is not loaded".into()),
+        }
+    }
+}
+
+fn stats_of(LoadedPlugin { name, plugin, .. }: &LoadedPlugin) -> PluginStats {
+    let status = plugin.status();
+    let faults = status.faults.iter();
+    let numbers = status.metrics.into_iter();
+    PluginStats {
+        name: name.clone(),
+        class: status.class.as_str(),
+        version: status.version,
+        sha256: hex(&status.sha256),
+        breaker: match status.breaker_state {
+            BreakerState::Closed => "closed",
+            BreakerState::Open => "open",
+            BreakerState::HalfOpen => "half-open",
+        },
+        calls: status.calls,
+        faults: faults
+            .map(|(kind, count)| (kind.as_str(), *count))
+            .collect(),
+        busy_seconds: status.busy_time.as_secs_f64(),
+        call_durations: status.call_durations,
+        instances: status.instances as u64,
+        memory_bytes: status.memory_bytes as u64,
+        log_lines_dropped: status.log_lines_dropped,
+        custom_metrics: numbers
+            .map(|(name, number)| match number {
+                MetricValue::Counter(count) => (name, count as f64),
+                MetricValue::Gauge(value) => (name, value),
+            })
+            .collect(),
+    }
+}
+
+/// Returns the directory for compiled plugins, or `None` if the broker stores nothing on disk or the data directory
+/// doesn't exist yet. A failover instance, whose data directory is two levels below that of its node, uses the node's
+/// cache: compiling a large plugin would delay its clients by seconds.
+fn code_cache(config: &Config, is_failover: bool) -> Option<PathBuf> {
+    let levels_up = if is_failover { 2 } else { 0 };
+    let data_dir = config.data_dir.ancestors().nth(levels_up)?;
+    let has_data_dir = config.store == StoreKind::Disk && config.data_dir.is_dir();
+    has_data_dir.then(|| data_dir.join("plugins"))
+}

@@ -1,0 +1,101 @@
+//! Converts the configuration of a plugin into the settings of the plugin host.
+
+use dunlin_config::schema::text_file::read_secret_file;
+use dunlin_plugins::{
+    Grants, KeySetSettings, KeySource, LimitSettings, OnFailure, PluginSettings, TlsFiles,
+};
+
+/// Converts the configuration of a plugin into [`PluginSettings`].
+///
+/// # Errors
+/// A value of the plugin's configuration comes from a file or variable that is missing, or a key set has no source.
+pub fn plugin_settings(wanted: &dunlin_config::PluginConfig) -> Result<PluginSettings, String> {
+    let limits = &wanted.limits;
+    Ok(PluginSettings {
+        path: wanted.path.clone(),
+        sha256: wanted.sha256.map(|digest| digest.0),
+        config: wanted.config.resolve("config")?,
+        grants: Grants {
+            random: wanted.grants.random,
+            crypto: wanted.grants.crypto,
+            broker: wanted.grants.broker,
+            http: wanted.grants.http.clone(),
+            tcp: Vec::new(),
+        },
+        tls: TlsFiles::default(),
+        key_sets: wanted
+            .key_sets
+            .iter()
+            .map(key_set)
+            .collect::<Result<_, _>>()?,
+        limits: LimitSettings {
+            memory_bytes: Some(usize::try_from(limits.memory.0).unwrap_or(usize::MAX)),
+            deadline: *limits.deadline,
+            instances: limits.instances.map(|instances| instances as usize),
+            ..LimitSettings::default()
+        },
+        on_failure: match wanted.on_failure {
+            dunlin_config::OnFailure::Refuse => OnFailure::Refuse,
+            dunlin_config::OnFailure::Pass => OnFailure::Pass,
+        },
+        cases: wanted.cases.clone(),
+    })
+}
+
+/// Converts the configuration of a connector into [`PluginSettings`].
+///
+/// # Errors
+/// A value of the plugin's configuration comes from a file or variable that is missing.
+pub fn connector_settings(
+    wanted: &dunlin_config::ConnectorConfig,
+) -> Result<PluginSettings, String> {
+    Ok(PluginSettings {
+        path: wanted.path.clone(),
+        sha256: wanted.sha256.map(|digest| digest.0),
+        config: wanted.config.resolve("config")?,
+        grants: Grants {
+            random: wanted.grants.random,
+            crypto: wanted.grants.crypto,
+            broker: false,
+            http: wanted.grants.http.clone(),
+            tcp: wanted.grants.tcp.clone(),
+        },
+        tls: TlsFiles {
+            authorities: wanted.tls.authorities.first().cloned(),
+            certificate: wanted.tls.certificate.clone(),
+            key: wanted.tls.key.clone(),
+            pinned_certificates: wanted.tls.pinned_certificates.clone(),
+            server_name: wanted.tls.server_name.clone(),
+        },
+        key_sets: Vec::new(),
+        limits: LimitSettings {
+            memory_bytes: Some(usize::try_from(wanted.limits.memory.0).unwrap_or(usize::MAX)),
+            deadline: Some(wanted.limits.deadline),
+            ..LimitSettings::default()
+        },
+        on_failure: OnFailure::Refuse,
+        cases: wanted.cases.clone(),
+    })
+}
+
+fn key_set(wanted: &dunlin_config::KeySetConfig) -> Result<KeySetSettings, String> {
+    let secret = |text: &str| KeySource::Secret(text.as_bytes().to_vec());
+    let source = if let Some(url) = &wanted.url {
+        KeySource::Url(url.clone())
+    } else if let Some(file) = &wanted.file {
+        KeySource::File(file.clone())
+    } else if let Some(text) = &wanted.secret {
+        secret(text.reveal())
+    } else if let Some(file) = &wanted.secret_file {
+        secret(&read_secret_file(file)?)
+    } else {
+        return Err(format!("key set {} has no source", wanted.name));
+    };
+    Ok(KeySetSettings {
+        name: wanted.name.clone(),
+        source,
+        issuers: wanted.issuers.clone(),
+        audiences: wanted.audiences.clone(),
+        algorithms: wanted.algorithms.clone(),
+    })
+}

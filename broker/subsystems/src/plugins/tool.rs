@@ -1,0 +1,163 @@
+//! `dunlin plugin check` and `dunlin plugin test`, which run plugins in the same host as the broker.
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+
+use dunlin_config::schema::text_file;
+use dunlin_plugins::{
+    Broker, Grants, Host, HostSettings, Plugin, PluginClass, PluginSettings, inspect, parse_cases,
+    replay,
+};
+
+use super::digest::hex;
+use super::settings::{connector_settings, plugin_settings};
+
+/// Takes the place of the broker while a plugin is tested, and ignores the plugin's requests.
+struct NullBroker;
+
+impl Broker for NullBroker {
+    fn publish(&self, _: &str, _: &[u8], _: dunlin_codec::Qos, _: bool) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn disconnect(&self, _: &str) {}
+}
+
+fn host() -> Result<Host, String> {
+    Host::new(HostSettings {
+        code_cache: None,
+        broker: Arc::new(NullBroker),
+    })
+}
+
+/// Prints the properties of the plugin in this file.
+///
+/// # Errors
+/// The file is not a plugin that this broker can load.
+pub fn check(file: &Path) -> Result<(), String> {
+    let at = |error: String| format!("{}: {error}", file.display());
+    let bytes = fs::read(file).map_err(|error| at(text_file::describe_read_error(&error)))?;
+    let found = inspect(&host()?, &bytes).map_err(|error| at(error.message().to_owned()))?;
+    let manifest = &found.manifest;
+    let list = |words: Vec<String>| {
+        if words.is_empty() {
+            "none".to_owned()
+        } else {
+            words.join(", ")
+        }
+    };
+    println!("{} {}", manifest.name, manifest.version);
+    println!("world    {} of dunlin:plugin@0.1.0", found.class.world());
+    println!("imports  {}", list(found.imports.clone()));
+    let granted = |need: &dunlin_plugins::GrantName| need.as_str().to_owned();
+    println!(
+        "grants   {}",
+        list(found.required_grants.iter().map(granted).collect())
+    );
+    if !manifest.topics.is_empty() {
+        println!("topics   {}", manifest.topics.join(", "));
+    }
+    println!("size     {} KiB", found.bytes.div_ceil(1024));
+    println!("sha256   {}", hex(&found.sha256));
+    let undeclared = found
+        .required_grants
+        .iter()
+        .filter(|need| !manifest.grants.contains(need));
+    let undeclared = list(undeclared.map(granted).collect());
+    match undeclared.as_str() {
+        "none" => Ok(()),
+        missing => Err(at(format!(
+            "the manifest doesn't declare these grants: {missing}; add them"
+        ))),
+    }
+}
+
+/// Runs the recorded test cases of a plugin, and prints a line for each case.
+///
+/// # Errors
+/// A test case failed, a file cannot be read, or the plugin cannot be loaded.
+pub fn test(
+    file: &Path,
+    cases: &Path,
+    config: Option<&Path>,
+    settings: Option<&Path>,
+) -> Result<(), String> {
+    let plugin = load(file, config, settings)?;
+    let at = |error: String| format!("{}: {error}", cases.display());
+    let text = fs::read_to_string(cases);
+    let text = text.map_err(|error| at(text_file::describe_read_error(&error)))?;
+    let cases = parse_cases(&text).map_err(at)?;
+    let mut failed = 0;
+    for case in &cases {
+        let replayed = replay(&plugin, case).map_err(|error| format!("{}: {error}", case.name))?;
+        let verdict = if replayed.passed { "ok    " } else { "FAILED" };
+        let result = if replayed.passed {
+            format!("  {}", replayed.actual)
+        } else {
+            format!(
+                "\n       expected {}\n       got      {}",
+                case.expect, replayed.actual
+            )
+        };
+        println!(
+            "{verdict} {:>8.1} us {:>6} KiB  {}{result}",
+            replayed.elapsed.as_secs_f64() * 1e6,
+            replayed.peak_memory_bytes.div_ceil(1024),
+            case.name,
+        );
+        failed += usize::from(!replayed.passed);
+    }
+    match failed {
+        0 => {
+            println!("{} cases, all as expected", cases.len());
+            Ok(())
+        }
+        failed => Err(at(format!(
+            "{failed} of {} cases failed; fix the plugin, or update the cases if they describe an earlier version of it",
+            cases.len()
+        ))),
+    }
+}
+
+/// Loads a plugin with the settings in the file `table`, or with default settings and all kinds of grants if `table` is
+/// `None`.
+fn load(file: &Path, config: Option<&Path>, table: Option<&Path>) -> Result<Plugin, String> {
+    let host = host()?;
+    let mut wanted = match table {
+        Some(table) if is_connector(&host, file) => {
+            connector_settings(&dunlin_config::file::read_plugin(table)?)?
+        }
+        Some(table) => plugin_settings(&dunlin_config::file::read_plugin(table)?)?,
+        None => PluginSettings {
+            grants: Grants {
+                random: true,
+                crypto: true,
+                broker: true,
+                http: vec!["https://example.org".to_owned()],
+                // Test cases only reach their recorded servers.
+                tcp: vec!["example.org:*".to_owned()],
+            },
+            ..PluginSettings::new(file)
+        },
+    };
+    wanted.path = file.to_owned();
+    if let Some(config) = config {
+        let at = |error: String| format!("{}: {error}", config.display());
+        let text = text_file::read_text(config).map_err(at)?;
+        wanted.config = serde_json::from_str(&text).map_err(|error| {
+            let error = text_file::describe_json_error(&text, &error);
+            at(format!("invalid JSON: {error}"))
+        })?;
+    }
+    let loaded = host.load("test", &wanted);
+    loaded.map_err(|error| error.to_string())
+}
+
+/// Returns whether a file contains a connector. Errors are reported when the file is loaded.
+fn is_connector(host: &Host, file: &Path) -> bool {
+    let found = fs::read(file)
+        .ok()
+        .and_then(|bytes| inspect(host, &bytes).ok());
+    found.is_some_and(|found| found.class == PluginClass::Connector)
+}

@@ -1,0 +1,23 @@
+//! Validates the files that a configuration refers to, without starting the broker.
+
+use dunlin_auth::AccessPolicy;
+use dunlin_config::Config;
+
+use crate::bridges;
+use crate::plugins::Plugins;
+use crate::telemetry::Collector;
+use crate::wiring::{AccessFiles, check_listeners};
+
+/// Loads the plugins, certificates, users and access rules of a configuration, to find their errors. Returns the plugins
+/// and the access policy of each listener.
+///
+/// # Errors
+/// A file is invalid or cannot be read.
+pub fn check_referenced_files(config: &Config) -> Result<(Plugins, Vec<AccessPolicy>), String> {
+    let plugins = Plugins::check(config)?;
+    let files = AccessFiles::read(config);
+    let policies = check_listeners(config, &plugins, &files)?;
+    bridges::prepare(config, &plugins, &files, 0)?;
+    Collector::from_config(&config.opentelemetry)?;
+    Ok((plugins, policies))
+}

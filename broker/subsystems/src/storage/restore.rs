@@ -1,0 +1,93 @@
+//! Loads the store on a separate thread, so that the broker answers health checks and signals meanwhile.
+
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use dunlin_config::{Config, LoadedConfig};
+use dunlin_log::Directory;
+use dunlin_metrics::Registry;
+use dunlin_router::Router;
+use dunlin_store::Preload;
+use dunlin_time::Clock;
+use tokio::sync::oneshot;
+
+use super::{RestoreProgress, Storage};
+use crate::wiring;
+
+/// Maximum time for which a failover instance waits until its parent has stopped writing the replica.
+const REPLICA_LOCK_TIMEOUT: Duration = Duration::from_secs(2);
+/// Interval at which a failover instance tries to lock the replica.
+const REPLICA_LOCK_INTERVAL: Duration = Duration::from_millis(2);
+
+/// Result of loading the store.
+pub struct Restored {
+    /// The store. The thread that writes changes to it is not started yet.
+    pub storage: Storage,
+    /// Clock that continues from the previous process.
+    pub clock: Clock,
+    /// Router with the stored sessions and messages, without connections.
+    pub router: Arc<Router>,
+    /// Time that loading the store took.
+    pub duration: Duration,
+}
+
+/// Loads the store into a new router. If this future is dropped, exit the process, because the thread that reads the
+/// store continues.
+///
+/// # Errors
+/// The data directory cannot be used. The error message names the fix.
+pub async fn restore(
+    loaded: &LoadedConfig,
+    metrics: &Arc<Registry>,
+    progress: &Arc<RestoreProgress>,
+    preload: Preload,
+) -> Result<Restored, String> {
+    let (config, metrics, progress) = (loaded.config.clone(), metrics.clone(), progress.clone());
+    let is_failover = loaded.is_failover;
+    let (done, result) = oneshot::channel();
+    thread::Builder::new()
+        .name("restore".into())
+        .spawn(move || {
+            if is_failover {
+                wait_for_replica(&config);
+            }
+            // Sending fails if the process is about to exit.
+            let _ = done.send(read(&config, metrics, &progress, preload));
+        })
+        .map_err(|error| format!("cannot start to read data_dir: {error}"))?;
+    let ended = |_| Err("the thread that reads data_dir has crashed; see the log".into());
+    result.await.unwrap_or_else(ended)
+}
+
+fn wait_for_replica(config: &Config) {
+    let started = Instant::now();
+    while Directory::open(&config.data_dir).is_err() && started.elapsed() < REPLICA_LOCK_TIMEOUT {
+        thread::sleep(REPLICA_LOCK_INTERVAL);
+    }
+}
+
+fn read(
+    config: &Config,
+    metrics: Arc<Registry>,
+    progress: &RestoreProgress,
+    preload: Preload,
+) -> Result<Restored, String> {
+    let start = Instant::now();
+    let storage = Storage::open(config, progress, preload)?;
+    let clock = storage.clock();
+    let counters = metrics.register_thread();
+    let router = Router::new(
+        wiring::router_settings(config),
+        clock,
+        storage.store(),
+        metrics,
+    );
+    storage.restore(&router, &counters);
+    Ok(Restored {
+        storage,
+        clock,
+        router,
+        duration: start.elapsed(),
+    })
+}

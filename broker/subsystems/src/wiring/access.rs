@@ -1,0 +1,157 @@
+//! Access policies of listeners.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use dunlin_auth::{
+    AccessPolicy, AllowAnonymous, CertificateUsername, HashingPool, PasswordAuthenticator,
+};
+use dunlin_config::{Config, ListenerConfig};
+
+use super::access_files::AccessFiles;
+use super::sockets::{load_transport, socket_settings};
+use crate::plugins::Plugins;
+
+/// Checks all files of the listeners without opening a socket. Returns the access policy of each listener.
+///
+/// # Errors
+/// A file is invalid or cannot be read. The error has one line for each problem.
+pub fn check_listeners(
+    config: &Config,
+    plugins: &Plugins,
+    files: &AccessFiles,
+) -> Result<Vec<AccessPolicy>, String> {
+    let logins = LoginState::default();
+    let check = |listener: &ListenerConfig| {
+        for settings in socket_settings(config, listener)? {
+            load_transport(listener, &settings)?;
+        }
+        load_access_policy(config, listener, plugins, files, &logins, 0)
+    };
+    let (mut rules, mut errors) = (Vec::new(), Vec::new());
+    for checked in config.listeners.iter().map(check) {
+        match checked {
+            Ok(access) => rules.push(access),
+            Err(error) => errors.push(error),
+        }
+    }
+    // Remove repeated errors, because listeners usually share their password and ACL files.
+    errors.dedup();
+    if errors.is_empty() {
+        Ok(rules)
+    } else {
+        Err(errors.join("\n"))
+    }
+}
+
+/// Whether clients of a listener with this policy can authenticate, or have to.
+pub fn has_logins(rules: &AccessPolicy) -> bool {
+    rules.supports_login() || rules.anonymous() == AllowAnonymous::No
+}
+
+/// State of password checks that is kept when the configuration is reloaded.
+#[derive(Default)]
+pub struct LoginState {
+    /// Thread pool for slow password hashes.
+    pub pool: Arc<HashingPool>,
+    /// Password files that have contained a user since the broker started. If such a file is empty later, saving it may
+    /// have failed on a full disk. So logins still count as configured, and `allow_anonymous = "auto"` refuses
+    /// anonymous clients.
+    files_with_users: RefCell<BTreeSet<PathBuf>>,
+}
+
+/// Builds the access policy of a listener from its password file, ACL file and plugins. `generation` is the number of
+/// configurations applied since the start, including this one.
+///
+/// # Errors
+/// A file cannot be read, or is invalid in the line that the error names.
+pub fn load_access_policy(
+    config: &Config,
+    listener: &ListenerConfig,
+    plugins: &Plugins,
+    files: &AccessFiles,
+    logins: &LoginState,
+    generation: u32,
+) -> Result<AccessPolicy, String> {
+    let settings = config.access.for_listener(&listener.access);
+    // The rule for anonymous clients is replaced below, because its default depends on whether clients can log in.
+    let mut access = AccessPolicy::new(AllowAnonymous::No).with_generation(generation);
+    if listener.access.use_subject_as_username {
+        access = access.with_certificate_username(CertificateUsername::Subject);
+    } else if listener.access.use_identity_as_username {
+        access = access.with_certificate_username(CertificateUsername::CommonName);
+    }
+    let mut users_to_check = None;
+    if let Some(file) = &settings.password_file {
+        let users = files.passwords(file)?;
+        let has_it = |other: &&ListenerConfig| {
+            config.access.for_listener(&other.access).password_file == settings.password_file
+        };
+        // Log the problems of a password file once, even if several listeners share it.
+        if config
+            .listeners
+            .iter()
+            .find(has_it)
+            .map(ListenerConfig::label)
+            == Some(listener.label())
+        {
+            for problem in users.problems() {
+                tracing::warn!("{problem}");
+            }
+            if users.has_lost_users() {
+                tracing::warn!(
+                    file = %file.display(),
+                    "the password file is empty or cut off, disconnecting its missing users; their sessions are \
+                     kept until the file is complete again"
+                );
+            }
+            users_to_check = Some(users.clone());
+        }
+        let mut with_users = logins.files_with_users.borrow_mut();
+        if users.users().next().is_some() {
+            with_users.insert(file.clone());
+        }
+        let passwords = PasswordAuthenticator::new(users, logins.pool.clone());
+        let passwords = passwords.map_err(|error| error.to_string())?;
+        let passwords = passwords.with_earlier_users(with_users.contains(file));
+        access = access.with_password_file(file.clone(), passwords);
+    }
+    if let Some(file) = &settings.acl_file {
+        let rules = files.rules(file)?;
+        let names = users_to_check.iter().flat_map(|users| users.users());
+        let lost = rules.users_without_patterns(names);
+        if let Some(first) = lost.first() {
+            tracing::warn!(
+                file = %file.display(),
+                user = first,
+                users = lost.len(),
+                "ACL patterns with %u do not apply to users whose names contain \"/\", \"+\" or \"#\"; write \
+                 topic rules for these users"
+            );
+        }
+        access = access.with_acl_file(rules);
+    }
+    // Managed users and rules extend the files of `[access]`. They must not give access to a listener with its own files.
+    if settings.password_file == config.access.password_file {
+        let is_automatic = settings.allow_anonymous == dunlin_config::AnonymousAccess::Auto;
+        access = access.accepting_managed_users(is_automatic);
+    }
+    if settings.acl_file == config.access.acl_file {
+        access = access.accepting_managed_rules();
+    }
+    if !settings.check_retain_source {
+        access = access.without_retain_source_check();
+    }
+    let access = plugins.extend_policy(access, listener);
+    let anonymous = match settings.allow_anonymous {
+        dunlin_config::AnonymousAccess::Auto if access.supports_login() => AllowAnonymous::No,
+        dunlin_config::AnonymousAccess::Auto | dunlin_config::AnonymousAccess::Loopback => {
+            AllowAnonymous::LoopbackOnly
+        }
+        dunlin_config::AnonymousAccess::No => AllowAnonymous::No,
+        dunlin_config::AnonymousAccess::Yes => AllowAnonymous::Yes,
+    };
+    Ok(access.with_anonymous(anonymous))
+}
