@@ -2,14 +2,10 @@
 //! broker is also started in the root file system of the image. Static binaries and binaries for
 //! other processors are not covered, because building them takes ten minutes each.
 
-#[path = "clients/program.rs"]
-#[allow(dead_code, reason = "each test binary uses a part of the module")]
-mod program;
-
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use program::Program;
+use dunlin_testkit::{Program, binary};
 
 #[test]
 fn release_builds_packages_and_a_working_image() {
@@ -17,7 +13,7 @@ fn release_builds_packages_and_a_working_image() {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../.github/release/make");
     let mut make = Command::new(script);
     make.arg(directory.path())
-        .args(["--binary", env!("CARGO_BIN_EXE_dunlin")])
+        .args(["--binary", binary()])
         // Skips the compression of the Debian package, which takes minutes for a debug binary.
         .env("DPKG_DEB_COMPRESSOR_TYPE", "none");
     let output = Program::start(&mut make).succeed().join("\n");

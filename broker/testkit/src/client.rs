@@ -1,6 +1,9 @@
+//! The MQTT client of the tests.
+
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream};
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -10,12 +13,24 @@ use dunlin_codec::{
     Version, encode,
 };
 
-use super::{Broker, Frame, id, properties};
+use crate::{Frame, id, properties};
 
 /// Time limit for each expected packet.
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// Session expiry interval in seconds, for tests with sessions that outlive their connection.
 const SESSION_EXPIRY: u32 = 300;
+
+/// A broker that accepts TCP connections.
+pub trait Dial {
+    /// Opens a connection to the broker.
+    fn dial(&self) -> TcpStream;
+}
+
+impl<T: Dial> Dial for Arc<T> {
+    fn dial(&self) -> TcpStream {
+        T::dial(self)
+    }
+}
 
 /// A client without background tasks: it sends and receives packets only when the test calls one of its methods.
 pub struct Client {
@@ -32,7 +47,7 @@ pub struct Client {
 /// Functions that create and connect test clients.
 impl Client {
     /// Opens a connection without sending CONNECT.
-    pub fn open(broker: &Broker, version: Version) -> Client {
+    pub fn open(broker: &impl Dial, version: Version) -> Client {
         Client::over(broker.dial(), version)
     }
 
@@ -56,7 +71,7 @@ impl Client {
     }
 
     /// Sends CONNECT, and returns the client and the CONNACK.
-    pub fn request(broker: &Broker, connect: &Connect<'_>) -> (Client, Frame) {
+    pub fn request(broker: &impl Dial, connect: &Connect<'_>) -> (Client, Frame) {
         Client::request_over(broker.dial(), connect)
     }
 
@@ -73,14 +88,14 @@ impl Client {
     }
 
     /// Connects, and checks that the broker accepts the connection.
-    pub fn accepted(broker: &Broker, connect: &Connect<'_>) -> Client {
+    pub fn accepted(broker: &impl Dial, connect: &Connect<'_>) -> Client {
         let (client, connack) = Client::request(broker, connect);
         assert_eq!(connack.connack().reason, ReasonCode::Success);
         client
     }
 
     /// Connects with a clean session that ends with the connection.
-    pub fn clean(broker: &Broker, version: Version, client_id: &str) -> Client {
+    pub fn clean(broker: &impl Dial, version: Version, client_id: &str) -> Client {
         let connect = Connect {
             version,
             client_id,
@@ -91,7 +106,7 @@ impl Client {
     }
 
     /// Connects with a persistent session. Returns whether the session existed.
-    pub fn resuming(broker: &Broker, version: Version, client_id: &str) -> (Client, bool) {
+    pub fn resuming(broker: &impl Dial, version: Version, client_id: &str) -> (Client, bool) {
         let properties = properties(&[Property::SessionExpiryInterval(SESSION_EXPIRY)]);
         let connect = Connect {
             version,
@@ -140,6 +155,7 @@ impl Client {
     }
 
     /// Receives the next packet, or `None` if the broker closes the connection.
+    #[allow(clippy::should_implement_trait, reason = "a client is not an iterator")]
     pub fn next(&mut self) -> Option<Frame> {
         let set_aside = self.set_aside.pop_front();
         set_aside.or_else(|| self.read())

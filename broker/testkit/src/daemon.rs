@@ -10,21 +10,17 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dunlin_codec::{Connect, ReasonCode, Version};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use super::support::Client;
+use crate::{Client, Wait, binary};
 
 /// Time limit for each event that a test waits for.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Interval between two checks of a condition.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
-
-/// Path of the tested binary.
-pub const BINARY: &str = env!("CARGO_BIN_EXE_dunlin");
+const WAIT: Wait = Wait::up_to(TIMEOUT);
 
 /// A running `dunlin` process. Dropping it kills the process.
 pub struct Daemon {
@@ -87,7 +83,7 @@ impl Daemon {
 
     fn spawn(directory: TempDir, toml: &str) -> Daemon {
         write(&directory.path().join("dunlin.toml"), toml);
-        Daemon::launch(Command::new(BINARY), directory)
+        Daemon::launch(Command::new(binary()), directory)
     }
 
     fn launch(program: Command, directory: TempDir) -> Daemon {
@@ -258,14 +254,8 @@ impl Daemon {
 
     /// Waits until the process ends.
     pub fn wait(&mut self) -> ExitStatus {
-        let start = Instant::now();
-        loop {
-            if let Some(status) = self.process.try_wait().expect("a child") {
-                return status;
-            }
-            assert!(start.elapsed() < TIMEOUT, "it does not end");
-            thread::sleep(POLL_INTERVAL);
-        }
+        let status = || self.process.try_wait().expect("a child");
+        WAIT.some("the process ends", status)
     }
 }
 

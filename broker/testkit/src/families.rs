@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 /// Returns the rows of the table below this heading in the README of the metrics.
 pub fn table(heading: &str) -> Vec<String> {
-    let readme = include_str!("../../../metrics/README.md");
+    let readme = include_str!("../../metrics/README.md");
     let (_, section) = readme
         .split_once(&format!("\n## {heading}\n"))
         .expect("a heading");

@@ -10,8 +10,7 @@ use std::time::{Duration, Instant};
 
 use dunlin_codec::{Connect, Packet, Property, Publish, Qos, ReasonCode, Version, encode};
 
-use crate::daemon::{Daemon, dial};
-use crate::support::{Client, id, properties};
+use crate::{Client, Daemon, dial, id, properties};
 
 /// Time limit for each packet that a client waits for.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -152,7 +151,7 @@ impl Subscriber {
 
 /// Runs publishers on one broker and a subscriber on the same or another one, and checks that all messages arrive.
 pub fn expect_all(from: &Daemon, publishers: &[Publisher], to: &Daemon, subscriber: &Subscriber) {
-    let client = subscriber.connect(to, &crate::support::fresh("subscriber"), "t/#");
+    let client = subscriber.connect(to, &crate::fresh("subscriber"), "t/#");
     let missing = AtomicUsize::new(publishers.iter().map(Publisher::messages).sum());
     thread::scope(|scope| {
         for (number, publisher) in publishers.iter().enumerate() {

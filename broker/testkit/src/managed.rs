@@ -3,8 +3,7 @@
 use dunlin_codec::{Connect, Property, Qos, ReasonCode, Version, Will};
 use serde_json::{Value, json};
 
-use crate::daemon::Daemon;
-use crate::support::{Client, properties};
+use crate::{Client, Daemon, properties};
 
 /// Sends a request for a path below `/api/v1/`, and returns the status and the parsed response.
 pub fn request(node: &Daemon, method: &str, path: &str, body: &Value) -> (u16, Value) {

@@ -1,18 +1,13 @@
 //! Runs Debian's Mosquitto as a broker.
 
 use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 
 use dunlin_codec::{Connect, Version};
 use tempfile::TempDir;
 
-use crate::daemon::dial;
-use crate::ports::free_port;
-use crate::support::Client;
-
-/// Time limit for Mosquitto to listen.
-pub const TIMEOUT: Duration = Duration::from_secs(20);
+use crate::{Client, Wait, dial, free_port};
 
 /// A running Mosquitto. Dropping it kills the process.
 pub struct Mosquitto {
@@ -22,14 +17,26 @@ pub struct Mosquitto {
 }
 
 impl Mosquitto {
-    /// Starts Mosquitto with one listener and these additional lines of configuration.
+    /// Starts Mosquitto with one listener that accepts anonymous clients.
+    pub fn open() -> Mosquitto {
+        Mosquitto::start("allow_anonymous true\n")
+    }
+
+    /// Starts Mosquitto with one listener and these additional lines of configuration. `{dir}` stands for its directory.
     pub fn start(lines: &str) -> Mosquitto {
+        Mosquitto::prepared(lines, |_| ())
+    }
+
+    /// Like [`Mosquitto::start`]. `prepare` writes the files that the lines refer to.
+    pub fn prepared(lines: &str, prepare: impl FnOnce(&Path)) -> Mosquitto {
         let directory = TempDir::new().expect("a directory");
+        prepare(directory.path());
         let port = free_port();
+        let path = directory.path().display().to_string();
         let config = format!(
-            "user root\npersistence true\npersistence_location {}/\nmax_queued_messages 0\n\
-             autosave_interval 0\nlistener {port} 127.0.0.1\n{lines}",
-            directory.path().display()
+            "user root\npersistence true\npersistence_location {path}/\nmax_queued_messages 0\n\
+             autosave_interval 0\nlistener {port} 127.0.0.1\n{}\n",
+            lines.replace("{dir}", &path)
         );
         std::fs::write(directory.path().join("mosquitto.conf"), config).expect("a file");
         let process = launch(&directory, port);
@@ -38,6 +45,11 @@ impl Mosquitto {
             directory,
             port,
         }
+    }
+
+    /// Returns the directory with the configuration and the data.
+    pub fn directory(&self) -> &Path {
+        self.directory.path()
     }
 
     /// Opens a TCP connection to Mosquitto.
@@ -57,6 +69,12 @@ impl Mosquitto {
     /// Starts Mosquitto again with the data that it saved.
     pub fn start_again(&mut self) {
         self.process = launch(&self.directory, self.port);
+    }
+
+    /// Stops Mosquitto and starts it again with the data that it saved.
+    pub fn restart(&mut self) {
+        self.stop();
+        self.start_again();
     }
 
     /// Connects a client with a clean session to Mosquitto.
@@ -86,10 +104,9 @@ fn launch(directory: &TempDir, port: u16) -> Child {
         .stderr(Stdio::null())
         .spawn()
         .expect("mosquitto is installed");
-    let start = Instant::now();
-    while TcpStream::connect(("127.0.0.1", port)).is_err() {
-        assert!(start.elapsed() < TIMEOUT, "mosquitto does not listen");
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    let listens = || TcpStream::connect(("127.0.0.1", port)).is_ok();
+    Wait::seconds(60)
+        .every_ms(5)
+        .until("mosquitto listens", listens);
     process
 }

@@ -1,7 +1,10 @@
+//! Paths of programs, and processes with a time limit.
+
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Seek, Write};
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::LazyLock;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -9,15 +12,35 @@ use std::time::{Duration, Instant};
 /// Time limit for a process to print an expected line, and to exit.
 const PROCESS_TIMEOUT: Duration = Duration::from_secs(120);
 
+/// Returns the path of the `dunlin` binary that Cargo has built together with this test.
+pub fn binary() -> &'static str {
+    static PATH: LazyLock<String> = LazyLock::new(|| {
+        std::env::var("CARGO_BIN_EXE_dunlin").unwrap_or_else(|_| {
+            // Without Cargo's environment, only the location of the test is known: target/PROFILE/deps/TEST.
+            let test = std::env::current_exe().expect("the path of this test");
+            let binary = test.parent().expect("a folder").with_file_name("dunlin");
+            assert!(
+                binary.is_file(),
+                "{binary:?} is missing; run `cargo build -p dunlin`"
+            );
+            binary.to_str().expect("a path in UTF-8").to_owned()
+        })
+    });
+    &PATH
+}
+
 /// Returns the path of a file that `.ci/setup` installed below `target/clients`.
 pub fn installed(path: &str) -> PathBuf {
     let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/clients");
     PathBuf::from(root).join(path)
 }
 
-/// Returns the path of a script in `tests/clients/scripts`.
+/// Returns the path of a script in `broker/server/tests/clients/scripts`.
 pub fn script(name: &str) -> PathBuf {
-    let scripts = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/scripts");
+    let scripts = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../server/tests/clients/scripts"
+    );
     PathBuf::from(scripts).join(name)
 }
 

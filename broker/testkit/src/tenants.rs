@@ -2,8 +2,7 @@
 
 use dunlin_codec::{Connect, Property, Qos, ReasonCode, Version};
 
-use crate::daemon::{Daemon, dial};
-use crate::support::{Client, properties};
+use crate::{Client, Daemon, dial, properties};
 
 /// Listeners with the mount points `a/` and `b/`. Tests add a third one without a mount point.
 pub const LISTENERS: &str = "\n[[listeners]]\naddress = \"127.0.0.1:0\"\nmount_point = \"a/\"\n\

@@ -1,17 +1,8 @@
-//! Support for end-to-end tests: a broker process, and a client that can send any packet, valid or not.
-#![allow(dead_code, reason = "every test binary uses its part of it")]
-
-mod broker;
-mod client;
-mod frame;
+//! Names, IDs and properties for packets.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use dunlin_codec::{PacketId, PropertiesBuf, Property, Version};
-
-pub use broker::Broker;
-pub use client::Client;
-pub use frame::Frame;
 
 /// MQTT 3.1.1 and 5, for tests that run with both versions.
 pub const BOTH: [Version; 2] = [Version::Mqtt311, Version::Mqtt5];

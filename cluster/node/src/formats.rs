@@ -4,7 +4,7 @@
 mod clients;
 mod files;
 mod frames;
-#[path = "../../meta/tests/support/golden.rs"]
+#[path = "../../meta/tests/meta/golden.rs"]
 pub(crate) mod golden;
 mod messages;
 

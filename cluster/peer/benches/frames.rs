@@ -3,7 +3,8 @@
 //! `cargo bench -p dunlin-peer` measures several loads, `cargo bench -p dunlin-peer -- 10000 1` only the given one:
 //! 10,000 frames per second in bursts of one.
 
-#[path = "../tests/cluster/mod.rs"]
+#[path = "../tests/peer/cluster.rs"]
+#[allow(dead_code, reason = "the benchmark uses a part of it")]
 mod cluster;
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

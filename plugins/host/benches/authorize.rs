@@ -3,7 +3,8 @@
 //!
 //! Prints the minimum and median CPU time per call over 21 rounds. The guest does almost nothing.
 
-#[path = "../tests/common/mod.rs"]
+#[path = "../tests/host/common.rs"]
+#[allow(dead_code, reason = "the benchmark uses a part of it")]
 mod common;
 
 use std::{

@@ -1,17 +1,15 @@
 //! Tests with real InfluxDB and VictoriaMetrics servers, which `.ci/setup` installs.
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
-use std::{
-    cell::Cell,
-    fs::{self, File},
-    io::{self, Read, Write},
-    net::{TcpListener, TcpStream},
-    path::Path,
-    process::{Child, Command},
-    rc::Rc,
-    thread,
-    time::{Duration, Instant},
-};
+use std::cell::Cell;
+use std::fs::File;
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::path::Path;
+use std::process::{Child, Command};
+use std::rc::Rc;
+use std::time::Duration;
+use std::{fs, io};
 
 use dunlin_sdk::{
     Connector, cases, clock,
@@ -19,6 +17,7 @@ use dunlin_sdk::{
     http::{self, Request, Response},
     mock,
 };
+use dunlin_testkit::Wait;
 use influx::Influx;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -76,7 +75,7 @@ impl Server {
                 port,
                 directory,
             };
-            let running = eventually(|| match server.process.try_wait().unwrap() {
+            let running = WAIT.some("the server", || match server.process.try_wait().unwrap() {
                 Some(_) => Some(false),
                 None => Request::get(server.url("/ping"))
                     .send()
@@ -121,7 +120,7 @@ impl Server {
 
     /// Waits for a number of samples in VictoriaMetrics, and returns their names, tags and values.
     fn samples(&self, count: usize) -> Vec<String> {
-        eventually(|| {
+        WAIT.some("the server", || {
             Request::get(self.url("/internal/force_flush"))
                 .send()
                 .unwrap();
@@ -149,16 +148,7 @@ impl Drop for Server {
     }
 }
 
-fn eventually<T>(mut attempt: impl FnMut() -> Option<T>) -> T {
-    let start = Instant::now();
-    loop {
-        if let Some(result) = attempt() {
-            return result;
-        }
-        assert!(start.elapsed() < DEADLINE, "timed out");
-        thread::sleep(Duration::from_millis(50));
-    }
-}
+const WAIT: Wait = Wait::up_to(DEADLINE).every_ms(50);
 
 /// Sends a request with HTTP/1.0, whose responses aren't chunked.
 fn forward(request: &Request) -> io::Result<Response> {

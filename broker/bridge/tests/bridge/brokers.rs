@@ -1,18 +1,19 @@
 //! Test brokers, each in its own process, and bridges between them.
 
 use std::io::{self, BufRead, BufReader};
-use std::net::{TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, OnceLock};
-use std::thread::{self, JoinHandle, sleep};
-use std::time::{Duration, Instant};
+use std::thread;
+use std::thread::JoinHandle;
+use std::time::Duration;
 
 use dunlin_bridge::{
     BridgeSettings, Direction, GaveUp, IdentityMapper, LocalBroker, Mapper, Qos, RestartDelay,
     StatusSnapshot, SystemSettings, SystemStatus, TopicRule,
 };
+use dunlin_testkit::Wait;
 use tempfile::TempDir;
 use tokio::sync::oneshot;
 
@@ -20,17 +21,8 @@ use crate::client::TIMEOUT;
 
 /// Name of the thread that runs a bridge. The test finds the thread's CPU time in `/proc` by this name.
 const THREAD: &str = "bridge";
-/// Interval between two checks of a condition.
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
-
-/// Polls until the condition holds. Panics after a timeout.
-pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !condition() {
-        assert!(start.elapsed() < TIMEOUT, "{what}: not in time");
-        sleep(POLL_INTERVAL);
-    }
-}
+/// Time limit and interval for each condition that a test waits for.
+pub const WAIT: Wait = Wait::up_to(TIMEOUT).every_ms(5);
 
 /// A `dunlin` process that listens on a unix socket and stores its data on disk.
 pub struct Dunlin {
@@ -114,90 +106,6 @@ fn dunlin() -> &'static Path {
     })
 }
 
-/// A Mosquitto process, in most tests the remote broker of a bridge.
-pub struct Mosquitto {
-    process: Child,
-    directory: TempDir,
-    pub port: u16,
-}
-
-impl Mosquitto {
-    pub fn start() -> Mosquitto {
-        Mosquitto::with_config("allow_anonymous true\n", |_| ())
-    }
-
-    /// Starts Mosquitto with additional lines in its configuration. `prepare` writes the files that these lines refer
-    /// to. `{dir}` in `lines` stands for the directory of these files.
-    pub fn with_config(lines: &str, prepare: impl FnOnce(&Path)) -> Mosquitto {
-        let directory = TempDir::new().expect("a directory");
-        prepare(directory.path());
-        let port = free_port();
-        let path = directory.path().display().to_string();
-        let config = format!(
-            "per_listener_settings false\nuser root\npersistence true\n\
-             persistence_location {path}/\nmax_queued_messages 0\nautosave_interval 0\n\
-             listener {port} 127.0.0.1\n{}\n",
-            lines.replace("{dir}", &path)
-        );
-        std::fs::write(directory.path().join("mosquitto.conf"), config).expect("a file");
-        let process = Mosquitto::launch(directory.path(), port);
-        Mosquitto {
-            process,
-            directory,
-            port,
-        }
-    }
-
-    pub fn directory(&self) -> &Path {
-        self.directory.path()
-    }
-
-    /// Stops Mosquitto normally and starts it again with the data that it saved.
-    pub fn restart(&mut self) {
-        self.stop();
-        self.process = Mosquitto::launch(self.directory.path(), self.port);
-    }
-
-    pub fn stop(&mut self) {
-        let kill = Command::new("kill")
-            .arg(self.process.id().to_string())
-            .status();
-        assert!(kill.expect("kill").success());
-        self.process.wait().expect("a child");
-    }
-
-    pub fn start_again(&mut self) {
-        self.process = Mosquitto::launch(self.directory.path(), self.port);
-    }
-
-    fn launch(directory: &Path, port: u16) -> Child {
-        let process = Command::new("mosquitto")
-            .arg("-c")
-            .arg(directory.join("mosquitto.conf"))
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("mosquitto is installed");
-        wait_until("mosquitto listens", || {
-            TcpStream::connect(("127.0.0.1", port)).is_ok()
-        });
-        process
-    }
-}
-
-impl Drop for Mosquitto {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
-
-/// Finds an unused port, because Mosquitto cannot report a port that the system chose.
-pub fn free_port() -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    listener.local_addr().expect("an address").port()
-}
-
 /// Local broker that listens on a unix socket.
 struct SocketBroker(PathBuf);
 
@@ -265,17 +173,12 @@ impl RunningBridge {
     }
 
     pub fn wait_connected(&self) {
-        let start = Instant::now();
-        while !self.status().connected {
-            let why = self.status().last_error;
-            assert!(start.elapsed() < TIMEOUT, "not connected: {why:?}");
-            sleep(POLL_INTERVAL);
-        }
+        WAIT.matching(|| self.status(), |status| status.connected);
     }
 
     /// Waits until the bridge reports an error, and returns the error.
     pub fn wait_for_error(&self) -> String {
-        wait_until("an error", || self.status().last_error.is_some());
+        WAIT.until("an error", || self.status().last_error.is_some());
         self.status().last_error.expect("it is there")
     }
 

@@ -7,8 +7,9 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use dunlin_bridge::{BridgeSettings, Direction, Qos, Version};
 use dunlin_codec::{Decoded, Packet, decode};
 use dunlin_session::client::Options;
+use dunlin_testkit::Mosquitto;
 
-use crate::brokers::{Dunlin, Mosquitto, RunningBridge, bridge, rule};
+use crate::brokers::{Dunlin, RunningBridge, bridge, rule};
 use crate::client::{TIMEOUT, TestClient};
 
 /// A broker that supports one MQTT version, and reports QoS and RETAIN of each message it accepts.
@@ -112,7 +113,7 @@ fn messages_are_downgraded_after_the_broker_closes_the_connection() {
 fn a_refused_will_is_downgraded() {
     let near = Dunlin::start();
     for refuses in ["max_qos 0", "retain_available false"] {
-        let far = Mosquitto::with_config(&format!("allow_anonymous true\n{refuses}\n"), |_| ());
+        let far = Mosquitto::start(&format!("allow_anonymous true\n{refuses}\n"));
         let name = refuses.replace(' ', "-");
         let rules = vec![rule("t", Direction::Out, Qos::AtLeastOnce, "", "")];
         let running = RunningBridge::start_connected(bridge(&name, far.port, rules), near.socket());

@@ -6,12 +6,10 @@ use dunlin_bridge::{
     BridgeSettings, Direction, IdentityMapper, Qos, SystemSettings, TlsSettings, Version,
 };
 use dunlin_session::client::Options;
-use rcgen::{
-    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa,
-    KeyPair,
-};
+use dunlin_testkit::tls::{Authority, Purpose};
+use dunlin_testkit::{Mosquitto, free_port};
 
-use crate::brokers::{Dunlin, Mosquitto, RunningBridge, bridge, free_port, rule};
+use crate::brokers::{Dunlin, RunningBridge, bridge, rule};
 use crate::client::TestClient;
 
 fn out() -> Vec<dunlin_bridge::TopicRule> {
@@ -21,7 +19,7 @@ fn out() -> Vec<dunlin_bridge::TopicRule> {
 #[test]
 fn a_wrong_password_is_reported() {
     let near = Dunlin::start();
-    let far = Mosquitto::with_config(
+    let far = Mosquitto::prepared(
         "allow_anonymous false\npassword_file {dir}/passwords\n",
         |directory| {
             let file = directory.join("passwords");
@@ -69,50 +67,18 @@ fn refused_connections_and_unknown_hosts_are_reported() {
 }
 
 /// A certificate authority, and certificates that it has issued for a server and a client.
-struct Certificates {
-    authority: String,
-    server: (String, String),
-    client: (String, String),
-}
-
-fn certificates(name: &str) -> Certificates {
-    let mut params = CertificateParams::default();
-    params
-        .distinguished_name
-        .push(DnType::CommonName, "an authority");
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let issuer = CertifiedIssuer::self_signed(params, key()).expect("an authority");
-    let sign = |name: &str, purpose| {
-        let mut params = CertificateParams::new([name.to_owned()]).expect("a name");
-        params.distinguished_name.push(DnType::CommonName, name);
-        params.extended_key_usages = vec![purpose];
-        let key = key();
-        let certificate = params.signed_by(&key, &issuer).expect("a certificate");
-        (certificate.pem(), key.serialize_pem())
-    };
-    Certificates {
-        server: sign(name, ExtendedKeyUsagePurpose::ServerAuth),
-        client: sign("bridge", ExtendedKeyUsagePurpose::ClientAuth),
-        authority: issuer.pem(),
-    }
-}
-
-fn key() -> KeyPair {
-    KeyPair::generate().expect("a key")
-}
-
 const TLS: &str = "allow_anonymous true\ncafile {dir}/ca.pem\ncertfile {dir}/server.pem\n\
                    keyfile {dir}/server.key\nrequire_certificate true\n";
 
-fn write(directory: &Path, certificates: &Certificates) {
-    for (name, text) in [
-        ("ca.pem", &certificates.authority),
-        ("server.pem", &certificates.server.0),
-        ("server.key", &certificates.server.1),
-        ("client.pem", &certificates.client.0),
-        ("client.key", &certificates.client.1),
-    ] {
-        std::fs::write(directory.join(name), text).expect("a file");
+/// Writes the certificates of a new authority, a server and a client to each directory.
+fn write_certificates(directories: &[&Path]) {
+    let authority = Authority::new("an authority");
+    let server = authority.issue_for("localhost", Purpose::ServerAuth);
+    let client = authority.issue_for("bridge", Purpose::ClientAuth);
+    for directory in directories {
+        std::fs::write(directory.join("ca.pem"), authority.pem()).expect("a file");
+        server.write(directory, "server.pem", "server.key");
+        client.write(directory, "client.pem", "client.key");
     }
 }
 
@@ -120,9 +86,7 @@ fn write(directory: &Path, certificates: &Certificates) {
 fn tls_with_client_certificates_and_its_errors() {
     let near = Dunlin::start();
     let ours = tempfile::TempDir::new().expect("a directory");
-    let good = certificates("localhost");
-    write(ours.path(), &good);
-    let far = Mosquitto::with_config(TLS, |directory| write(directory, &good));
+    let far = Mosquitto::prepared(TLS, |theirs| write_certificates(&[ours.path(), theirs]));
     let tls = TlsSettings {
         authorities: vec![ours.path().join("ca.pem")],
         certificate: Some(ours.path().join("client.pem")),
@@ -137,7 +101,7 @@ fn tls_with_client_certificates_and_its_errors() {
     let running = RunningBridge::start_connected(with("localhost", tls.clone()), near.socket());
     let mut here = TestClient::connect_unix(&near.socket(), Options::default());
     here.publish("t", b"1", Qos::AtLeastOnce, false);
-    crate::brokers::wait_until("it crosses", || running.status().outgoing.messages == 1);
+    crate::brokers::WAIT.until("it crosses", || running.status().outgoing.messages == 1);
     running.stop().expect("no error");
 
     let error = |settings| RunningBridge::start(settings, near.socket()).wait_for_error();
@@ -153,7 +117,7 @@ fn tls_with_client_certificates_and_its_errors() {
 
     // `insecure` skips the check of the server's name, but not of the certificate chain.
     let others = tempfile::TempDir::new().expect("a directory");
-    write(others.path(), &certificates("localhost"));
+    write_certificates(&[others.path()]);
     let stranger = TlsSettings {
         authorities: vec![others.path().join("ca.pem")],
         ..insecure

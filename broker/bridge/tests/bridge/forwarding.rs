@@ -5,8 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use dunlin_bridge::{BridgeSettings, Direction, Mapper, MapperError, Qos, TransitMessage, Version};
 use dunlin_session::client::Options;
+use dunlin_testkit::Mosquitto;
 
-use crate::brokers::{Dunlin, Mosquitto, RunningBridge, bridge, rule, wait_until};
+use crate::brokers::{Dunlin, RunningBridge, WAIT, bridge, rule};
 use crate::client::TestClient;
 
 const VERSIONS: [Version; 3] = [Version::Mqtt31, Version::Mqtt311, Version::Mqtt5];
@@ -14,7 +15,7 @@ const QOS_LEVELS: [Qos; 3] = [Qos::AtMostOnce, Qos::AtLeastOnce, Qos::ExactlyOnc
 
 #[test]
 fn messages_are_forwarded_both_ways_with_prefixes_and_every_qos() {
-    let (near, far) = (Dunlin::start(), Mosquitto::start());
+    let (near, far) = (Dunlin::start(), Mosquitto::open());
     for version in VERSIONS {
         let name = format!("cross{version:?}");
         let rules = vec![
@@ -45,7 +46,7 @@ fn messages_are_forwarded_both_ways_with_prefixes_and_every_qos() {
             assert_eq!((topic, received.qos), ("down/x", qos), "{version:?}");
             assert!(received.names.is_empty(), "bridges are not to be seen");
         }
-        wait_until("the counters", || running.status().in_flight == 0);
+        WAIT.until("the counters", || running.status().in_flight == 0);
         assert_eq!(running.status().outgoing.messages, 3);
         assert_eq!(running.status().incoming.messages, 3);
         running.stop().expect("no error");
@@ -54,7 +55,7 @@ fn messages_are_forwarded_both_ways_with_prefixes_and_every_qos() {
 
 #[test]
 fn the_qos_of_a_rule_is_a_maximum() {
-    let (near, far) = (Dunlin::start(), Mosquitto::start());
+    let (near, far) = (Dunlin::start(), Mosquitto::open());
     let rules = vec![rule("t", Direction::Out, Qos::AtLeastOnce, "", "")];
     let _running = RunningBridge::start_connected(bridge("most", far.port, rules), near.socket());
     let mut there = TestClient::connect_tcp(far.port, Options::default());
@@ -66,7 +67,7 @@ fn the_qos_of_a_rule_is_a_maximum() {
 
 #[test]
 fn retained_messages_are_forwarded_on_connect_and_stay_retained() {
-    let (near, far) = (Dunlin::start(), Mosquitto::start());
+    let (near, far) = (Dunlin::start(), Mosquitto::open());
     let mut here = TestClient::connect_unix(&near.socket(), Options::default());
     let mut there = TestClient::connect_tcp(far.port, Options::default());
     here.publish("up/before", b"1", Qos::AtLeastOnce, true);
@@ -80,7 +81,7 @@ fn retained_messages_are_forwarded_on_connect_and_stay_retained() {
     let running =
         RunningBridge::start_connected(bridge("retained", far.port, rules.clone()), near.socket());
     let carried = |running: &RunningBridge, out, back| {
-        wait_until("both ways", || {
+        WAIT.until("both ways", || {
             running.status().outgoing.messages == out && running.status().incoming.messages == back
         });
     };
@@ -118,7 +119,7 @@ fn retained_messages_are_forwarded_on_connect_and_stay_retained() {
 
 #[test]
 fn a_topic_shared_both_ways_does_not_echo() {
-    let (near, far) = (Dunlin::start(), Mosquitto::start());
+    let (near, far) = (Dunlin::start(), Mosquitto::open());
     for version in [Version::Mqtt311, Version::Mqtt5] {
         let name = format!("both{version:?}");
         let filter = format!("{name}/#");
@@ -148,7 +149,7 @@ fn a_topic_shared_both_ways_does_not_echo() {
 
 #[test]
 fn two_bridges_between_the_same_brokers_do_not_loop() {
-    let (one, other) = (Dunlin::start(), Mosquitto::start());
+    let (one, other) = (Dunlin::start(), Mosquitto::open());
     // Both bridges run in this process, which makes no difference for the brokers.
     let rules = vec![rule("t/#", Direction::Both, Qos::AtLeastOnce, "", "")];
     let first =
@@ -161,19 +162,19 @@ fn two_bridges_between_the_same_brokers_do_not_loop() {
         let status = running.status();
         status.outgoing.filtered + status.incoming.filtered
     };
-    wait_until("it is recognized", || {
+    WAIT.until("it is recognized", || {
         filtered(&first) + filtered(&second) == 2
     });
     here.publish("t/y", b"end", Qos::AtLeastOnce, false);
     let copies = here.receive_until(b"end").len();
     // `here` receives the original message, and at most one copy from each bridge.
     assert!((1..=3).contains(&copies), "{copies}");
-    wait_until("it is over", || filtered(&first) + filtered(&second) == 4);
+    WAIT.until("it is over", || filtered(&first) + filtered(&second) == 4);
 }
 
 #[test]
 fn the_bridge_publishes_its_state() {
-    let (mut near, mut far) = (Dunlin::start(), Mosquitto::start());
+    let (mut near, mut far) = (Dunlin::start(), Mosquitto::open());
     let rules = vec![rule("x", Direction::Out, Qos::AtLeastOnce, "", "")];
     // Use a topic outside `$SYS`, because Dunlin doesn't let clients publish there.
     let settings = BridgeSettings {
@@ -198,7 +199,7 @@ fn the_bridge_publishes_its_state() {
     there.subscribe("state/#", Qos::AtLeastOnce);
     connected(&mut there);
     near.crash_and_restart();
-    wait_until("our broker is back", || {
+    WAIT.until("our broker is back", || {
         let error = running.status().last_error.unwrap_or_default();
         error.contains("local broker") && running.status().local_connected
     });
@@ -234,7 +235,7 @@ impl Mapper for UppercaseMapper {
 
 #[test]
 fn a_mapper_changes_drops_and_delays_messages() {
-    let (near, far) = (Dunlin::start(), Mosquitto::start());
+    let (near, far) = (Dunlin::start(), Mosquitto::open());
     let rules = vec![rule("t", Direction::Out, Qos::AtLeastOnce, "", "")];
     let shout = Arc::new(UppercaseMapper(AtomicBool::new(false)));
     let map: Arc<dyn Mapper> = shout.clone();
@@ -251,5 +252,5 @@ fn a_mapper_changes_drops_and_delays_messages() {
     shout.0.store(true, Ordering::Relaxed);
     let all = [there.next(), there.next()].map(|received| received.payload);
     assert_eq!(all, [b"ONE", b"TWO"]);
-    wait_until("the count", || running.status().outgoing.filtered == 1);
+    WAIT.until("the count", || running.status().outgoing.filtered == 1);
 }

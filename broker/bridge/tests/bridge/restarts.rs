@@ -4,8 +4,9 @@ use std::collections::HashMap;
 
 use dunlin_bridge::{BridgeSettings, Direction, Qos, Version};
 use dunlin_session::client::Options;
+use dunlin_testkit::Mosquitto;
 
-use crate::brokers::{Dunlin, Mosquitto, RunningBridge, bridge, rule, wait_until};
+use crate::brokers::{Dunlin, RunningBridge, WAIT, bridge, rule};
 use crate::client::{Received, TestClient, persistent_session};
 
 const MESSAGES: u32 = 20_000;
@@ -21,7 +22,7 @@ enum Failure {
 
 /// Forwards [`MESSAGES`] messages to the remote broker during a failure, and returns the number of duplicates.
 fn duplicates_of_outgoing(failure: Failure, qos: Qos, version: Version) -> usize {
-    let (mut near, mut far) = (Dunlin::start(), Mosquitto::start());
+    let (mut near, mut far) = (Dunlin::start(), Mosquitto::open());
     let settings = BridgeSettings {
         version,
         ..bridge(
@@ -38,7 +39,7 @@ fn duplicates_of_outgoing(failure: Failure, qos: Qos, version: Version) -> usize
     publish(&near, qos, 0..MESSAGES / 2);
     let mut running = RunningBridge::start(settings.clone(), near.socket());
     let carried = |running: &RunningBridge, count: u64| {
-        wait_until("half way", || running.status().outgoing.messages >= count);
+        WAIT.until("half way", || running.status().outgoing.messages >= count);
     };
     carried(&running, u64::from(MESSAGES / 8));
     let before = running.status().outgoing.messages;
@@ -141,14 +142,14 @@ fn bridge_crashes_at_qos_1_and_2() {
 
 /// Forwards [`MESSAGES`] messages from the remote broker during a failure, and returns the number of duplicates.
 fn duplicates_of_incoming(failure: Failure) -> usize {
-    let (mut near, mut far) = (Dunlin::start(), Mosquitto::start());
+    let (mut near, mut far) = (Dunlin::start(), Mosquitto::open());
     let rules = vec![rule("t/#", Direction::In, Qos::ExactlyOnce, "", "")];
     TestClient::connect_unix(&near.socket(), persistent_session("keeper"))
         .subscribe("t/#", Qos::ExactlyOnce);
     // Run the bridge once to create its session on the remote broker, which then stores messages for the bridge.
     let settings = bridge("ingress", far.port, rules);
     let running = RunningBridge::start_connected(settings.clone(), near.socket());
-    wait_until("a message", || {
+    WAIT.until("a message", || {
         send(&far, "t/first", 0..1);
         running.status().incoming.messages > 0
     });
@@ -156,7 +157,7 @@ fn duplicates_of_incoming(failure: Failure) -> usize {
     send(&far, "t/x", 0..MESSAGES / 2);
     let running = RunningBridge::start(settings, near.socket());
     let carried = || running.status().incoming.messages;
-    wait_until("its part", || carried() >= u64::from(MESSAGES / 8));
+    WAIT.until("its part", || carried() >= u64::from(MESSAGES / 8));
     assert!(
         carried() < u64::from(MESSAGES / 2),
         "too late: {}",

@@ -5,8 +5,9 @@
 use std::time::Instant;
 
 use dunlin_bridge::{BridgeSettings, Direction, Qos};
+use dunlin_testkit::Mosquitto;
 
-use crate::brokers::{Mosquitto, RunningBridge, bridge, rule, wait_until};
+use crate::brokers::{RunningBridge, WAIT, bridge, rule};
 use crate::client::{TestClient, persistent_session};
 
 const MESSAGES: u64 = 100_000;
@@ -20,12 +21,11 @@ fn speed() {
         (Qos::AtLeastOnce, 1000),
         (Qos::ExactlyOnce, 100),
     ] {
-        let near = Mosquitto::with_config(
+        let near = Mosquitto::start(
             "allow_anonymous true\nqueue_qos0_messages true\n\
                               listener 0 {dir}/mqtt\n",
-            |_| (),
         );
-        let far = Mosquitto::with_config("allow_anonymous true\n", |_| ());
+        let far = Mosquitto::open();
         let settings = BridgeSettings {
             receive_maximum,
             notifications: false,
@@ -49,7 +49,7 @@ fn speed() {
             Qos::AtMostOnce => MESSAGES / 2,
             _ => MESSAGES,
         };
-        wait_until("enough of them", || carried() >= enough);
+        WAIT.until("enough of them", || carried() >= enough);
         let took = start.elapsed().as_secs_f64();
         let rate = carried() as f64 / took;
         let cpu = running.cpu_seconds() / carried() as f64 * 1e6;

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use dunlin_bridge::{BridgeSettings, Direction, Qos, StartMode};
 use dunlin_session::client::Options;
+use dunlin_testkit::{Mosquitto, free_port};
 
-use crate::brokers::{Dunlin, Mosquitto, RunningBridge, bridge, free_port, rule, wait_until};
+use crate::brokers::{Dunlin, RunningBridge, WAIT, bridge, rule};
 use crate::client::TestClient;
 
 fn out() -> Vec<dunlin_bridge::TopicRule> {
@@ -14,7 +15,7 @@ fn out() -> Vec<dunlin_bridge::TopicRule> {
 
 #[test]
 fn a_lazy_bridge_connects_for_queued_messages_and_disconnects_when_idle() {
-    let (near, far) = (Dunlin::start(), Mosquitto::start());
+    let (near, far) = (Dunlin::start(), Mosquitto::open());
     let settings = BridgeSettings {
         start: StartMode::Lazy {
             threshold: 3,
@@ -24,7 +25,7 @@ fn a_lazy_bridge_connects_for_queued_messages_and_disconnects_when_idle() {
     };
     let running = RunningBridge::start(settings, near.socket());
     let status = || running.status();
-    wait_until("its local broker", || status().local_connected);
+    WAIT.until("its local broker", || status().local_connected);
     let mut there = TestClient::connect_tcp(far.port, Options::default());
     there.subscribe("t", Qos::AtLeastOnce);
     let mut here = TestClient::connect_unix(&near.socket(), Options::default());
@@ -38,14 +39,14 @@ fn a_lazy_bridge_connects_for_queued_messages_and_disconnects_when_idle() {
         here.publish("t", b"3", Qos::AtLeastOnce, false);
         let all = [there.next(), there.next(), there.next()].map(|received| received.payload);
         assert_eq!(all, [b"1", b"2", b"3"]);
-        wait_until("it leaves", || !status().connected);
+        WAIT.until("it leaves", || !status().connected);
     }
     running.stop().expect("no error");
 }
 
 #[test]
 fn a_bridge_with_start_type_once_ends_with_its_connection() {
-    let (near, mut far) = (Dunlin::start(), Mosquitto::start());
+    let (near, mut far) = (Dunlin::start(), Mosquitto::open());
     let settings = BridgeSettings {
         start: StartMode::Once,
         ..bridge("once", far.port, out())
@@ -58,7 +59,7 @@ fn a_bridge_with_start_type_once_ends_with_its_connection() {
 
 #[test]
 fn the_next_address_is_used_after_a_failure() {
-    let (near, far) = (Dunlin::start(), Mosquitto::start());
+    let (near, far) = (Dunlin::start(), Mosquitto::open());
     for round_robin in [false, true] {
         let settings = BridgeSettings {
             addresses: vec![

@@ -12,7 +12,7 @@ use std::time::Duration;
 use dunlin_bridge::{BatchSettings, IdentityMapper, Mapper, Qos, RestartDelay, WebhookSettings};
 use dunlin_session::client::Options;
 
-use crate::brokers::{Dunlin, RunningBridge, wait_until};
+use crate::brokers::{Dunlin, RunningBridge, WAIT};
 use crate::client::TestClient;
 
 /// Settings of a webhook for `t/#`, with short retry delays.
@@ -50,7 +50,7 @@ fn start_with_mapper(
     map: Arc<dyn Mapper>,
 ) -> RunningBridge {
     let running = RunningBridge::start_with_mapper(settings.clone(), near.socket(), map);
-    wait_until("its local broker", || running.status().local_connected);
+    WAIT.until("its local broker", || running.status().local_connected);
     running
 }
 

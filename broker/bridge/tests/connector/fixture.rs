@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dunlin_bridge::{
     BatchSettings, ConnectorSettings, IdentityMapper, MessageOutcome, PluginSlot, PolledMessage,
     Qos, RestartDelay, Role, SkipOutcome, StatusSnapshot, SystemSettings, SystemStatus,
 };
+use dunlin_testkit::Wait;
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 
@@ -120,11 +121,8 @@ impl Fixture {
     }
 
     pub fn wait_for_status(&self, is_reached: impl Fn(&StatusSnapshot) -> bool) {
-        let start = Instant::now();
-        while !is_reached(&self.status.snapshot()) {
-            assert!(start.elapsed() < TIMEOUT, "{:?}", self.status.snapshot());
-            thread::sleep(Duration::from_millis(5));
-        }
+        let wait = Wait::up_to(TIMEOUT).every_ms(5);
+        wait.matching(|| self.status.snapshot(), is_reached);
     }
 
     #[track_caller]

@@ -1,10 +1,9 @@
 //! Runs the checks of the fuzz targets on the seed corpus, with original and mutated inputs.
-#![allow(missing_docs, reason = "tests")]
 
 use std::fs;
 use std::path::Path;
 
-#[path = "../fuzz/checks.rs"]
+#[path = "../../fuzz/checks.rs"]
 mod checks;
 
 /// Number of mutated copies of each input in the corpus.

@@ -1,19 +1,13 @@
 //! Tests with many random crashes.
 
 use dunlin_log::Durability;
+use dunlin_testkit::scaled;
 
 use crate::model::{Counts, Violation};
 use crate::run::{DiskFailure, Plan};
 
 /// Number of crashes in a long test, multiplied by `DUNLIN_TEST_SCALE`. Short tests have a quarter of it.
-const CRASHES: u64 = 100;
-
-fn scale(small: u64) -> u64 {
-    match std::env::var("DUNLIN_TEST_SCALE") {
-        Ok(scale) => small * scale.parse::<u64>().expect("DUNLIN_TEST_SCALE: a number"),
-        Err(_) => small,
-    }
-}
+const CRASHES: usize = 100;
 
 /// Returns the seed in `DUNLIN_CRASH_SEED`, to repeat a single run.
 fn only_seed() -> Option<u64> {
@@ -57,31 +51,35 @@ fn crash(name: &str, crashes: u64, plan: impl Fn(u64) -> Plan) -> Counts {
 
 #[test]
 fn nothing_acknowledged_is_lost_and_no_qos_2_message_duplicated() {
-    let total = crash("crashes", scale(CRASHES), Plan::new);
+    let total = crash("crashes", scaled(CRASHES) as u64, Plan::new);
     assert!(only_seed().is_some() || total.delivered > total.crashes);
 }
 
 #[test]
 fn data_recovered_after_a_kill_survives_a_power_loss() {
-    crash("kills, then power losses", scale(CRASHES / 4), |seed| {
-        Plan {
+    crash(
+        "kills, then power losses",
+        scaled(CRASHES / 4) as u64,
+        |seed| Plan {
             alternate_crashes: true,
+            ..Plan::new(seed)
+        },
+    );
+}
+
+#[test]
+fn without_fsync_a_kill_loses_nothing_and_a_power_loss_only_recent_data() {
+    crash("durability = \"os\"", scaled(CRASHES / 4) as u64, |seed| {
+        Plan {
+            durability: Durability::Os,
             ..Plan::new(seed)
         }
     });
 }
 
 #[test]
-fn without_fsync_a_kill_loses_nothing_and_a_power_loss_only_recent_data() {
-    crash("durability = \"os\"", scale(CRASHES / 4), |seed| Plan {
-        durability: Durability::Os,
-        ..Plan::new(seed)
-    });
-}
-
-#[test]
 fn a_failed_sync_acknowledges_nothing() {
-    crash("failed syncs", scale(CRASHES / 4), |seed| Plan {
+    crash("failed syncs", scaled(CRASHES / 4) as u64, |seed| Plan {
         disk_failure: DiskFailure::SyncFails,
         ..Plan::new(seed)
     });
@@ -89,7 +87,7 @@ fn a_failed_sync_acknowledges_nothing() {
 
 #[test]
 fn a_full_disk_loses_nothing_that_was_acknowledged() {
-    let total = crash("full disks", scale(CRASHES), |seed| Plan {
+    let total = crash("full disks", scaled(CRASHES) as u64, |seed| Plan {
         disk_failure: DiskFailure::Full,
         ..Plan::new(seed)
     });

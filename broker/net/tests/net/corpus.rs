@@ -1,10 +1,9 @@
 //! Runs the checks of the fuzz targets with the committed corpus of inputs.
-#![allow(missing_docs, reason = "tests")]
 
 use std::fs;
 use std::path::Path;
 
-#[path = "../fuzz/checks.rs"]
+#[path = "../../fuzz/checks.rs"]
 mod checks;
 
 fn replay(target: &str, check: fn(&[u8])) {

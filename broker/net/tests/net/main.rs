@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod authority;
+mod corpus;
 mod plain;
 mod proxy;
 mod quic;

@@ -1,5 +1,4 @@
 //! Sessions restored from the store after a restart.
-#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 use std::cell::RefCell;
 use std::collections::VecDeque;

@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use dunlin_codec::{Connect, Property, Qos, Version};
+use dunlin_testkit::{Client, Daemon, properties};
 use serde_json::{Value, json};
 
 use super::commands::dunlin;
-use crate::daemon::Daemon;
-use crate::support::{self, Client};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -26,7 +25,7 @@ fn next_message(client: &mut Client, topic: &str) -> Value {
 
 /// Creates the session of an offline client, and fills its queue of ten messages.
 fn fill_queue(daemon: &Daemon) {
-    let properties = support::properties(&[Property::SessionExpiryInterval(300)]);
+    let properties = properties(&[Property::SessionExpiryInterval(300)]);
     let mut client = daemon.client_with(&Connect {
         version: Version::Mqtt5,
         client_id: "historian",

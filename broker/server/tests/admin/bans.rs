@@ -1,13 +1,10 @@
 //! Bans of clients: those that operators create, and those that the broker creates automatically.
 
 use std::io::Write;
-use std::time::{Duration, Instant};
 
 use dunlin_codec::{Connect, ReasonCode, Version};
+use dunlin_testkit::{Client, Daemon, LISTENER, Wait};
 use serde_json::Value;
-
-use crate::daemon::{Daemon, LISTENER};
-use crate::support::Client;
 
 fn connect(client_id: &str) -> Connect<'_> {
     Connect {
@@ -43,14 +40,9 @@ fn a_manual_ban_lasts_until_it_is_lifted_and_survives_a_restart() {
     client.expect_end(ReasonCode::AdministrativeAction);
     assert_eq!(daemon.ask(&connect("pump/1")).1, ReasonCode::Banned);
     assert_eq!(daemon.ask(&connect("pump/2")).1, ReasonCode::Success);
-    let start = Instant::now();
-    while !daemon.file("dunlin-data/bans.json").exists() {
-        assert!(
-            start.elapsed() < Duration::from_secs(30),
-            "the ban list is not written"
-        );
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    Wait::seconds(30).until("the ban list is written", || {
+        daemon.file("dunlin-data/bans.json").exists()
+    });
     daemon.crash();
     daemon.start_again();
     assert_eq!(daemon.ask(&connect("pump/1")).1, ReasonCode::Banned);
@@ -84,14 +76,7 @@ fn a_banned_user_is_disconnected_and_others_are_not() {
     eve.ping();
     assert_eq!(daemon.ask(&as_user("other", "ada")).1, ReasonCode::Banned);
     // Wait until the ban of user ada expires.
-    let start = Instant::now();
-    while !bans(&daemon).is_empty() {
-        assert!(
-            start.elapsed() < Duration::from_secs(30),
-            "the ban does not expire"
-        );
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    Wait::seconds(30).until("the ban expires", || bans(&daemon).is_empty());
     assert_eq!(daemon.ask(&as_user("other", "ada")).1, ReasonCode::Success);
 }
 

@@ -1,15 +1,14 @@
 //! Rates of clients, the sort orders of `clients`, and the totals of the overview.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dunlin_codec::{Qos, ReasonCode};
+use dunlin_testkit::{Daemon, Wait};
 use serde_json::Value;
 
 use super::commands::dunlin;
-use super::daemon::Daemon;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 fn get(daemon: &Daemon, path: &str) -> Value {
     let (status, text) = daemon.http("GET", &format!("/api/v1/{path}"), "");
@@ -36,14 +35,8 @@ fn page_by_page(daemon: &Daemon, query: &str) -> Vec<String> {
     }
 }
 
-/// Repeats `attempt` until it returns true. Rates last only a few seconds, which a busy machine may miss.
-fn eventually(what: &str, mut attempt: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !attempt() {
-        assert!(Instant::now() < deadline, "timeout: {what}");
-        std::thread::sleep(RETRY_INTERVAL);
-    }
-}
+/// Attempts are repeated, because rates last only a few seconds, which a busy machine may miss.
+const WAIT: Wait = Wait::up_to(TIMEOUT).every_ms(100);
 
 #[test]
 fn the_busiest_clients_are_found_until_they_fall_silent() {
@@ -65,16 +58,16 @@ fn the_busiest_clients_are_found_until_they_fall_silent() {
             ["camera", "meter", "viewer"],
         ),
     ] {
-        eventually(sort, || {
+        WAIT.until(sort, || {
             publish();
             ids(&get(&daemon, &format!("clients?sort={sort}"))["clients"]) == expected
         });
     }
-    eventually("the overview", || {
+    WAIT.until("the overview", || {
         publish();
         ids(&get(&daemon, "overview")["busiest_clients"]) == ["meter", "camera"]
     });
-    eventually("five bytes per message", || {
+    WAIT.until("five bytes per message", || {
         publish();
         let meter = get(&daemon, "clients/meter");
         let rate = |name: &str| meter[name].as_f64().expect("a rate");
@@ -84,7 +77,7 @@ fn the_busiest_clients_are_found_until_they_fall_silent() {
         );
         messages >= 2.0 && (bytes - 5.0 * messages).abs() < 0.5
     });
-    eventually("the command", || {
+    WAIT.until("the command", || {
         publish();
         let (_, table) = dunlin(&daemon, &["clients", "--sort", "in", "--limit", "1"]);
         let is_first = table
@@ -93,7 +86,7 @@ fn the_busiest_clients_are_found_until_they_fall_silent() {
             .is_some_and(|row| row.starts_with("meter "));
         is_first && table.contains("BYTES-IN/S") && table.contains("1 of 3 shown")
     });
-    eventually("silence", || {
+    WAIT.until("silence", || {
         ids(&get(&daemon, "overview")["busiest_clients"]).is_empty()
     });
     assert_eq!(get(&daemon, "clients/meter")["received_per_second"], 0.0);
@@ -159,7 +152,7 @@ fn a_bridge_without_its_remote_broker_is_marked() {
         "bridges = [{{ name = \"cloud\", addresses = [\"{address}\"], topics = [{{ filter = \"a\", direction = \"out\" }}] }}]\n"
     ));
     let _client = daemon.client("pump");
-    eventually("the bridge", || {
+    WAIT.until("the bridge", || {
         get(&daemon, "clients?search=cloud")["clients"][0]["remote_connected"] == false
     });
     assert_eq!(
@@ -176,7 +169,7 @@ fn the_overview_counts_retained_system_topics_separately() {
     for (topic, payload) in [("a", "1"), ("a", "2"), ("b", "1"), ("c", "1"), ("c", "")] {
         client.publish_retained(topic, payload.as_bytes(), Qos::AtLeastOnce);
     }
-    eventually("the counts of the overview and of the lists agree", || {
+    WAIT.until("the counts of the overview and of the lists agree", || {
         let overview = get(&daemon, "overview");
         let system = get(&daemon, "retained?limit=1000&filter=%24SYS/%23");
         let system = system["retained"].as_array().expect("a list").len();

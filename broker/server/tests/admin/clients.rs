@@ -3,10 +3,8 @@
 use std::collections::HashSet;
 
 use dunlin_codec::{Connect, Property, Qos, ReasonCode, Version, Will};
+use dunlin_testkit::{Daemon, properties};
 use serde_json::{Value, json};
-
-use super::daemon::Daemon;
-use super::support::properties;
 
 fn get(daemon: &Daemon, path: &str) -> Value {
     let (status, text) = daemon.http("GET", &format!("/api/v1/{path}"), "");

@@ -3,14 +3,13 @@
 use std::process::Command;
 
 use dunlin_codec::{Qos, ReasonCode};
+use dunlin_testkit::{Daemon, binary};
 use rustix::process::Signal;
-
-use super::daemon::{BINARY, Daemon};
 
 /// Runs a `dunlin` command against the broker. Returns whether it succeeded, and its output.
 pub fn dunlin(daemon: &Daemon, arguments: &[&str]) -> (bool, String) {
     let admin = daemon.admin().to_string();
-    let output = Command::new(BINARY)
+    let output = Command::new(binary())
         .args(arguments)
         .args(["--admin", &admin])
         .output();
@@ -80,7 +79,7 @@ fn commands_report_a_frozen_broker_and_leave_no_change_behind() {
         "disconnect pump",
     ];
     let running = commands.map(|arguments| {
-        let mut command = Command::new(BINARY);
+        let mut command = Command::new(binary());
         command.args(arguments.split(' ')).args(["--admin", &admin]);
         std::thread::spawn(move || command.output().expect("it runs"))
     });

@@ -1,4 +1,5 @@
-//! Compatibility with earlier releases: no command, configuration key, API field, metric or `$SYS` topic may disappear.
+//! Compatibility with earlier releases: no API field, metric or `$SYS` topic may disappear. The tests of `dunlin-cli`
+//! and `dunlin-config` check commands and configuration keys.
 //!
 //! `released.txt` lists everything that was released. For a new release, add the lines that these tests print with
 //! `--nocapture`. Never remove lines.
@@ -6,70 +7,15 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use clap::CommandFactory;
-use dunlin_cli::arguments::Cli;
 use dunlin_codec::{Packet, Qos};
-use dunlin_config::reference;
+use dunlin_testkit::released::expect_all;
+use dunlin_testkit::{Daemon, families, released};
 use serde_json::Value;
 
-use super::{families, json};
-use crate::daemon::Daemon;
+use super::json;
 
-const RELEASED: &str = include_str!("released.txt");
 /// Time limit to receive all `$SYS` topics, which the broker in this test publishes every second.
 const TOPICS_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Returns the lines of `released.txt` that start with this kind, such as `key`, without the kind itself.
-fn released(kind: &str) -> BTreeSet<&'static str> {
-    let lines = RELEASED.lines().filter_map(|line| line.split_once(' '));
-    let lines = lines.filter(|(other, _)| *other == kind);
-    lines.map(|(_, line)| line).collect()
-}
-
-fn expect_all(kind: &str, found: &BTreeSet<String>) {
-    let released = released(kind);
-    assert!(!released.is_empty(), "released.txt has no {kind}");
-    for new in found
-        .iter()
-        .filter(|line| !released.contains(line.as_str()))
-    {
-        println!("{kind} {new}");
-    }
-    let missing: Vec<_> = released
-        .iter()
-        .filter(|line| !found.contains(**line))
-        .collect();
-    assert!(
-        missing.is_empty(),
-        "released {kind}s are missing: {missing:#?}"
-    );
-}
-
-/// Adds the options and subcommands of a command to `found`, with their full names, such as `store dump --payloads`.
-fn add_commands(command: &clap::Command, path: &str, found: &mut BTreeSet<String>) {
-    let below = |name: &str| format!("{path} {name}").trim_start().to_owned();
-    let options = command.get_arguments().filter_map(clap::Arg::get_long);
-    found.extend(options.map(|option| below(&format!("--{option}"))));
-    for subcommand in command.get_subcommands() {
-        let path = below(subcommand.get_name());
-        add_commands(subcommand, &path, found);
-        found.insert(path);
-    }
-}
-
-#[test]
-#[cfg(all(feature = "cluster", feature = "plugins"))]
-fn commands_and_options_are_compatible() {
-    let mut found = BTreeSet::new();
-    add_commands(&Cli::command(), "", &mut found);
-    expect_all("command", &found);
-}
-
-#[test]
-fn configuration_keys_are_compatible() {
-    let keys = reference::rows().into_iter().map(|row| row.key);
-    expect_all("key", &keys.collect());
-}
 
 /// Reads the names of the metrics from the tables in their README, which another test compares with the broker.
 #[test]
@@ -98,7 +44,7 @@ fn system_topics_are_compatible() {
     let daemon = Daemon::with("sys.interval = \"1s\"\n");
     let mut client = daemon.client("watcher");
     client.subscribe("$SYS/#", Qos::AtMostOnce);
-    let (start, released) = (Instant::now(), released("topic"));
+    let (start, released) = (Instant::now(), released::lines("topic"));
     let mut found = BTreeSet::new();
     while released.iter().any(|topic| !found.contains(*topic)) && start.elapsed() < TOPICS_TIMEOUT {
         if let Packet::Publish(message) = client.receive().packet() {

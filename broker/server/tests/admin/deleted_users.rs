@@ -1,11 +1,12 @@
 //! Users that lose access: nothing of their connections, wills, sessions and rules remains in effect.
 
 use dunlin_codec::{Qos, ReasonCode};
+use dunlin_testkit::managed::{
+    delete, get, log_in, password_of, resume_with_will, rule, succeed, user,
+};
+use dunlin_testkit::{Daemon, LISTENER};
 use serde_json::json;
 use tempfile::TempDir;
-
-use crate::daemon::{Daemon, LISTENER};
-use crate::managed::{delete, get, log_in, password_of, resume_with_will, rule, succeed, user};
 
 const USERS: &str = "access.password_file = \"users\"\n";
 

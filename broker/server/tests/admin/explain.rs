@@ -1,10 +1,10 @@
 //! The API path `explain`, which reports whether a client's message would be delivered, and the reason.
 
 use dunlin_codec::{Connect, Qos, ReasonCode};
+use dunlin_testkit::{Daemon, LISTENER};
 use serde_json::{Value, json};
 
 use crate::commands::dunlin;
-use crate::daemon::{Daemon, LISTENER};
 
 const ACL: &str =
     "# Everybody here is a pump.\ntopic readwrite water/#\ntopic deny water/valve\n\nuser ada\n";

@@ -1,14 +1,11 @@
 //! What operators and clients learn about failed and delayed logins.
 
-use std::thread::{available_parallelism, sleep};
-use std::time::{Duration, Instant};
+use std::thread::available_parallelism;
 
 use dunlin_codec::{Connect, Packet, Version};
+use dunlin_testkit::managed::{get, succeed, user};
+use dunlin_testkit::{Client, Daemon, LISTENER, Wait};
 use tempfile::TempDir;
-
-use crate::daemon::{Daemon, LISTENER};
-use crate::managed::{get, succeed, user};
-use crate::support::Client;
 
 fn connect<'a>(client_id: &'a str, name: &'a str) -> Connect<'a> {
     Connect {
@@ -53,17 +50,11 @@ fn a_long_queue_of_password_checks_is_a_problem() {
     };
     let hashing_threads = available_parallelism().map_or(1, usize::from).div_ceil(2);
     let waiting: Vec<_> = (0..50 * hashing_threads).map(start_login).collect();
-    let start = Instant::now();
-    while !get(&daemon, "overview")
-        .to_string()
-        .contains("Logins are delayed")
-    {
-        assert!(
-            start.elapsed() < Duration::from_secs(60),
-            "no problem is reported"
-        );
-        sleep(Duration::from_millis(20));
-    }
+    Wait::seconds(60).until("a problem is reported", || {
+        get(&daemon, "overview")
+            .to_string()
+            .contains("Logins are delayed")
+    });
     drop(waiting);
     let line = daemon.expect_log("while it waited for password verification");
     assert!(line.contains("meter"), "{line}");

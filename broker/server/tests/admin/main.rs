@@ -6,35 +6,21 @@ mod client_rates;
 mod clients;
 mod commands;
 mod compatibility;
-#[path = "../support/daemon.rs"]
-#[allow(dead_code, reason = "every test binary uses its part of it")]
-mod daemon;
 mod deleted_users;
 mod explain;
-#[path = "../support/families.rs"]
-mod families;
 mod logins;
-#[path = "../support/users.rs"]
-mod managed;
 mod many_sessions;
 mod metrics;
 mod mqtt;
 mod opentelemetry;
 mod problems;
-#[path = "../clients/program.rs"]
-#[allow(dead_code, reason = "every test binary uses its part of it")]
-mod program;
 mod publish_limits;
 mod refused;
 mod requests;
 mod retained;
 mod revocation;
-#[path = "../support/scale.rs"]
-mod scale;
 mod schema;
 mod streams;
-#[path = "../support/mod.rs"]
-mod support;
 mod tokens;
 mod topics;
 mod user_changes;
@@ -44,8 +30,8 @@ use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::process::Command;
 
-use daemon::{Daemon, dial};
 use dunlin_codec::{Qos, ReasonCode};
+use dunlin_testkit::{Daemon, LISTENER, binary, dial};
 use rustix::process::Signal;
 
 fn json(text: &str) -> serde_json::Value {
@@ -204,7 +190,7 @@ fn a_reload_returns_the_changes() {
     let reload = || daemon.http("POST", "/api/v1/reload", "");
     daemon.configure(&format!(
         "limits.connections = 20\nlimits.sessions = 5\n{}",
-        daemon::LISTENER
+        LISTENER
     ));
     let config = |key: &str| {
         let config = json(&daemon.http("GET", "/api/v1/config", "").1);
@@ -293,7 +279,7 @@ fn everything_except_health_checks_requires_the_token() {
 fn the_dashboard_loads_nothing_from_other_hosts() {
     let daemon = Daemon::start(&format!(
         "{}[[listeners]]\naddress = \"127.0.0.1:0\"\nprotocol = \"websockets\"\n",
-        daemon::LISTENER
+        LISTENER
     ));
     let (status, head, page) = daemon.http_with("GET", "/", "", "");
     assert_eq!(status, 200);
@@ -349,7 +335,7 @@ fn a_configured_port_in_use_is_an_error() {
     let listener = "[[listeners]]\naddress = \"127.0.0.1:0\"\n";
     let file = directory.path().join("dunlin.toml");
     std::fs::write(&file, format!("admin.address = \"{address}\"\n{listener}")).expect("a file");
-    let output = Command::new(env!("CARGO_BIN_EXE_dunlin"))
+    let output = Command::new(binary())
         .arg("--config")
         .arg(&file)
         .current_dir(&directory)
@@ -366,7 +352,7 @@ fn the_default_port_in_use_is_a_warning() {
     // Occupy the default admin port. Ignore errors, because the test also works if another process already uses the
     // port.
     let _taken = TcpListener::bind("127.0.0.1:9883");
-    let daemon = Daemon::without_admin(daemon::LISTENER);
+    let daemon = Daemon::without_admin(LISTENER);
     let warning = "cannot listen on the admin address, continuing without dashboard";
     assert!(daemon.has_logged(warning));
     daemon.client("one").ping();

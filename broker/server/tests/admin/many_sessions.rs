@@ -1,11 +1,9 @@
 //! With more than 1,000 sessions, changes of managed users and bans reach the sessions in steps.
 
 use dunlin_codec::{Connect, ReasonCode, Version};
+use dunlin_testkit::managed::{delete, log_in, log_in_with, succeed, user};
+use dunlin_testkit::{Client, Daemon, dial};
 use serde_json::json;
-
-use super::daemon::{Daemon, dial};
-use super::managed::{delete, log_in, log_in_with, succeed, user};
-use super::support::Client;
 
 /// Creates offline sessions from several threads, so that they share writes to the disk.
 fn create_sessions(daemon: &Daemon) {

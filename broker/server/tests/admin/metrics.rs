@@ -3,23 +3,18 @@
 use std::time::{Duration, Instant};
 
 use dunlin_codec::{Connect, Properties, Property, Qos, SubscriptionOptions, Version};
-use rcgen::{CertificateParams, KeyPair};
+use dunlin_testkit::tls::Identity;
+use dunlin_testkit::{Client, Daemon, LISTENER, families, properties};
 use tempfile::TempDir;
 
-use crate::daemon::{Daemon, LISTENER};
-use crate::{families, json, support};
+use crate::json;
 
 const METRICS_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Starts a broker with all optional metrics except those of plugins and clusters.
 fn broker_with_all_metrics() -> Daemon {
     let directory = TempDir::new().expect("a directory");
-    let key = KeyPair::generate().expect("a key");
-    let certificate = CertificateParams::new(["localhost".to_owned()]).expect("a name");
-    let certificate = certificate.self_signed(&key).expect("a certificate");
-    let write = |name, text| std::fs::write(directory.path().join(name), text).expect("a file");
-    write("certificate.pem", certificate.pem());
-    write("key.pem", key.serialize_pem());
+    Identity::self_signed("localhost").write(&directory, "certificate.pem", "key.pem");
     let settings = format!(
         "{LISTENER}\n[[listeners]]\nname = \"tls\"\naddress = \"127.0.0.1:0\"\n\
          tls = {{ certificate = \"{{dir}}/certificate.pem\", key = \"{{dir}}/key.pem\" }}\n\
@@ -98,7 +93,7 @@ fn system_topics_continue_after_a_reload() {
     while uptime < 2 || maximum < 3 {
         read_next(&mut uptime, &mut maximum);
     }
-    others.into_iter().for_each(support::Client::disconnect);
+    others.into_iter().for_each(Client::disconnect);
     let begin = Instant::now();
     while daemon.metric("sessions") > 1 {
         assert!(begin.elapsed() < METRICS_TIMEOUT);
@@ -115,7 +110,7 @@ fn system_topics_continue_after_a_reload() {
 #[test]
 fn time_in_the_queue_of_an_offline_client_is_not_measured() {
     let daemon = Daemon::with("");
-    let properties = support::properties(&[Property::SessionExpiryInterval(300)]);
+    let properties = properties(&[Property::SessionExpiryInterval(300)]);
     let connect = Connect {
         version: Version::Mqtt5,
         client_id: "away",

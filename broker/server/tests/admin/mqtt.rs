@@ -9,10 +9,8 @@ use dunlin_codec::{
     SubscriptionOptions, Version, Will, encode,
 };
 
+use dunlin_testkit::{Daemon, Frame, LISTENER, dial};
 use rustix::process::Signal;
-
-use crate::daemon::{Daemon, LISTENER, dial};
-use crate::support::Frame;
 
 const TOKENS: &str = "admin.address = \"127.0.0.1:0\"\nadmin.token = \"0123456789abcdef\"\n\
                       admin.tokens = [{ name = \"wall\", token = \"fedcba9876543210\", role = \"read\" }, \

@@ -1,15 +1,13 @@
 //! Export of traces to an OpenTelemetry collector.
 
-use std::io::{BufRead, BufReader, Write};
-use std::net::TcpListener;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use dunlin_codec::{PropertiesBuf, Property, Publish, Qos};
+use dunlin_testkit::http::{HttpServer, ServerAction, response};
+use dunlin_testkit::{Client, Daemon};
+use parking_lot::Mutex;
 use serde_json::Value;
-
-use crate::daemon::Daemon;
-use crate::support::Client;
 
 const TRACE_ID: &str = "0123456789abcdef0123456789abcdef";
 const PARENT_ID: &str = "00000000000000ab";
@@ -26,29 +24,18 @@ struct Collector {
 
 impl Collector {
     fn start(replies: &'static [Reply]) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let address = listener.local_addr().expect("an address");
         let (sender, accepted) = channel();
-        std::thread::spawn(move || {
-            let mut replies = replies.iter();
-            for stream in listener.incoming() {
-                let mut stream = BufReader::new(stream.expect("a connection"));
-                while let Some(request) = read_request(&mut stream) {
-                    let (status, headers, body) =
-                        replies.next().copied().unwrap_or((200, "", b"{}"));
-                    let length = body.len();
-                    let head =
-                        format!("HTTP/1.1 {status} X\r\n{headers}content-length: {length}\r\n\r\n");
-                    stream
-                        .get_mut()
-                        .write_all(&[head.as_bytes(), body].concat())
-                        .expect("the broker reads");
-                    if status == 200 && sender.send(request).is_err() {
-                        return;
-                    }
-                }
+        let replies = Mutex::new(replies.iter());
+        let server = HttpServer::start(move |request| {
+            let (status, headers, body) =
+                replies.lock().next().copied().unwrap_or((200, "", b"{}"));
+            if status == 200 {
+                // The test may have ended.
+                let _ = sender.send((request.head, request.body));
             }
+            ServerAction::Send(response(&format!("{status} X"), headers, body))
         });
+        let address = server.detach();
         let config = format!(
             "opentelemetry = {{ endpoint = \"http://{address}\", headers = {{ X-Key = \"secret-key\" }} }}\n"
         );
@@ -78,22 +65,6 @@ impl Collector {
         }
         spans
     }
-}
-
-fn read_request(stream: &mut impl BufRead) -> Option<(String, Vec<u8>)> {
-    let mut head = String::new();
-    while !head.ends_with("\r\n\r\n") {
-        stream
-            .read_line(&mut head)
-            .ok()
-            .filter(|bytes| *bytes > 0)?;
-    }
-    let length = head
-        .lines()
-        .find_map(|line| line.strip_prefix("content-length: "))?;
-    let mut body = vec![0; length.parse().ok()?];
-    stream.read_exact(&mut body).ok()?;
-    Some((head, body))
 }
 
 fn attribute<'v>(owner: &'v Value, key: &str) -> &'v str {

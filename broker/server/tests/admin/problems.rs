@@ -1,10 +1,8 @@
 //! The API paths `overview`, which reports problems, and `drops`, which lists dropped messages.
 
 use dunlin_codec::{Connect, Property, Qos, Version};
+use dunlin_testkit::{Daemon, properties};
 use serde_json::{Value, json};
-
-use crate::daemon::Daemon;
-use crate::support;
 
 fn get(daemon: &Daemon, path: &str) -> Value {
     let (status, text) = daemon.http("GET", &format!("/api/v1/{path}"), "");
@@ -16,7 +14,7 @@ fn get(daemon: &Daemon, path: &str) -> Value {
 fn a_nearly_full_queue_is_reported() {
     let daemon = Daemon::with("limits.queued_messages = 10\n");
     assert_eq!(get(&daemon, "overview")["attention"], json!([]));
-    let properties = support::properties(&[Property::SessionExpiryInterval(300)]);
+    let properties = properties(&[Property::SessionExpiryInterval(300)]);
     let mut client = daemon.client_with(&Connect {
         version: Version::Mqtt5,
         client_id: "historian",
@@ -78,7 +76,7 @@ fn drops_are_listed_newest_first() {
 #[test]
 fn a_queue_that_is_full_by_bytes_is_reported_everywhere() {
     let daemon = Daemon::with("limits.queued_bytes = \"64 KiB\"\n");
-    let properties = support::properties(&[Property::SessionExpiryInterval(300)]);
+    let properties = properties(&[Property::SessionExpiryInterval(300)]);
     let mut client = daemon.client_with(&Connect {
         version: Version::Mqtt5,
         client_id: "historian",

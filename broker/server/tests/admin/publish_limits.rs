@@ -3,11 +3,8 @@
 use dunlin_codec::{
     Connect, Packet, Properties, Publish, Qos, ReasonCode, SubscriptionOptions, Version, Will,
 };
+use dunlin_testkit::{Daemon, Events, id};
 use serde_json::json;
-
-use crate::daemon::Daemon;
-use crate::daemon::events::Events;
-use crate::support::id;
 
 const CONTROL: &str = "$CONTROL/dynamic-security/v1";
 

@@ -1,13 +1,12 @@
 //! Refused logins and messages: in `drops`, in traces, as problems, and in the output of commands.
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use dunlin_codec::{Connect, Qos, ReasonCode, Version};
+use dunlin_testkit::{Daemon, Events, LISTENER, Wait};
 use serde_json::{Value, json};
 
 use crate::commands::dunlin;
-use crate::daemon::events::Events;
-use crate::daemon::{Daemon, LISTENER};
 
 const ACL: &str = "topic readwrite water/#\ntopic deny water/valve\n";
 
@@ -25,16 +24,14 @@ fn get(daemon: &Daemon, path: &str) -> Value {
 
 /// Waits until the overview has a problem of this kind, and returns it.
 fn expect_problem(daemon: &Daemon, kind: &str) -> Value {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    loop {
+    Wait::seconds(30).every_ms(50).ok(|| {
         let overview = get(daemon, "overview");
         let mut problems = overview["attention"].as_array().expect("a list").iter();
         if let Some(problem) = problems.find(|problem| problem["kind"] == kind) {
-            return problem.clone();
+            return Ok(problem.clone());
         }
-        assert!(Instant::now() < deadline, "{}", overview["attention"]);
-        std::thread::sleep(Duration::from_millis(50));
-    }
+        Err(format!("{}", overview["attention"]))
+    })
 }
 
 #[test]

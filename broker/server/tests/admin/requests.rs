@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use super::daemon::{Daemon, dial};
+use dunlin_testkit::{Daemon, dial};
 
 const TOKENS: &str = "admin.address = \"127.0.0.1:0\"\n\
     admin.tokens = [{ name = \"wall\", token = \"wall-wall-wall-wall\" }, \

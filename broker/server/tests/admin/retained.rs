@@ -1,9 +1,8 @@
 //! The API path `retained`, which lists, returns and deletes retained messages.
 
 use dunlin_codec::Qos;
+use dunlin_testkit::Daemon;
 use serde_json::{Value, json};
-
-use super::daemon::Daemon;
 
 #[test]
 fn retained_messages_are_listed_returned_and_deleted() {

@@ -3,9 +3,7 @@
 use std::io::{Read, Write};
 
 use dunlin_codec::Qos;
-
-use crate::daemon::events::Events;
-use crate::daemon::{Daemon, LISTENER, dial};
+use dunlin_testkit::{Daemon, Events, LISTENER, dial};
 
 const STREAMS: [&str; 3] = ["trace?topic=%23&payloads=true", "topics", "events"];
 

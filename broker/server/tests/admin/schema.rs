@@ -3,10 +3,7 @@
 use std::process::Command;
 
 use dunlin_codec::Qos;
-
-use super::daemon::Daemon;
-use super::program::{Program, installed};
-use super::scale::scaled;
+use dunlin_testkit::{Daemon, Program, installed, scaled};
 
 #[test]
 fn responses_match_the_openapi_document() {

@@ -1,10 +1,8 @@
 //! Event streams for the dashboard: statistics, topics and traces.
 
 use dunlin_codec::Qos;
+use dunlin_testkit::{Daemon, Events};
 use serde_json::{Value, json};
-
-use crate::daemon::Daemon;
-use crate::daemon::events::Events;
 
 #[test]
 fn events_contain_statistics_and_drops() {

@@ -3,9 +3,8 @@
 use std::process::Command;
 
 use dunlin_codec::{Connect, ReasonCode, Version};
+use dunlin_testkit::{Daemon, LISTENER, binary};
 use rustix::process::Signal;
-
-use super::daemon::{BINARY, Daemon, LISTENER};
 
 /// Password file with the user ann and the password "correct horse".
 const ANN: &str = "ann:$6$MpbEIEOufzknae+h$Kl3J5VgtJ/LPX3AJn+T5/+pABtLuhPYueQ/IfhMbTQqQn+nNUQsb7vSq5W+5FdVm3lsvoD28cGUEq66BofYiwQ==\n";
@@ -27,7 +26,7 @@ fn status(daemon: &Daemon, path: &str) -> u16 {
 
 /// Runs a `dunlin` command against the broker. Returns whether it succeeded, and its output.
 fn dunlin(daemon: &Daemon, arguments: &[&str]) -> (bool, String) {
-    let mut command = Command::new(BINARY);
+    let mut command = Command::new(binary());
     let command = command
         .args(arguments)
         .arg("--admin")

@@ -2,12 +2,11 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dunlin_codec::Qos;
+use dunlin_testkit::{Daemon, LISTENER, Wait, binary};
 use serde_json::{Value, json};
-
-use super::daemon::{BINARY, Daemon, LISTENER};
 
 const MEMORY: &str = "store = \"memory\"\n";
 
@@ -19,15 +18,13 @@ fn get(daemon: &Daemon, path: &str) -> Value {
 
 /// Repeats a request until its response meets a condition. Workers pass on their samples with a delay.
 fn get_when(daemon: &Daemon, path: &str, is_ready: impl Fn(&Value) -> bool) -> Value {
-    let deadline = Instant::now() + Duration::from_secs(20);
-    loop {
+    Wait::seconds(20).ok(|| {
         let answer = get(daemon, path);
         if is_ready(&answer) {
-            return answer;
+            return Ok(answer);
         }
-        assert!(Instant::now() < deadline, "{path}: {answer}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+        Err(format!("{path}: {answer}"))
+    })
 }
 
 /// Returns one field of all entries of a list.
@@ -37,7 +34,7 @@ fn column(list: &Value, field: &str) -> Value {
 }
 
 fn dunlin(daemon: &Daemon, arguments: &[&str]) -> String {
-    let mut command = Command::new(BINARY);
+    let mut command = Command::new(binary());
     let admin = daemon.admin().to_string();
     let output = command.args(arguments).args(["--admin", &admin]).output();
     let output = output.expect("a process");
@@ -161,7 +158,8 @@ fn the_live_view_fits_the_terminal_and_ends_with_q() {
     let admin = daemon.admin();
     // `script` runs a command in a terminal of its own.
     let command = format!(
-        "stty cols 40 rows 6; timeout --foreground 60 '{BINARY}' topics --admin {admin} && stty -a"
+        "stty cols 40 rows 6; timeout --foreground 60 '{}' topics --admin {admin} && stty -a",
+        binary()
     );
     let mut script = Command::new("script");
     let script = script.args(["-qec", &command, "/dev/null"]);

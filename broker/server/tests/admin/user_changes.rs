@@ -2,10 +2,9 @@
 
 use std::io::{Read, Write};
 
+use dunlin_testkit::managed::{get, log_in, password_of, request, rule, succeed, user};
+use dunlin_testkit::{Daemon, LISTENER, dial};
 use serde_json::json;
-
-use crate::daemon::{Daemon, LISTENER, dial};
-use crate::managed::{get, log_in, password_of, request, rule, succeed, user};
 
 fn hash_of(name: &str) -> String {
     dunlin_auth::hash_password(password_of(name).as_bytes()).expect("a hash")

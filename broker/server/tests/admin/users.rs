@@ -5,13 +5,12 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};
 
 use dunlin_codec::{Qos, ReasonCode};
-use serde_json::{Value, json};
-use tempfile::TempDir;
-
-use super::daemon::{BINARY, Daemon, LISTENER};
-use super::managed::{
+use dunlin_testkit::managed::{
     delete, expect_refusal, get, log_in, log_in_with, password_of, request, rule, succeed, user,
 };
+use dunlin_testkit::{Daemon, LISTENER, binary};
+use serde_json::{Value, json};
+use tempfile::TempDir;
 
 const FILE: &str = "dunlin-data/access.json";
 
@@ -312,7 +311,7 @@ fn a_change_that_cannot_be_stored_has_no_effect() {
 fn commands_manage_users_and_rules() {
     let daemon = Daemon::with("");
     let run = |arguments: &str, input: &str| {
-        let mut command = Command::new(BINARY);
+        let mut command = Command::new(binary());
         command.args(arguments.split(' '));
         command.args(["--admin", &daemon.admin().to_string()]);
         command
@@ -348,7 +347,7 @@ fn commands_manage_users_and_rules() {
         "changed (version 2)",
     );
     log_in(&daemon, "ada");
-    let mut check = Command::new(BINARY);
+    let mut check = Command::new(binary());
     check
         .args(["check", "--config", "dunlin.toml"])
         .current_dir(daemon.file(""));

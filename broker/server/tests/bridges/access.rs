@@ -1,9 +1,8 @@
 //! Access rules for bridges, and client IDs and topics that only bridges may use.
 
 use dunlin_codec::{Packet, Publish, Qos, ReasonCode, Version};
+use dunlin_testkit::{Daemon, LISTENER, id};
 
-use super::daemon::{Daemon, LISTENER};
-use super::support::id;
 use super::{BOTH, CONNECTED, bridge};
 
 #[test]

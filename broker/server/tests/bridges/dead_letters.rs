@@ -1,11 +1,10 @@
 //! Skipped messages of bridges, which are published on a dead-letter topic.
 
 use dunlin_codec::{Connect, Packet, PropertiesBuf, Property, Publish, Qos, Version};
+use dunlin_testkit::{Client, Daemon, LISTENER, binary};
 
-use super::daemon::{BINARY, Daemon, LISTENER};
 use super::rejections::SKIPPED;
 use super::strict_broker::{Reaction, StrictBroker, on_topic};
-use super::support::Client;
 use super::{CONNECTED, bridge, bridged};
 
 const ALL: &str = "{ filter = \"#\", qos = 2 }";
@@ -146,7 +145,7 @@ fn invalid_dead_letter_topics_are_rejected() {
     for topic in ["dead/#", "$SYS/dead"] {
         let bridge = bridge(1, &format!("dead_letter_topic = \"{topic}\""), ALL);
         let directory = tempfile::tempdir().expect("a directory");
-        let program = std::process::Command::new(BINARY);
+        let program = std::process::Command::new(binary());
         let (_, text) = Daemon::refused(program, directory, &format!("{LISTENER}{bridge}"));
         assert!(text.contains("bridges[0].dead_letter_topic"), "{text}");
     }

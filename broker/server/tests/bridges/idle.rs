@@ -4,8 +4,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use dunlin_codec::{Connect, Qos, Version};
+use dunlin_testkit::{Daemon, LISTENER};
 
-use super::daemon::{Daemon, LISTENER};
 use super::{CONNECTED, bridge};
 
 /// Starts a remote broker that refuses messages because its subscriber's queue is full, and a local broker whose bridge

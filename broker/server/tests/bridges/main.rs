@@ -1,20 +1,10 @@
 //! Bridges between Dunlin and another Dunlin or Debian's Mosquitto, and webhooks.
 
-#[path = "../support/daemon.rs"]
-#[allow(dead_code, reason = "every test binary uses its part of it")]
-mod daemon;
-#[path = "../support/mod.rs"]
-mod support;
-
 mod access;
 mod dead_letters;
 #[cfg(target_os = "linux")]
 mod idle;
 mod mosquitto;
-#[path = "../support/mosquitto_broker.rs"]
-mod mosquitto_broker;
-#[path = "../support/ports.rs"]
-mod ports;
 mod rejections;
 mod reloading;
 mod restarts;
@@ -27,8 +17,8 @@ mod trust;
 mod unreachable;
 mod webhook;
 
-use daemon::{Daemon, LISTENER};
 use dunlin_codec::Qos;
+use dunlin_testkit::{Daemon, LISTENER};
 
 /// Returns the configuration of a bridge to a local port, with short retry delays. `more` contains additional keys.
 fn bridge(port: u16, more: &str, topics: &str) -> String {

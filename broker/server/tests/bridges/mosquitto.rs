@@ -2,21 +2,16 @@
 
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 
 use dunlin_codec::{Connect, Qos, Version};
+use dunlin_testkit::{Client, Daemon, Mosquitto, Wait, binary, dial, free_port};
 use tempfile::TempDir;
-
-use super::daemon::{BINARY, Daemon, dial};
-use super::mosquitto_broker::{Mosquitto, TIMEOUT};
-use super::ports::free_port;
-use super::support::Client;
 
 /// Starts Dunlin with a mosquitto.conf as its only configuration.
 fn from_conf(conf: &str) -> (Child, TempDir) {
     let directory = TempDir::new().expect("a directory");
     std::fs::write(directory.path().join("mosquitto.conf"), conf).expect("a file");
-    let process = Command::new(BINARY)
+    let process = Command::new(binary())
         .args(["serve", "--mosquitto-conf", "mosquitto.conf"])
         .env("DUNLIN__ADMIN__ADDRESS", "off")
         .current_dir(&directory)
@@ -26,11 +21,10 @@ fn from_conf(conf: &str) -> (Child, TempDir) {
 }
 
 fn connected(port: u16, client_id: &str) -> Client {
-    let start = Instant::now();
-    while TcpStream::connect(("127.0.0.1", port)).is_err() {
-        assert!(start.elapsed() < TIMEOUT, "nobody listens");
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    let wait = Wait::seconds(20).every_ms(5);
+    wait.until("the broker listens", || {
+        TcpStream::connect(("127.0.0.1", port)).is_ok()
+    });
     let connect = Connect {
         version: Version::Mqtt311,
         client_id,
@@ -44,7 +38,7 @@ fn connected(port: u16, client_id: &str) -> Client {
 /// Dunlin runs a bridge to Mosquitto that is configured in a mosquitto.conf.
 #[test]
 fn a_bridge_configured_in_a_mosquitto_conf() {
-    let far = Mosquitto::start("allow_anonymous true\n");
+    let far = Mosquitto::open();
     let port = free_port();
     let (mut process, _directory) = from_conf(&format!(
         "listener {port} 127.0.0.1\nallow_anonymous true\n\

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use dunlin_codec::{Packet, Qos, Version};
+use dunlin_testkit::{Daemon, LISTENER};
 use rustix::process::Signal;
 
-use super::daemon::{Daemon, LISTENER};
 use super::strict_broker::{Reaction, StrictBroker, on_topic};
 use super::{CONNECTED, bridge, bridged};
 

@@ -4,10 +4,9 @@ use std::io::Write;
 use std::net::{TcpListener, TcpStream};
 
 use dunlin_codec::{Qos, ReasonCode};
+use dunlin_testkit::{Client, Daemon, LISTENER};
 use rustix::process::Signal;
 
-use super::daemon::{Daemon, LISTENER};
-use super::support::Client;
 use super::{BOTH, CONNECTED, bridge};
 
 pub fn reload(daemon: &mut Daemon, bridges: &str) {

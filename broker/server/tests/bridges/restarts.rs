@@ -3,10 +3,8 @@
 use std::collections::HashMap;
 
 use dunlin_codec::{Connect, Property, Qos, Version};
+use dunlin_testkit::{Client, Daemon, LISTENER, Mosquitto, properties};
 
-use super::daemon::{Daemon, LISTENER};
-use super::mosquitto_broker::Mosquitto;
-use super::support::{Client, properties};
 use super::{CONNECTED, bridge};
 
 /// Number of messages published in each phase of a test.
@@ -58,7 +56,7 @@ fn publish(near: &Daemon, half: &str, qos: Qos) {
 }
 
 fn crossing(qos: Qos, disturb: impl FnOnce(&mut Daemon, &mut Mosquitto)) {
-    let mut far = Mosquitto::start("allow_anonymous true\n");
+    let mut far = Mosquitto::open();
     let topics = format!("{{ filter = \"both/#\", qos = {} }}", qos as u8);
     let bridge = bridge(far.port, "", &topics);
     let mut near = Daemon::start(&format!("{LISTENER}{bridge}"));
@@ -110,7 +108,7 @@ fn a_clean_session_queues_no_messages_for_the_remote_broker() {
         ("clean_session = true", &["before", "away", "after"][..]),
         ("local_clean_session = true", &["before", "after"]),
     ] {
-        let mut far = Mosquitto::start("allow_anonymous true\n");
+        let mut far = Mosquitto::open();
         let bridge = bridge(far.port, more, "{ filter = \"x\", qos = 1 }");
         let near = Daemon::start(&format!("{LISTENER}{bridge}"));
         near.expect_metric(CONNECTED, 1);

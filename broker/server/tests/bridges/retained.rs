@@ -3,9 +3,9 @@
 use std::net::TcpListener;
 
 use dunlin_codec::Qos;
+use dunlin_testkit::Daemon;
 
 use super::bridged;
-use super::daemon::Daemon;
 use super::reloading::reload;
 
 #[test]

@@ -5,11 +5,10 @@ use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use dunlin_codec::{Qos, Version};
+use dunlin_testkit::{Daemon, LISTENER, free_port};
 
 use super::bridged;
-use super::daemon::{Daemon, LISTENER};
 use super::dead_letters::expect_dead_letter;
-use super::ports::free_port;
 use super::status::{bridges_command, expect_status};
 use super::strict_broker::{Reaction, StrictBroker, on_topic};
 use super::webhook::answer_by_body;

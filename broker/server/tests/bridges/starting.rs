@@ -6,11 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use dunlin_codec::{Connect, Qos, Version};
+use dunlin_testkit::{Client, Daemon};
 
 use super::bridge;
-use super::daemon::Daemon;
 use super::reloading::reload;
-use super::support::Client;
 
 /// Number of repetitions. A bridge that subscribes too late would miss a message only in some of them.
 const ROUNDS: usize = 6;

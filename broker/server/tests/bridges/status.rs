@@ -2,13 +2,11 @@
 
 use std::net::TcpListener;
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 use dunlin_codec::Qos;
+use dunlin_testkit::{Daemon, LISTENER, Wait, binary, free_port};
 use serde_json::{Value, json};
 
-use super::daemon::{BINARY, Daemon, LISTENER};
-use super::ports::free_port;
 use super::{bridge, bridged};
 
 const TOPICS: &str = "{ filter = \"home/#\", qos = 1 }";
@@ -21,20 +19,18 @@ pub fn get(daemon: &Daemon, path: &str) -> Value {
 
 /// Waits until the status of the bridge meets a condition, and returns it.
 pub fn expect_status(daemon: &Daemon, condition: impl Fn(&Value) -> bool) -> Value {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    loop {
+    Wait::seconds(30).ok(|| {
         let status = get(daemon, "bridges")["bridges"][0].take();
         if condition(&status) {
-            return status;
+            return Ok(status);
         }
-        assert!(Instant::now() < deadline, "{status}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+        Err(format!("{status}"))
+    })
 }
 
 /// Runs `dunlin bridges`. Returns whether it has succeeded, and its output.
 pub fn bridges_command(daemon: &Daemon, arguments: &[&str]) -> (bool, String) {
-    let mut command = Command::new(BINARY);
+    let mut command = Command::new(binary());
     command.args(["bridges", "--admin", &daemon.admin().to_string()]);
     let output = command.args(arguments).output().expect("it runs");
     let text = String::from_utf8([output.stdout, output.stderr].concat());

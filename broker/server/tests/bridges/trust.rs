@@ -3,20 +3,16 @@
 use std::process::Command;
 
 use dunlin_codec::Qos;
+use dunlin_testkit::tls::Identity;
+use dunlin_testkit::{Daemon, LISTENER, binary};
 use tempfile::TempDir;
 
-use super::daemon::{BINARY, Daemon, LISTENER};
 use super::{BOTH, CONNECTED, bridge};
 
 #[test]
 fn the_system_certificates_are_trusted_by_default() {
     let home = TempDir::new().expect("a directory");
-    let key = rcgen::generate_simple_self_signed(vec!["127.0.0.1".into()]).expect("a key");
-    let write = |name: &str, text: String| {
-        std::fs::write(home.path().join(name), text).expect("a file");
-    };
-    write("certificate.pem", key.cert.pem());
-    write("key.pem", key.signing_key.serialize_pem());
+    Identity::self_signed("127.0.0.1").write(&home, "certificate.pem", "key.pem");
     let tls = "tls = { certificate = \"{dir}/certificate.pem\", key = \"{dir}/key.pem\" }\n";
     let far = Daemon::prepared(home, &format!("{LISTENER}{LISTENER}{tls}"));
 
@@ -26,7 +22,7 @@ fn the_system_certificates_are_trusted_by_default() {
     let line = stranger.expect_log("bridge has no connection to the remote broker, retrying");
     assert!(line.contains("was not issued by a trusted CA"), "{line}");
 
-    let mut program = Command::new(BINARY);
+    let mut program = Command::new(binary());
     program.env("SSL_CERT_FILE", far.file("certificate.pem"));
     let home = TempDir::new().expect("a directory");
     let near = Daemon::within(program, home, &settings);

@@ -3,8 +3,8 @@
 use std::net::TcpListener;
 
 use dunlin_codec::Qos;
+use dunlin_testkit::{Daemon, LISTENER};
 
-use super::daemon::{Daemon, LISTENER};
 use super::reloading::reload;
 use super::{CONNECTED, bridge};
 

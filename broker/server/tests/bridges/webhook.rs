@@ -1,13 +1,14 @@
 //! Webhooks, which send MQTT messages as HTTP requests.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufReader, Write};
 use std::net::TcpListener;
 
 use dunlin_codec::Qos;
+use dunlin_testkit::http::{self, ReceivedRequest};
+use dunlin_testkit::{Daemon, LISTENER, binary};
 
 mod templates;
 
-use super::daemon::{Daemon, LISTENER};
 use super::dead_letters::expect_dead_letter;
 
 /// An HTTP request that the webhook has sent.
@@ -33,25 +34,11 @@ pub fn answer_by_body<'s>(
 ) -> Request {
     let (stream, _) = server.accept().expect("a request");
     let mut reader = BufReader::new(stream);
-    let mut head = String::new();
-    while !head.ends_with("\r\n\r\n") {
-        assert!(reader.read_line(&mut head).expect("a line") > 0, "{head}");
-    }
-    let lower = head.to_ascii_lowercase();
-    let length = lower.split("content-length: ").nth(1).expect("a length");
-    let length = length.lines().next().and_then(|length| length.parse().ok());
-    let mut body = vec![0; length.expect("a number")];
-    reader.read_exact(&mut body).expect("a body");
-    let body = String::from_utf8(body).expect("JSON");
-    let status = status(&body);
-    let text = format!(
-        "HTTP/1.1 {status}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{response}",
-        response.len()
-    );
-    reader
-        .get_mut()
-        .write_all(text.as_bytes())
-        .expect("it reads");
+    let request = ReceivedRequest::read(&mut reader).expect("a request");
+    assert!(request.has_field("content-length"), "{}", request.head);
+    let (head, body) = (request.head, String::from_utf8(request.body).expect("JSON"));
+    let bytes = http::response(status(&body), "Connection: close\r\n", response);
+    reader.get_mut().write_all(&bytes).expect("it reads");
     Request { head, body }
 }
 
@@ -160,7 +147,7 @@ fn invalid_webhook_settings_are_rejected() {
             "headers.X: needs text",
         ),
     ] {
-        let program = std::process::Command::new(super::daemon::BINARY);
+        let program = std::process::Command::new(binary());
         let directory = tempfile::tempdir().expect("a directory");
         let toml = format!("{LISTENER}[[webhooks]]\nname = \"app\"\ntopics = [\"#\"]\n{keys}\n");
         let (code, text) = Daemon::refused(program, directory, &toml);

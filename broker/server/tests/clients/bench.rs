@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
+use dunlin_testkit::Program;
 use serde_json::Value;
 
 use crate::broker::{ADA, Broker, dunlin_command, passwd, temp_dir};
-use crate::program::Program;
 use crate::tls::{listener, write_certificates};
 
 const TLS: &str = "--cafile ca.pem --server-name localhost";

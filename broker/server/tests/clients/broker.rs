@@ -2,9 +2,8 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
+use dunlin_testkit::{Program, binary, input};
 use tempfile::TempDir;
-
-use crate::program::{Program, input};
 
 /// User name and password of a test user, for [`Broker::with_users`].
 pub const ADA: (&str, &str) = ("ada", "Löve lace:1815");
@@ -119,7 +118,7 @@ fn configure(directory: &TempDir, settings: &str) {
 
 /// Returns a command for the `dunlin` binary, with the admin server disabled.
 pub fn dunlin_command() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_dunlin"));
+    let mut command = Command::new(binary());
     command.env("DUNLIN__ADMIN__ADDRESS", "off");
     command
 }

@@ -2,9 +2,9 @@
 
 use std::process::Command;
 
+use dunlin_testkit::{Program, installed, scaled, script};
+
 use crate::broker::{ADA, Broker};
-use crate::program::{Program, installed, script};
-use crate::scaled;
 
 #[test]
 fn mqtt_js_and_paho_in_a_page() {

@@ -1,13 +1,11 @@
 //! Tests the dashboard in headless Chromium. Saves screenshots of every page in `target/dashboard`.
 
 use std::process::Command;
-use std::thread::sleep;
-use std::time::{Duration, Instant};
 
+use dunlin_testkit::{Program, Wait, installed, script};
 use tempfile::TempDir;
 
 use crate::broker::{Broker, dunlin_command, passwd, temp_dir};
-use crate::program::{Program, installed, script};
 
 const SCREENSHOTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/dashboard");
 const TOKEN: &str = "known to the test";
@@ -65,11 +63,8 @@ fn the_dashboard_sorts_clients_and_shortens_long_ids() {
 fn the_dashboard_shows_the_outage_of_a_node() {
     let [(_north, url), _east, south] = start_cluster();
     // With fewer than three voters, the failure could stop the cluster.
-    let start = Instant::now();
-    while cluster_status(&url)["voters"] != 3 {
-        assert!(start.elapsed() < Duration::from_secs(60), "too few voters");
-        sleep(Duration::from_millis(100));
-    }
+    let wait = Wait::seconds(60).every_ms(100);
+    wait.until("three voters", || cluster_status(&url)["voters"] == 3);
     drop(south);
     let mut command = chromium("outage.cjs");
     let output = Program::start(command.args([TOKEN, &url])).succeed();

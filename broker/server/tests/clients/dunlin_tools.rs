@@ -2,10 +2,10 @@
 
 use std::process::{Command, Stdio};
 
+use dunlin_testkit::{Program, free_port, input};
+
 use crate::broker::{ADA, Broker, dunlin_command};
 use crate::mosquitto::{mosquitto_command, publish, received_messages, subscribe};
-use crate::ports::free_port;
-use crate::program::{Program, input};
 
 /// Returns a command for `dunlin pub` or `dunlin sub`.
 fn dunlin_tool(verb: &str, port: &str, arguments: &[&str]) -> Command {

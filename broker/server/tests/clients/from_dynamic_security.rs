@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::process::Command;
 
+use dunlin_testkit::{Program, free_port, input};
+
 use crate::broker::{Broker, dunlin_command, temp_dir};
 use crate::mosquitto::{mosquitto_command, publish, start_subscriber};
-use crate::ports::free_port;
-use crate::program::{Program, input};
 
 /// Commands for Mosquitto's dynamic security plugin that create all kinds of users, roles and groups.
 const SECURITY: &str = r##"{ "commands": [

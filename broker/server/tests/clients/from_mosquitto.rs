@@ -4,12 +4,11 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use dunlin_testkit::{Program, free_port};
 use tempfile::TempDir;
 
 use crate::broker::{ADA, Broker, dunlin_command, passwd, temp_dir};
 use crate::mosquitto::{mosquitto_command, publish, received_messages, start_subscriber};
-use crate::ports::free_port;
-use crate::program::Program;
 use crate::python;
 
 /// Starts a broker from a `mosquitto.conf` with an MQTT listener, a WebSocket listener and a password file.

@@ -1,7 +1,7 @@
 //! Tests the built binary with widely used MQTT clients, over the loopback interface.
 //!
 //! `.ci/setup` installs the clients. A test fails if its client is missing. Most modules test one kind of client.
-//! [`program`] runs processes with a time limit, and [`broker`] starts the broker.
+//! [`broker`] starts the broker.
 
 mod bench;
 mod broker;
@@ -15,14 +15,7 @@ mod micropython;
 mod migration;
 mod mosquitto;
 mod node;
-#[path = "../support/ports.rs"]
-mod ports;
-mod program;
 mod python;
 mod quic;
 mod readme;
-#[path = "../support/scale.rs"]
-mod scale;
 mod tls;
-
-use scale::scaled;

@@ -5,8 +5,9 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
+use dunlin_testkit::scaled;
+
 use crate::broker::{ADA, Broker};
-use crate::scaled;
 
 struct Board {
     stream: TcpStream,

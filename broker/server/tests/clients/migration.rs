@@ -8,11 +8,11 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::Command;
 
+use dunlin_testkit::{Program, free_port};
+
 use self::machine::{Machine, PACKAGED};
 use crate::broker::{Broker, dunlin_command, temp_dir};
 use crate::mosquitto::{mosquitto_command, publish, received_messages, start_subscriber};
-use crate::ports::free_port;
-use crate::program::Program;
 use crate::tls::write_certificates;
 
 const MOSQUITTO_ON: [&str; 2] = ["mosquitto.service.enabled", "mosquitto.service.active"];

@@ -2,9 +2,10 @@
 
 use std::process::{Command, Stdio};
 
+use dunlin_testkit::{Program, input, scaled};
+
 use crate::broker::{Broker, temp_dir};
-use crate::program::{Program, input};
-use crate::{scaled, tls};
+use crate::tls;
 
 /// Returns a command for one of Mosquitto's clients.
 pub fn mosquitto_command(name: &str, port: &str, arguments: &[&str]) -> Command {

@@ -2,9 +2,9 @@
 
 use std::process::Command;
 
+use dunlin_testkit::{Program, installed, scaled, script};
+
 use crate::broker::{ADA, Broker};
-use crate::program::{Program, installed, script};
-use crate::scaled;
 
 /// Runs the test script `python.py` with one version of paho-mqtt. The script describes what it tests.
 pub fn run(environment: &str, callback_api: &str, ports: [&str; 2]) {

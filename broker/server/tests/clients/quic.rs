@@ -6,8 +6,10 @@ use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
+use dunlin_testkit::tls::Identity;
+use dunlin_testkit::{Program, installed, script};
+
 use crate::broker::{Broker, dunlin_command, temp_dir};
-use crate::program::{Program, installed, script};
 use crate::tls::{listener, write_certificates};
 
 const QUIC: &str = "protocol = \"quic\"";
@@ -72,13 +74,9 @@ fn aioquic_survives_address_changes() {
 #[test]
 fn flowsdk_exchanges_messages() {
     // flowsdk only tries the first address of a host name, so the certificate is for an IP address.
-    let server =
-        rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
     let directory = temp_dir();
+    Identity::self_signed("127.0.0.1").write(&directory, "server.pem", "server.key");
     let certificate = directory.path().join("server.pem");
-    std::fs::write(&certificate, server.cert.pem()).expect("a file");
-    let key = server.signing_key.serialize_pem();
-    std::fs::write(directory.path().join("server.key"), key).expect("a file");
     let broker = Broker::with_config(directory, &listener(QUIC), 1);
     let mut command = Command::new(installed("flowsdk/flowsdk-client"));
     command.arg(broker.address().to_string()).arg(certificate);

@@ -3,9 +3,10 @@
 use std::path::Path;
 use std::process::Command;
 
+use dunlin_testkit::{Program, input};
+
 use crate::broker::{Broker, dunlin_command, temp_dir};
 use crate::mosquitto::{publish, received_messages, subscribe};
-use crate::program::{Program, input};
 
 const README: &str = include_str!("../../../../README.md");
 const GUIDE: &str = include_str!("../../README.md");

@@ -3,11 +3,10 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use dunlin_testkit::tls::Authority;
+use dunlin_testkit::{Program, free_port};
 
 use crate::broker::{Broker, dunlin_command, temp_dir};
-use crate::ports::free_port;
-use crate::program::Program;
 
 /// Writes certificates and keys for the server (`server.pem`, for localhost) and a client (`client.pem`). Returns the
 /// paths of the CA certificate that signed them, and of an unrelated CA certificate.
@@ -18,25 +17,17 @@ pub fn write_certificates(directory: impl AsRef<Path>) -> [String; 2] {
         std::fs::write(&path, text).expect("a file");
         path.display().to_string()
     };
-    let trusted = authority("trusted");
-    for (name, subject) in [("server", "localhost"), ("client", "ada")] {
-        let key = KeyPair::generate().expect("a key");
-        let params = CertificateParams::new([subject.to_owned()]).expect("a name");
-        let certificate = params.signed_by(&key, &trusted).expect("a certificate");
-        write(&format!("{name}.pem"), certificate.pem());
-        write(&format!("{name}.key"), key.serialize_pem());
-    }
+    let trusted = Authority::new("trusted");
+    trusted
+        .issue(&["localhost"])
+        .write(directory, "server.pem", "server.key");
+    trusted
+        .issue(&["ada"])
+        .write(directory, "client.pem", "client.key");
     [
         write("ca.pem", trusted.pem()),
-        write("other.pem", authority("another").pem()),
+        write("other.pem", Authority::new("another").pem()),
     ]
-}
-
-fn authority(name: &str) -> CertifiedIssuer<'static, KeyPair> {
-    let mut params = CertificateParams::default();
-    params.distinguished_name.push(DnType::CommonName, name);
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key")).expect("an authority")
 }
 
 /// Returns the TOML of a TLS listener with the certificate from [`write_certificates`]. `more` contains further keys.

@@ -1,15 +1,13 @@
 //! Read permissions of subscribers for messages from other nodes, also after a failover.
 
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dunlin_codec::{Connect, Qos, ReasonCode, Version};
+use dunlin_testkit::{Client, Daemon, Wait};
 use tempfile::NamedTempFile;
 
-use crate::daemon::Daemon;
 use crate::nodes::three_nodes_with;
 use crate::replication::expect_replicas;
-use crate::support::Client;
 
 /// Value of `limits.queued_messages`.
 const LIMIT: usize = 5;
@@ -26,8 +24,7 @@ fn cluster(rules: &str) -> ([Daemon; 3], NamedTempFile) {
 
 /// Connects a client with a persistent session, retrying until a node serves the session.
 fn connect(at: &Daemon, user: &str) -> Client {
-    let start = Instant::now();
-    loop {
+    Wait::seconds(60).every_ms(100).ok(|| {
         let (client, reason) = at.ask(&Connect {
             version: Version::Mqtt311,
             client_id: user,
@@ -35,11 +32,10 @@ fn connect(at: &Daemon, user: &str) -> Client {
             ..Connect::default()
         });
         if reason == ReasonCode::Success {
-            return client;
+            return Ok(client);
         }
-        assert!(start.elapsed() < Duration::from_secs(60), "{reason:?}");
-        sleep(Duration::from_millis(100));
-    }
+        Err(format!("{reason:?}"))
+    })
 }
 
 #[test]
@@ -96,9 +92,7 @@ fn a_shared_message_reaches_the_node_whose_member_may_read_it() {
     nodes[2].expect_metric("queued_messages", LIMIT as u64);
     let denied = |node: &Daemon| node.metric("deliveries_denied_total");
     let dropped = || nodes.iter().map(denied).sum::<u64>();
-    let start = Instant::now();
-    while dropped() != 24 {
-        assert!(start.elapsed() < Duration::from_secs(30), "{}", dropped());
-        sleep(Duration::from_millis(100));
-    }
+    Wait::seconds(30)
+        .every_ms(100)
+        .matching(dropped, |count| *count == 24);
 }

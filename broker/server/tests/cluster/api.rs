@@ -1,12 +1,10 @@
 //! API requests to one node that return data of the whole cluster.
 
-use std::time::{Duration, Instant};
-
 use dunlin_codec::{Connect, Qos, ReasonCode, Version};
+use dunlin_testkit::{Daemon, Wait};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::daemon::Daemon;
 use crate::nodes::{cluster_command, three_nodes_with};
 
 const NAMES: &str = "cluster.name = \"dunlin-{node}\"\n";
@@ -29,8 +27,7 @@ fn clients_are_sorted_by_rate_across_nodes() {
     let nodes = three_nodes_with(NAMES);
     let mut clients = [(0, "b", 1), (1, "c", 40), (2, "a", 10), (1, "d", 0)]
         .map(|(at, id, messages)| (nodes[at].client(id), messages));
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
+    Wait::seconds(60).every_ms(100).ok(|| {
         for (client, messages) in &mut clients {
             (0..*messages).for_each(|_| client.publish("t", b"x", Qos::AtLeastOnce));
         }
@@ -52,11 +49,10 @@ fn clients_are_sorted_by_rate_across_nodes() {
                 (&first["total"], &first["missing"]),
                 (&json!(4), &json!([]))
             );
-            return;
+            return Ok(());
         }
-        assert!(Instant::now() < deadline, "{found:?}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+        Err(format!("{found:?}"))
+    });
 }
 
 #[test]
@@ -163,12 +159,10 @@ fn nodes_with_too_many_clients_redirect_some() {
     let clients = [(); 6].map(|()| nodes[0].client(""));
     let said = cluster_command(&nodes[1], &["rebalance"]);
     assert_eq!(said, "dunlin-0 redirects 4 clients to other nodes\n");
-    let begin = Instant::now();
     let left = || get(&nodes[0], "nodes?node=dunlin-0")["nodes"][0]["clients"].clone();
-    while left() != 2 {
-        assert!(begin.elapsed() < Duration::from_secs(10), "{}", left());
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    Wait::seconds(10)
+        .every_ms(50)
+        .matching(left, |count| *count == 2);
     drop(clients);
 }
 
@@ -199,10 +193,9 @@ fn a_restarted_node_gets_changes_of_the_ban_list() {
     let missing = ask(&nodes[1], "DELETE", "/api/v1/bans/client/pump", "");
     assert_eq!(missing, json!(["dunlin-2"]));
     nodes[2].start_again();
-    let begin = Instant::now();
-    while nodes[2].ask(&pump).1 == ReasonCode::Banned {
-        assert!(begin.elapsed() < Duration::from_secs(60), "it stays banned");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    let wait = Wait::seconds(60).every_ms(50);
+    wait.until("the ban ends", || {
+        nodes[2].ask(&pump).1 != ReasonCode::Banned
+    });
     assert_eq!(get(&nodes[0], "bans")["bans"], json!([]));
 }

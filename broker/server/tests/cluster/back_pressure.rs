@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use dunlin_codec::{Qos, Version};
+use dunlin_testkit::flow::{Publisher, Subscriber, expect_all};
 
-use crate::flow::{Publisher, Subscriber, expect_all};
 use crate::nodes::three_nodes_with;
 
 #[test]

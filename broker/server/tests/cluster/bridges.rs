@@ -4,9 +4,9 @@ use std::fs;
 use std::net::TcpListener;
 
 use dunlin_codec::Qos;
+use dunlin_testkit::Daemon;
 
-use crate::daemon::Daemon;
-use crate::failover::{eventually, follower, instances};
+use crate::failover::{WAIT, follower, instances};
 use crate::nodes::{cluster_command, three_nodes_with};
 use crate::replication::expect_replicas;
 
@@ -39,7 +39,7 @@ fn cluster_with_a_queue(far: &TcpListener) -> ([Daemon; 3], usize) {
 fn expect_deletion(parent: &mut Daemon, messages: usize) {
     let line = parent.expect_log(DELETED);
     assert!(line.contains(&format!("messages={messages}")), "{line}");
-    eventually("the instance exits", || {
+    WAIT.some("the instance exits", || {
         instances(parent).is_empty().then_some(())
     });
 }

@@ -4,9 +4,9 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use dunlin_node::JoinToken;
+use dunlin_testkit::{Daemon, binary};
 use rustix::process::Signal;
 
-use crate::daemon::{BINARY, Daemon};
 use crate::nodes::{cluster_address, cluster_command, connect_persistent, node, three_nodes_with};
 
 const NAMES: &str = "cluster.name = \"dunlin-{node}\"\n";
@@ -89,7 +89,7 @@ fn expect_waiting(node: &Daemon, names: &str) {
         &["cluster", "status"],
         &["alarms"],
     ] {
-        let mut command = Command::new(BINARY);
+        let mut command = Command::new(binary());
         let output = command
             .args(arguments)
             .args(["--admin", &node.admin().to_string()])

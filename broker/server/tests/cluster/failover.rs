@@ -3,35 +3,23 @@
 use std::fs;
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
-use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use dunlin_codec::{Connect, Packet, Publish, Qos, ReasonCode, Version};
+use dunlin_testkit::{Client, Daemon, Wait, dial, id};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::daemon::{Daemon, dial};
 use crate::nodes::{
     ask_for_session, cluster_address, cluster_command, connect_persistent, own_status, three_nodes,
     three_nodes_with,
 };
 use crate::replication::expect_replicas;
-use crate::support::{Client, id};
 
 /// Time limit for each event that a test waits for.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Waits until `found` returns a value.
-pub fn eventually<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> T {
-    let begin = Instant::now();
-    loop {
-        if let Some(found) = found() {
-            return found;
-        }
-        assert!(begin.elapsed() < TIMEOUT, "timed out: {what}");
-        sleep(Duration::from_millis(50));
-    }
-}
+pub const WAIT: Wait = Wait::up_to(TIMEOUT).every_ms(50);
 
 /// Returns the processes of the failover instances that a node has started.
 pub fn instances(node: &Daemon) -> Vec<Pid> {
@@ -49,7 +37,7 @@ pub fn instances(node: &Daemon) -> Vec<Pid> {
 
 /// Returns the index of the node that has the replica of the node with the index `of`. The nodes need different names.
 pub fn follower(nodes: &[Daemon], of: usize) -> usize {
-    let copy = eventually("a replica", || {
+    let copy = WAIT.some("a replica", || {
         Some(own_status(&nodes[of])["copy"].clone()).filter(Value::is_string)
     });
     let has_copy = |node: &Daemon| own_status(node)["name"] == copy;
@@ -65,7 +53,7 @@ pub fn create_session(node: &Daemon, client_id: &str) {
 
 /// Connects a client, retrying until it can resume its session.
 pub fn resume(node: &Daemon, client_id: &str) -> Client {
-    eventually("the session is served", || {
+    WAIT.some("the session is served", || {
         let (client, reason, is_present) = ask_for_session(node, client_id);
         assert!(reason != ReasonCode::Success || is_present, "session lost");
         is_present.then_some(client)
@@ -101,7 +89,7 @@ fn an_instance_uses_the_accepted_configuration_and_the_documented_ports() {
                     .client("publisher")
                     .publish_retained("r", b"1", Qos::AtLeastOnce)
             };
-            eventually("a replica", || {
+            WAIT.some("a replica", || {
                 publish();
                 (own_status(&nodes[1])["copy"] == "n0").then_some(())
             });
@@ -142,7 +130,7 @@ fn an_instance_uses_the_accepted_configuration_and_the_documented_ports() {
 
     parent.write("acl", "topic readwrite t\ntopic readwrite u\n");
     parent.write("dunlin.toml", &valid);
-    eventually("the new rules apply", || {
+    WAIT.some("the new rules apply", || {
         may_publish(&mut client, "u").then_some(())
     });
 }
@@ -172,7 +160,7 @@ fn an_instance_exits_after_the_failback_even_if_it_hangs() {
             expect_replicas(&nodes[0], 3);
         }
         let is_gone = || kill_process(instance, Signal::WINCH).is_err();
-        eventually("the instance exits", || is_gone().then_some(()));
+        WAIT.some("the instance exits", || is_gone().then_some(()));
     }
 }
 

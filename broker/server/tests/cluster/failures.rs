@@ -5,13 +5,12 @@
 
 use std::time::Duration;
 
+use dunlin_testkit::{Daemon, scaled};
 use rustix::process::Signal;
 
-use crate::daemon::Daemon;
 use crate::load::{Load, NodeIndex, Round, lock_load};
 use crate::networks::{self, Networks};
 use crate::nodes::{own_status, three_nodes_with};
-use crate::scale::scaled;
 
 /// Broker settings with queues that hold all messages of a test. Clients that do not connect through a loopback address
 /// are banned if more than 20 of their connections break within a minute.

@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use dunlin_codec::{Connect, Qos, Version, Will};
+use dunlin_testkit::{Client, Wait};
 
 use crate::nodes::{cluster_command, connect_persistent, three_nodes_with};
-use crate::support::Client;
 
 /// Settings that reserve so much disk space that only the first node has enough.
 const SHORT: &str = "cluster.name = \"dunlin-{node}\"\nlimits.disk_reserve = \"{node}00000 GiB\"\n";
@@ -15,11 +15,9 @@ const EACH_QOS: [Qos; 3] = [Qos::AtMostOnce, Qos::AtLeastOnce, Qos::ExactlyOnce]
 #[test]
 fn acknowledged_messages_reach_a_node_without_disk_space() {
     let nodes = three_nodes_with(SHORT);
-    let begin = Instant::now();
-    while nodes[1].http("GET", "/readyz", "").0 == 200 {
-        assert!(begin.elapsed() < Duration::from_secs(30), "it has room");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    Wait::seconds(30).until("the disk is full", || {
+        nodes[1].http("GET", "/readyz", "").0 != 200
+    });
     let (mut persistent, _) = connect_persistent(&nodes[1], "persistent");
     let mut clean = nodes[1].client("clean");
     let mut member = nodes[1].client("member");
@@ -57,16 +55,14 @@ fn acknowledged_messages_reach_a_node_without_disk_space() {
         }
     }
     // Each node checks its disk and tells the others at its own pace.
-    let begin = Instant::now();
-    loop {
+    Wait::seconds(30).every_ms(100).ok(|| {
         let said = cluster_command(&nodes[0], &["status"]);
         let is_short = |node| said.contains(&format!("Problem: the disk of dunlin-{node} is full"));
         if [0, 1, 2].map(is_short) == [false, true, true] {
-            break;
+            return Ok(());
         }
-        assert!(begin.elapsed() < Duration::from_secs(30), "{said}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+        Err(said)
+    });
 }
 
 #[test]

@@ -5,20 +5,18 @@ use std::thread::{scope, sleep};
 use std::time::Duration;
 
 use dunlin_codec::{Connect, Property, Qos, ReasonCode, Version, Will};
+use dunlin_testkit::{Client, Daemon, binary, free_port, properties};
 use rustix::process::{Signal, kill_process};
 use serde_json::Value;
 
-use crate::daemon::{BINARY, Daemon};
-use crate::failover::{create_session, eventually, follower, instances, resume};
+use crate::failover::{WAIT, create_session, follower, instances, resume};
 use crate::mixed::cluster_of;
 use crate::nodes::{
     ask_for_session, ask_for_session_over, cluster_address, cluster_command, connect_persistent,
     expect_voters, node, own_status, three_nodes_with,
 };
-use crate::ports::free_port;
 use crate::reference::reference_binary;
 use crate::replication::expect_replicas;
-use crate::support::{Client, properties};
 
 /// Settings with which only a handover can move sessions, and with enough time for a busy machine.
 const SETTINGS: &str = "cluster.name = \"n{node}\"\ncluster.takeover = \"1h\"\ndrain_timeout = \"25s\"\n\
@@ -79,7 +77,7 @@ fn sessions_move_away_and_back_without_a_refusal() {
         assert_eq!(client.receive().publish().payload, payload.as_bytes());
     }
     client.ping();
-    eventually("the instance exits", || {
+    WAIT.some("the instance exits", || {
         instances(parent).is_empty().then_some(())
     });
 }
@@ -109,7 +107,7 @@ fn a_returning_node_loads_its_store_before_the_failback() {
     returning.expect_log("listening for other nodes");
     returning.signal(Signal::STOP);
     kill_process(instance, Signal::CONT).expect("it runs");
-    eventually("the replica is complete", || {
+    WAIT.some("the replica is complete", || {
         let status = cluster_command(other, &["status", "--json"]);
         let status: Value = serde_json::from_str(&status).expect("JSON");
         let mut members = status["nodes"].as_array().expect("nodes").iter();
@@ -187,14 +185,14 @@ fn a_connect_waits_for_a_stopped_node_without_a_replica() {
 
 #[test]
 fn a_connect_waits_for_one_of_two_nodes() {
-    let [other, stopped] = &mut cluster_of([Path::new(BINARY); 2], free_port(), SETTINGS);
+    let [other, stopped] = &mut cluster_of([Path::new(binary()); 2], free_port(), SETTINGS);
     let log = expect_held_connect(stopped, other);
     assert!(log.contains("too few other nodes are up"), "{log}");
 }
 
 #[test]
 fn a_stopped_node_hands_its_sessions_over_during_an_update() {
-    let (old, new) = (reference_binary(), Path::new(BINARY));
+    let (old, new) = (reference_binary(), Path::new(binary()));
     let [old, stopped, other] = &mut cluster_of([&old, new, new], free_port(), SETTINGS);
     expect_voters(old, 3);
     expect_replicas(old, 3);
@@ -228,7 +226,7 @@ fn a_node_stops_although_its_follower_hangs() {
     nodes[at].signal(Signal::CONT);
     nodes[0].start_again();
     resume(&nodes[at], "patient");
-    eventually("no instance remains", || {
+    WAIT.some("no instance remains", || {
         instances(&nodes[at]).is_empty().then_some(())
     });
 }
@@ -286,7 +284,7 @@ fn a_node_passes_on_the_sessions_that_it_serves_for_another_node() {
     stop(&mut nodes[0]);
     // A client gets its CONNACK once the instance is ready.
     drop(ask_for_session(&nodes[4], "first"));
-    eventually("a new replica", || {
+    WAIT.some("a new replica", || {
         own_status(&nodes[at])["copy"]
             .as_str()
             .filter(|it| *it != "n0")
@@ -329,6 +327,8 @@ fn a_node_and_its_instances_share_the_memory_limit() {
 }
 
 fn memory_bytes(process: u32, key: &str) -> u64 {
-    dunlin_subsystems::process::machine::proc_bytes(&format!("/proc/{process}/status"), key)
-        .expect("it runs")
+    let status = std::fs::read_to_string(format!("/proc/{process}/status")).expect("it runs");
+    let line = status.lines().find_map(|line| line.strip_prefix(key));
+    let kibibytes = line.and_then(|line| line.trim().strip_suffix(" kB")?.parse::<u64>().ok());
+    kibibytes.expect("it runs") * 1024
 }

@@ -1,29 +1,26 @@
 //! History of statistics and alarms when a node fails.
 
 use std::process::Command;
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dunlin_codec::Qos;
+use dunlin_testkit::{Daemon, Wait, binary};
 use serde_json::{Value, json};
 
-use crate::daemon::{BINARY, Daemon};
 use crate::nodes::{cluster_command, three_nodes_with};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Requests a path of the API until the response meets a condition, and returns that response.
 fn wait_for(node: &Daemon, path: &str, is_expected: impl Fn(&Value) -> bool) -> Value {
-    let start = Instant::now();
-    loop {
+    Wait::up_to(TIMEOUT).every_ms(200).ok(|| {
         let (_, text) = node.http("GET", &format!("/api/v1/{path}"), "");
         let response = serde_json::from_str(&text).unwrap_or_default();
         if is_expected(&response) {
-            return response;
+            return Ok(response);
         }
-        assert!(start.elapsed() < TIMEOUT, "{path}: {text}");
-        sleep(Duration::from_millis(200));
-    }
+        Err(format!("{path}: {text}"))
+    })
 }
 
 /// Returns whether the history shows the two clients of the node that fails. Other nodes have at most one client.
@@ -76,7 +73,7 @@ fn the_history_of_a_node_survives_its_failure_and_restart() {
     let members = json!(members.map(|(name, status)| json!({ "name": name, "status": status })));
     wait_for(&nodes[0], "overview", |it| it["members"] == members);
     let admin = nodes[0].admin().to_string();
-    let status = Command::new(BINARY)
+    let status = Command::new(binary())
         .args(["status", "--admin", &admin])
         .output();
     let status = String::from_utf8(status.expect("it runs").stdout).expect("text");

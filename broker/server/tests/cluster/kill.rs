@@ -12,16 +12,14 @@ use std::thread;
 use std::time::Duration;
 
 use dunlin_codec::{Qos, Version};
+use dunlin_testkit::durable::{END, Publisher, Subscriber, Until};
+use dunlin_testkit::{Daemon, scaled};
 use rustix::process::Signal;
 
-use crate::daemon::Daemon;
 use crate::load::lock_load;
 use crate::nodes::three_nodes_with;
-use crate::publisher::{Publisher, Until};
 use crate::replication::expect_replicas;
-use crate::scale::scaled;
 use crate::secret::bootstrapped;
-use crate::subscriber::{END, Subscriber};
 
 /// Broker settings with queues that hold all messages of a test.
 const SETTINGS: &str = "sys.interval = \"0s\"\nlimits.queued_messages = \"unlimited\"\nlimits.queued_bytes = \"unlimited\"\n";

@@ -1,10 +1,9 @@
 //! Live events: each node reports the events of the whole cluster.
 
 use dunlin_codec::Qos;
+use dunlin_testkit::{Daemon, Events};
 use serde_json::{Value, json};
 
-use crate::daemon::Daemon;
-use crate::daemon::events::Events;
 use crate::nodes::three_nodes_with;
 
 const NAMES: &str = "cluster.name = \"dunlin-{node}\"\n";

@@ -14,10 +14,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use dunlin_codec::{Connect, Packet, Qos, ReasonCode, Version};
+use dunlin_testkit::{Client, Daemon, fresh};
 
-use crate::daemon::Daemon;
 use crate::failures::Fault;
-use crate::support::{Client, fresh};
 use publisher::Publisher;
 use subscriber::Subscriber;
 

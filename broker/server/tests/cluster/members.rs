@@ -5,15 +5,14 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use dunlin_codec::Qos;
+use dunlin_testkit::{Daemon, Program, binary};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::daemon::{BINARY, Daemon};
 use crate::nodes::{
     cluster_address, cluster_command, connect_persistent, expect_voters, init_cluster, node,
     own_status, three_nodes,
 };
-use crate::program::Program;
 
 #[test]
 fn two_nodes_continue_without_the_third_and_it_rejoins() {
@@ -110,7 +109,7 @@ fn a_survivor_recreates_the_cluster_and_keeps_its_sessions() {
     three.crash();
     drop((client, two));
     let recover = |daemon: &Daemon, arguments: &[&str]| {
-        let mut command = Command::new(BINARY);
+        let mut command = Command::new(binary());
         let output = command
             .args(["cluster", "recover", "--config"])
             .arg(daemon.file("dunlin.toml"))
@@ -157,7 +156,7 @@ fn files_created_by_root_belong_to_the_owner_of_the_data_directory() {
     let open = std::fs::Permissions::from_mode(0o755);
     std::fs::set_permissions(&directory, open).expect("it is ours");
     let dunlin = |arguments: &[&str]| {
-        let mut command = Command::new(BINARY);
+        let mut command = Command::new(binary());
         let done = command.args(arguments).current_dir(&directory).status();
         assert!(done.expect("it runs").success());
         for file in ["cluster", "cluster/token"] {
@@ -198,7 +197,7 @@ fn the_token_of_a_running_node_is_hidden_from_other_accounts() {
     let (directory, token) = init_cluster();
     let mut serve = Command::new("sh");
     serve
-        .args(["-c", "echo process $$; exec \"$0\" \"$@\"", BINARY])
+        .args(["-c", "echo process $$; exec \"$0\" \"$@\"", binary()])
         .args(["serve", "--data-dir", "new", "--join", "127.0.0.1:1"])
         .args(["--token", &token])
         .env("DUNLIN__ADMIN__ADDRESS", "off")

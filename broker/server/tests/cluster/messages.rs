@@ -5,10 +5,10 @@ use std::time::Duration;
 use dunlin_codec::{
     Connect, Packet, PacketId, Properties, Publish, Qos, SubscriptionOptions, Version, Will,
 };
+use dunlin_testkit::Client;
 use rustix::process::Signal;
 
 use crate::nodes::{connect_persistent, three_nodes, three_nodes_with};
-use crate::support::Client;
 
 #[test]
 fn a_message_reaches_subscribers_at_every_node() {

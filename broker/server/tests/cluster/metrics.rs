@@ -1,10 +1,9 @@
 //! Metrics of a node about its cluster.
 
 use dunlin_codec::{Connect, Property, Qos, Version};
+use dunlin_testkit::{families, properties};
 
-use crate::families;
 use crate::nodes::three_nodes_with;
-use crate::support::properties;
 
 #[test]
 fn metrics_cover_the_cluster_and_messages_from_other_nodes() {

@@ -16,17 +16,15 @@ use dunlin_codec::{
     Connect, Packet, Property, Qos, ReasonCode, Subscribe, SubscribeFiltersBuf,
     SubscriptionOptions, Version,
 };
+use dunlin_testkit::{Client, Daemon, Wait, dial, free_port, fresh, id, properties};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::daemon::{Daemon, dial};
 use crate::failures::SETTINGS;
 use crate::load::{Load, NodeIndex, StopOnDrop, lock_load};
 use crate::nodes::{cluster_command, expect_voters, node};
-use crate::ports::free_port;
 use crate::reference::{current_binary, reference_binary};
 use crate::replication::expect_replicas;
-use crate::support::{Client, fresh, id, properties};
 
 /// Number of QoS 1 messages per second that a cluster of debug binaries can forward on a busy machine.
 /// `DUNLIN_TEST_RATE` overrides it.
@@ -158,16 +156,15 @@ fn connect_client(address: SocketAddr) -> (Client, ReasonCode, bool) {
 
 /// Waits until the client [`CLIENT`] can resume its session through this node, whichever node stores the session.
 fn expect_session(address: SocketAddr) {
-    let begin = Instant::now();
-    loop {
+    Wait::up_to(TIMEOUT).every_ms(50).ok(|| {
         let (client, reason, present) = connect_client(address);
         if reason == ReasonCode::Success {
             assert!(present, "its session is lost");
-            return client.disconnect();
+            client.disconnect();
+            return Ok(());
         }
-        assert!(begin.elapsed() < TIMEOUT, "{reason:?}");
-        thread::sleep(RETRY_INTERVAL);
-    }
+        Err(format!("{reason:?}"))
+    });
 }
 
 /// Counts of SUBSCRIBE packets with and without a SUBACK.

@@ -1,11 +1,10 @@
 //! A client can't take over the session of a client behind another mount point, on whichever node it connects.
 
 use dunlin_codec::ReasonCode;
+use dunlin_testkit::tenants::{LISTENERS, connect, expect_refusals, expect_session, leave_session};
+use dunlin_testkit::{Daemon, free_port};
 
-use crate::daemon::Daemon;
 use crate::nodes::{expect_voters, init_cluster, node};
-use crate::ports::free_port;
-use crate::tenants::{LISTENERS, connect, expect_refusals, expect_session, leave_session};
 
 #[test]
 fn sessions_are_protected_on_all_nodes() {

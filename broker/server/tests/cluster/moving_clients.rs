@@ -1,10 +1,10 @@
 //! Clients that move from one node to another while a node is down or doesn't respond.
 
 use dunlin_codec::{Connect, Packet, Qos, Version};
+use dunlin_testkit::Client;
 use rustix::process::Signal;
 
 use crate::nodes::{connect_persistent, three_nodes_with};
-use crate::support::Client;
 
 #[test]
 fn messages_keep_their_order_when_the_publisher_moves_while_the_subscriber_is_down() {

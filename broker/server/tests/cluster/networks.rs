@@ -12,9 +12,9 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 
+use dunlin_testkit::{Daemon, binary};
 use tempfile::TempDir;
 
-use crate::daemon::{BINARY, Daemon};
 use crate::nodes::{expect_voters, init_cluster};
 
 /// Environment variable that is set if a test already runs inside its own network namespace.
@@ -99,7 +99,7 @@ impl Networks {
     fn start(&self, place: usize, directory: TempDir, settings: &str) -> Daemon {
         let mut program = Command::new("nsenter");
         let keeper = self.0[place].id().to_string();
-        program.args(["--net", "--target", &keeper, BINARY]);
+        program.args(["--net", "--target", &keeper, binary()]);
         let ip = format!("10.0.0.{}", place + 1);
         let toml = format!(
             "cluster.address = \"{ip}:7883\"\nadmin.address = \"{ip}:9001\"\nadmin.token = \"{TOKEN}\"\n\

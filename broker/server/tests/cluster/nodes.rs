@@ -2,27 +2,24 @@
 
 use std::net::TcpStream;
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 use dunlin_codec::{Connect, Property, ReasonCode, Version};
+use dunlin_testkit::{Client, Daemon, LISTENER, Wait, binary, free_port, properties};
 use tempfile::TempDir;
 
-use crate::daemon::{self, BINARY, Daemon};
 use crate::networks;
-use crate::ports::free_port;
-use crate::support::{Client, properties};
 
 pub fn node(port: u16, settings: &str) -> String {
     format!(
         "cluster.address = \"127.0.0.1:{port}\"\n{settings}{}",
-        daemon::LISTENER
+        LISTENER
     )
 }
 
 /// Creates a cluster. Returns the directory of its first node, and a join token for two others.
 pub fn init_cluster() -> (TempDir, String) {
     let directory = TempDir::new().expect("a directory");
-    let mut init = Command::new(BINARY);
+    let mut init = Command::new(binary());
     let output = init
         .args(["cluster", "init", "--nodes", "2"])
         .current_dir(&directory)
@@ -58,20 +55,18 @@ pub fn cluster_address(node: &Daemon) -> String {
 /// Waits until the cluster has this number of Raft voters.
 pub fn expect_voters(node: &Daemon, count: u64) {
     let admin = node.admin().to_string();
-    let begin = Instant::now();
-    loop {
-        let mut status = Command::new(BINARY);
+    Wait::seconds(30).every_ms(50).ok(|| {
+        let mut status = Command::new(binary());
         let output = status
             .env("DUNLIN__ADMIN__TOKEN", networks::TOKEN)
             .args(["cluster", "status", "--json", "--admin", &admin])
             .output();
         let said = String::from_utf8(output.expect("it runs").stdout).expect("text");
         if said.contains(&format!("\"voters\":{count}")) {
-            return;
+            return Ok(());
         }
-        assert!(begin.elapsed() < Duration::from_secs(30), "{said}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+        Err(said)
+    });
 }
 
 /// Connects a client with a persistent session. Returns whether the session existed.
@@ -102,7 +97,7 @@ pub fn ask_for_session_over(stream: TcpStream, client_id: &str) -> (Client, Reas
 
 /// Runs `dunlin cluster` with these arguments at a node, and returns its output.
 pub fn cluster_command(node: &Daemon, arguments: &[&str]) -> String {
-    let mut command = Command::new(BINARY);
+    let mut command = Command::new(binary());
     let admin = node.admin().to_string();
     let output = command
         .env("DUNLIN__ADMIN__TOKEN", networks::TOKEN)

@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::daemon::{BINARY, Daemon, LISTENER};
+use dunlin_testkit::{Daemon, LISTENER, binary};
+
 use crate::networks::{run, run_isolated};
 use crate::nodes::{cluster_address, cluster_command, expect_voters, init_cluster};
 
@@ -52,7 +53,7 @@ fn the_cluster_of_the_readme_answers_without_its_first_node() {
                 commands.expect("commands")
             );
             let directory = tempfile::tempdir().expect("a directory");
-            let binaries = Path::new(BINARY).parent().expect("a directory").display();
+            let binaries = Path::new(binary()).parent().expect("a directory").display();
             let path = format!("{binaries}:{}", std::env::var("PATH").expect("a path"));
             let mut shell = Command::new("bash");
             shell

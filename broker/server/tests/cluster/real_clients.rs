@@ -3,13 +3,10 @@
 use std::process::Command;
 
 use dunlin_codec::Qos;
+use dunlin_testkit::{Client, Daemon, Mosquitto, Program, installed, script};
 use rustix::process::Signal;
 
-use crate::daemon::Daemon;
-use crate::mosquitto_broker::Mosquitto;
 use crate::nodes::{three_nodes, three_nodes_with};
-use crate::program::{Program, installed, script};
-use crate::support::Client;
 
 fn ports(nodes: &[Daemon; 3]) -> [String; 3] {
     nodes
@@ -139,7 +136,7 @@ fn mosquittos_bridge_moves_to_another_node() {
 
 #[test]
 fn a_bridge_configured_at_all_nodes_runs_at_one_and_fails_over() {
-    let theirs = Mosquitto::start("allow_anonymous true\n");
+    let theirs = Mosquitto::open();
     let bridge = format!(
         "cluster.takeover = \"1s\"\nbridges = [{{ name = \"cloud\", addresses = [\"127.0.0.1:{}\"], \
          remote_clientid = \"ours\", restart_pause = \"1s\", topics = [\

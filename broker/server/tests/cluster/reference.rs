@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use crate::daemon::BINARY;
+use dunlin_testkit::binary;
 
 /// The commit of the earlier release that compatibility tests use. `.ci/setup` builds its binary from the history.
 /// After each release, set this to the commit of that release.
@@ -27,5 +27,5 @@ fn built() -> PathBuf {
 
 /// Returns the path of the tested binary. `DUNLIN_TEST_NEW` overrides it, for example with a release build.
 pub fn current_binary() -> PathBuf {
-    std::env::var_os("DUNLIN_TEST_NEW").map_or_else(|| BINARY.into(), PathBuf::from)
+    std::env::var_os("DUNLIN_TEST_NEW").map_or_else(|| binary().into(), PathBuf::from)
 }

@@ -1,17 +1,15 @@
 //! Replication: data acknowledged to clients is stored at two nodes, and survives the loss of one.
 
-use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use dunlin_codec::{Connect, Qos, ReasonCode, Version};
+use dunlin_testkit::{Client, Daemon, Wait};
 use serde_json::Value;
 
-use crate::daemon::Daemon;
 use crate::networks::{self, Networks};
 use crate::nodes::{
     ask_for_session, cluster_command, connect_persistent, own_status, three_nodes, three_nodes_with,
 };
-use crate::support::Client;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -24,16 +22,14 @@ fn status(at: &Daemon) -> Vec<Value> {
 /// Waits until the cluster status lists exactly this number of nodes, and the sessions of each are replicated to
 /// another node.
 pub fn expect_replicas(at: &Daemon, count: usize) {
-    let begin = Instant::now();
-    loop {
+    Wait::up_to(TIMEOUT).every_ms(100).ok(|| {
         let nodes = status(at);
         let copied = nodes.iter().filter(|node| node["copy"].is_string());
         if (nodes.len(), copied.count()) == (count, count) {
-            return;
+            return Ok(());
         }
-        assert!(begin.elapsed() < TIMEOUT, "{nodes:#?}");
-        sleep(Duration::from_millis(100));
-    }
+        Err(format!("{nodes:#?}"))
+    });
 }
 
 /// Connects a client, retrying until the other nodes have noticed that its previous node is down.
@@ -55,16 +51,14 @@ fn expect_client(at: &Daemon, client_id: &str) -> Client {
 
 /// Connects a client, retrying until it can resume its existing session.
 fn expect_session(at: &Daemon, client_id: &str) -> Client {
-    let begin = Instant::now();
-    loop {
+    Wait::up_to(TIMEOUT).every_ms(100).ok(|| {
         let (client, reason, present) = ask_for_session(at, client_id);
         if reason == ReasonCode::Success {
             assert!(present, "its session is lost");
-            return client;
+            return Ok(client);
         }
-        assert!(begin.elapsed() < TIMEOUT, "{reason:?}");
-        sleep(Duration::from_millis(100));
-    }
+        Err(format!("{reason:?}"))
+    })
 }
 
 /// Checks that the client receives each of these numbers once, in any order because several clients publish them.
@@ -161,12 +155,9 @@ fn a_partition_between_two_nodes_stops_one_of_them() {
             client.disconnect();
         }
         networks::partition(apart[0], apart[1]);
-        let begin = Instant::now();
         let is_away = |at: &usize| nodes[*at].http("GET", "/readyz", "").0 == 503;
-        while !apart.iter().any(is_away) {
-            assert!(begin.elapsed() < TIMEOUT, "both go on");
-            sleep(Duration::from_millis(100));
-        }
+        let wait = Wait::up_to(TIMEOUT).every_ms(100);
+        wait.until("one node stops", || apart.iter().any(is_away));
         for at in apart {
             expect_session(&nodes[leader], &at.to_string()).disconnect();
         }

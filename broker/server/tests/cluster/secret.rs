@@ -4,11 +4,10 @@ use std::thread;
 use std::time::Duration;
 
 use dunlin_codec::Qos;
+use dunlin_testkit::{Daemon, free_port};
 use rustix::process::Signal;
 
-use crate::daemon::Daemon;
 use crate::nodes::{cluster_command, expect_voters, node};
-use crate::ports::free_port;
 
 /// Starts the node that listens on the port at this index of `seeds`.
 fn start(seeds: &[u16], place: usize) -> Daemon {

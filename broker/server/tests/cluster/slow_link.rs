@@ -12,12 +12,11 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::daemon::{Daemon, LISTENER};
+use dunlin_testkit::{Daemon, LISTENER, free_port, scaled};
+
 use crate::failures::SETTINGS;
 use crate::load::{Load, lock_load};
 use crate::nodes::{expect_voters, init_cluster};
-use crate::ports::free_port;
-use crate::scale::scaled;
 
 /// Latency of the simulated network in each direction.
 const DELAY: Duration = Duration::from_millis(20);

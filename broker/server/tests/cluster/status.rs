@@ -1,11 +1,10 @@
 //! `dunlin cluster status`, `/readyz`, metrics, the overview and the log report the same problems, with node names.
 
 use std::process::Command;
-use std::time::{Duration, Instant};
 
+use dunlin_testkit::{Daemon, Wait, binary};
 use serde_json::Value;
 
-use crate::daemon::{BINARY, Daemon};
 use crate::nodes::{
     cluster_address, cluster_command, connect_persistent, node, own_status, three_nodes_with,
 };
@@ -14,15 +13,13 @@ const NAMES: &str = "cluster.name = \"dunlin-{node}\"\n";
 
 /// Waits until the response to a GET request meets a condition, and returns the response.
 fn wait_for(node: &Daemon, path: &str, is_met: impl Fn(&str) -> bool) -> String {
-    let begin = Instant::now();
-    loop {
+    Wait::seconds(60).every_ms(100).ok(|| {
         let (_, text) = node.http("GET", path, "");
         if is_met(&text) {
-            return text;
+            return Ok(text);
         }
-        assert!(begin.elapsed() < Duration::from_secs(60), "{path}: {text}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+        Err(format!("{path}: {text}"))
+    })
 }
 
 /// Waits until the status of the cluster meets a condition, and returns the status.
@@ -92,7 +89,7 @@ fn a_rejected_configuration_is_reported_everywhere_until_it_is_corrected() {
         text.contains("Configuration rejected on dunlin-1")
     });
     // The command reads the same invalid file as the broker.
-    let output = Command::new(BINARY)
+    let output = Command::new(binary())
         .env("DUNLIN__ADMIN__ADDRESS", nodes[1].admin().to_string())
         .args(["cluster", "status", "--config"])
         .arg(nodes[1].file("dunlin.toml"))

@@ -11,15 +11,14 @@ use dunlin_codec::{
     Connect, Packet, Properties, Property, Publish, Qos, ReasonCode, RetainHandling,
     SubscriptionOptions, Version, Will,
 };
+use dunlin_testkit::{Client, Daemon, Frame, dial, id, properties};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::daemon::Daemon;
 use crate::mixed::cluster_of;
 use crate::nodes::{cluster_command, expect_voters, node, own_status};
 use crate::reference::{REFERENCE, reference_binary};
 use crate::replication::expect_replicas;
-use crate::support::{Client, Frame, id, properties};
 
 /// Setting that keeps sessions for 100 years. Sessions in the archives must not expire, as they would after 30 days by
 /// default.
@@ -75,7 +74,7 @@ fn resume(broker: &Daemon, listener: usize, client_id: &str, version: Version) -
 }
 
 fn connect_to(broker: &Daemon, listener: usize, connect: &Connect<'_>) -> (Client, bool) {
-    let stream = crate::daemon::dial(broker.listener(listener));
+    let stream = dial(broker.listener(listener));
     let (client, answer) = Client::request_over(stream, connect);
     let connack = answer.connack();
     assert_eq!(connack.reason, ReasonCode::Success, "{}", connect.client_id);

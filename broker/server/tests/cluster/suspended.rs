@@ -7,12 +7,11 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use dunlin_codec::{Packet, Qos, ReasonCode};
+use dunlin_testkit::{Daemon, binary, free_port};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::daemon::{BINARY, Daemon};
 use crate::nodes::{expect_voters, init_cluster, node};
-use crate::ports::free_port;
 
 /// Three nodes. The clocks of the last one can be shifted.
 struct Cluster {
@@ -42,7 +41,7 @@ impl Cluster {
         assert!(built.is_ok_and(|status| status.success()), "cc builds it");
         let shifts = File::create(&path).expect("a file");
         shifts.set_len(24).expect("space for three numbers");
-        let mut program = Command::new(BINARY);
+        let mut program = Command::new(binary());
         program.env("LD_PRELOAD", library).env("CLOCK_SHIFTS", path);
         let three = Daemon::within(program, directory, &node(0, &join));
         expect_voters(&one, 3);

@@ -1,25 +1,21 @@
 //! Rates and recent values of topics: each node reports those of the whole cluster.
 
-use std::time::{Duration, Instant};
-
 use dunlin_codec::Qos;
+use dunlin_testkit::{Daemon, Wait};
 use serde_json::{Value, json};
 
-use crate::daemon::Daemon;
 use crate::nodes::three_nodes_with;
 
 fn get_when(node: &Daemon, path: &str, is_ready: impl Fn(&Value) -> bool) -> Value {
-    let deadline = Instant::now() + Duration::from_secs(20);
-    loop {
+    Wait::seconds(20).ok(|| {
         let (status, text) = node.http("GET", &format!("/api/v1/topics/{path}"), "");
         assert_eq!(status, 200, "{path}: {text}");
         let answer = serde_json::from_str(&text).expect("JSON");
         if is_ready(&answer) {
-            return answer;
+            return Ok(answer);
         }
-        assert!(Instant::now() < deadline, "{path}: {answer}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+        Err(format!("{path}: {answer}"))
+    })
 }
 
 #[test]

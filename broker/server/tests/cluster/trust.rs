@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use dunlin_codec::Qos;
+use dunlin_testkit::Daemon;
 use rustix::process::Signal;
 
-use crate::daemon::Daemon;
 use crate::nodes::{
     cluster_address, cluster_command, connect_persistent, expect_voters, node, three_nodes_with,
 };

@@ -1,38 +1,25 @@
 //! Managed users and rules in a cluster.
 
 use std::process::Command;
-use std::thread::{scope, sleep};
-use std::time::{Duration, Instant};
+use std::thread::scope;
 
 use dunlin_codec::{Connect, Qos, ReasonCode, Version, Will};
-use rustix::process::Signal;
-use serde_json::{Value, json};
-
-use crate::daemon::{BINARY, Daemon};
-use crate::managed::{
+use dunlin_testkit::managed::{
     delete, expect_refusal, get, log_in, log_in_with, password_of, request, resume_with_will, rule,
     succeed, user,
 };
+use dunlin_testkit::{Client, Daemon, Wait, binary, free_port};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
 use crate::mixed::cluster_of;
 use crate::nodes::{expect_voters, node, three_nodes_with};
-use crate::ports::free_port;
 use crate::reference::{current_binary, reference_binary};
 use crate::replication::expect_replicas;
-use crate::support::Client;
 
 const NAMES: &str = "cluster.name = \"dunlin-{node}\"\n";
 
-/// Repeats `attempt` until it returns a value.
-fn eventually<T>(mut attempt: impl FnMut() -> Option<T>) -> T {
-    let start = Instant::now();
-    loop {
-        if let Some(value) = attempt() {
-            return value;
-        }
-        assert!(start.elapsed() < Duration::from_secs(60), "timeout");
-        sleep(Duration::from_millis(50));
-    }
-}
+const WAIT: Wait = Wait::seconds(60).every_ms(50);
 
 /// Sends a change, and waits for nodes that have not confirmed it in time, which happens on a busy machine.
 fn change(nodes: &[Daemon], at: usize, method: &str, path: &str, body: &Value) {
@@ -46,7 +33,9 @@ fn change(nodes: &[Daemon], at: usize, method: &str, path: &str, body: &Value) {
 
 fn expect_version(node: &Daemon, version: &Value) {
     let current = || request(node, "GET", "access", &Value::Null).1;
-    eventually(|| (current()["version"] == *version).then_some(()));
+    WAIT.some("the change", || {
+        (current()["version"] == *version).then_some(())
+    });
 }
 
 #[test]
@@ -68,7 +57,9 @@ fn users_and_rules_of_one_node_apply_on_all_nodes() {
     for node in &nodes {
         expect_refusal(node, "ada");
         let stored = || std::fs::read_to_string(node.file("dunlin-data/access.json")).ok();
-        eventually(|| stored().filter(|text| text.contains("\"version\": 5")));
+        WAIT.some("the change", || {
+            stored().filter(|text| text.contains("\"version\": 5"))
+        });
     }
 }
 
@@ -77,7 +68,7 @@ fn a_returning_node_refuses_a_user_that_was_deleted_meanwhile() {
     let mut nodes = three_nodes_with(NAMES);
     change(&nodes, 0, "POST", "users", &user("ada"));
     log_in(&nodes[2], "ada").disconnect();
-    eventually(|| {
+    WAIT.some("the change", || {
         nodes[2]
             .file("dunlin-data/access.json")
             .exists()
@@ -136,7 +127,7 @@ fn a_node_that_was_down_passes_on_neither_sessions_nor_wills_of_deleted_users() 
     let wills = |nodes: &[Daemon]| {
         ["publishes_denied_total", "wills_published_total"].map(|it| total(nodes, it))
     };
-    let decided = eventually(|| {
+    let decided = WAIT.some("the change", || {
         Some(wills(&nodes[..2])).filter(|[denied, published]| denied + published == 3)
     });
     assert_eq!(decided, [2, 1]);
@@ -180,10 +171,12 @@ fn without_a_majority_changes_are_refused() {
     nodes[1].crash();
     nodes[2].crash();
     // Until its lease has ended, the node proposes the change and gets no confirmation.
-    let answer = eventually(|| match request(&nodes[0], "POST", "users", &user("bob")) {
-        (503, answer) => Some(answer),
-        (504, _) => None,
-        other => panic!("{other:?}"),
+    let answer = WAIT.some("the change", || {
+        match request(&nodes[0], "POST", "users", &user("bob")) {
+            (503, answer) => Some(answer),
+            (504, _) => None,
+            other => panic!("{other:?}"),
+        }
     });
     assert!(answer.to_string().contains("majority"), "{answer}");
     assert_eq!(get(&nodes[0], "users")["total"], 1);
@@ -200,7 +193,7 @@ fn a_failover_instance_applies_users_and_rules() {
     change(&nodes, 0, "POST", path, &rule("bob", "write", "#"));
     change(&nodes, 0, "POST", path, &rule("ada", "read", "open/#"));
     let resume = |node: &Daemon| -> Client {
-        eventually(|| {
+        WAIT.some("the change", || {
             let (client, reason) = node.ask(&Connect {
                 version: Version::Mqtt311,
                 client_id: "ada",
@@ -239,7 +232,7 @@ fn changes_reach_nodes_of_the_previous_release() {
 fn restart_as_new_cluster(first: &mut Daemon, arguments: &[&str]) -> String {
     first.signal(Signal::TERM);
     first.wait();
-    let mut command = Command::new(BINARY);
+    let mut command = Command::new(binary());
     command.arg("cluster").args(arguments);
     let output = command.current_dir(first.file("")).output();
     let output = String::from_utf8(output.expect("it runs").stdout).expect("text");
@@ -271,7 +264,7 @@ fn a_new_or_recovered_cluster_keeps_the_users_of_its_first_node() {
         let (_, reason) = log_in_with(&second, "user-2999", &password_of("ada"));
         assert_eq!(reason, ReasonCode::Success);
         succeed(&second, "POST", "users", &user(&format!("new-{version}")));
-        eventually(|| {
+        WAIT.some("the change", || {
             let text = std::fs::read_to_string(&path).ok()?;
             text.contains(&format!("new-{version}")).then_some(())
         });

@@ -1,8 +1,8 @@
 //! The number of voters in clusters of five nodes.
 
 use dunlin_codec::Qos;
+use dunlin_testkit::Daemon;
 
-use crate::daemon::Daemon;
 use crate::nodes::{cluster_address, cluster_command, expect_voters, own_status, three_nodes_with};
 
 /// Starts five nodes, and waits until all of them vote.

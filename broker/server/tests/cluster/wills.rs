@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use dunlin_codec::{Connect, Qos, ReasonCode, Version, Will};
+use dunlin_testkit::{Client, Daemon};
 
-use crate::daemon::Daemon;
 use crate::networks::{self, Networks};
 use crate::nodes::{connect_persistent, three_nodes};
-use crate::support::Client;
 
 /// Timeout for events that follow when a node is marked as down, after 10 seconds.
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(60);

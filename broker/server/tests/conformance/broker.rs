@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::thread;
 use std::time::Duration;
 
+use dunlin_testkit::Dial;
 use tempfile::TempDir;
 
 /// Time limit for the broker to start and log its address.
@@ -65,16 +66,17 @@ impl Broker {
         }
     }
 
-    /// Opens a TCP connection to the broker.
-    pub fn dial(&self) -> TcpStream {
-        let stream = TcpStream::connect(self.address).expect("the broker accepts");
-        stream.set_nodelay(true).expect("a socket");
-        stream
-    }
-
     /// Returns the process ID of the broker, to send signals.
     pub fn process(&self) -> u32 {
         self.process.id()
+    }
+}
+
+impl Dial for Broker {
+    fn dial(&self) -> TcpStream {
+        let stream = TcpStream::connect(self.address).expect("the broker accepts");
+        stream.set_nodelay(true).expect("a socket");
+        stream
     }
 }
 

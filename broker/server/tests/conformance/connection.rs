@@ -5,8 +5,9 @@ use std::num::NonZeroU32;
 use std::process::Command;
 
 use dunlin_codec::{Connect, Disconnect, Packet, Property, Qos, ReasonCode, Version};
+use dunlin_testkit::{BOTH, Client, fresh, properties};
 
-use crate::support::{BOTH, Broker, Client, fresh, properties};
+use crate::broker::Broker;
 
 // proves: MQTT311 [MQTT-3.12.4-1] [MQTT-7.1.1-1] [MQTT-7.0.0-2]
 // proves: MQTT5 [MQTT-3.12.4-1] [MQTT-4.2-1]

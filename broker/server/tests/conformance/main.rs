@@ -4,13 +4,11 @@
 //! it proves. `table.rs` generates the tables in `README.md` from these comments. The name of a test starts with
 //! `mqtt311_`, `mqtt5_` or, for both versions, `mqtt_`, followed by the section of the standard.
 
-#[path = "../support/scale.rs"]
-mod scale;
-#[path = "../support/mod.rs"]
-mod support;
-
+mod broker;
+mod connack;
 mod connect;
 mod connection;
+mod message_properties;
 mod publish;
 mod qos;
 mod retain;

@@ -5,8 +5,9 @@ use std::num::NonZeroU16;
 use dunlin_codec::{
     Ack, Connect, Packet, Property, Publish, Qos, ReasonCode, SubscriptionOptions, Version,
 };
+use dunlin_testkit::{BOTH, Client, Frame, fresh, id, properties};
 
-use crate::support::{BOTH, Broker, Client, Frame, fresh, id, properties};
+use crate::broker::Broker;
 
 // proves: MQTT311 [MQTT-4.3.3-2] MQTT5 [MQTT-4.3.3-10] [MQTT-4.3.3-12]
 #[test]

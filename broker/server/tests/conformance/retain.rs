@@ -5,8 +5,9 @@ use std::num::NonZeroU16;
 use dunlin_codec::{
     Connect, Properties, Property, Publish, Qos, RetainHandling, SubscriptionOptions, Version,
 };
+use dunlin_testkit::{BOTH, Client, fresh, properties};
 
-use crate::support::{BOTH, Broker, Client, fresh, properties};
+use crate::broker::Broker;
 
 // proves: MQTT311 [MQTT-3.3.1-5] [MQTT-3.3.1-6] [MQTT-3.3.1-7] [MQTT-3.3.1-8]
 // proves: MQTT5 [MQTT-3.3.1-5]

@@ -4,8 +4,9 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use dunlin_codec::{Connect, Disconnect, Packet, Property, Publish, Qos, ReasonCode, Version};
+use dunlin_testkit::{BOTH, Client, Frame, fresh, id, properties};
 
-use crate::support::{BOTH, Broker, Client, fresh, id, properties};
+use crate::broker::Broker;
 
 // proves: MQTT311 [MQTT-3.1.2-4] [MQTT-3.1.3-2] [MQTT-3.2.2-2] [MQTT-3.2.2-3] [MQTT-4.1.0-1]
 // proves: MQTT5 [MQTT-3.1.2-5] [MQTT-3.1.2-6] [MQTT-3.1.2-23] [MQTT-3.1.3-2] [MQTT-3.2.2-3]
@@ -282,7 +283,7 @@ fn mqtt5_4_4_0_2_a_refused_message_is_not_resent() {
     let mut publisher = Client::clean(&broker, Version::Mqtt5, &fresh("client"));
     publisher.publish(&topic, b"one", Qos::AtLeastOnce);
     publisher.publish(&topic, b"two", Qos::ExactlyOnce);
-    let refusal = |frame: crate::support::Frame| dunlin_codec::Ack {
+    let refusal = |frame: Frame| dunlin_codec::Ack {
         packet_id: frame.publish().packet_id.expect("an id"),
         reason: ReasonCode::QuotaExceeded,
         properties: Default::default(),

@@ -3,8 +3,9 @@
 use std::collections::HashSet;
 
 use dunlin_codec::{Ack, Packet, Qos, ReasonCode, Version};
+use dunlin_testkit::{Client, fresh};
 
-use crate::support::{Broker, Client, fresh};
+use crate::broker::Broker;
 
 /// Connects a client with a shared subscription to `filter` in this group.
 fn member(broker: &Broker, group: &str, filter: &str, qos: Qos) -> Client {

@@ -4,8 +4,9 @@ use dunlin_codec::{
     Connect, Packet, Properties, Property, Qos, ReasonCode, Subscribe, SubscribeFiltersBuf,
     SubscriptionOptions, Version,
 };
+use dunlin_testkit::{BOTH, Client, fresh, id, properties};
 
-use crate::support::{BOTH, Broker, Client, fresh, id, properties};
+use crate::broker::Broker;
 
 fn options(qos: Qos) -> SubscriptionOptions {
     SubscriptionOptions {

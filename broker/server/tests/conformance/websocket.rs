@@ -3,7 +3,9 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use crate::support::Broker;
+use dunlin_testkit::Dial;
+
+use crate::broker::Broker;
 
 const CONNECT: &[u8] = b"\x10\x0D\x00\x04MQTT\x04\x02\x00\x00\x00\x01w";
 const CONNACK: &[u8] = b"\x20\x02\x00\x00";

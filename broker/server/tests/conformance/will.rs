@@ -6,9 +6,9 @@ use dunlin_codec::{
     Connect, Disconnect, Packet, Property, Publish, Qos, ReasonCode, SubscriptionOptions, Version,
     Will, encode,
 };
+use dunlin_testkit::{BOTH, Client, fresh, id, properties, scaled};
 
-use crate::scale::scaled;
-use crate::support::{BOTH, Broker, Client, fresh, id, properties};
+use crate::broker::Broker;
 
 /// Connects a client with this will and a persistent session.
 fn client_with_will(broker: &Broker, version: Version, name: &str, will: Will<'_>) -> Client {

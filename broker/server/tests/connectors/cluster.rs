@@ -2,20 +2,17 @@
 
 use std::fs;
 use std::process::Command;
-use std::thread::sleep;
-use std::time::{Duration, Instant};
 
+use dunlin_testkit::{Daemon, LISTENER, Wait, binary, free_port};
 use serde_json::Value;
 
-use crate::daemon::{BINARY, Daemon, LISTENER};
 use crate::database::{BLOCKING_NUMBER, Database, now_ms};
-use crate::ports::free_port;
 use crate::{BATCH, connector, publish, state};
 
 /// Starts three nodes with the same connector, and waits until each has a replica.
 fn three_nodes(connector: &str) -> [Daemon; 3] {
     let directory = tempfile::tempdir().expect("a directory");
-    let mut init = Command::new(BINARY);
+    let mut init = Command::new(binary());
     init.args(["cluster", "init", "--nodes", "2"]);
     let output = init.current_dir(&directory).output().expect("it runs");
     let output = String::from_utf8(output.stdout).expect("text");
@@ -29,17 +26,16 @@ fn three_nodes(connector: &str) -> [Daemon; 3] {
     let first = Daemon::prepared(directory, &node(port, ""));
     let join = format!("cluster.join = [\"127.0.0.1:{port}\"]\ncluster.token = \"{token}\"\n");
     let [second, third] = [(); 2].map(|()| Daemon::start(&node(0, &join)));
-    let start = Instant::now();
-    loop {
+    Wait::seconds(60).every_ms(100).ok(|| {
         let (_, status) = first.http("GET", "/api/v1/cluster", "");
         let status: Value = serde_json::from_str(&status).expect("JSON");
         let nodes = status["nodes"].as_array().into_iter().flatten();
         if status["voters"] == 3 && nodes.filter(|it| it["copy"].is_string()).count() == 3 {
-            return [first, second, third];
+            return Ok(());
         }
-        assert!(start.elapsed() < Duration::from_secs(60), "{status}");
-        sleep(Duration::from_millis(100));
-    }
+        Err(status)
+    });
+    [first, second, third]
 }
 
 #[test]
@@ -90,11 +86,9 @@ fn a_failover_repeats_at_most_one_batch_and_the_return_none() {
     // Any node can skip a message that blocks the connector.
     publish(&second, BLOCKING_NUMBER..BLOCKING_NUMBER + 1);
     publish(&second, 2200..2210);
-    let start = Instant::now();
-    while state(&third)["blocking_message"]["topic"] != "t" {
-        assert!(start.elapsed() < Duration::from_secs(60), "not blocked");
-        sleep(Duration::from_millis(20));
-    }
+    Wait::seconds(60).until("the message blocks", || {
+        state(&third)["blocking_message"]["topic"] == "t"
+    });
     let (status, body) = third.http("POST", "/api/v1/bridges/db/skip", "");
     assert_eq!(status, 200, "{body}");
     assert_eq!(database.expect_all(2210), duplicates);

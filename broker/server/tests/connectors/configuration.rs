@@ -3,7 +3,8 @@
 use std::fs;
 use std::process::Command;
 
-use crate::daemon::{BINARY, Daemon, LISTENER};
+use dunlin_testkit::{Daemon, LISTENER, binary};
+
 use crate::database::Database;
 use crate::{connector, publish, state};
 
@@ -11,7 +12,7 @@ use crate::{connector, publish, state};
 fn check(toml: &str) -> (bool, String) {
     let directory = tempfile::tempdir().expect("a directory");
     fs::write(directory.path().join("dunlin.toml"), toml).expect("written");
-    let mut command = Command::new(BINARY);
+    let mut command = Command::new(binary());
     command.args(["check", "--config", "dunlin.toml"]);
     let output = command.current_dir(&directory).output().expect("it runs");
     let text = [output.stdout, output.stderr].concat();

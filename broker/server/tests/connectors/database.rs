@@ -1,11 +1,10 @@
 //! A web server that stores the points that it receives in InfluxDB's line protocol.
 
-use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::SocketAddr;
 use std::sync::Arc;
-use std::thread;
 use std::time::{Duration, SystemTime};
 
+use dunlin_testkit::http::{HttpServer, ServerAction, response};
 use parking_lot::{Condvar, Mutex};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -26,7 +25,6 @@ struct Contents {
     is_down: bool,
 }
 
-#[derive(Clone)]
 pub struct Database {
     address: SocketAddr,
     shared: Arc<(Mutex<Contents>, Condvar)>,
@@ -34,19 +32,14 @@ pub struct Database {
 
 impl Database {
     pub fn start() -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let database = Database {
-            address: listener.local_addr().expect("an address"),
-            shared: Arc::default(),
-        };
-        let server = database.clone();
-        thread::spawn(move || {
-            for stream in listener.incoming().flatten() {
-                let server = server.clone();
-                thread::spawn(move || server.serve(stream));
-            }
+        let shared = Arc::<(Mutex<Contents>, Condvar)>::default();
+        let served = Arc::clone(&shared);
+        let server = HttpServer::start(move |request| {
+            let status = Self::store(&served, &String::from_utf8_lossy(&request.body));
+            ServerAction::Send(response(status, "", ""))
         });
-        database
+        let address = server.detach();
+        Database { address, shared }
     }
 
     pub fn origin(&self) -> String {
@@ -82,28 +75,7 @@ impl Database {
         contents.points.clone()
     }
 
-    fn serve(&self, stream: TcpStream) -> io::Result<()> {
-        let mut reader = BufReader::new(stream);
-        loop {
-            let mut head = String::new();
-            while !head.ends_with("\r\n\r\n") {
-                if reader.read_line(&mut head)? == 0 {
-                    return Ok(());
-                }
-            }
-            let head = head.to_ascii_lowercase();
-            let length = head.split("content-length: ").nth(1);
-            let length = length.and_then(|rest| rest.lines().next()?.parse().ok());
-            let mut body = vec![0; length.unwrap_or(0)];
-            reader.read_exact(&mut body)?;
-            let status = self.store(&String::from_utf8_lossy(&body));
-            let answer = format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\n\r\n");
-            reader.get_mut().write_all(answer.as_bytes())?;
-        }
-    }
-
-    fn store(&self, lines: &str) -> &'static str {
-        let (contents, changed) = &*self.shared;
+    fn store((contents, changed): &(Mutex<Contents>, Condvar), lines: &str) -> &'static str {
         let mut contents = contents.lock();
         changed.notify_all();
         if contents.is_down && !lines.is_empty() {

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use dunlin_codec::Qos;
+use dunlin_testkit::{Daemon, LISTENER};
 use rustix::process::Signal;
 
-use crate::daemon::{Daemon, LISTENER};
 use crate::database::{Database, now_ms};
 use crate::{BATCH, connector, dist, publish, state};
 

@@ -1,26 +1,17 @@
 //! Connectors in a running broker, with the plugin `influx` and a web server that plays the database.
 
-#[path = "../support/daemon.rs"]
-#[allow(dead_code, reason = "every test binary uses its part of it")]
-mod daemon;
-#[path = "../support/mod.rs"]
-mod support;
-
 #[cfg(feature = "cluster")]
 mod cluster;
 mod configuration;
 mod database;
 mod delivery;
-#[cfg(feature = "cluster")]
-#[path = "../support/ports.rs"]
-mod ports;
 
 use std::ops::Range;
 use std::path::PathBuf;
 
-use daemon::Daemon;
 use database::Database;
 use dunlin_codec::{Packet, Publish, Qos};
+use dunlin_testkit::Daemon;
 use serde_json::Value;
 
 /// Maximum number of messages in a batch.
@@ -53,7 +44,7 @@ fn publish(broker: &Daemon, numbers: Range<u32>) {
                 topic: "t",
                 payload: number.to_string().as_bytes(),
                 qos: Qos::AtLeastOnce,
-                packet_id: Some(support::id(id)),
+                packet_id: Some(dunlin_testkit::id(id)),
                 ..Publish::default()
             }));
         }

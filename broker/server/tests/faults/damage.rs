@@ -4,8 +4,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use dunlin_codec::Qos;
-
-use crate::daemon::{BINARY, Daemon};
+use dunlin_testkit::{Daemon, binary};
 
 /// Name of the first log file in a data directory.
 const FIRST: &str = "0000000000000001.log";
@@ -70,7 +69,7 @@ fn refused(daemon: &mut Daemon) -> String {
     daemon.launch_again();
     let (code, said) = daemon.last_words();
     assert_eq!(code, Some(1), "{said}");
-    let check = Command::new(BINARY)
+    let check = Command::new(binary())
         .args(["store", "check"])
         .arg(daemon.file("dunlin-data"))
         .output()

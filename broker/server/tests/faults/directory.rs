@@ -4,9 +4,9 @@ use std::fs::{Permissions, create_dir, set_permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
+use dunlin_testkit::{Daemon, LISTENER, binary};
 use tempfile::TempDir;
 
-use crate::daemon::{BINARY, Daemon, LISTENER};
 use crate::small_disk::SmallDisk;
 
 /// End of the error message about a data directory that another process uses. It suggests
@@ -29,7 +29,7 @@ fn refused(program: Command, home: TempDir, data_dir: &str) -> String {
 fn a_directory_used_by_another_broker() {
     let first = Daemon::with("");
     let data_dir = first.file("dunlin-data").display().to_string();
-    let said = refused(Command::new(BINARY), directory(), &data_dir);
+    let said = refused(Command::new(binary()), directory(), &data_dir);
     let expected = format!(
         "the data directory {data_dir} is in use by another process: stop that one, or choose \
          another directory{ALTERNATIVES}"
@@ -44,7 +44,7 @@ fn a_path_that_is_a_file_or_below_one() {
     for name in ["file", "file/below"] {
         let home = directory();
         std::fs::write(home.path().join("file"), "").expect("a file");
-        let said = refused(Command::new(BINARY), home, name);
+        let said = refused(Command::new(binary()), home, name);
         let expected =
             "dunlin.toml:3: data_dir: file is not a directory; remove it or use another path";
         assert!(said.ends_with(expected), "{said}");
@@ -59,7 +59,7 @@ fn a_directory_without_permission() {
     create_dir(&locked).expect("a directory");
     set_permissions(&locked, Permissions::from_mode(0o500)).expect("it is ours");
     let mut program = Command::new("unshare");
-    program.args(["--user", BINARY]);
+    program.args(["--user", binary()]);
     let said = refused(program, home, "locked/data");
     let expected = "dunlin.toml:3: data_dir: locked is not writable: Permission denied (os error \
                     13); change its owner to the user of dunlin, or use another path";
@@ -76,7 +76,7 @@ fn a_directory_on_a_read_only_disk() {
         .status();
     assert!(mount.is_ok_and(|status| status.success()));
     let data_dir = disk.path("data").display().to_string();
-    let said = refused(disk.program(BINARY), directory(), &data_dir);
+    let said = refused(disk.program(binary()), directory(), &data_dir);
     let expected = format!(
         "dunlin.toml:3: data_dir: {} is mounted read-only; remount it or use another path",
         disk.path("data").parent().expect("the disk").display()
@@ -89,7 +89,7 @@ fn a_directory_on_a_full_disk() {
     let disk = SmallDisk::new(1 << 20);
     disk.fill(0);
     let data_dir = disk.path("data").display().to_string();
-    let said = refused(disk.program(BINARY), directory(), &data_dir);
+    let said = refused(disk.program(binary()), directory(), &data_dir);
     let expected = format!(
         "data_dir {data_dir}: creating 0000000000000001.log: No space left on device (os error \
          28): free some space there, then start again"

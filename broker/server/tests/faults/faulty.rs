@@ -1,7 +1,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::daemon::BINARY;
+use dunlin_testkit::binary;
 
 /// Simulated disk fault. It is active as long as a certain file exists.
 #[derive(Clone, Copy)]
@@ -29,7 +29,7 @@ pub fn dunlin(directory: &Path, fault: Fault, sign: &Path) -> Command {
         Fault::HoldSync => "HOLD_SYNC_WHILE",
         Fault::HoldRead => "HOLD_READ_WHILE",
     };
-    let mut program = Command::new(BINARY);
+    let mut program = Command::new(binary());
     program.env("LD_PRELOAD", library).env(variable, sign);
     program
 }

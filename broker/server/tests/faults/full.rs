@@ -6,13 +6,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use dunlin_codec::{Connect, Packet, Publish, Qos, ReasonCode, Version};
+use dunlin_testkit::durable::{END, Publisher, Subscriber, Until};
+use dunlin_testkit::{Client, Daemon, LISTENER, binary, id};
 use tempfile::TempDir;
 
-use crate::daemon::{BINARY, Daemon, LISTENER};
-use crate::publisher::{Publisher, Until};
 use crate::small_disk::SmallDisk;
-use crate::subscriber::{END, Subscriber};
-use crate::support::{Client, id};
 
 /// Size of the test's disk in bytes.
 const DISK: u64 = 32 << 20;
@@ -83,7 +81,7 @@ fn start(disk: &SmallDisk, reserve: u64) -> Daemon {
         disk.path("data").display()
     );
     Daemon::within(
-        disk.program(BINARY),
+        disk.program(binary()),
         TempDir::new().expect("a directory"),
         &settings,
     )

@@ -8,13 +8,11 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use dunlin_codec::{Connect, Packet, Property, Publish, Qos, ReasonCode, Version, Will};
+use dunlin_testkit::{Client, Daemon, LISTENER, id, properties, scaled};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::daemon::{Daemon, LISTENER};
 use crate::faulty::{Fault, dunlin};
-use crate::scale::scaled;
-use crate::support::{Client, id, properties};
 
 /// Number and size of messages that together exceed the 64 MiB which the broker buffers for a slow disk.
 const FLOOD: (usize, usize) = (900, 120_000);

@@ -2,10 +2,8 @@
 //! acknowledgement could confirm the wrong message.
 
 use dunlin_codec::{Connect, PacketId, Qos, Version};
+use dunlin_testkit::{Client, Daemon, LISTENER};
 use rustix::process::Signal;
-
-use crate::daemon::{Daemon, LISTENER};
-use crate::support::Client;
 
 fn resume(daemon: &Daemon) -> (Client, bool) {
     let connect = Connect {

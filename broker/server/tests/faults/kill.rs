@@ -10,12 +10,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use dunlin_codec::{Qos, Version};
+use dunlin_testkit::durable::{END, Publisher, Subscriber, Until};
+use dunlin_testkit::{Daemon, scaled};
 
-use crate::daemon::Daemon;
-use crate::publisher::{Publisher, Until};
 use crate::random::Random;
-use crate::scale::scaled;
-use crate::subscriber::{END, Subscriber};
 
 /// Broker settings with queues that hold all messages of a test, for clients that connect only at its end.
 const SETTINGS: &str = "sys.interval = \"0s\"\nlimits.queued_messages = \"unlimited\"\nlimits.queued_bytes = \"unlimited\"\n";

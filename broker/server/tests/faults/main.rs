@@ -9,14 +9,6 @@
 //! - `inflight`: unacknowledged messages are resent.
 //! - `start`: health checks work while the broker loads its data.
 
-#[path = "../support/daemon.rs"]
-#[allow(dead_code, reason = "every test binary uses its part of it")]
-mod daemon;
-#[path = "../support/scale.rs"]
-mod scale;
-#[path = "../support/mod.rs"]
-mod support;
-
 mod damage;
 mod directory;
 mod faulty;
@@ -24,11 +16,8 @@ mod full;
 mod hung;
 mod inflight;
 mod kill;
-mod persistent;
-mod publisher;
 mod random;
 mod small_disk;
 mod start;
-mod subscriber;
 mod sync;
 mod unread;

@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use dunlin_codec::Qos;
+use dunlin_testkit::{Daemon, LISTENER};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::daemon::{Daemon, LISTENER};
 use crate::faulty::{Fault, dunlin};
 
 /// Duration of a blocked start, longer than the interval between the broker's log messages about the progress.

@@ -1,11 +1,10 @@
 //! If the disk reports an error for a sync, the broker stops, and loses no acknowledged message.
 
 use dunlin_codec::{Packet, Publish, Qos};
+use dunlin_testkit::{Daemon, LISTENER, id};
 use tempfile::TempDir;
 
-use crate::daemon::{Daemon, LISTENER};
 use crate::faulty::{Fault, dunlin};
-use crate::support::id;
 
 /// Exit code of a broker whose disk has failed (EX_IOERR).
 const DISK_FAILED: i32 = 74;

@@ -4,10 +4,8 @@ use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 
 use dunlin_codec::{Connect, Version};
+use dunlin_testkit::{Client, LISTENER, binary, dial};
 use tempfile::TempDir;
-
-use crate::daemon::{BINARY, LISTENER, dial};
-use crate::support::Client;
 
 /// Number of clients. The broker logs two lines for each, which together exceed the capacity of a pipe several times.
 const CLIENTS: usize = 1000;
@@ -28,7 +26,7 @@ fn an_unread_log_does_not_block_clients() {
     let file = home.path().join("dunlin.toml");
     let settings = format!("workers = 2\nadmin.address = \"off\"\nstore = \"memory\"{LISTENER}");
     std::fs::write(&file, settings).expect("a file");
-    let mut program = Command::new(BINARY);
+    let mut program = Command::new(binary());
     program.arg("--config").arg(&file).stderr(Stdio::piped());
     let mut process = Process(program.spawn().expect("a process"));
     let log = BufReader::new(process.0.stderr.take().expect("it is piped"));

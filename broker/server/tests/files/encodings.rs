@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use dunlin_auth::{PasswordFile, set_password};
+use dunlin_testkit::binary;
 
 /// Returns the text in each supported form.
 fn variants(text: &str) -> Vec<Vec<u8>> {
@@ -27,7 +28,7 @@ fn variants(text: &str) -> Vec<Vec<u8>> {
 
 /// Runs `dunlin` in the directory. Returns whether it succeeded, and its output.
 fn dunlin(directory: &Path, arguments: &[&str]) -> (bool, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_dunlin"));
+    let mut command = Command::new(binary());
     let output = command.args(arguments).current_dir(directory).output();
     let output = output.expect("start process");
     let text = String::from_utf8([output.stderr, output.stdout].concat());

@@ -1,13 +1,9 @@
 //! Tests of the Helm chart in `helm/`, implemented in [`cases.py`](cases.py). `.ci/setup` installs the required tools.
 //! Only the last test needs a Kubernetes cluster. `pods_form_a_cluster` runs the pods as local processes.
 
-#[path = "../clients/program.rs"]
-#[allow(dead_code, reason = "each test binary uses a part of the module")]
-mod program;
-
 use std::process::Command;
 
-use program::{Program, installed};
+use dunlin_testkit::{Program, binary, installed};
 
 /// Runs a function of cases.py.
 fn run_case(case: &str) {
@@ -15,7 +11,7 @@ fn run_case(case: &str) {
     let mut command = Command::new(installed("helm/bin/python"));
     command
         .args([script, case])
-        .env("DUNLIN", env!("CARGO_BIN_EXE_dunlin"))
+        .env("DUNLIN", binary())
         .env("PYTHONDONTWRITEBYTECODE", "1");
     let said = Program::start(&mut command).succeed();
     println!("{}", said.join("\n"));

@@ -5,16 +5,14 @@ use std::thread;
 use std::time::Duration;
 
 use dunlin_codec::{Packet, Publish, Qos, ReasonCode, Version, encode};
+use dunlin_testkit::flow::{Publisher, Subscriber, expect_all};
+use dunlin_testkit::{Daemon, id, scaled};
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::TestRunner;
 
-use crate::daemon::Daemon;
-use crate::flow::{Publisher, Subscriber, expect_all};
 use crate::queues::publish;
-use crate::scale::scaled;
-use crate::support::id;
 
 fn qos_1(bursts: Vec<u16>, payload_bytes: usize) -> Publisher {
     Publisher {

@@ -4,9 +4,8 @@ use std::io::{Read, Write};
 use std::time::{Duration, Instant};
 
 use dunlin_codec::{Connect, ReasonCode, Version};
-use rcgen::generate_simple_self_signed;
-
-use crate::daemon::{Daemon, LISTENER, dial};
+use dunlin_testkit::tls::Identity;
+use dunlin_testkit::{Daemon, LISTENER, dial};
 
 fn connect(client_id: &str) -> Connect<'_> {
     Connect {
@@ -95,12 +94,7 @@ fn sessions() {
 #[test]
 fn the_rate_of_tls_handshakes() {
     let directory = tempfile::tempdir().expect("a directory");
-    let identity = generate_simple_self_signed(["localhost".into()]).expect("a certificate");
-    let write = |name: &str, text: &str| {
-        std::fs::write(directory.path().join(name), text).expect("a file");
-    };
-    write("certificate.pem", &identity.cert.pem());
-    write("key.pem", &identity.signing_key.serialize_pem());
+    Identity::self_signed("localhost").write(&directory, "certificate.pem", "key.pem");
     let tls = "tls = { certificate = \"{dir}/certificate.pem\", key = \"{dir}/key.pem\" }";
     let settings = format!("limits.handshakes_per_second = 10\n{LISTENER}{tls}\n{LISTENER}");
     let daemon = Daemon::prepared(directory, &settings);

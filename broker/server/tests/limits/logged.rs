@@ -4,11 +4,10 @@ use std::io::{Read, Write};
 use std::net::SocketAddr;
 
 use dunlin_codec::{Connect, Qos, ReasonCode, Version};
+use dunlin_testkit::{Client, Daemon, LISTENER, dial};
 use rustix::process::Signal;
 
-use crate::daemon::{Daemon, LISTENER, dial};
 use crate::queues::publish;
-use crate::support::Client;
 
 fn with_rules() -> Daemon {
     let directory = tempfile::tempdir().expect("a directory");

@@ -3,9 +3,7 @@
 use std::io::{Read, Write};
 
 use dunlin_codec::{Connect, Packet, Property, Publish, Qos, ReasonCode, Version};
-
-use crate::daemon::Daemon;
-use crate::support::{Client, id, properties};
+use dunlin_testkit::{Client, Daemon, id, properties};
 
 /// Settings with a memory limit that is sufficient for an idle broker, in debug builds too.
 const BUDGET: &str = "limits.memory = \"64 MiB\"\nlimits.queued_bytes = \"unlimited\"\nlimits.queued_messages = \"unlimited\"\n";

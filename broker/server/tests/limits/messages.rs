@@ -6,10 +6,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use dunlin_codec::{Connect, Packet, Publish, Qos, ReasonCode, Version};
+use dunlin_testkit::{Client, Daemon, LISTENER, id};
 use rustix::process::Signal;
-
-use crate::daemon::{Daemon, LISTENER};
-use crate::support::{Client, id};
 
 fn publish(payload: &[u8], packet_id: u16) -> Packet<'_> {
     Packet::Publish(Publish {

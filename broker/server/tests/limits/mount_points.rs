@@ -1,9 +1,8 @@
 //! A client can't take over the session of a client behind another mount point.
 
 use dunlin_codec::ReasonCode;
-
-use crate::daemon::{Daemon, LISTENER};
-use crate::tenants::{LISTENERS, connect, expect_refusals, expect_session, leave_session};
+use dunlin_testkit::tenants::{LISTENERS, connect, expect_refusals, expect_session, leave_session};
+use dunlin_testkit::{Daemon, LISTENER};
 
 #[test]
 fn a_stored_session_is_protected_also_after_a_restart() {

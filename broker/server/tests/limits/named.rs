@@ -1,9 +1,7 @@
 //! Refusals name the setting of their limit, in the log and in Reason Strings.
 
 use dunlin_codec::{Connect, Packet, Property, Publish, Qos, ReasonCode, Version, Will};
-
-use crate::daemon::{Daemon, LISTENER};
-use crate::support::{Client, id, properties};
+use dunlin_testkit::{Client, Daemon, LISTENER, id, properties};
 
 fn connect(client_id: &str) -> Connect<'_> {
     Connect {

@@ -3,9 +3,7 @@
 use std::time::{Duration, Instant};
 
 use dunlin_codec::{Connect, Packet, Property, Publish, Qos, ReasonCode, Version};
-
-use crate::daemon::{Daemon, LISTENER};
-use crate::support::{Client, id, properties};
+use dunlin_testkit::{Client, Daemon, LISTENER, id, properties};
 
 /// Creates a persistent session that is subscribed to `filter`, and disconnects its client.
 fn leave(daemon: &Daemon, filter: &str) {

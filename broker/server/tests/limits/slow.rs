@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use dunlin_codec::{Connect, Packet, Publish, Qos, ReasonCode, Version};
-
-use crate::daemon::{Daemon, dial};
+use dunlin_testkit::tls::Identity;
+use dunlin_testkit::{Client, Daemon, dial};
 
 /// Sends these bytes one at a time until the broker closes the connection. Returns how long that took.
 fn send_slowly(address: SocketAddr, bytes: impl Iterator<Item = u8>) -> Duration {
@@ -37,12 +37,7 @@ fn client_hello() -> impl Iterator<Item = u8> {
 #[test]
 fn a_connect_byte_by_byte_on_every_kind_of_listener() {
     let directory = tempfile::tempdir().expect("a directory");
-    let key = rcgen::generate_simple_self_signed(vec!["localhost".into()]).expect("a key");
-    let write = |name: &str, text: String| {
-        std::fs::write(directory.path().join(name), text).expect("a file");
-    };
-    write("certificate.pem", key.cert.pem());
-    write("key.pem", key.signing_key.serialize_pem());
+    Identity::self_signed("localhost").write(&directory, "certificate.pem", "key.pem");
     let tls = "tls = { certificate = \"{dir}/certificate.pem\", key = \"{dir}/key.pem\" }\n";
     let listener = "[[listeners]]\naddress = \"127.0.0.1:0\"\n";
     let websocket = "protocol = \"websockets\"\n";
@@ -100,7 +95,7 @@ fn a_client_that_exceeds_its_keep_alive() {
 #[test]
 fn a_listener_asks_for_a_shorter_keep_alive() {
     let daemon = Daemon::with("limits.keepalive = \"20s\"\n");
-    let (_client, connack) = crate::support::Client::request_over(
+    let (_client, connack) = Client::request_over(
         daemon.dial(),
         &Connect {
             version: Version::Mqtt5,

@@ -5,9 +5,7 @@ use std::time::{Duration, Instant};
 use dunlin_codec::{
     Connect, Packet, Properties, Property, Publish, Qos, ReasonCode, SubscriptionOptions, Version,
 };
-
-use crate::daemon::{Daemon, LISTENER, dial};
-use crate::support::{Client, properties};
+use dunlin_testkit::{Client, Daemon, LISTENER, dial, properties};
 
 fn subscribe(client: &mut Client, filter: &str) -> ReasonCode {
     let list = [(filter, SubscriptionOptions::default())];

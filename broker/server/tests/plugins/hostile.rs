@@ -5,9 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use dunlin_codec::{Packet, Publish, Qos, ReasonCode};
-
-use super::daemon::{Daemon, LISTENER};
-use super::support::{Client, id};
+use dunlin_testkit::{Client, Daemon, LISTENER, id};
 
 /// Attacks implemented by `hostile.c`, in the same order, each with the label `kind` of the metric that counts its
 /// failures.

@@ -1,17 +1,7 @@
 //! Tests WebAssembly plugins in a running broker, the command `dunlin plugin` and the plugin tutorial.
 
-#[path = "../support/daemon.rs"]
-#[allow(dead_code, reason = "every test binary uses its part of it")]
-mod daemon;
-#[path = "../support/mod.rs"]
-mod support;
-
 mod hostile;
-#[path = "../support/ports.rs"]
-mod ports;
 mod refusals;
-#[path = "../support/scale.rs"]
-mod scale;
 mod sdk_readme;
 mod tool;
 
@@ -20,12 +10,11 @@ use std::process::Command;
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use daemon::{BINARY, Daemon, LISTENER};
 use dunlin_codec::{
     Connect, Packet, Properties, Publish, Qos, ReasonCode, SubscriptionOptions, Version,
 };
+use dunlin_testkit::{Client, Daemon, LISTENER, binary, id, scaled};
 use rustix::process::Signal;
-use support::{Client, id};
 
 /// Returns the path of a plugin that is included with Dunlin.
 fn dist(name: &str) -> PathBuf {
@@ -175,7 +164,7 @@ fn reloads_under_load_lose_no_messages() {
     subscriber.subscribe("open/#", Qos::AtMostOnce);
     let mut pump = daemon.client("pump");
     let more = |n: u32| RULES.replace("] }", &format!("], ttl = {} }}", n % 60));
-    let reloads = scale::scaled(10) as u32;
+    let reloads = scaled(10) as u32;
     for n in 0..reloads {
         daemon.configure(&acl(&more(n)));
         daemon.signal(Signal::HUP);
@@ -281,7 +270,7 @@ fn check_reports_invalid_plugin_settings() {
         let directory = tempfile::tempdir().expect("a directory");
         let file = directory.path().join("dunlin.toml");
         std::fs::write(&file, format!("store = \"memory\"\n{toml}")).expect("a file");
-        let output = Command::new(BINARY)
+        let output = Command::new(binary())
             .args(["check", "--config"])
             .arg(&file)
             .output();

@@ -1,9 +1,8 @@
 //! Log messages about refusals name the responsible plugin.
 
 use dunlin_codec::{Connect, Qos, ReasonCode, Version};
+use dunlin_testkit::{Daemon, Events, LISTENER};
 
-use crate::daemon::events::Events;
-use crate::daemon::{Daemon, LISTENER};
 use crate::{KEY, acl, outcome, plugin, subscribed, token};
 
 #[test]

@@ -5,8 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use super::daemon::BINARY;
-use super::ports::free_port;
+use dunlin_testkit::{binary, free_port};
 
 const README: &str = include_str!("../../../../sdk/README.md");
 
@@ -27,7 +26,7 @@ fn run(script: &str, directory: &Path) -> Output {
     let tools = directory.join("path");
     fs::create_dir_all(&tools).expect("a directory");
     if !tools.join("dunlin").exists() {
-        std::os::unix::fs::symlink(BINARY, tools.join("dunlin")).expect("a link");
+        std::os::unix::fs::symlink(binary(), tools.join("dunlin")).expect("a link");
     }
     let path = std::env::var("PATH").expect("a path");
     let mut shell = Command::new("bash");

@@ -3,11 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::daemon::BINARY;
+use dunlin_testkit::binary;
+
 use crate::dist;
 
 fn dunlin(arguments: &[&str], directory: &Path) -> (bool, String) {
-    let output = Command::new(BINARY)
+    let output = Command::new(binary())
         .args(arguments)
         .current_dir(directory)
         .output();
@@ -147,7 +148,7 @@ fn check_hides_only_the_secrets_of_plugins() {
     let filter = r#"config.rules = [{ topics = ["t"], redact = [{ at = "/owner", hash = "hunter2 hunter2 hunter2" }] }]"#;
     let toml = crate::acl(crate::RULES) + &crate::plugin("filter-json", filter);
     std::fs::write(directory.path().join("d.toml"), toml).expect("a file");
-    let mut check = Command::new(BINARY);
+    let mut check = Command::new(binary());
     let output = check
         .args(["check", "--config", "d.toml"])
         .current_dir(&directory)

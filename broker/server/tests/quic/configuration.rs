@@ -4,7 +4,8 @@ use std::net::UdpSocket;
 use std::os::fd::OwnedFd;
 use std::process::Command;
 
-use crate::daemon::{BINARY, Daemon, LISTENER};
+use dunlin_testkit::{Daemon, LISTENER, binary};
+
 use crate::fixture::{Authority, QUIC, QuicBroker};
 use crate::lifecycle::quic_at;
 
@@ -17,7 +18,7 @@ fn check(toml: &str) -> (bool, String) {
         toml.replace("{dir}", directory.path().to_str().unwrap()),
     )
     .unwrap();
-    let mut command = Command::new(BINARY);
+    let mut command = Command::new(binary());
     command.args(["check", "--config"]).arg(file);
     let output = command.current_dir(&directory).output().unwrap();
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
@@ -71,7 +72,7 @@ fn a_listener_uses_the_udp_socket_of_the_service_manager() {
     let toml = quic_at(socket.local_addr().unwrap());
     let mut program = Command::new("sh");
     let script = "export LISTEN_FDS=1 LISTEN_PID=$$; exec \"$0\" \"$@\" 3<&0 </dev/null";
-    program.args(["-c", script, BINARY]);
+    program.args(["-c", script, binary()]);
     program.stdin(OwnedFd::from(socket));
     let authority = Authority::new();
     let daemon = Daemon::within(program, authority.directory(), &toml);

@@ -1,9 +1,9 @@
 //! Messages, refusals, limits and the end of QUIC connections.
 
 use dunlin_codec::{Connect, Disconnect, Packet, Publish, Qos, ReasonCode, Version, Will, encode};
+use dunlin_testkit::LISTENER;
 use quinn::ConnectionError;
 
-use crate::daemon::LISTENER;
 use crate::fixture::{QUIC, QuicBroker, QuicConnection, connect, wait};
 
 pub fn with_will(client_id: &str) -> Connect<'_> {

@@ -5,17 +5,12 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use dunlin_codec::{Connect, ReasonCode, Version};
+use dunlin_testkit::{Client, Daemon, dial, tls};
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, Connection, ConnectionError, Endpoint, TransportConfig};
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
-use rustls::RootCertStore;
-use rustls::pki_types::PrivateKeyDer;
 use tempfile::TempDir;
 use tokio::io::{AsyncWriteExt, copy};
 use tokio::runtime::{Builder, Handle};
-
-use crate::daemon::{Daemon, dial};
-use crate::support::Client;
 
 /// Time limit for each step of a test.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -49,23 +44,19 @@ pub fn connect(client_id: &str) -> Connect<'_> {
 }
 
 /// A certificate authority for servers and clients.
-pub struct Authority(CertifiedIssuer<'static, KeyPair>);
+pub struct Authority(tls::Authority);
 
 impl Authority {
     pub fn new() -> Self {
-        let mut params = CertificateParams::default();
-        params.distinguished_name.push(DnType::CommonName, "CA");
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
+        Self(tls::Authority::new("CA"))
     }
 
     /// Returns the names and contents of the files that a listener needs.
     pub fn files(&self) -> [(&'static str, String); 3] {
-        let key = KeyPair::generate().unwrap();
-        let params = CertificateParams::new(["localhost".to_owned()]).unwrap();
+        let server = self.0.issue(&["localhost"]);
         [
-            ("server.pem", params.signed_by(&key, &self.0).unwrap().pem()),
-            ("server.key", key.serialize_pem()),
+            ("server.pem", server.certificate),
+            ("server.key", server.key),
             ("ca.pem", self.0.pem()),
         ]
     }
@@ -81,15 +72,13 @@ impl Authority {
 
     /// Returns the configuration of a client that trusts this authority, and has a certificate for `name` if given.
     pub fn client(&self, name: Option<&str>) -> ClientConfig {
-        let mut roots = RootCertStore::empty();
-        roots.add(self.0.der().clone()).unwrap();
-        let builder = rustls::ClientConfig::builder().with_root_certificates(roots);
+        let builder = rustls::ClientConfig::builder().with_root_certificates(self.0.roots());
         let mut tls = if let Some(name) = name {
-            let (key, mut params) = (KeyPair::generate().unwrap(), CertificateParams::default());
-            params.distinguished_name.push(DnType::CommonName, name);
-            let chain = vec![params.signed_by(&key, &self.0).unwrap().der().clone()];
-            let key = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
-            builder.with_client_auth_cert(chain, key).unwrap()
+            let identity = self.0.issue_named(name);
+            let chain = vec![identity.certificate_der()];
+            builder
+                .with_client_auth_cert(chain, identity.key_der())
+                .unwrap()
         } else {
             builder.with_no_client_auth()
         };

@@ -3,10 +3,10 @@
 use std::net::SocketAddr;
 
 use dunlin_codec::{Packet, ReasonCode};
+use dunlin_testkit::LISTENER;
 use quinn::ConnectionError;
 use rustix::process::Signal;
 
-use crate::daemon::LISTENER;
 use crate::fixture::{Authority, QUIC, QuicBroker, QuicConnection, connect};
 
 /// Returns the configuration of a QUIC listener with this address.

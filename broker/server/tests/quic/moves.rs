@@ -4,11 +4,10 @@ use std::net::SocketAddr;
 use std::process::Command;
 
 use dunlin_codec::{Packet, Publish, Qos, ReasonCode, Version, encode};
+use dunlin_testkit::{Client, LISTENER};
 
 use crate::connections::with_will;
-use crate::daemon::LISTENER;
 use crate::fixture::{QUIC, QuicBroker, connect, wait};
-use crate::support::Client;
 
 pub fn ban(broker: &QuicBroker, address: &str) {
     let ban = format!(r#"{{"kind": "address", "value": "{address}", "reason": "test"}}"#);

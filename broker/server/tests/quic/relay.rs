@@ -3,17 +3,15 @@
 use std::process::Command;
 
 use dunlin_codec::{Connect, Property, Qos, ReasonCode};
+use dunlin_testkit::{Daemon, binary, free_port, properties};
 
-use crate::daemon::{BINARY, Daemon};
 use crate::fixture::{Authority, QUIC, QuicBroker, connect};
 use crate::moves::ban;
-use crate::ports::free_port;
-use crate::support::properties;
 
 fn two_nodes() -> [QuicBroker; 2] {
     let authority = Authority::new();
     let directory = authority.directory();
-    let mut init = Command::new(BINARY);
+    let mut init = Command::new(binary());
     init.args(["cluster", "init"]).current_dir(&directory);
     let output = String::from_utf8(init.output().unwrap().stdout).unwrap();
     let token = output.split("--token ").nth(1).unwrap().trim();

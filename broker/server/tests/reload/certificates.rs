@@ -5,39 +5,18 @@ use std::net::TcpStream;
 use std::sync::Arc;
 
 use dunlin_codec::{Connect, Packet, Version, encode};
-use rcgen::{CertificateParams, KeyPair};
+use dunlin_testkit::tls::Identity;
+use dunlin_testkit::{Daemon, dial};
 use rustix::process::Signal;
-use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
-
-use crate::daemon::{Daemon, dial};
-
-/// A self-signed certificate and its key, in PEM.
-struct Identity {
-    certificate: String,
-    key: String,
-    root: CertificateDer<'static>,
-}
-
-impl Identity {
-    fn new() -> Identity {
-        let key = KeyPair::generate().expect("a key");
-        let params = CertificateParams::new(vec!["localhost".into()]).expect("a name");
-        let certificate = params.self_signed(&key).expect("a certificate");
-        Identity {
-            certificate: certificate.pem(),
-            key: key.serialize_pem(),
-            root: certificate.der().clone(),
-        }
-    }
-}
 
 type Tls = StreamOwned<ClientConnection, TcpStream>;
 
 /// Connects a client that trusts only this certificate, and receives the CONNACK.
 fn connect(daemon: &Daemon, trusted: &Identity) -> std::io::Result<Tls> {
     let mut roots = RootCertStore::empty();
-    roots.add(trusted.root.clone()).expect("a certificate");
+    roots.add(trusted.certificate_der()).expect("a certificate");
     let config = ClientConfig::builder()
         .with_root_certificates(roots)
         .with_no_client_auth();
@@ -68,13 +47,12 @@ fn ping(stream: &mut Tls) {
 
 #[test]
 fn new_connections_use_a_new_certificate() {
-    let (first, second) = (Identity::new(), Identity::new());
+    let (first, second) = (
+        Identity::self_signed("localhost"),
+        Identity::self_signed("localhost"),
+    );
     let directory = tempfile::tempdir().expect("a directory");
-    let write = |name: &str, text: &str| {
-        std::fs::write(directory.path().join(name), text).expect("a file");
-    };
-    write("certificate.pem", &first.certificate);
-    write("key.pem", &first.key);
+    first.write(&directory, "certificate.pem", "key.pem");
     let toml = "[[listeners]]\naddress = \"127.0.0.1:0\"\n\
                 tls = { certificate = \"{dir}/certificate.pem\", key = \"{dir}/key.pem\" }\n";
     let mut daemon = Daemon::prepared(directory, toml);

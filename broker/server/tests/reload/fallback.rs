@@ -4,17 +4,14 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use dunlin_codec::{Packet, Publish, Qos, ReasonCode};
+use dunlin_testkit::{Daemon, LISTENER, binary, id};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::daemon::{Daemon, LISTENER};
-use crate::support;
-
-const BINARY: &str = env!("CARGO_BIN_EXE_dunlin");
 const SETTINGS: &str = "data_dir = \"{dir}/state\"\naccess.acl_file = \"{dir}/acl\"\n";
 
 fn with_fallback() -> Command {
-    let mut program = Command::new(BINARY);
+    let mut program = Command::new(binary());
     program.env("DUNLIN_FALLBACK_CONFIG", "true");
     program
 }
@@ -31,7 +28,7 @@ fn may_publish(daemon: &Daemon, topic: &str) -> bool {
     client.send(&Packet::Publish(Publish {
         topic,
         qos: Qos::AtLeastOnce,
-        packet_id: Some(support::id(1)),
+        packet_id: Some(id(1)),
         ..Publish::default()
     }));
     client.receive().puback().1 != ReasonCode::NotAuthorized
@@ -94,7 +91,7 @@ fn a_start_without_the_option_fails_although_there_is_an_accepted_configuration(
     daemon.configure(&format!(
         "limits.packet_size = \"lots\"\n{SETTINGS}{LISTENER}"
     ));
-    daemon.install(BINARY.as_ref());
+    daemon.install(binary().as_ref());
     daemon.launch_again();
     let (code, output) = daemon.last_words();
     assert!(

@@ -1,11 +1,5 @@
 //! Reloads of the configuration, on a signal or after a file has changed, and shutdowns.
 
-#[path = "../support/daemon.rs"]
-#[allow(dead_code, reason = "every test binary uses its part of it")]
-mod daemon;
-#[path = "../support/mod.rs"]
-mod support;
-
 mod certificates;
 mod fallback;
 mod many_sessions;
@@ -21,10 +15,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use daemon::{Daemon, LISTENER, dial};
 use dunlin_codec::{Connect, Publish, Qos, ReasonCode, Version};
+use dunlin_testkit::{Client, Daemon, LISTENER, binary, dial, id};
 use rustix::process::Signal;
-use support::Client;
 
 fn connect<'a>(client_id: &'a str, user: &'a str, password: &'a str) -> Connect<'a> {
     Connect {
@@ -43,7 +36,7 @@ fn passwords(daemon: &Daemon, user: &str, password: &str) {
 }
 
 fn set_password(file: &std::path::Path, user: &str, password: &str) {
-    let mut process = Command::new(env!("CARGO_BIN_EXE_dunlin"))
+    let mut process = Command::new(binary())
         .args(["passwd", "--password-stdin"])
         .arg(file)
         .arg(user)
@@ -89,7 +82,7 @@ fn sighup_applies_new_rules_to_existing_connections() {
         client.send(&dunlin_codec::Packet::Publish(Publish {
             topic,
             qos: Qos::AtLeastOnce,
-            packet_id: Some(support::id(900)),
+            packet_id: Some(id(900)),
             payload: b"after",
             ..Publish::default()
         }));
@@ -188,7 +181,7 @@ fn new_rules_apply_to_clients_of_a_removed_listener() {
         client.send(&dunlin_codec::Packet::Publish(Publish {
             topic: "a",
             qos: Qos::AtLeastOnce,
-            packet_id: Some(support::id(1)),
+            packet_id: Some(id(1)),
             ..Publish::default()
         }));
         client.receive().puback().1
@@ -330,7 +323,7 @@ fn the_log_file_is_reopened() {
         log.display()
     );
     std::fs::write(&file, text + LISTENER).expect("a file");
-    let mut process = Command::new(env!("CARGO_BIN_EXE_dunlin"))
+    let mut process = Command::new(binary())
         .arg("--config")
         .arg(&file)
         .current_dir(&directory)

@@ -1,10 +1,8 @@
 //! With more than 1,000 sessions, new users and access rules reach the sessions in steps.
 
 use dunlin_codec::{Connect, Qos, ReasonCode, Version};
+use dunlin_testkit::{Client, Daemon, LISTENER};
 use rustix::process::Signal;
-
-use crate::daemon::{Daemon, LISTENER};
-use crate::support::Client;
 
 const SESSIONS: u64 = 1_100;
 

@@ -1,10 +1,8 @@
 //! Messages that a client may not read don't enter its queue, and don't count towards its limits.
 
 use dunlin_codec::{Connect, Qos, Version};
+use dunlin_testkit::{Client, Daemon, LISTENER, dial};
 use rustix::process::Signal;
-
-use crate::daemon::{Daemon, LISTENER, dial};
-use crate::support::Client;
 
 /// Value of `limits.queued_messages`.
 const LIMIT: usize = 5;

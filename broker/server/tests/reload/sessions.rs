@@ -2,11 +2,10 @@
 //! or if the rules allowed more at that time.
 
 use dunlin_codec::{Connect, Qos, Version};
+use dunlin_testkit::{Client, Daemon, LISTENER};
 use rustix::process::Signal;
 
-use crate::daemon::{Daemon, LISTENER};
 use crate::set_password;
-use crate::support::Client;
 
 const WRITER: &str = "user writer\ntopic readwrite #\n";
 

@@ -8,12 +8,11 @@ use std::process::Command;
 use std::time::Duration;
 
 use dunlin_codec::ReasonCode;
+use dunlin_testkit::{Client, Daemon, LISTENER, binary, dial};
 use rustix::process::Signal;
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::connect;
-use crate::daemon::{BINARY, Daemon, LISTENER, dial};
-use crate::support::Client;
 
 /// Waits for a notification that contains this line, and returns the whole notification.
 fn expect_notification(socket: &UnixDatagram, line: &str) -> String {
@@ -39,7 +38,7 @@ fn systemd_is_notified_of_start_reload_and_stop() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("notify");
     let socket = with_timeout(UnixDatagram::bind(&path).expect("a socket"));
-    let mut program = Command::new(BINARY);
+    let mut program = Command::new(binary());
     program.env("NOTIFY_SOCKET", &path);
     program.env("WATCHDOG_USEC", "1500000");
     let mut daemon = Daemon::within(program, directory, LISTENER);
@@ -76,7 +75,7 @@ fn abstract_sockets_and_watchdogs_of_other_processes() {
     let name = format!("dunlin-test-{}", std::process::id());
     let address = SocketAddr::from_abstract_name(&name).expect("a name");
     let socket = with_timeout(UnixDatagram::bind_addr(&address).expect("a socket"));
-    let mut program = Command::new(BINARY);
+    let mut program = Command::new(binary());
     program.env("NOTIFY_SOCKET", format!("@{name}"));
     program.env("WATCHDOG_USEC", "100000");
     program.env("WATCHDOG_PID", "1");
@@ -95,7 +94,7 @@ fn with_inherited_socket(socket: &TcpListener) -> Command {
     let started = "LISTEN_FDS=1 LISTEN_PID=$$ exec \"$0\" \"$@\" 3<&0 </dev/null";
     let socket = socket.try_clone().expect("a socket");
     shell
-        .args(["-c", started, BINARY])
+        .args(["-c", started, binary()])
         .stdin(OwnedFd::from(socket));
     shell
 }

@@ -1,11 +1,10 @@
 //! Wills of users whose access is revoked, while they are connected or while the will waits for its delay.
 
 use dunlin_codec::{Connect, Property, Qos, ReasonCode, Version, Will};
+use dunlin_testkit::{Client, Daemon, LISTENER, properties};
 use rustix::process::Signal;
 
-use crate::daemon::{Daemon, LISTENER};
 use crate::set_password;
-use crate::support::{Client, properties};
 
 /// Connects with a persistent session and a will, which has the user name as topic and a delay of `delay` seconds.
 fn connect(daemon: &Daemon, user: &str, delay: u32) -> Client {

@@ -3,10 +3,9 @@
 use std::path::Path;
 use std::process::Command;
 
-use rcgen::{CertifiedKey, generate_simple_self_signed};
+use dunlin_testkit::tls::Identity;
+use dunlin_testkit::{Daemon, binary};
 use tempfile::TempDir;
-
-use crate::daemon::{BINARY, Daemon};
 
 /// Settings that refer to invalid files: lines of a mosquitto.conf, the equivalent TOML keys, and the expected error.
 /// `{dir}` stands for the directory of the files.
@@ -35,7 +34,7 @@ const INVALID_FILES: &[(&str, &str, &str)] = &[
 
 /// Runs `dunlin check` with an invalid configuration, and returns its errors.
 fn check_errors(option: &str, file: &Path) -> String {
-    let mut check = Command::new(BINARY);
+    let mut check = Command::new(binary());
     let output = check.args(["check", option]).arg(file).output();
     let output = output.expect("start process");
     assert!(!output.status.success(), "{output:?}");
@@ -46,13 +45,12 @@ fn check_errors(option: &str, file: &Path) -> String {
 fn check_and_startup_report_the_same_errors() {
     let directory = TempDir::new().expect("temporary directory");
     let path = directory.path().to_str().expect("UTF-8 path");
-    let make = || generate_simple_self_signed(vec!["localhost".into()]).expect("generate key");
-    let CertifiedKey { cert, signing_key } = make();
+    let Identity { certificate, key } = Identity::self_signed("localhost");
     for (name, text) in [
         ("text", "neither a certificate nor users".to_owned()),
-        ("certificate", cert.pem()),
-        ("key", signing_key.serialize_pem()),
-        ("another", make().signing_key.serialize_pem()),
+        ("certificate", certificate),
+        ("key", key),
+        ("another", Identity::self_signed("localhost").key),
     ] {
         std::fs::write(directory.path().join(name), text).expect("write file");
     }
@@ -70,7 +68,7 @@ fn check_and_startup_report_the_same_errors() {
         std::fs::write(&file, &toml).expect("write file");
         assert_eq!(check_errors("--config", &file), output);
 
-        let serve = Command::new(BINARY);
+        let serve = Command::new(binary());
         let (code, log) =
             Daemon::refused(serve, TempDir::new().expect("temporary directory"), &toml);
         assert_ne!(code, Some(0));

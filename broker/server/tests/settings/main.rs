@@ -1,24 +1,19 @@
 //! Settings of listeners and sessions, and file permissions, tested with running processes.
 
-#[path = "../support/daemon.rs"]
-#[allow(dead_code, reason = "each test binary uses a part of the module")]
-mod daemon;
 mod files;
-#[path = "../support/mod.rs"]
-mod support;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};
 
-use daemon::{BINARY, Daemon, LISTENER, dial};
 use dunlin_codec::{Connect, Publish, Qos, ReasonCode, Version};
+use dunlin_testkit::{Client, Daemon, LISTENER, binary, dial};
 
 #[test]
 fn user_name_replaces_client_id() {
     let directory = tempfile::tempdir().expect("temporary directory");
-    let mut passwd = Command::new(env!("CARGO_BIN_EXE_dunlin"))
+    let mut passwd = Command::new(binary())
         .args(["passwd", "--password-stdin"])
         .arg(directory.path().join("users"))
         .arg("ann")
@@ -99,7 +94,7 @@ fn proxy_protocol_provides_address_and_user() {
         username: Some("bob"),
         ..Connect::default()
     };
-    let (_client, connack) = support::Client::request_over(stream, &connect);
+    let (_client, connack) = Client::request_over(stream, &connect);
     assert_eq!(connack.connack().reason, ReasonCode::Success);
     let line = daemon.expect_log("client connected");
     assert!(line.contains("ann") && line.contains("192.0.2.7"), "{line}");
@@ -201,7 +196,7 @@ fn ipv6_only_refuses_ipv4() {
 fn cluster_init_creates_a_private_directory() {
     let directory = tempfile::tempdir().expect("temporary directory");
     let data = directory.path().join("data");
-    let output = Command::new(BINARY)
+    let output = Command::new(binary())
         .args(["cluster", "init", "--data-dir"])
         .arg(&data)
         .output()
@@ -218,7 +213,7 @@ fn cluster_init_creates_a_private_directory() {
 #[test]
 fn machines_without_ipv6_use_ipv4() {
     let directory = tempfile::tempdir().expect("temporary directory");
-    let output = Command::new(BINARY)
+    let output = Command::new(binary())
         .args(["cluster", "init", "--data-dir"])
         .arg(directory.path().join("data"))
         .output()
@@ -229,7 +224,7 @@ fn machines_without_ipv6_use_ipv4() {
         env!("CARGO_MANIFEST_DIR"),
         "/tests/settings/without_ipv6.py"
     );
-    without_ipv6.args([script, BINARY]);
+    without_ipv6.args([script, binary()]);
     let daemon = Daemon::within(
         without_ipv6,
         directory,
@@ -259,7 +254,7 @@ fn listeners_override_global_settings() {
     let (_, reason) = daemon.ask(&connect);
     assert_eq!(reason, ReasonCode::NotAuthorized);
     let stream = dial(daemon.listener(1));
-    let (mut client, connack) = support::Client::request_over(stream, &connect);
+    let (mut client, connack) = Client::request_over(stream, &connect);
     let properties = connack.connack().properties;
     assert_eq!(properties.topic_alias_maximum(), Some(3));
     assert_eq!(properties.server_keep_alive(), Some(20));
@@ -290,7 +285,7 @@ fn low_limit_of_open_files_is_a_warning() {
     .expect("write file");
     let mut process = Command::new("sh")
         .args(["-c", "ulimit -n 300 && exec \"$0\" --config \"$1\""])
-        .arg(env!("CARGO_BIN_EXE_dunlin"))
+        .arg(binary())
         .arg(&file)
         .current_dir(&directory)
         .stderr(Stdio::piped())

@@ -1,10 +1,8 @@
 //! HTTP requests to the admin address of a test broker.
 
 use std::io::{Read, Write};
-use std::thread;
-use std::time::Instant;
 
-use super::{Daemon, POLL_INTERVAL, TIMEOUT, dial};
+use super::{Daemon, WAIT, dial};
 
 impl Daemon {
     /// Sends a request, and returns the status and body of the answer.
@@ -76,23 +74,15 @@ impl Daemon {
     }
 
     fn wait_for_metric(&self, name: &str, is_expected: impl Fn(u64) -> bool) {
-        let start = Instant::now();
-        loop {
-            let value = self.metric(name);
-            if is_expected(value) {
-                return;
-            }
-            assert!(start.elapsed() < TIMEOUT, "{name} is {value}");
-            thread::sleep(POLL_INTERVAL);
-        }
+        WAIT.matching(
+            || (name, self.metric(name)),
+            |(_, value)| is_expected(*value),
+        );
     }
 
     /// Waits until a GET request for `path` returns this HTTP status.
     pub fn expect_status(&self, path: &str, status: u16) {
-        let start = Instant::now();
-        while self.http("GET", path, "").0 != status {
-            assert!(start.elapsed() < TIMEOUT, "{path} is never {status}");
-            thread::sleep(POLL_INTERVAL);
-        }
+        let what = format!("{path} is {status}");
+        WAIT.until(&what, || self.http("GET", path, "").0 == status);
     }
 }

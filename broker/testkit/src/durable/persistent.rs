@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use dunlin_codec::{Connect, Packet, Properties, Property, ReasonCode, Version};
 
-use crate::support::{Client, properties};
+use crate::{Client, properties};
 
 /// Session expiry interval in seconds, longer than any test runs.
 const EXPIRY: u32 = 24 * 3600;

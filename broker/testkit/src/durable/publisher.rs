@@ -4,8 +4,8 @@ use std::sync::mpsc::Sender;
 
 use dunlin_codec::{Ack, Packet, PacketId, Publish, Qos, ReasonCode, Version};
 
-use crate::persistent::Persistent;
-use crate::support::{Client, Frame, id};
+use super::persistent::Persistent;
+use crate::{Client, Frame, id};
 
 /// Maximum number of unacknowledged messages of a publisher.
 const WINDOW: usize = 16;

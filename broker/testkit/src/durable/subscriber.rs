@@ -3,8 +3,8 @@ use std::net::SocketAddr;
 
 use dunlin_codec::{Ack, Packet, Publish, Qos, ReasonCode, Version};
 
-use crate::persistent::Persistent;
-use crate::support::{Client, Frame};
+use super::persistent::Persistent;
+use crate::{Client, Frame};
 
 /// Topic of the last message of a test. When it arrives, subscribers stop.
 pub const END: &str = "load/end";

@@ -3,8 +3,7 @@
 mod access;
 mod arbitrary;
 mod bytes;
-#[path = "../support/golden.rs"]
-#[allow(dead_code, reason = "every test binary uses its part of it")]
+#[allow(dead_code, reason = "the tests of dunlin-node use the rest")]
 mod golden;
 mod replicas;
 mod rules;

@@ -1,5 +1,4 @@
 //! Starts nodes of a test cluster on loopback and records their events.
-#![allow(dead_code, reason = "each test file uses a part")]
 
 use std::net::SocketAddr;
 use std::num::NonZeroU64;

@@ -1,15 +1,14 @@
 //! Tests of message paths, the connections of workers and for large messages, on loopback.
 
-mod cluster;
-
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread::JoinHandle;
 
 use bytes::Bytes;
-use cluster::{Cluster, EventSender, Node, STEP_TIMEOUT, link};
 use dunlin_peer::MessagePath::{Large, Worker};
 use dunlin_peer::{Channel, NodeId, PathHandler, PathHandlers, ReturnPath, SendError, Transport};
+
+use crate::cluster::{Cluster, EventSender, Node, STEP_TIMEOUT, link};
 
 /// Node with workers. It replies to frames that start with `?`, and panics at the frame `panic`.
 struct WorkerNode {

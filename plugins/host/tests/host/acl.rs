@@ -1,16 +1,15 @@
 //! Tests of well-behaved ACL plugins.
 
-mod common;
-
 use std::time::Duration;
 
-use common::{Guest, TestHost, acl_answer, as_acl, bob, publish};
 use dunlin_auth::{
     AccessRequest, Action, Authorizer, Coverage, Decision, RequestedSubscription, Validity,
 };
 use dunlin_codec::{Properties, Qos};
 use dunlin_plugins::{BreakerState, PluginClass};
 use dunlin_topic::TopicFilter;
+
+use crate::common::{Guest, TestHost, acl_answer, as_acl, bob, publish};
 
 #[test]
 fn answers_are_converted() {

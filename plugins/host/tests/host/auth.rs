@@ -1,7 +1,5 @@
 //! Tests of auth plugins.
 
-mod common;
-
 use std::{
     sync::Arc,
     task::{Context, Waker},
@@ -9,11 +7,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use common::{Guest, TestHost, fault_count};
 use dunlin_auth::{
     Authenticator, AuthenticatorOutcome, ConnectRequest, Denial, EnhancedAuthentication, Permission,
 };
 use dunlin_plugins::{AuthPlugin, BreakerState, FaultKind, LimitSettings, Plugin};
+
+use crate::common::{Guest, TestHost, fault_count};
 
 const NEXT: &str = "(i32.store8 (i32.const 64) (i32.const 2)) (i32.const 64)";
 const LOOP: &str = "(loop $on (br $on)) unreachable";

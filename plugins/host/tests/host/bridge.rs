@@ -1,15 +1,14 @@
 //! Tests of bridge plugins.
 
-mod common;
-
 use std::time::{Duration, Instant};
 
-use common::{Guest, TestHost, as_bridge, bridge_answer, bridge_answer_at, fault_count};
 use dunlin_codec::{PropertiesBuf, Property, Qos};
 use dunlin_plugins::{
     BreakerState, BridgeMessage, BridgeOutput, FaultKind, MappedMessage, Plugin, parse_cases,
     replay,
 };
+
+use crate::common::{Guest, TestHost, as_bridge, bridge_answer, bridge_answer_at, fault_count};
 
 /// Creates a message that is identified by its topic.
 fn message(topic: &str) -> BridgeMessage<'_> {

@@ -1,5 +1,4 @@
 //! Test host, and guests written in WebAssembly text.
-#![allow(dead_code, reason = "each test uses some of it")]
 
 use std::{
     path::{Path, PathBuf},

@@ -1,7 +1,5 @@
 //! Tests of connectors, with guests in WebAssembly text and servers on loopback.
 
-mod common;
-
 use std::{
     fs,
     io::{Read, Write},
@@ -12,12 +10,13 @@ use std::{
     time::Duration,
 };
 
-use common::{Guest, TestHost, fault_count};
 use dunlin_plugins::{
     BreakerState, BridgeMessage, Cancellation, ConnectorBatch, ConnectorDirection, ConnectorError,
     ConnectorInstance, ConnectorMessage, ConnectorPlugin, FaultKind, MessageMetadata, Outcome,
     Plugin, PluginSettings, PollLimits, Polled, parse_cases, replay,
 };
+
+use crate::common::{Guest, TestHost, fault_count};
 
 /// Returns `Ok` without a value, because the memory at this address is zero.
 const OK: &str = "(i32.const 32)";

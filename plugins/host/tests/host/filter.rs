@@ -1,12 +1,11 @@
 //! Tests of filter plugins.
 
-mod common;
-
-use common::{Guest, TestHost, bob};
 use dunlin_auth::{FilterOutcome, PublishFilter, PublishedMessage, Replacement};
 use dunlin_codec::{Properties, Qos};
 use dunlin_plugins::{OnFailure, Plugin};
 use dunlin_topic::TopicName;
+
+use crate::common::{Guest, TestHost, bob};
 
 fn message(payload: &[u8]) -> PublishedMessage<'_> {
     PublishedMessage {

@@ -1,10 +1,7 @@
 //! Tests of misbehaving plugins. Each fault must be counted and must not affect other plugins.
 
-mod common;
-
 use std::time::{Duration, Instant};
 
-use common::{Guest, TestHost, acl_answer, as_acl, bob, fault_count, publish};
 use dunlin_auth::{
     Authorizer, Decision, FilterOutcome, Principal, PublishFilter, PublishedMessage,
     RequestedSubscription,
@@ -12,6 +9,8 @@ use dunlin_auth::{
 use dunlin_codec::{Properties, PropertiesBuf, Property, Qos};
 use dunlin_plugins::{BreakerState, FaultKind, LimitSettings, OnFailure, Plugin};
 use dunlin_topic::{TopicFilter, TopicName};
+
+use crate::common::{Guest, TestHost, acl_answer, as_acl, bob, fault_count, publish};
 
 /// Checks that a plugin call fails with this kind of fault, and that another plugin works
 /// afterwards.

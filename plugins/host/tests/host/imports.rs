@@ -1,13 +1,12 @@
 //! Tests of the host functions that plugins can call.
 
-mod common;
-
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use common::{Guest, TestHost, acl_answer, as_acl, bob, publish};
 use dunlin_auth::{Authorizer, Decision};
 use dunlin_codec::Qos;
 use dunlin_plugins::{MetricValue, Plugin};
+
+use crate::common::{Guest, TestHost, acl_answer, as_acl, bob, publish};
 
 /// Loads an ACL plugin with these imports and the grants `random`, `crypto` and `broker`.
 fn load(test_host: &TestHost, import: &str, data: &str, authorize: &str) -> Plugin {

@@ -1,7 +1,5 @@
 //! Tests of the host: code cache, test cases and reloading.
 
-mod common;
-
 use std::{
     fs,
     sync::{
@@ -11,10 +9,6 @@ use std::{
     thread,
 };
 
-use common::{
-    Guest, RecordingBroker, TestHost, acl_answer, as_acl, bob, componentize, componentize_with,
-    publish,
-};
 use dunlin_auth::{Authorizer, Decision};
 use dunlin_plugins::{
     Host, HostSettings, Limits, Plugin, PluginClass, PluginSettings, parse_cases, replay,
@@ -22,6 +16,11 @@ use dunlin_plugins::{
 use parking_lot::RwLock;
 use wit_component::dummy_module;
 use wit_parser::{ManglingAndAbi, Resolve};
+
+use crate::common::{
+    Guest, RecordingBroker, TestHost, acl_answer, as_acl, bob, componentize, componentize_with,
+    publish,
+};
 
 #[test]
 fn compiled_code_is_cached() {
@@ -55,7 +54,9 @@ fn compiled_code_is_cached() {
 fn all_worlds_are_supported() {
     let test_host = TestHost::new();
     let mut resolve = Resolve::default();
-    let (package, _) = resolve.push_dir(common::wit_directory()).expect("valid");
+    let (package, _) = resolve
+        .push_dir(crate::common::wit_directory())
+        .expect("valid");
     for class in PluginClass::ALL {
         let world = resolve
             .select_world(&[package], Some(class.world()))

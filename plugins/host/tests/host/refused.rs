@@ -1,12 +1,11 @@
 //! Tests of components that cannot be loaded, and of the error messages.
 
-mod common;
-
-use common::{Guest, TestHost, acl_answer, componentize};
 use dunlin_plugins::inspect;
 use proptest::prelude::*;
 use serde_json::json;
 use sha2::{Digest, Sha256};
+
+use crate::common::{Guest, TestHost, acl_answer, componentize};
 
 fn valid_guest() -> Guest {
     Guest::acl(&acl_answer(0, 0, None))

@@ -3,13 +3,12 @@
 //! `fixtures/acl-c-0.1.0.wasm` was built from `sdk/examples/c` before the world `bridge-plugin`
 //! existed.
 
-mod common;
-
 use std::{collections::BTreeSet, fs};
 
-use common::{TestHost, as_acl, bob, publish, wit_directory};
 use dunlin_auth::{Authorizer, Decision};
 use serde_json::json;
+
+use crate::common::{TestHost, as_acl, bob, publish, wit_directory};
 
 fn component(version: &str) -> Vec<u8> {
     let file = format!(

@@ -4,7 +4,7 @@ use dunlin_sdk::{Connector, mock};
 use serde_json::json;
 
 use crate::{
-    client::{Client, eventually, payloads, real_network},
+    client::{Client, WAIT, payloads, real_network},
     server::Server,
 };
 
@@ -28,7 +28,7 @@ pub fn a_topic_that_is_created_again_is_read_from_its_beginning(server: &Server)
 
     // The commit for the old topic reaches the new one.
     create_again("a:4\na:5\na:6\n");
-    eventually("commit", || client.plugin.commit().is_ok());
+    WAIT.until("commit", || client.plugin.commit().is_ok());
     assert_eq!(payloads(&consumer().receive(1)), ["4"]);
 }
 

@@ -1,12 +1,9 @@
 //! Native instances of the plugin, which are called as the broker calls them.
 
-use std::{
-    cell::Cell,
-    net::TcpStream,
-    rc::Rc,
-    thread,
-    time::{Duration, Instant},
-};
+use std::cell::Cell;
+use std::net::TcpStream;
+use std::rc::Rc;
+use std::time::Duration;
 
 use dunlin_sdk::{
     Connector, cases,
@@ -14,6 +11,7 @@ use dunlin_sdk::{
     mock::{self, Peer},
     tcp,
 };
+use dunlin_testkit::Wait;
 use kafka::Kafka;
 use serde_json::{Value, json};
 
@@ -21,13 +19,7 @@ use crate::server::Server;
 
 pub const DEADLINE: Duration = Duration::from_secs(180);
 
-pub fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !condition() {
-        assert!(start.elapsed() < DEADLINE, "timed out: {what}");
-        thread::sleep(Duration::from_millis(100));
-    }
-}
+pub const WAIT: Wait = Wait::up_to(DEADLINE).every_ms(100);
 
 /// Action that runs once, when Kafka has answered a Produce request. The plugin doesn't get this response.
 pub type Loss = Rc<Cell<Option<Box<dyn FnOnce()>>>>;
@@ -106,7 +98,7 @@ impl Client {
     }
 
     fn open(mut self, direction: Direction) -> Self {
-        eventually("open", || {
+        WAIT.until("open", || {
             report(self.plugin.open("test", direction)).is_some()
         });
         self
@@ -118,7 +110,7 @@ impl Client {
         self.batches += 1;
         batch.id = self.batches;
         let mut outcomes = vec![Outcome::Retry(String::new()); batch.messages.len()];
-        eventually("deliver", || {
+        WAIT.until("deliver", || {
             let answers = self.plugin.deliver(&batch).unwrap();
             for (index, _) in batch.pending() {
                 outcomes[index] = answers[index].clone();
@@ -152,7 +144,7 @@ impl Client {
             wait: Duration::from_millis(100),
         };
         let mut messages = Vec::new();
-        eventually("poll", || {
+        WAIT.until("poll", || {
             messages = report(self.plugin.poll(limits)).unwrap_or_default();
             !messages.is_empty()
         });
@@ -165,7 +157,7 @@ impl Client {
         let mut messages = Vec::new();
         while messages.len() < count {
             messages.extend(self.poll(count - messages.len()));
-            eventually("commit", || report(self.plugin.commit()).is_some());
+            WAIT.until("commit", || report(self.plugin.commit()).is_some());
         }
         messages
     }

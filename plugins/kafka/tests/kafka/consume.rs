@@ -6,7 +6,7 @@ use dunlin_sdk::{Qos, connector::Message, mock};
 use serde_json::json;
 
 use crate::{
-    client::{Client, eventually, payloads},
+    client::{Client, WAIT, payloads},
     server::Server,
 };
 
@@ -101,7 +101,7 @@ pub fn aborted_transactions_are_skipped(server: &Server) {
         .unwrap()
         .write_all(&b"aborted\n".repeat(2000))
         .unwrap();
-    eventually("the transaction has records", || {
+    WAIT.until("the transaction has records", || {
         let options = ["-X", "isolation.level=read_uncommitted"];
         server
             .read_bytes("transactions", "%s", &options)

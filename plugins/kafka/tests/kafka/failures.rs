@@ -6,7 +6,7 @@ use dunlin_sdk::connector::Message;
 use serde_json::json;
 
 use crate::{
-    client::{Client, DEADLINE, eventually, message, payloads, real_network},
+    client::{Client, DEADLINE, WAIT, message, payloads, real_network},
     server::Server,
 };
 
@@ -61,11 +61,11 @@ pub fn killed_broker_causes_no_loss_and_no_duplicates(server: &mut Server) {
 pub fn leader_change_causes_no_loss_and_no_duplicates(server: &Server) {
     let loss = real_network();
     let second = Server::start(Some(server));
-    eventually("both brokers are known", || {
+    WAIT.until("both brokers are known", || {
         server.describe("none").contains("2 brokers")
     });
     server.create_topic("moved", &[&[2, 1], &[1, 2], &[2, 1]], &[]);
-    eventually("the second broker is a leader", || {
+    WAIT.until("the second broker is a leader", || {
         server.describe("moved").contains("leader 2")
     });
     // The clients only have the address of the broker that stops.
@@ -79,7 +79,7 @@ pub fn leader_change_causes_no_loss_and_no_duplicates(server: &Server) {
         let mut describe = server.kcat(&["-L", "-t", "moved"]);
         move || {
             signal("TERM", pid);
-            eventually("the leaders move", || {
+            WAIT.until("the leaders move", || {
                 let description = String::from_utf8(describe.output().unwrap().stdout).unwrap();
                 description.matches("leader 1").count() == 3
             });

@@ -10,7 +10,7 @@ use dunlin_sdk::{
 use serde_json::json;
 
 use crate::{
-    client::{Client, eventually, message},
+    client::{Client, WAIT, message},
     server::{SESSION_MS, Server},
 };
 
@@ -124,7 +124,7 @@ pub fn sasl_works_beyond_the_session_lifetime(server: &Server) {
     let mechanisms = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"];
     let mut clients = mechanisms.map(|mechanism| {
         let wrong = config(server.sasl_address(), mechanism, "wrong");
-        eventually("the password is refused", || {
+        WAIT.until("the password is refused", || {
             error(wrong.clone()).contains("SASL_AUTHENTICATION_FAILED")
         });
         let mut client =
@@ -133,10 +133,10 @@ pub fn sasl_works_beyond_the_session_lifetime(server: &Server) {
         client
     });
     let start = Instant::now();
-    eventually("the plain listener refuses SASL", || {
+    WAIT.until("the plain listener refuses SASL", || {
         error(config(server.address(), "PLAIN", "secret")).contains("doesn't use SASL")
     });
-    eventually("the sessions expire", || {
+    WAIT.until("the sessions expire", || {
         start.elapsed().as_millis() > SESSION_MS.into()
     });
     for (client, mechanism) in clients.iter_mut().zip(mechanisms) {

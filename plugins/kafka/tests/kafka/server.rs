@@ -9,7 +9,7 @@ use std::{
 
 use tempfile::TempDir;
 
-use crate::client::eventually;
+use crate::client::WAIT;
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../.ci/servers/kafka");
 
@@ -95,7 +95,7 @@ impl Server {
         kcat.args(["-X", "check.crcs=true", "-X", "fetch.wait.max.ms=10"])
             .args(options);
         let mut output = Vec::new();
-        eventually("kcat reads a topic", || {
+        WAIT.until("kcat reads a topic", || {
             let result = kcat.output().unwrap();
             output = result.stdout;
             result.status.success()
@@ -181,7 +181,7 @@ impl Server {
     }
 
     fn wait_for_partitions(&self, topic: &str, count: usize) {
-        eventually("the partitions exist", || {
+        WAIT.until("the partitions exist", || {
             self.describe(topic).matches(", leader ").count() == count
         });
     }
@@ -210,7 +210,7 @@ impl Server {
     fn wait_until_ready(&mut self) -> bool {
         let line = format!("broker {} at {}", self.node, self.address());
         let mut has_exited = false;
-        eventually("Kafka starts", || {
+        WAIT.until("Kafka starts", || {
             let is_ready =
                 TcpStream::connect(self.address()).is_ok() && self.describe("none").contains(&line);
             has_exited = self.process.try_wait().unwrap().is_some();

@@ -15,7 +15,7 @@ use dunlin_sdk::{
 };
 use serde_json::json;
 
-use crate::server::{Server, assert_outcomes, assert_retry, attempt, batch, wait};
+use crate::server::{Server, WAIT, assert_outcomes, assert_retry, attempt, batch};
 
 const INSERT: &str = "INSERT INTO t VALUES ({payload})";
 
@@ -193,7 +193,7 @@ fn a_batch_that_exceeds_the_timeout_is_written_in_parts() {
     );
     let mut messages = batch((0..12).map(|n| n.to_string()));
     let mut rejected = Vec::new();
-    wait("the batch", || {
+    WAIT.until("the batch", || {
         let settled = messages.settled.len();
         let outcomes = attempt(&mut connector, &mut messages).unwrap_or_default();
         rejected.extend(

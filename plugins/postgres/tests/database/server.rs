@@ -1,18 +1,17 @@
 //! PostgreSQL server of a test, and connectors that use it.
 
-use std::{
-    fs::{self, File},
-    net::{TcpListener, TcpStream},
-    process::{Child, Command, Output},
-    thread,
-    time::{Duration, Instant},
-};
+use std::fs;
+use std::fs::File;
+use std::net::{TcpListener, TcpStream};
+use std::process::{Child, Command, Output};
+use std::time::Duration;
 
 use dunlin_sdk::{
     Connector, cases,
     connector::{Batch, Message, Outcome},
     mock,
 };
+use dunlin_testkit::Wait;
 use postgres::Postgres;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -70,7 +69,7 @@ impl Server {
     }
 
     pub fn wait_until(&self, condition: &str) {
-        wait(condition, || {
+        WAIT.until(condition, || {
             self.sql(&format!("SELECT {condition}")) == "t"
         });
     }
@@ -108,7 +107,7 @@ impl Server {
             command.args(["-c", "fsync=off", "-c", "shared_buffers=16MB"]);
             self.process = Some(command.stderr(File::create(&log).unwrap()).spawn().unwrap());
             let mut has_exited = false;
-            wait("the server to start", || {
+            WAIT.until("the server to start", || {
                 has_exited = self.process.as_mut().unwrap().try_wait().unwrap().is_some();
                 has_exited || self.psql("SELECT 1").status.success()
             });
@@ -199,16 +198,7 @@ pub fn assert_retry(outcomes: Result<Vec<Outcome>, String>, expected: &str) {
     );
 }
 
-pub fn wait(description: &str, mut is_done: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !is_done() {
-        assert!(
-            start.elapsed() < DEADLINE,
-            "timed out waiting for {description}"
-        );
-        thread::sleep(Duration::from_millis(50));
-    }
-}
+pub const WAIT: Wait = Wait::up_to(DEADLINE).every_ms(50);
 
 /// Sends a signal to processes, some of which may have ended.
 fn signal(name: &str, processes: &str) {

@@ -8,14 +8,13 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use dunlin_bridge::{Mapper, MapperError, Qos, TransitMessage, WebhookSettings};
 use dunlin_session::client::Options;
-use rcgen::{CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose, IsCa, KeyPair};
+use dunlin_testkit::tls::{Authority, Purpose};
 use rustls::ServerConfig;
-use rustls::pki_types::PrivateKeyDer;
 use serde_json::json;
 
 use super::server::{Reply, Server};
 use super::{numbers, publish, start, start_with_mapper, subscribe, webhook_settings};
-use crate::brokers::{Dunlin, wait_until};
+use crate::brokers::{Dunlin, WAIT};
 use crate::client::TestClient;
 
 #[test]
@@ -39,7 +38,7 @@ fn messages_are_sent_in_order_and_in_batches() {
     keys.dedup();
     assert_eq!(keys.len(), requests.len());
     for request in &requests {
-        assert_eq!(request.line, "POST /in?a=b HTTP/1.1");
+        assert_eq!(request.line(), "POST /in?a=b HTTP/1.1");
         assert_eq!(request.header("content-type"), Some("application/json"));
         assert_eq!(request.header("authorization"), Some("Bearer x"));
     }
@@ -47,7 +46,7 @@ fn messages_are_sent_in_order_and_in_batches() {
         "topic": "t/x", "payload": "0", "qos": 1, "retain": false, "content_type": "text/x",
     });
     assert_eq!(requests[0].elements()[0], expected);
-    wait_until("the counters", || running.status().outgoing.messages == 950);
+    WAIT.until("the counters", || running.status().outgoing.messages == 950);
     assert_eq!(running.status().outgoing.dropped, 0);
     assert!(running.status().connected);
     running.stop().expect("no error");
@@ -94,7 +93,7 @@ fn big_and_binary_payloads_arrive_unchanged() {
         let all = requests.iter().flat_map(|request| request.elements());
         all.cloned().collect::<Vec<_>>()
     };
-    wait_until("all of them", || elements().len() == 4);
+    WAIT.until("all of them", || elements().len() == 4);
     let elements = elements();
     let base64 = |bytes: &[u8]| json!(BASE64_STANDARD.encode(bytes));
     assert!(elements[0]["payload_base64"] == base64(&binary));
@@ -117,7 +116,7 @@ fn retained_messages_are_sent_once_per_session() {
     let running = start(&settings, &near);
     assert_eq!(server.wait_for_payloads(1), ["kept"]);
     assert_eq!(server.requests()[0].elements()[0]["retain"], json!(true));
-    wait_until("its acknowledgement", || {
+    WAIT.until("its acknowledgement", || {
         running.status().outgoing.messages == 1
     });
     running.stop().expect("no error");
@@ -173,7 +172,7 @@ fn the_mapper_processes_each_batch_and_is_retried_on_errors() {
     assert_eq!(request.payloads(), ["0", "2", "4", "6", "8", "5"]);
     assert_eq!(request.elements()[0]["topic"], json!("mapped/t/x"));
     assert_eq!(request.elements()[5]["topic"], json!("sum"));
-    wait_until("the counters", || running.status().outgoing.messages == 6);
+    WAIT.until("the counters", || running.status().outgoing.messages == 6);
     assert_eq!(running.status().outgoing.filtered, 5);
     running.stop().expect("no error");
 }
@@ -202,27 +201,11 @@ fn the_server_certificate_is_verified() {
 /// Writes the certificates of two authorities to files, and returns the TLS settings of a server that uses the first.
 fn certificates() -> (tempfile::TempDir, Arc<ServerConfig>) {
     let directory = tempfile::TempDir::new().expect("a directory");
-    let issuer = |file: &str| {
-        let mut params = CertificateParams::new(Vec::new()).expect("no names");
-        params.is_ca = IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
-        let key = KeyPair::generate().expect("a key");
-        let issuer = CertifiedIssuer::self_signed(params, key).expect("a certificate");
-        std::fs::write(directory.path().join(file), issuer.pem()).expect("a file");
-        issuer
-    };
-    let (authority, _) = (issuer("authority.pem"), issuer("other.pem"));
-    let mut params = CertificateParams::new(vec!["localhost".into()]).expect("a name");
-    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-    let key = KeyPair::generate().expect("a key");
-    let certificate = params.signed_by(&key, &authority).expect("a certificate");
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let config = ServerConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .expect("versions")
-        .with_no_client_auth()
-        .with_single_cert(
-            vec![certificate.der().clone()],
-            PrivateKeyDer::try_from(key.serialize_der()).expect("a key"),
-        );
-    (directory, Arc::new(config.expect("a server")))
+    let [authority, _] = ["authority.pem", "other.pem"].map(|file| {
+        let authority = Authority::new("an authority");
+        std::fs::write(directory.path().join(file), authority.pem()).expect("a file");
+        authority
+    });
+    let identity = authority.issue_for("localhost", Purpose::ServerAuth);
+    (directory, identity.server(None))
 }

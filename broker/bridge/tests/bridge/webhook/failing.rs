@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::server::{Reply, Server};
 use super::{named_settings, numbers, publish, start, subscribe, webhook_settings};
-use crate::brokers::{Dunlin, RunningBridge, wait_until};
+use crate::brokers::{Dunlin, RunningBridge, WAIT};
 
 fn dropped(running: &RunningBridge) -> u64 {
     running.status().outgoing.dropped
@@ -36,7 +36,7 @@ fn an_overloaded_server_gets_each_message_once() {
             assert_eq!(again.body, first.body);
         }
         assert!(rest[statuses.len() - 1].is_accepted());
-        wait_until("the counters", || running.status().outgoing.messages == 300);
+        WAIT.until("the counters", || running.status().outgoing.messages == 300);
         assert_eq!(dropped(&running), 0);
         running.stop().expect("no error");
         // All previous messages were acknowledged, so only new ones arrive.
@@ -57,10 +57,10 @@ fn messages_wait_while_the_server_is_down() {
     let running = start(&settings, &near);
     let connected = || running.status().connected;
     publish(&near, Qos::AtLeastOnce, ["before"]);
-    wait_until("it delivers", connected);
+    WAIT.until("it delivers", connected);
     drop(server);
     publish(&near, Qos::AtLeastOnce, numbers(1000));
-    wait_until("it does not", || !connected());
+    WAIT.until("it does not", || !connected());
     let error = running.wait_for_error();
     assert!(
         error.contains(&format!("http://localhost:{port}")),
@@ -75,7 +75,7 @@ fn messages_wait_while_the_server_is_down() {
     assert_eq!(server.wait_for_payloads(1000), numbers(1000));
     let requests = server.requests();
     assert_eq!(requests[0].key(), requests[1].key());
-    wait_until("it delivers again", connected);
+    WAIT.until("it delivers again", connected);
     assert_eq!(running.status().reconnects, 1);
     assert_eq!(dropped(&running), 0);
     running.stop().expect("no error");
@@ -102,7 +102,7 @@ fn only_the_rejected_message_of_a_batch_is_dropped() {
         let running = start(&settings, &near);
         let expected: Vec<_> = numbers(20).into_iter().filter(|one| one != "13").collect();
         assert_eq!(server.wait_for_payloads(19), expected);
-        wait_until("its end", || dropped(&running) == 1);
+        WAIT.until("its end", || dropped(&running) == 1);
         assert!(
             running
                 .wait_for_error()
@@ -223,7 +223,7 @@ fn the_qos_0_queue_is_bounded_while_the_server_is_overloaded() {
     server.wait_for_requests(1);
     // The subscription has QoS 0, so the webhook also receives these QoS 1 messages at QoS 0.
     publish(&near, Qos::AtLeastOnce, vec!["x".repeat(1000); 300]);
-    wait_until("all of them", || {
+    WAIT.until("all of them", || {
         let kept = running.status().outgoing.messages;
         kept + dropped(&running) == 301
     });

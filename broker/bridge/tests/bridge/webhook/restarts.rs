@@ -6,7 +6,7 @@ use dunlin_bridge::Qos;
 
 use super::server::{Reply, Server};
 use super::{numbers, publish, start, subscribe, webhook_settings};
-use crate::brokers::{Dunlin, wait_until};
+use crate::brokers::{Dunlin, WAIT};
 
 const MESSAGES: u32 = 20_000;
 
@@ -31,7 +31,7 @@ fn count_duplicates(failure: Failure, qos: Qos) -> usize {
     let (first, second) = all.split_at(all.len() / 2);
     publish(&near, qos, first);
     let mut running = start(&settings, &near);
-    wait_until("its part", || {
+    WAIT.until("its part", || {
         server.accepted_payloads().len() >= first.len() / 4
     });
     assert!(server.accepted_payloads().len() < first.len(), "too late");
@@ -48,7 +48,7 @@ fn count_duplicates(failure: Failure, qos: Qos) -> usize {
     }
     publish(&near, qos, second);
     publish(&near, qos, ["end"]);
-    wait_until("the end", || {
+    WAIT.until("the end", || {
         server
             .accepted_payloads()
             .last()

@@ -1,16 +1,13 @@
 //! Web server whose answers are chosen by the test.
 
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{Shutdown, TcpListener, TcpStream};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
-use rustls::{ServerConfig, ServerConnection, StreamOwned};
+use dunlin_testkit::http::{HttpServer, ReceivedRequest, ServerAction, response};
+use rustls::ServerConfig;
 use serde_json::Value;
 
-use crate::brokers::wait_until;
+use crate::brokers::WAIT;
 
 /// The test server's response to a request.
 #[derive(Clone, Debug)]
@@ -28,26 +25,33 @@ pub enum Reply {
 /// A request that the test server has received.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// The request line, such as `POST / HTTP/1.1`.
-    pub line: String,
-    /// Headers, with their names in lower case.
-    pub headers: Vec<(String, String)>,
+    received: ReceivedRequest,
     pub body: Value,
     pub at: Instant,
     pub answer: Reply,
 }
 
-type Script = dyn Fn(usize, &Value) -> Reply + Send + Sync;
 type Requests = Arc<Mutex<Vec<Request>>>;
-type Sockets = Arc<Mutex<Vec<TcpStream>>>;
 
+/// Records the requests of a webhook. Dropping it closes its port and all its connections.
 pub struct Server {
     pub port: u16,
     scheme: &'static str,
     requests: Requests,
-    sockets: Sockets,
-    stopping: Arc<AtomicBool>,
-    thread: Option<JoinHandle<()>>,
+    _server: HttpServer,
+}
+
+impl Reply {
+    fn action(&self) -> ServerAction {
+        let send =
+            |status, fields: &str| ServerAction::Send(response(&format!("{status} x"), fields, ""));
+        match self {
+            Reply::Status(status) => send(status, ""),
+            Reply::StatusWithHeader(status, line) => send(status, &format!("{line}\r\n")),
+            Reply::Stall => ServerAction::Stall(Vec::new()),
+            Reply::Close => ServerAction::Cut(Vec::new()),
+        }
+    }
 }
 
 impl Server {
@@ -67,40 +71,28 @@ impl Server {
         tls: Option<Arc<ServerConfig>>,
         script: impl Fn(usize, &Value) -> Reply + Send + Sync + 'static,
     ) -> Server {
-        let listener = TcpListener::bind(("127.0.0.1", port)).expect("a port");
-        let port = listener.local_addr().expect("an address").port();
-        let (requests, sockets) = (Requests::default(), Sockets::default());
-        let stopping = Arc::new(AtomicBool::new(false));
         let scheme = if tls.is_some() { "https" } else { "http" };
-        let script: Arc<Script> = Arc::new(script);
-        let thread = thread::spawn({
-            let (requests, sockets) = (Arc::clone(&requests), Arc::clone(&sockets));
-            let stopping = Arc::clone(&stopping);
-            move || {
-                for socket in listener.incoming().map_while(Result::ok) {
-                    if stopping.load(Ordering::SeqCst) {
-                        return;
-                    }
-                    lock(&sockets).push(socket.try_clone().expect("a socket"));
-                    let (requests, script) = (Arc::clone(&requests), Arc::clone(&script));
-                    let tls = tls.clone();
-                    thread::spawn(move || match tls {
-                        None => serve(socket, &requests, &*script),
-                        Some(config) => {
-                            let tls = ServerConnection::new(config).expect("a config");
-                            serve(StreamOwned::new(tls, socket), &requests, &*script);
-                        }
-                    });
-                }
-            }
+        let requests = Requests::default();
+        let recorded = Arc::clone(&requests);
+        let server = HttpServer::at(port, tls, move |received| {
+            let body = serde_json::from_slice(&received.body).expect("JSON with a length");
+            let mut requests = lock(&recorded);
+            let answer = script(requests.len(), &body);
+            let action = answer.action();
+            let at = Instant::now();
+            requests.push(Request {
+                received,
+                body,
+                at,
+                answer,
+            });
+            action
         });
         Server {
-            port,
+            port: server.address.port(),
             scheme,
             requests,
-            sockets,
-            stopping,
-            thread: Some(thread),
+            _server: server,
         }
     }
 
@@ -122,7 +114,7 @@ impl Server {
 
     /// Waits until the server has accepted this number of payloads, and returns them.
     pub fn wait_for_payloads(&self, count: usize) -> Vec<String> {
-        wait_until("messages at the server", || {
+        WAIT.until("messages at the server", || {
             self.accepted_payloads().len() >= count
         });
         self.accepted_payloads()
@@ -130,7 +122,7 @@ impl Server {
 
     /// Waits until the server has received this number of requests, and returns them.
     pub fn wait_for_requests(&self, count: usize) -> Vec<Request> {
-        wait_until("requests at the server", || {
+        WAIT.until("requests at the server", || {
             lock(&self.requests).len() >= count
         });
         self.requests()
@@ -142,9 +134,13 @@ impl Request {
         matches!(self.answer, Reply::Status(200..=299))
     }
 
+    /// Returns the request line, such as `POST / HTTP/1.1`.
+    pub fn line(&self) -> &str {
+        self.received.head.lines().next().expect("a line")
+    }
+
     pub fn header(&self, name: &str) -> Option<&str> {
-        let mut found = self.headers.iter().filter(|(known, _)| known == name);
-        found.next().map(|(_, value)| value.as_str())
+        self.received.field(name)
     }
 
     pub fn key(&self) -> &str {
@@ -164,84 +160,7 @@ impl Request {
     }
 }
 
-impl Drop for Server {
-    /// Stops listening, and closes all connections of the test server.
-    fn drop(&mut self) {
-        self.stopping.store(true, Ordering::SeqCst);
-        // Wake up the thread that accepts connections.
-        let _ = TcpStream::connect(("127.0.0.1", self.port));
-        if let Some(thread) = self.thread.take() {
-            let _ = thread.join();
-        }
-        for socket in lock(&self.sockets).drain(..) {
-            let _ = socket.shutdown(Shutdown::Both);
-        }
-    }
-}
-
 /// Locks a mutex even if a test panicked while it held the lock.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// Serves one connection until either side closes it.
-fn serve(stream: impl Read + Write, requests: &Requests, script: &Script) {
-    let mut stream = BufReader::new(stream);
-    while let Some((line, headers, body)) = read(&mut stream) {
-        let body = serde_json::from_slice(&body).expect("JSON");
-        let answer = {
-            let mut requests = lock(requests);
-            let answer = script(requests.len(), &body);
-            requests.push(Request {
-                line,
-                headers,
-                body,
-                at: Instant::now(),
-                answer: answer.clone(),
-            });
-            answer
-        };
-        let (status, more) = match answer {
-            Reply::Status(status) => (status, String::new()),
-            Reply::StatusWithHeader(status, line) => (status, format!("{line}\r\n")),
-            Reply::Stall => {
-                let _ = stream.read(&mut [0]);
-                return;
-            }
-            Reply::Close => return,
-        };
-        let head = format!("HTTP/1.1 {status} x\r\n{more}content-length: 0\r\n\r\n");
-        if stream.get_mut().write_all(head.as_bytes()).is_err() {
-            return;
-        }
-    }
-}
-
-type Parts = (String, Vec<(String, String)>, Vec<u8>);
-
-fn read(stream: &mut impl BufRead) -> Option<Parts> {
-    let mut lines = Vec::new();
-    loop {
-        let mut line = String::new();
-        stream
-            .read_line(&mut line)
-            .ok()
-            .filter(|count| *count > 0)?;
-        match line.trim_end() {
-            "" => break,
-            line => lines.push(line.to_owned()),
-        }
-    }
-    let mut lines = lines.into_iter();
-    let first = lines.next()?;
-    let fields = lines.map(|line| {
-        let (name, value) = line.split_once(':').expect("a field");
-        (name.to_lowercase(), value.trim().to_owned())
-    });
-    let headers: Vec<_> = fields.collect();
-    let length = headers.iter().find(|(name, _)| name == "content-length");
-    let length = length.expect("a length").1.parse().expect("a number");
-    let mut body = vec![0; length];
-    stream.read_exact(&mut body).ok()?;
-    Some((first, headers, body))
 }

@@ -2,15 +2,14 @@
 //!
 //! The broker is Mosquitto, to measure only the webhook.
 
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpListener;
-use std::thread;
 use std::time::Instant;
 
 use dunlin_bridge::Qos;
+use dunlin_testkit::Mosquitto;
+use dunlin_testkit::http::{HttpServer, ServerAction};
 
 use super::webhook_settings;
-use crate::brokers::{Mosquitto, RunningBridge, wait_until};
+use crate::brokers::{RunningBridge, WAIT};
 use crate::client::{TestClient, persistent_session};
 
 const MESSAGES: u64 = 100_000;
@@ -19,14 +18,14 @@ const MESSAGES: u64 = 100_000;
 #[ignore = "a measurement"]
 fn speed() {
     for batch_messages in [1, 100, 1000] {
-        let near = Mosquitto::with_config("allow_anonymous true\nlistener 0 {dir}/mqtt\n", |_| ());
+        let near = Mosquitto::start("allow_anonymous true\nlistener 0 {dir}/mqtt\n");
         let mut settings = webhook_settings(accepting_server(), Qos::AtLeastOnce);
         settings.batches.batch_messages = batch_messages;
         let running = RunningBridge::start(settings, near.directory().join("mqtt"));
-        wait_until("its local broker", || running.status().local_connected);
+        WAIT.until("its local broker", || running.status().local_connected);
         let mut here = TestClient::connect_tcp(near.port, persistent_session("publisher"));
         let carried = || running.status().outgoing.messages;
-        wait_until("the subscription", || {
+        WAIT.until("the subscription", || {
             here.publish("t/x", b"probe", Qos::AtLeastOnce, false);
             here.wait_acknowledged();
             carried() > 0
@@ -42,7 +41,7 @@ fn speed() {
             here.publish("t/x", &[b'x'; 100], Qos::AtLeastOnce, false);
         }
         here.wait_acknowledged();
-        wait_until("all of them", || carried() >= before + count);
+        WAIT.until("all of them", || carried() >= before + count);
         let rate = count as f64 / start.elapsed().as_secs_f64();
         let cpu = running.cpu_seconds() / carried() as f64 * 1e6;
         println!(
@@ -54,33 +53,6 @@ fn speed() {
 
 /// Starts a server that accepts all requests without parsing them, and returns its URL.
 fn accepting_server() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let url = format!("http://{}/", listener.local_addr().expect("an address"));
-    thread::spawn(move || {
-        while let Ok((socket, _)) = listener.accept() {
-            let mut stream = BufReader::new(socket);
-            while read_request(&mut stream).is_some() {}
-        }
-    });
-    url
-}
-
-fn read_request(stream: &mut BufReader<std::net::TcpStream>) -> Option<()> {
-    let mut length = 0;
-    loop {
-        let mut line = String::new();
-        stream
-            .read_line(&mut line)
-            .ok()
-            .filter(|count| *count > 0)?;
-        if let Some(value) = line.to_lowercase().strip_prefix("content-length:") {
-            length = value.trim().parse().expect("a number");
-        }
-        if line.trim_end().is_empty() {
-            break;
-        }
-    }
-    std::io::copy(&mut stream.by_ref().take(length), &mut std::io::sink()).ok()?;
-    let answer = b"HTTP/1.1 204 x\r\n\r\n";
-    stream.get_mut().write_all(answer).ok()
+    let server = HttpServer::start(|_| ServerAction::Send(b"HTTP/1.1 204 x\r\n\r\n".to_vec()));
+    format!("http://{}/", server.detach())
 }

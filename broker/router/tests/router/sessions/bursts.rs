@@ -7,7 +7,7 @@ use std::time::Duration;
 use dunlin_codec::{Burst, Version};
 use dunlin_router::{QueueLimits, Settings};
 
-use crate::{Broker, publication, queued};
+use super::{Broker, publication, queued};
 
 #[tokio::test]
 async fn a_qos_1_burst_reaches_another_worker_in_order_until_the_queue_is_full() {

@@ -4,10 +4,10 @@ use std::net::TcpListener;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use dunlin_codec::Qos;
+use dunlin_testkit::{Daemon, LISTENER, binary};
 use serde_json::{Value, json};
 
 use super::{answer, answer_with_body};
-use crate::daemon::{BINARY, Daemon, LISTENER};
 use crate::dead_letters::expect_dead_letter;
 
 /// Starts a broker with a webhook whose URL is the test's server, followed by `path`. The webhook waits for batches of
@@ -204,7 +204,7 @@ fn check_shows_the_position_of_errors_but_no_secrets() {
             "{LISTENER}[[webhooks]]\nname = \"app\"\ntopics = [\"#\"]\nurl = \"http://127.0.0.1/hunter2\"\n{key}\n"
         );
         std::fs::write(directory.path().join("dunlin.toml"), toml).expect("a file");
-        let output = std::process::Command::new(BINARY)
+        let output = std::process::Command::new(binary())
             .args(["check", "--config", "dunlin.toml"])
             .current_dir(directory.path())
             .output()

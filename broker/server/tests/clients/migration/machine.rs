@@ -6,12 +6,11 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use dunlin_testkit::{Program, free_port, script};
 use rustix::process::{getegid, geteuid};
 use tempfile::TempDir;
 
 use crate::broker::{dunlin_command, temp_dir};
-use crate::ports::free_port;
-use crate::program::{Program, script};
 
 /// Configuration file of the package before a migration.
 pub const PACKAGED: &str = "# From the package.\n";

@@ -6,9 +6,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use dunlin_codec::{Ack, Connect, Packet, PacketId, Publish, Qos, Version};
+use dunlin_testkit::{Client, Frame, id};
 
 use super::{NodeIndex, Nodes, RETRY_INTERVAL};
-use crate::support::{Client, Frame, id};
 
 /// Maximum number of unacknowledged messages of a publisher.
 const WINDOW: usize = 10_000;

@@ -5,10 +5,10 @@ use std::task::Poll;
 use std::thread;
 
 use dunlin_codec::{Ack, Connect, Packet, PacketId, Property, Publish, Qos, Version};
+use dunlin_testkit::{Client, Frame, fresh, properties};
 
 use super::publisher::Publisher;
 use super::{NodeIndex, Nodes, RETRY_INTERVAL, Totals};
-use crate::support::{Client, Frame, fresh, properties};
 
 /// A client that subscribes to all messages, and moves to another node when its own fails.
 #[derive(Debug)]

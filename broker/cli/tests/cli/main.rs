@@ -1,0 +1,5 @@
+//! Tests of the command line that need no process.
+
+mod check;
+#[cfg(feature = "cluster")]
+mod compatibility;

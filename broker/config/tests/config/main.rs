@@ -1,0 +1,5 @@
+//! Tests of configuration files, in TOML and in Mosquitto's format.
+
+mod corpus;
+mod mosquitto_conf;
+mod toml;

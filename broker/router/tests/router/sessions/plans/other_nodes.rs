@@ -1,0 +1,199 @@
+//! Plans that involve other nodes of a cluster.
+
+use super::*;
+
+#[tokio::test]
+async fn members_on_other_nodes_get_messages_if_no_local_member_is_connected() {
+    let destination = GroupDestination::Node {
+        node: std::num::NonZeroU64::MIN,
+        store_id: 2,
+        qos: Qos::AtLeastOnce,
+    };
+    let other_nodes = OtherNodes {
+        subscribers: RemotePlan {
+            stores: Vec::new(),
+            groups: vec![GroupDelivery {
+                subscription: GROUP.into(),
+                destination,
+            }],
+        },
+        ..OtherNodes::default()
+    };
+    let settings = Settings {
+        queue: QueueLimits {
+            messages: 1,
+            ..Settings::default().queue
+        },
+        ..Settings::default()
+    };
+    let (broker, _) = Broker::in_cluster(settings, &other_nodes);
+    let elsewhere = to_group(ShareTarget::Node(NodeDelivery {
+        store_id: 2,
+        qos: Qos::AtLeastOnce,
+        state: NodeDeliveryState::Sent,
+    }));
+    assert_eq!(broker.plan(publication("t", b"1")), elsewhere);
+    let member = broker.subscriber("member", &[GROUP]).await;
+    let here = connected("member", Qos::AtLeastOnce);
+    assert_eq!(
+        broker.plan(publication("t", b"1")),
+        to_group(ShareTarget::Member(here))
+    );
+    broker.publish(&broker.dispatch, "t", b"1");
+    assert!(other_nodes.sent.lock().is_empty());
+    // The member's queue is full, so the message goes to another node.
+    assert_eq!(broker.publish(&broker.dispatch, "t", b"2").full, 0);
+    let sent = other_nodes.sent.lock().clone();
+    assert_eq!(sent, std::slice::from_ref(&other_nodes.subscribers));
+    broker.detach(&member, 60);
+    assert_eq!(broker.plan(publication("t", b"1")), elsewhere);
+}
+
+#[tokio::test]
+async fn the_servers_own_messages_never_go_to_members_on_other_nodes() {
+    const TOPIC: &str = "$SYS/broker/uptime";
+    let subscription = format!("$share/g/{TOPIC}");
+    let other_nodes = OtherNodes {
+        subscribers: RemotePlan {
+            stores: Vec::new(),
+            groups: vec![GroupDelivery {
+                subscription: subscription.as_str().into(),
+                destination: GroupDestination::Unavailable,
+            }],
+        },
+        ..OtherNodes::default()
+    };
+    let (broker, _) = Broker::in_cluster(Settings::default(), &other_nodes);
+    let member = broker.subscriber("member", &[subscription.as_str()]).await;
+    // The member is offline, so it doesn't accept messages while members on other nodes are available.
+    broker.detach(&member, 60);
+    broker.publish_as(&broker.dispatch, TOPIC, b"1", true);
+    assert!(other_nodes.sent.lock().is_empty());
+}
+
+/// Returns a subscriber in each of the session stores 2 to 4, which get the message now, later and not at all.
+fn nodes() -> OtherNodes {
+    let queued = OfflineDestination {
+        store_id: 3,
+        qos: Qos::ExactlyOnce,
+        recipients: Recipients::Unshared,
+    };
+    let store = |store_id, action| StoreDelivery {
+        store_id,
+        node: std::num::NonZeroU64::MIN,
+        clean: Some(Qos::AtLeastOnce),
+        persistent: None,
+        action,
+    };
+    OtherNodes {
+        subscribers: RemotePlan {
+            stores: vec![
+                store(4, StoreAction::Drop),
+                store(3, StoreAction::Queue(queued)),
+                store(2, StoreAction::Send),
+            ],
+            groups: Vec::new(),
+        },
+        ..OtherNodes::default()
+    }
+}
+
+#[tokio::test]
+async fn other_nodes_get_messages_now_or_later() {
+    let (broker, store) = Broker::in_cluster(Settings::default(), &nodes());
+    let states = [
+        NodeDeliveryState::Sent,
+        NodeDeliveryState::Queued,
+        NodeDeliveryState::Dropped,
+    ];
+    let node = |(store_id, state)| NodeDelivery {
+        store_id,
+        qos: Qos::AtLeastOnce,
+        state,
+    };
+    let planned = RoutingPlan {
+        nodes: (2..).zip(states).map(node).collect(),
+        ..to_sessions([connected("local", Qos::AtLeastOnce)])
+    };
+    broker.subscriber("local", &["t"]).await;
+    assert_eq!(broker.plan(publication("t", b"1")), planned);
+    assert_eq!(
+        broker.router.node_queue(3).map(|queue| queue.queue_len()),
+        None
+    );
+    // One record contains the deliveries to the local session and to the queue for the other node.
+    broker.publish(&broker.dispatch, "t", b"1");
+    assert_eq!(*store.records.lock(), [2]);
+    assert_eq!(
+        broker.router.node_queue(3).map(|queue| queue.queue_len()),
+        Some(1)
+    );
+    // The server's own messages about this node stay on it.
+    let own = broker.plan(publication("$SYS/broker/uptime", b"1"));
+    assert_eq!(own, RoutingPlan::default());
+}
+
+#[tokio::test]
+async fn another_node_chooses_the_recipients_of_its_messages() {
+    let (broker, _) = Broker::in_cluster(Settings::default(), &nodes());
+    broker.subscriber("persistent", &["t", GROUP]).await;
+    let clean = broker.attach("clean", false).await.unwrap().session;
+    broker.subscribe(&clean, "t");
+    let at_most_once = broker.subscriber("qos 0", &[]).await;
+    broker.subscribe_with(&at_most_once, "t", (Qos::AtMostOnce, false), 0);
+
+    let plan = |qos, origin| {
+        broker.plan(Publication {
+            qos,
+            retain: true,
+            origin,
+            ..publication("t", b"1")
+        })
+    };
+    let [clean, persistent] = ["clean", "persistent"].map(|id| connected(id, Qos::AtLeastOnce));
+    let qos_0 = connected("qos 0", Qos::AtMostOnce);
+    // The message may be a duplicate, so subscribers with QoS 0 don't get it.
+    let excluded = PlannedSession {
+        qos: None,
+        ..qos_0.clone()
+    };
+    let queued = |recipients| {
+        plan(
+            Qos::AtLeastOnce,
+            Origin::Node {
+                packet_id: None,
+                recipients,
+            },
+        )
+    };
+    assert_eq!(
+        queued(Recipients::Persistent),
+        to_sessions([persistent.clone(), excluded.clone()])
+    );
+    assert_eq!(
+        queued(Recipients::Unshared),
+        to_sessions([clean.clone(), persistent.clone(), excluded])
+    );
+    assert_eq!(
+        queued(Recipients::GroupMember(group_identifier(GROUP))),
+        to_group(ShareTarget::Member(persistent.clone()))
+    );
+    assert_eq!(
+        queued(Recipients::GroupMember(group_identifier("$share/other/t"))),
+        RoutingPlan::default()
+    );
+
+    let forwarded = |recipients| plan(Qos::AtLeastOnce, Origin::Forwarded { recipients });
+    let retained = |plan| RoutingPlan {
+        retained: RetainedPlan::Replaced,
+        ..plan
+    };
+    assert_eq!(
+        forwarded(Recipients::All),
+        retained(to_sessions([clean, persistent, qos_0]))
+    );
+    assert_eq!(
+        forwarded(Recipients::RetainedOnly),
+        retained(RoutingPlan::default())
+    );
+}

@@ -1,0 +1,125 @@
+//! Retained messages for new subscriptions.
+
+use super::*;
+
+#[tokio::test]
+async fn retained_messages_pass_through_a_queue_of_one() {
+    let broker = Broker::new(Settings {
+        queue: QueueLimits {
+            messages: 1,
+            ..Settings::default().queue
+        },
+        ..Settings::default()
+    });
+    for (topic, payload) in [("r/1", b"1"), ("r/2", b"2")] {
+        broker.publish_as(&broker.dispatch, topic, payload, true);
+    }
+    let session = broker.attach("a", false).await.unwrap().session;
+    broker.subscribe(&session, "r/+");
+    let wall = broker.router.now().wall;
+    let mut received = Vec::new();
+    // Each step queues one retained message, because the queue has space for only one.
+    for scanned in [ScanOutcome::NoRoom, ScanOutcome::Done] {
+        let mut dispatch = broker.dispatch.borrow_mut();
+        assert_eq!(dispatch.queue_retained(&session, wall), scanned);
+        received.extend(queued(&session));
+    }
+    assert_eq!(received, [b"1", b"2"]);
+}
+
+#[tokio::test]
+async fn large_retained_messages_wait_for_queue_space() {
+    let broker = Broker::new(Settings {
+        queue: QueueLimits {
+            bytes: 10_000,
+            ..Settings::default().queue
+        },
+        ..Settings::default()
+    });
+    let sizes = [4_000, 4_000, 4_000, 20_000, 4_000, 20_000];
+    for (topic, size) in ["r/1", "r/2", "r/3", "r/4", "r/5", "r/6"].iter().zip(sizes) {
+        broker.publish_as(&broker.dispatch, topic, &vec![0; size], true);
+    }
+    let session = broker.attach("a", false).await.unwrap().session;
+    broker.subscribe(&session, "r/+");
+    broker.subscribe(&session, "live");
+    let wall = broker.router.now().wall;
+    let mut received = Vec::new();
+    loop {
+        // Newly published messages ensure that the queue is never empty.
+        broker.publish(&broker.dispatch, "live", b"");
+        let scanned = broker.dispatch.borrow_mut().queue_retained(&session, wall);
+        assert!(session.queue_len() <= 2);
+        let retained = queued(&session).into_iter().map(|payload| payload.len());
+        received.extend(retained.filter(|size| *size > 0));
+        if scanned == ScanOutcome::Done {
+            break;
+        }
+    }
+    assert_eq!(received, sizes);
+}
+
+/// Returns the number of retained messages that a session gets for a new subscription.
+async fn retained_for(
+    broker: &Broker,
+    session: &Arc<Session>,
+    options: SubscriptionOptions,
+) -> usize {
+    let request = SubscribeRequest {
+        subscription: SubscriptionBuf::new("r/+").unwrap(),
+        options,
+        identifier: None,
+        unchecked: false,
+    };
+    let mut dispatch = broker.dispatch.borrow_mut();
+    broker
+        .router
+        .subscribe(session, request, dispatch.counters());
+    let wall = broker.router.now().wall;
+    assert_eq!(dispatch.queue_retained(session, wall), ScanOutcome::Done);
+    queued(session).len()
+}
+
+#[tokio::test]
+async fn mqtt_3_10_4_2_a_subscription_that_is_gone_gets_no_retained_message() {
+    let broker = Broker::new(Settings::default());
+    broker.publish_as(&broker.dispatch, "r/1", b"1", true);
+    let session = broker.attach("a", false).await.unwrap().session;
+    broker.subscribe(&session, "r/+");
+    let subscription = SubscriptionBuf::new("r/+").unwrap();
+    let counters = WorkerCounters::default();
+    assert!(
+        broker
+            .router
+            .unsubscribe(&session, &subscription, &counters)
+    );
+    let options = SubscriptionOptions {
+        qos: Qos::AtLeastOnce,
+        no_local: false,
+        retain_as_published: false,
+        retain_handling: RetainHandling::DoNotSend,
+    };
+    assert_eq!(retained_for(&broker, &session, options).await, 0);
+}
+
+#[tokio::test]
+async fn mqtt_3_8_3_3_a_client_gets_no_retained_message_of_its_earlier_session() {
+    let broker = Broker::new(Settings::default());
+    for (topic, client_id) in [("r/1", "a"), ("r/2", "b")] {
+        let publication = Publication {
+            retain: true,
+            publisher: SessionId::new(0, 1000),
+            forwarded: &Message::encode_source(client_id, None, true),
+            ..publication(topic, b"1")
+        };
+        broker.dispatch.borrow_mut().publish(publication).unwrap();
+    }
+    let options = SubscriptionOptions {
+        qos: Qos::AtLeastOnce,
+        no_local: true,
+        retain_as_published: false,
+        retain_handling: RetainHandling::SendAtSubscribe,
+    };
+    let session = broker.attach("a", false).await.unwrap().session;
+    assert_eq!(retained_for(&broker, &session, options).await, 1);
+}

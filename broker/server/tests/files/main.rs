@@ -1,0 +1,4 @@
+//! Commands that read configuration files.
+
+mod encodings;
+mod mosquitto_conf;

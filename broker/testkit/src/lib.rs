@@ -1,0 +1,36 @@
+//! Support for the tests of the other crates: an MQTT client, processes, certificates and a web server.
+//!
+//! Start with [`Daemon`], which runs `dunlin` like an operator does, and [`Client`], which can send any packet, valid
+//! or not. [`Wait`] polls for a condition. Functions panic instead of returning errors, every wait has a time limit,
+//! and dropping a process or server stops it.
+//!
+//! The crate contains no broker. It runs the binary that Cargo has built, so a change in the broker doesn't rebuild it.
+
+mod client;
+mod daemon;
+pub mod durable;
+pub mod families;
+pub mod flow;
+mod frame;
+pub mod http;
+pub mod managed;
+mod mosquitto;
+mod ports;
+mod program;
+pub mod released;
+mod scale;
+pub mod tenants;
+pub mod tls;
+mod values;
+mod wait;
+
+pub use client::{Client, Dial};
+pub use daemon::events::Events;
+pub use daemon::{Daemon, LISTENER, dial};
+pub use frame::Frame;
+pub use mosquitto::Mosquitto;
+pub use ports::free_port;
+pub use program::{Program, binary, input, installed, script};
+pub use scale::scaled;
+pub use values::{BOTH, fresh, id, properties};
+pub use wait::Wait;

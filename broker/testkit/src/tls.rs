@@ -1,0 +1,129 @@
+//! Keys and certificates.
+
+use std::path::Path;
+use std::sync::Arc;
+
+pub use rcgen::ExtendedKeyUsagePurpose as Purpose;
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::WebPkiClientVerifier;
+use rustls::{RootCertStore, ServerConfig};
+
+/// A certificate and its private key, in PEM format.
+pub struct Identity {
+    pub certificate: String,
+    pub key: String,
+}
+
+/// A certificate authority.
+pub struct Authority(CertifiedIssuer<'static, KeyPair>);
+
+impl Identity {
+    /// Creates a self-signed certificate for a host name or IP address.
+    pub fn self_signed(host: &str) -> Identity {
+        let key = new_key();
+        let certificate = for_hosts(&[host]).self_signed(&key);
+        Identity {
+            certificate: certificate.expect("a certificate").pem(),
+            key: key.serialize_pem(),
+        }
+    }
+
+    /// Writes the certificate and the key to files with these names.
+    pub fn write(&self, directory: impl AsRef<Path>, certificate: &str, key: &str) {
+        for (name, text) in [(certificate, &self.certificate), (key, &self.key)] {
+            std::fs::write(directory.as_ref().join(name), text).expect("a file");
+        }
+    }
+
+    /// Returns the certificate in DER encoding.
+    pub fn certificate_der(&self) -> CertificateDer<'static> {
+        CertificateDer::from_pem_slice(self.certificate.as_bytes()).expect("a certificate")
+    }
+
+    /// Returns the private key in DER encoding.
+    pub fn key_der(&self) -> PrivateKeyDer<'static> {
+        PrivateKeyDer::from_pem_slice(self.key.as_bytes()).expect("a key")
+    }
+
+    /// Returns the configuration of a server with this certificate. With `clients`, the server requires a client
+    /// certificate from that authority.
+    pub fn server(&self, clients: Option<&Authority>) -> Arc<ServerConfig> {
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let verifier = clients.map_or_else(WebPkiClientVerifier::no_client_auth, |authority| {
+            let roots = authority.roots().into();
+            let builder = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&provider));
+            builder.build().expect("a root")
+        });
+        let config = ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .expect("versions")
+            .with_client_cert_verifier(verifier)
+            .with_single_cert(vec![self.certificate_der()], self.key_der());
+        Arc::new(config.expect("a matching key"))
+    }
+}
+
+impl Authority {
+    /// Creates an authority with this common name and a new key.
+    pub fn new(name: &str) -> Authority {
+        let mut params = named(name, &[]);
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        Authority(CertifiedIssuer::self_signed(params, new_key()).expect("an authority"))
+    }
+
+    /// Returns the certificate of the authority in PEM format.
+    pub fn pem(&self) -> String {
+        self.0.pem()
+    }
+
+    /// Returns a trust store with only this authority.
+    pub fn roots(&self) -> RootCertStore {
+        let mut roots = RootCertStore::empty();
+        roots.add(self.0.der().clone()).expect("a certificate");
+        roots
+    }
+
+    /// Issues a certificate for these host names or IP addresses.
+    pub fn issue(&self, hosts: &[&str]) -> Identity {
+        self.sign(&for_hosts(hosts))
+    }
+
+    /// Issues a certificate with a common name and no host names.
+    pub fn issue_named(&self, name: &str) -> Identity {
+        self.sign(&named(name, &[]))
+    }
+
+    /// Issues a certificate that is only valid for one purpose. `name` is its common name and its host name.
+    pub fn issue_for(&self, name: &str, purpose: Purpose) -> Identity {
+        let mut params = named(name, &[name]);
+        params.extended_key_usages = vec![purpose];
+        self.sign(&params)
+    }
+
+    fn sign(&self, params: &CertificateParams) -> Identity {
+        let key = new_key();
+        let certificate = params.signed_by(&key, &self.0);
+        Identity {
+            certificate: certificate.expect("a certificate").pem(),
+            key: key.serialize_pem(),
+        }
+    }
+}
+
+/// Returns the parameters of a certificate with a common name and these host names.
+fn named(name: &str, hosts: &[&str]) -> CertificateParams {
+    let mut params = for_hosts(hosts);
+    params.distinguished_name.push(DnType::CommonName, name);
+    params
+}
+
+fn for_hosts(hosts: &[&str]) -> CertificateParams {
+    let hosts: Vec<_> = hosts.iter().map(|host| (*host).to_owned()).collect();
+    CertificateParams::new(hosts).expect("valid names")
+}
+
+fn new_key() -> KeyPair {
+    KeyPair::generate().expect("a key")
+}

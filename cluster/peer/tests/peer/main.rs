@@ -1,0 +1,5 @@
+//! Tests of the connections between nodes, on loopback.
+
+mod cluster;
+mod links;
+mod paths;

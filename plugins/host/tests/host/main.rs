@@ -1,0 +1,13 @@
+//! Tests of the plugin host. They share one binary, because each binary has to link Wasmtime.
+
+mod acl;
+mod auth;
+mod bridge;
+mod common;
+mod connector;
+mod filter;
+mod hostile;
+mod imports;
+mod loading;
+mod refused;
+mod versions;

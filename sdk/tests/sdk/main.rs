@@ -1,0 +1,6 @@
+//! Tests of the bindings, the built plugins, the template language and the templates for new plugins.
+
+mod bindings;
+mod components;
+mod template;
+mod templates;
