@@ -1,25 +1,7 @@
 //! Test cases for plugins: a request and the expected answer.
 //!
-//! A file contains one JSON object per line (the examples are wrapped). Empty lines and lines that
-//! start with `//` are ignored. Binary data is a string or `{"base64": "..."}`.
-//!
-//! ```json
-//! {"name": "bob", "authenticate": {"client_id": "pump", "username": "bob", "password": "pw"},
-//!  "http": [{"status": 200, "body": "{}"}], "expect": {"granted": {"username": "bob"}}}
-//! {"authorize": {"client": {"client_id": "pump"}, "questions": [{"action": "publish",
-//!  "topic": "a/b"}]}, "expect": [{"effect": "allow"}]}
-//! {"publish": {"client": {"client_id": "pump"}, "message": {"topic": "a", "payload": "x"}},
-//!  "expect": "pass"}
-//! {"egress": {"bridge": "plant", "batch": [{"topic": "a", "payload": "x"}]},
-//!  "expect": [{"replace": {"origin": 0, "message": {"topic": "b"}}}]}
-//! ```
-//!
-//! `http` lists the responses to the plugin's HTTP requests. `then` lists the client's responses in
-//! an enhanced authentication. Only the fields in `expect` are compared. Bridge plugins (`egress`,
-//! `ingress`) may also be expected to return `{"error": "..."}`.
-//!
-//! Cases for connectors have `deliver` or `poll`, and `tcp` lists the replies of their servers. See
-//! `sdk/README.md`.
+//! [`dunlin_sdk::cases`] describes, parses and compares them. This module checks that the broker
+//! could make their requests, and runs them with the compiled plugin.
 
 mod bridge_batch;
 mod case;
@@ -27,7 +9,6 @@ mod connector;
 mod input;
 mod output;
 mod run;
-mod values;
 
 use std::path::Path;
 

@@ -1,13 +1,10 @@
 //! Execution of a test case for a connector.
 
-use std::time::Duration;
-
-use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::{
-    read,
-    recorded::{Network, list},
+    read::{self, Delivery, Queued},
+    recorded::Network,
     write,
 };
 use crate::{
@@ -15,16 +12,6 @@ use crate::{
     connector::{Batch, Direction, Message, Metadata, Outcome, PollLimits},
     mock,
 };
-
-/// Time of messages without `timestamp_ms`: 2026-01-01T00:00:00Z.
-const DEFAULT_TIMESTAMP_MS: u64 = 1_767_225_600_000;
-
-/// Fields of a message that aren't part of [`Message`].
-const METADATA: [(&str, Metadata); 3] = [
-    ("message_id", Metadata::MessageId),
-    ("client_id", Metadata::ClientId),
-    ("username", Metadata::Username),
-];
 
 /// Runs a test case and returns the plugin's answer.
 ///
@@ -38,12 +25,8 @@ pub(super) fn run(plugin: &mut impl Connector, case: &Value) -> Result<Value, St
     )?;
     let network = Network::install(case)?;
     let mut answer = match (&case["deliver"], &case["poll"]) {
-        (input @ Value::Object(_), Value::Null) => {
-            let batch = batch(input)?;
-            mock::metadata(metadata(&input["batch"])?);
-            deliver(plugin, &batch)?
-        }
-        (Value::Null, input @ Value::Object(_)) => poll(plugin, limits(input)?)?,
+        (input @ Value::Object(_), Value::Null) => deliver(plugin, &batch(read::delivery(input)?))?,
+        (Value::Null, input @ Value::Object(_)) => poll(plugin, read::limits(input)?)?,
         _ => {
             return Err("a test case needs exactly one of the objects `deliver` and `poll`".into());
         }
@@ -53,22 +36,6 @@ pub(super) fn run(plugin: &mut impl Connector, case: &Value) -> Result<Value, St
         return Err(format!("unexpected error: {answer}"));
     }
     Ok(answer)
-}
-
-/// Removes the texts of errors and outcomes for which any text is expected.
-pub(super) fn generalize(mut answer: Value, expected: &Value) -> Value {
-    if expected["error"] == true && answer["error"].is_string() {
-        answer["error"] = true.into();
-    }
-    let outcomes = answer.get_mut("outcomes").and_then(Value::as_array_mut);
-    for (index, outcome) in outcomes.into_iter().flatten().enumerate() {
-        if let Some(kind) = expected["outcomes"][index].as_str()
-            && outcome.get(kind).is_some()
-        {
-            *outcome = kind.into();
-        }
-    }
-    answer
 }
 
 fn open(plugin: &mut impl Connector, direction: Direction) -> Result<(), String> {
@@ -112,82 +79,47 @@ fn poll(plugin: &mut impl Connector, limits: PollLimits) -> Result<Value, String
     Ok(answer)
 }
 
-fn batch(json: &Value) -> Result<Batch, String> {
-    read::fields(json, "deliver", &["batch", "settled", "attempt"])?;
-    let messages = Vec::from(list(&json["batch"], "batch", message)?);
-    if messages.is_empty() {
-        return Err("a batch must have at least one message".into());
-    }
-    let settled: Vec<u32> = optional(json, "settled", Vec::new())?;
-    let in_range = settled
-        .iter()
-        .all(|&index| (index as usize) < messages.len());
-    if !in_range || !settled.is_sorted_by(|a, b| a < b) {
-        return Err("`settled` must contain ascending indexes of the batch".into());
-    }
-    Ok(Batch {
+/// Creates a batch, and passes its metadata to the mock.
+fn batch(delivery: Delivery) -> Batch {
+    mock::metadata(
+        delivery
+            .messages
+            .iter()
+            .enumerate()
+            .flat_map(|(index, queued)| {
+                let values = [
+                    (Metadata::MessageId, &queued.message_id),
+                    (Metadata::ClientId, &queued.client_id),
+                    (Metadata::Username, &queued.username),
+                ];
+                values
+                    .into_iter()
+                    .filter_map(move |(field, value)| Some((index, field, value.as_deref()?)))
+            }),
+    );
+    Batch {
         id: 1,
-        attempt: optional(json, "attempt", 0)?,
-        messages,
-        settled,
-    })
-}
-
-/// Reads the metadata of a batch. The default ID of a message is its position, from 1.
-fn metadata(batch: &Value) -> Result<Vec<(usize, Metadata, String)>, String> {
-    let mut values = Vec::new();
-    for (index, message) in batch.as_array().into_iter().flatten().enumerate() {
-        for (name, field) in METADATA {
-            let value = if field == Metadata::MessageId && message.get(name).is_none() {
-                Some(format!("{:032x}", index + 1))
-            } else {
-                optional(message, name, None)?
-            };
-            values.extend(value.map(|value| (index, field, value)));
-        }
-    }
-    Ok(values)
-}
-
-fn limits(json: &Value) -> Result<PollLimits, String> {
-    read::fields(json, "poll", &["max_messages", "max_bytes", "wait_ms"])?;
-    let default = PollLimits::default();
-    Ok(PollLimits {
-        max_messages: optional(json, "max_messages", default.max_messages)?,
-        max_bytes: optional(json, "max_bytes", default.max_bytes)?,
-        wait: Duration::from_millis(optional(json, "wait_ms", 0)?),
-    })
-}
-
-fn optional<T: DeserializeOwned>(json: &Value, name: &str, default: T) -> Result<T, String> {
-    match &json[name] {
-        Value::Null => Ok(default),
-        value => T::deserialize(value).map_err(|error| format!("`{name}`: {error}")),
+        attempt: delivery.attempt,
+        messages: delivery.messages.into_iter().map(message).collect(),
+        settled: delivery.settled,
     }
 }
 
-fn message(json: &Value) -> Result<Message, String> {
-    let mut common = json.clone();
-    if let Some(fields) = common.as_object_mut() {
-        fields.remove("timestamp_ms");
-        for (name, _) in METADATA {
-            fields.remove(name);
-        }
-    }
-    let message = read::bridge_message(&common)?;
-    Ok(Message {
+fn message(queued: Queued) -> Message {
+    let message = queued.message;
+    Message {
         topic: message.topic,
         payload: message.payload,
         qos: message.qos,
         retain: message.retain,
-        timestamp_ms: optional(json, "timestamp_ms", DEFAULT_TIMESTAMP_MS)?,
+        timestamp_ms: queued.timestamp_ms,
         expires_in: message.expires_in,
         text: message.text,
         content_type: message.content_type,
         response_topic: message.response_topic,
         correlation_data: message.correlation_data,
         user_properties: message.user_properties,
-    })
+    }
 }
 
 fn message_json(message: Message) -> Value {
@@ -207,8 +139,10 @@ fn message_json(message: Message) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
-    use crate::{Manifest, Plugin, tcp::Connection};
+    use crate::{Manifest, Plugin, cases::compare::generalize, tcp::Connection};
 
     /// Rejects the first message with the server's greeting and reply.
     #[derive(serde::Deserialize)]

@@ -37,16 +37,23 @@
 //! | bridge | an array of `{"pass": 0}`, `{"replace": {"origin": 0, "message": {..}}}` and `{"add": {..}}`, or `{"error": ".."}` |
 //! | connector | see [`connector`](connector()) |
 
-use std::collections::VecDeque;
-
 use serde_json::Value;
 
-use crate::{Acl, Auth, Bridge, Connector, Filter, Outcome, Plugin, http, mock};
+use crate::{Acl, Auth, Bridge, Connector, Filter, Outcome, Plugin};
+use recorded::Network;
 
 mod connector;
-mod read;
 mod recorded;
-mod write;
+
+// The broker runs compiled plugins with these modules, so that both accept the same test cases.
+#[doc(hidden)]
+pub mod compare;
+#[doc(hidden)]
+pub mod read;
+#[doc(hidden)]
+pub mod server;
+#[doc(hidden)]
+pub mod write;
 
 /// Runs test cases for an [`Auth`] plugin with this configuration (a JSON object).
 ///
@@ -55,10 +62,10 @@ mod write;
 pub fn auth<P: Auth>(config: &str, cases: &str) {
     for case in all(cases) {
         let mut plugin = configured::<P>(config);
-        case.prepare_http();
+        case.read(Network::with_http(&case.json));
         let request = case.read(read::request(&case.json["authenticate"]));
         let mut outcome = plugin.authenticate(&request);
-        for data in case.then() {
+        for data in case.read(read::then(&case.json)) {
             let Outcome::Continue(step) = outcome else {
                 panic!(
                     "{}: `then` has more responses than the plugin requested",
@@ -148,7 +155,7 @@ pub fn connector<P: Connector>(config: &str, cases: &str) {
     for case in all(cases) {
         let mut plugin = configured::<P>(config);
         let found = case.read(connector::run(&mut plugin, &case.json));
-        case.compare(&connector::generalize(found, &case.json["expect"]));
+        case.compare(&compare::generalize(found, &case.json["expect"]));
     }
 }
 
@@ -176,11 +183,7 @@ struct Case {
 }
 
 fn all(cases: &str) -> impl Iterator<Item = Case> {
-    let lines = cases.lines().enumerate();
-    let lines = lines.map(|(at, line)| (at, line.trim()));
-    let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with("//"));
-    lines.map(|(at, line)| {
-        let line_number = at + 1;
+    read::lines(cases).map(|(line_number, line)| {
         let json: Value = match serde_json::from_str(line) {
             Ok(json) => json,
             Err(error) => panic!("test case in line {line_number}: {error}"),
@@ -194,34 +197,6 @@ fn all(cases: &str) -> impl Iterator<Item = Case> {
 }
 
 impl Case {
-    fn prepare_http(&self) {
-        let Some(answers) = self.json["http"].as_array() else {
-            mock::http(|request| {
-                Err(http::Error::Failed(format!(
-                    "no recorded response for {}",
-                    request.url
-                )))
-            });
-            return;
-        };
-        let answers: Result<VecDeque<_>, _> = answers.iter().map(read::response).collect();
-        let mut answers = self.read(answers);
-        mock::http(move |request| {
-            let none = || http::Error::Failed(format!("no recorded response for {}", request.url));
-            answers.pop_front().ok_or_else(none)
-        });
-    }
-
-    /// Returns the client's responses in an enhanced authentication.
-    fn then(&self) -> Vec<Vec<u8>> {
-        let answers = self.json["then"].as_array().into_iter().flatten();
-        answers
-            .map(|answer| {
-                self.read(read::bytes(answer).ok_or_else(|| "expected a string or base64".into()))
-            })
-            .collect()
-    }
-
     fn read<T>(&self, read: Result<T, String>) -> T {
         match read {
             Ok(value) => value,
@@ -233,7 +208,7 @@ impl Case {
         let expected = &self.json["expect"];
         assert!(!expected.is_null(), "{}: `expect` is missing", self.name);
         assert!(
-            write::matches_expected(expected, found),
+            compare::matches(expected, found),
             "{}\n  expected {expected}\n  found    {found}",
             self.name
         );

@@ -1,10 +1,10 @@
-//! Recorded network of a test case for a connector.
+//! Recorded network of a test case.
 
-use std::{cell::RefCell, collections::VecDeque, rc::Rc, time::Duration};
+use std::{cell::RefCell, rc::Rc, time::Duration};
 
 use serde_json::{Value, json};
 
-use super::{read, write};
+use super::{read, server::RecordedServer, write};
 use crate::{http, mock, tcp};
 
 /// Data that the plugin has sent.
@@ -15,10 +15,10 @@ pub(super) struct Network {
 }
 
 impl Network {
-    /// Replaces the mock's network with the responses and connections of a test case.
-    pub(super) fn install(case: &Value) -> Result<Network, String> {
+    /// Replaces the mock's HTTP responses with those of a test case.
+    pub(super) fn with_http(case: &Value) -> Result<Network, String> {
         let network = Network::default();
-        let mut responses = list(&case["http"], "http", read::response)?;
+        let mut responses = read::responses(case)?;
         let requests = Rc::clone(&network.requests);
         mock::http(move |request| {
             requests.borrow_mut().push(json!({
@@ -30,13 +30,21 @@ impl Network {
             let none = || http::Error::Failed(format!("no recorded response for {}", request.url));
             responses.pop_front().ok_or_else(none)
         });
+        Ok(network)
+    }
 
-        let mut connections = list(&case["tcp"], "tcp", |json| network.connection(json))?;
+    /// Replaces the mock's HTTP responses and TCP connections with those of a test case.
+    pub(super) fn install(case: &Value) -> Result<Network, String> {
+        let network = Network::with_http(case)?;
+        let (mut servers, sent) = (read::servers(case)?, Rc::clone(&network.sent));
         mock::tcp(move |host, port| {
             let none = || tcp::Error::Failed(format!("no recorded connection for {host}:{port}"));
-            let mut connection = connections.pop_front().ok_or_else(none)?;
-            connection.index = connection.sent.borrow().len();
-            connection.sent.borrow_mut().push(Vec::new());
+            let connection = Connection {
+                server: servers.pop_front().ok_or_else(none)?,
+                sent: Rc::clone(&sent),
+                index: sent.borrow().len(),
+            };
+            sent.borrow_mut().push(Vec::new());
             Ok(Box::new(connection))
         });
         Ok(network)
@@ -52,76 +60,30 @@ impl Network {
             .collect();
         answer["requests"] = self.requests.take().into();
     }
-
-    fn connection(&self, json: &Value) -> Result<Connection, String> {
-        let replies = if json.is_array() {
-            json
-        } else {
-            read::fields(json, "tcp", &["greeting", "replies", "close"])?;
-            &json["replies"]
-        };
-        let bytes = |json: &Value| Ok(read::optional_bytes(json)?.unwrap_or_default());
-        Ok(Connection {
-            readable: bytes(&json["greeting"])?,
-            replies: list(replies, "replies", bytes)?,
-            close: json["close"] == true,
-            sent: Rc::clone(&self.sent),
-            index: 0,
-        })
-    }
 }
 
-/// Converts an optional array.
-pub(super) fn list<T>(
-    json: &Value,
-    name: &str,
-    item: impl FnMut(&Value) -> Result<T, String>,
-) -> Result<VecDeque<T>, String> {
-    match json {
-        Value::Null => Ok(VecDeque::new()),
-        Value::Array(items) => items.iter().map(item).collect(),
-        _ => Err(format!("`{name}` must be an array")),
-    }
-}
-
-/// Connection on which each write makes the next reply readable.
 struct Connection {
-    readable: Vec<u8>,
-    replies: VecDeque<Vec<u8>>,
-    /// Whether the server closes the connection after its last reply.
-    close: bool,
+    server: RecordedServer,
     sent: Rc<RefCell<Vec<Vec<u8>>>>,
     /// Position of this connection in `sent`.
     index: usize,
 }
 
-impl Connection {
-    fn is_closed(&self) -> bool {
-        self.close && self.replies.is_empty()
-    }
-}
-
 impl mock::Peer for Connection {
     fn write(&mut self, bytes: &[u8], _: Duration) -> Result<(), tcp::Error> {
-        if self.is_closed() {
+        if !self.server.accept_write() {
             return Err(tcp::Error::Failed(
                 "the server closed the connection".into(),
             ));
         }
         self.sent.borrow_mut()[self.index].extend(bytes);
-        self.readable
-            .extend(self.replies.pop_front().unwrap_or_default());
         Ok(())
     }
 
     fn read(&mut self, max_bytes: usize, timeout: Duration) -> Result<Vec<u8>, tcp::Error> {
-        if self.readable.is_empty() && !self.is_closed() {
+        self.server.read(max_bytes).ok_or_else(|| {
             mock::pass(timeout);
-            return Err(tcp::Error::TimedOut);
-        }
-        Ok(self
-            .readable
-            .drain(..max_bytes.min(self.readable.len()))
-            .collect())
+            tcp::Error::TimedOut
+        })
     }
 }

@@ -128,7 +128,7 @@ fn a_missing_expectation_is_a_failure() {
 fn only_expected_fields_are_compared() {
     let agree = |expected: &str, found: &str| {
         let read = |json| serde_json::from_str::<Value>(json).unwrap();
-        write::matches_expected(&read(expected), &read(found))
+        compare::matches(&read(expected), &read(found))
     };
     assert!(agree(r#"{"a": 1}"#, r#"{"a": 1, "b": 2}"#));
     assert!(!agree(r#"{"a": 1, "b": 2}"#, r#"{"a": 1}"#));

@@ -3,7 +3,6 @@
 use base64::{Engine, prelude::BASE64_STANDARD};
 use serde_json::{Value, json};
 
-use super::read;
 use crate::{
     Answer, Denial, Effect, Grant, Mapped, Outcome, Permission, Rule, Verdict, bridge::Message,
 };
@@ -115,32 +114,9 @@ pub(super) fn message_json(message: &Message) -> Value {
 }
 
 /// Formats binary data as a string if it is valid UTF-8, otherwise as base64.
-pub(super) fn bytes(bytes: &[u8]) -> Value {
+pub fn bytes(bytes: &[u8]) -> Value {
     match str::from_utf8(bytes) {
         Ok(text) => json!(text),
         Err(_) => json!({"base64": BASE64_STANDARD.encode(bytes)}),
-    }
-}
-
-/// Returns whether `found` contains everything in `expected`. Arrays must have the same length.
-pub(super) fn matches_expected(expected: &Value, found: &Value) -> bool {
-    match (expected, found) {
-        (Value::Object(expected), Value::Object(found)) if !expected.contains_key("base64") => {
-            let mut fields = expected.iter();
-            fields.all(|(name, value)| {
-                found
-                    .get(name)
-                    .is_some_and(|found| matches_expected(value, found))
-            })
-        }
-        (Value::Array(expected), Value::Array(found)) => {
-            expected.len() == found.len()
-                && expected
-                    .iter()
-                    .zip(found)
-                    .all(|(expected, found)| matches_expected(expected, found))
-        }
-        (Value::Object(_), _) => read::bytes(expected) == read::bytes(found),
-        _ => expected == found,
     }
 }

@@ -1,19 +1,41 @@
 //! Test cases and their results.
 
-use std::time::Duration;
+use std::{collections::VecDeque, time::Duration};
 
-use serde::Deserialize;
+use dunlin_auth::{ConnectRequest, Principal};
+use dunlin_plugin_services::Response;
+use dunlin_sdk::{
+    Message, Question,
+    cases::{read, server::RecordedServer},
+};
 use serde_json::Value;
 
 use crate::{
-    cases::{
-        bridge_batch::Batch,
-        connector::{ConnectorCall, Deliver, Poll, RecordedServer},
-        input::{Authenticate, Authorize, CaseInput, Publish},
-        values::{JsonBytes, RecordedResponse},
-    },
-    plugin::bridge::Direction,
+    MappedMessage, PollLimits,
+    cases::{connector::ConnectorCall, input},
+    plugin::bridge::{Direction, MAX_CHUNK_MESSAGES},
 };
+
+/// Keys of which each test case has exactly one.
+const REQUESTS: [&str; 7] = [
+    "authenticate",
+    "authorize",
+    "publish",
+    "egress",
+    "ingress",
+    "deliver",
+    "poll",
+];
+
+/// Objects and their fields that only native tests may omit, because the broker always sets them.
+const REQUIRED: [(&str, &str); 6] = [
+    ("/authenticate", "client_id"),
+    ("/authenticate/certificate", "subject"),
+    ("/authorize/client", "client_id"),
+    ("/publish/client", "client_id"),
+    ("/egress", "bridge"),
+    ("/ingress", "bridge"),
+];
 
 /// Test case for a plugin.
 #[derive(Clone, Debug)]
@@ -21,7 +43,7 @@ pub struct Case {
     /// Name of the test case, or its line number in the file if it has no name.
     pub name: String,
     pub(crate) input: CaseInput,
-    pub(crate) http: Vec<RecordedResponse>,
+    pub(crate) http: Vec<Response>,
     /// Expected answer. The plugin's answer may have additional fields.
     pub expect: Value,
 }
@@ -40,33 +62,17 @@ pub struct CaseResult {
     pub peak_memory_bytes: usize,
 }
 
-/// Line of a test case file before validation.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Line {
-    #[serde(default)]
-    name: Option<String>,
-    #[serde(default)]
-    authenticate: Option<Authenticate>,
-    #[serde(default)]
-    then: Vec<JsonBytes>,
-    #[serde(default)]
-    authorize: Option<Authorize>,
-    #[serde(default)]
-    publish: Option<Publish>,
-    #[serde(default)]
-    egress: Option<Batch>,
-    #[serde(default)]
-    ingress: Option<Batch>,
-    #[serde(default)]
-    deliver: Option<Deliver>,
-    #[serde(default)]
-    poll: Option<Poll>,
-    #[serde(default)]
-    tcp: Vec<RecordedServer>,
-    #[serde(default)]
-    http: Vec<RecordedResponse>,
-    expect: Value,
+/// Request that a test case sends to a plugin.
+#[derive(Clone, Debug)]
+pub(crate) enum CaseInput {
+    /// Authentication request, and the client's responses each time the plugin returns `continue`.
+    Authenticate(ConnectRequest, Vec<Vec<u8>>),
+    Authorize(Principal, Vec<Question>),
+    Publish(Principal, Message),
+    /// Direction, name of the bridge, and batch.
+    Bridge(Direction, String, Vec<MappedMessage>),
+    /// Call to a connector, and the server for each of its connections.
+    Connector(ConnectorCall, VecDeque<RecordedServer>),
 }
 
 /// Parses a test case file.
@@ -74,50 +80,99 @@ struct Line {
 /// # Errors
 /// If a line is invalid. The message starts with the line number.
 pub fn parse_cases(text: &str) -> Result<Vec<Case>, String> {
-    let mut cases = Vec::new();
-    for (index, line) in text.lines().enumerate() {
-        let line = line.trim();
-        if !line.is_empty() && !line.starts_with("//") {
-            let number = index + 1;
-            cases.push(parse(line, number).map_err(|error| format!("line {number}: {error}"))?);
-        }
-    }
-    Ok(cases)
+    let parse_line = |(number, line)| {
+        parse(line, number).map_err(|error| format!("line {number}: invalid test case: {error}"))
+    };
+    read::lines(text).map(parse_line).collect()
 }
 
 fn parse(line: &str, number: usize) -> Result<Case, String> {
-    let line: Line =
-        serde_json::from_str(line).map_err(|error| format!("invalid test case: {error}"))?;
-    let then = line.then;
-    let inputs = [
-        line.authenticate
-            .map(|request| CaseInput::Authenticate(request, then)),
-        line.authorize.map(CaseInput::Authorize),
-        line.publish.map(CaseInput::Publish),
-        line.egress
-            .map(|batch| CaseInput::Bridge(Direction::Egress, batch)),
-        line.ingress
-            .map(|batch| CaseInput::Bridge(Direction::Ingress, batch)),
-        line.deliver
-            .map(|call| CaseInput::Connector(ConnectorCall::Deliver(call), line.tcp.clone())),
-        line.poll
-            .map(|call| CaseInput::Connector(ConnectorCall::Poll(call), line.tcp)),
-    ];
-    let mut inputs = inputs.into_iter().flatten();
-    let (Some(input), None) = (inputs.next(), inputs.next()) else {
-        return Err(
-            "a test case needs exactly one of the keys `authenticate`, `authorize`, `publish`, \
-                    `egress`, `ingress`, `deliver` and `poll`"
-                .into(),
-        );
-    };
-    input.check()?;
+    let case: Value = serde_json::from_str(line).map_err(|error| error.to_string())?;
+    let known = [&REQUESTS[..], &["name", "then", "tcp", "http", "expect"]].concat();
+    read::fields(&case, "test case", &known)?;
+    let input = parse_input(&case)?;
+    for (pointer, field) in REQUIRED {
+        if case
+            .pointer(pointer)
+            .is_some_and(|object| object.is_object() && object[field].is_null())
+        {
+            return Err(format!("missing field `{field}`"));
+        }
+    }
+    let responses = read::responses(&case)?
+        .into_iter()
+        .map(|response| Response {
+            status: response.status,
+            headers: response.headers,
+            body: response.body,
+        });
     Ok(Case {
-        name: line.name.unwrap_or_else(|| format!("line {number}")),
+        name: read::text(&case, "name")?.unwrap_or_else(|| format!("line {number}")),
         input,
-        http: line.http,
-        expect: line.expect,
+        http: responses.collect(),
+        expect: case.get("expect").ok_or("missing field `expect`")?.clone(),
     })
+}
+
+/// Parses the request of a test case, and checks that the broker could make it.
+fn parse_input(case: &Value) -> Result<CaseInput, String> {
+    let mut keys = REQUESTS.into_iter().filter(|key| !case[key].is_null());
+    let (Some(key), None) = (keys.next(), keys.next()) else {
+        return Err(format!(
+            "needs exactly one of the keys `{}`",
+            REQUESTS.join("`, `")
+        ));
+    };
+    let (json, then, servers) = (&case[key], read::then(case)?, read::servers(case)?);
+    let principal = || input::principal(read::client(&json["client"])?);
+    Ok(match key {
+        "authenticate" => {
+            CaseInput::Authenticate(input::connect_request(read::request(json)?)?, then)
+        }
+        "authorize" => {
+            read::fields(json, key, &["client", "questions"])?;
+            let questions = read::questions(&json["questions"])?;
+            questions.iter().try_for_each(input::check_question)?;
+            CaseInput::Authorize(principal()?, questions)
+        }
+        "publish" => {
+            read::fields(json, key, &["client", "message"])?;
+            let message = read::message(&json["message"])?;
+            input::check_topic_name(&message.topic)?;
+            CaseInput::Publish(principal()?, message)
+        }
+        "egress" => parse_batch(Direction::Egress, json)?,
+        "ingress" => parse_batch(Direction::Ingress, json)?,
+        "deliver" => {
+            let delivery = read::delivery(json)?;
+            let messages = delivery
+                .messages
+                .iter()
+                .map(|queued| input::mapped_message(&queued.message));
+            let messages = messages.collect::<Result<_, _>>()?;
+            CaseInput::Connector(ConnectorCall::Deliver(delivery, messages), servers)
+        }
+        _ => {
+            let limits = read::limits(json)?;
+            let limits = PollLimits {
+                max_messages: limits.max_messages,
+                max_bytes: limits.max_bytes,
+                wait: limits.wait,
+            };
+            CaseInput::Connector(ConnectorCall::Poll(limits), servers)
+        }
+    })
+}
+
+fn parse_batch(direction: Direction, json: &Value) -> Result<CaseInput, String> {
+    let (bridge, batch) = read::batch(json)?;
+    if !(1..=MAX_CHUNK_MESSAGES).contains(&batch.len()) {
+        return Err(format!(
+            "a batch must have 1 to {MAX_CHUNK_MESSAGES} messages"
+        ));
+    }
+    let batch: Result<_, _> = batch.iter().map(input::mapped_message).collect();
+    Ok(CaseInput::Bridge(direction, bridge, batch?))
 }
 
 #[cfg(test)]
@@ -158,6 +213,16 @@ mod tests {
                 "time",
             ),
             (r#"{"authenticate": {"client_id": "c"}}"#, "expect"),
+            (r#"{"authenticate": {}, "expect": 1}"#, "`client_id`"),
+            (r#"{"poll": {}, "htp": [], "expect": 1}"#, "`htp`"),
+            (
+                r#"{"authenticate": {"client_id": "c", "address": "a"}, "expect": 1}"#,
+                "`address`",
+            ),
+            (
+                r#"{"deliver": {"batch": [{"topic": "a", "retain": 1}]}, "expect": 1}"#,
+                "`retain`",
+            ),
             (
                 r#"{"authenticate": {"client": "c"}, "expect": 1}"#,
                 "client",

@@ -1,221 +1,154 @@
-//! JSON format of test case inputs.
+//! Conversion of the requests in test cases to the types of the broker and the plugin API.
 
 use std::{net::SocketAddr, sync::Arc};
 
 use dunlin_auth::{
     Certificate, ConnectRequest, EnhancedAuthentication, PeerIdentity, Principal, PrincipalDetails,
 };
-use dunlin_topic::TopicFilter;
-use serde::Deserialize;
+use dunlin_codec::{PropertiesBuf, Property, Qos};
+use dunlin_sdk as sdk;
+use dunlin_topic::{TopicFilter, TopicName};
 
 use crate::{
-    bindings::{
-        dunlin::plugin::types::Qos,
-        exports::dunlin::plugin::{acl, filter},
-    },
-    cases::{
-        bridge_batch::Batch,
-        connector::{ConnectorCall, RecordedServer},
-        values::{JsonBytes, check_topic_name},
-    },
-    plugin::bridge::Direction,
+    MappedMessage,
+    bindings::exports::dunlin::plugin::{acl, filter},
+    qos::contract_qos,
 };
 
-/// Request that a test case sends to a plugin.
-#[derive(Clone, Debug)]
-pub(crate) enum CaseInput {
-    /// Authentication request, and the client's responses each time the plugin returns `continue`.
-    Authenticate(Authenticate, Vec<JsonBytes>),
-    Authorize(Authorize),
-    Publish(Publish),
-    Bridge(Direction, Batch),
-    /// Call to a connector, and the server for each of its connections.
-    Connector(ConnectorCall, Vec<RecordedServer>),
-}
-
-/// Authentication request in a test case, with the fields of the WIT record `auth.request`.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Authenticate {
-    client_id: String,
-    #[serde(default)]
-    username: Option<String>,
-    #[serde(default)]
-    password: Option<JsonBytes>,
-    #[serde(default)]
-    address: Option<SocketAddr>,
-    #[serde(default)]
-    listener: String,
-    #[serde(default)]
-    certificate: Option<CertificateNames>,
-    #[serde(default)]
-    user_properties: Vec<(String, String)>,
-    #[serde(default)]
-    method: Option<String>,
-    #[serde(default)]
-    data: JsonBytes,
-}
-
-#[derive(Clone, Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct CertificateNames {
-    #[serde(default)]
-    common_name: Option<String>,
-    subject: String,
-}
-
-/// Client in a test case, with the fields of the WIT record `types.client`.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct ClientFields {
-    client_id: String,
-    #[serde(default)]
-    username: Option<String>,
-    #[serde(default)]
-    attributes: Vec<(String, String)>,
-    #[serde(default)]
-    address: Option<SocketAddr>,
-    #[serde(default)]
-    listener: String,
-}
-
-/// Request of a test case to an ACL plugin.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Authorize {
-    pub(crate) client: ClientFields,
-    questions: Vec<QuestionFields>,
-}
-
-/// Access request in a test case, with the fields of the WIT record `acl.question`.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct QuestionFields {
-    action: ActionName,
-    topic: String,
-    #[serde(default)]
-    qos: u8,
-    #[serde(default)]
-    retain: bool,
-    #[serde(default)]
-    user_properties: Vec<(String, String)>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-enum ActionName {
-    Publish,
-    Receive,
-    Subscribe,
-}
-
-/// Request of a test case to a filter plugin.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Publish {
-    pub(crate) client: ClientFields,
-    message: MessageFields,
-}
-
-/// Published message in a test case, with the fields of the WIT record `filter.message`.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct MessageFields {
-    topic: String,
-    #[serde(default)]
-    payload: JsonBytes,
-    #[serde(default)]
-    qos: u8,
-    #[serde(default)]
-    retain: bool,
-    #[serde(default)]
-    user_properties: Vec<(String, String)>,
-    #[serde(default)]
-    content_type: Option<String>,
-}
-
-impl CaseInput {
-    /// Checks that QoS, topics and batch size are valid.
-    pub(super) fn check(&self) -> Result<(), String> {
-        match self {
-            Self::Authenticate(..) => Ok(()),
-            Self::Authorize(input) => input.questions.iter().try_for_each(QuestionFields::check),
-            Self::Publish(Publish { message, .. }) => {
-                check_qos(message.qos)?;
-                check_topic_name(&message.topic)
-            }
-            Self::Bridge(_, batch) => batch.check(),
-            Self::Connector(call, _) => call.check(),
-        }
-    }
-}
-
-impl QuestionFields {
-    fn check(&self) -> Result<(), String> {
-        check_qos(self.qos)?;
-        match self.action {
-            ActionName::Publish | ActionName::Receive => check_topic_name(&self.topic),
-            ActionName::Subscribe => TopicFilter::new(&self.topic)
-                .map(drop)
-                .map_err(|error| format!("{:?}: {error}", self.topic)),
-        }
-    }
-}
-
-fn check_qos(qos: u8) -> Result<(), String> {
-    match qos {
-        0..=2 => Ok(()),
-        _ => Err(format!("invalid QoS: {qos}")),
-    }
-}
-
-/// Converts a QoS number that `check_qos` has accepted to the type of the plugin API.
-fn contract_qos(qos: u8) -> Qos {
-    match qos {
-        0 => Qos::AtMostOnce,
-        1 => Qos::AtLeastOnce,
-        _ => Qos::ExactlyOnce,
-    }
-}
-
-impl Authenticate {
-    pub(super) fn request(&self) -> ConnectRequest {
-        let data = || self.data.0.clone().into();
-        ConnectRequest {
-            client_id: self.client_id.clone(),
-            username: self.username.clone(),
-            password: self.password.as_ref().map(|bytes| bytes.0.clone().into()),
-            peer: PeerIdentity {
-                address: self.address,
-                is_local: self
-                    .address
-                    .is_none_or(|address| address.ip().is_loopback()),
-                is_forwarded: false,
-                is_cross_origin_page: false,
-                listener: self.listener.as_str().into(),
-                certificate: self.certificate.as_ref().map(|names| Certificate {
-                    common_name: names.common_name.clone(),
-                    subject: names.subject.clone(),
-                }),
-            },
-            authentication: self.method.as_ref().map(|method| EnhancedAuthentication {
-                method: method.clone(),
-                data: data(),
+pub(super) fn connect_request(request: sdk::Request) -> Result<ConnectRequest, String> {
+    let address = address(request.address)?;
+    Ok(ConnectRequest {
+        client_id: request.client_id,
+        username: request.username,
+        password: request.password.map(Into::into),
+        peer: PeerIdentity {
+            address,
+            is_local: address.is_none_or(|address| address.ip().is_loopback()),
+            is_forwarded: false,
+            is_cross_origin_page: false,
+            listener: request.listener.as_str().into(),
+            certificate: request.certificate.map(|names| Certificate {
+                common_name: names.common_name,
+                subject: names.subject,
             }),
-            user_properties: self.user_properties.clone(),
-        }
+        },
+        authentication: request.method.map(|method| EnhancedAuthentication {
+            method,
+            data: request.data.into(),
+        }),
+        user_properties: request.user_properties,
+    })
+}
+
+pub(super) fn principal(client: sdk::Client) -> Result<Principal, String> {
+    let principal = Principal::new(client.client_id.as_str(), client.username.map(Arc::from));
+    Ok(principal.with_details(PrincipalDetails {
+        attributes: client.attributes,
+        rules: None,
+        address: address(client.address)?,
+        listener: client.listener.as_str().into(),
+    }))
+}
+
+pub(super) fn mapped_message(message: &sdk::bridge::Message) -> Result<MappedMessage, String> {
+    check_topic_name(&message.topic)?;
+    let single = [
+        message
+            .text
+            .then_some(Property::PayloadFormatIndicator(true)),
+        message.content_type.as_deref().map(Property::ContentType),
+        message
+            .response_topic
+            .as_deref()
+            .map(Property::ResponseTopic),
+        message
+            .correlation_data
+            .as_deref()
+            .map(Property::CorrelationData),
+    ];
+    let pairs = message.user_properties.iter();
+    let pairs = pairs.map(|(name, value)| Property::UserProperty(name, value));
+    let mut properties = PropertiesBuf::new();
+    for property in single.into_iter().flatten().chain(pairs) {
+        let pushed = properties.push(property);
+        pushed.map_err(|error| format!("{property:?}: {error}"))?;
+    }
+    Ok(MappedMessage {
+        topic: message.topic.clone(),
+        payload: message.payload.clone(),
+        qos: qos(message.qos),
+        retain: message.retain,
+        properties,
+        expiry: message.expires_in,
+    })
+}
+
+/// Converts access requests (questions) to WIT types and passes them to `ask`.
+pub(super) fn with_questions<T>(
+    inputs: &[sdk::Question],
+    ask: impl FnOnce(&[acl::Question<'_>]) -> T,
+) -> T {
+    let properties: Vec<_> = inputs
+        .iter()
+        .map(|input| borrowed(&input.user_properties))
+        .collect();
+    let pairs = inputs.iter().zip(&properties);
+    let questions: Vec<_> = pairs
+        .map(|(input, properties)| acl::Question {
+            action: match input.action {
+                sdk::Action::Publish => acl::Action::Publish,
+                sdk::Action::Receive => acl::Action::Receive,
+                sdk::Action::Subscribe => acl::Action::Subscribe,
+            },
+            topic: &input.topic,
+            qos: contract_qos(qos(input.qos)),
+            retain: input.retain,
+            user_properties: properties,
+        })
+        .collect();
+    ask(&questions)
+}
+
+/// Converts a published message to WIT types and passes it to `ask`.
+pub(super) fn with_message<T>(
+    message: &sdk::Message,
+    ask: impl FnOnce(filter::Message<'_>) -> T,
+) -> T {
+    ask(filter::Message {
+        topic: &message.topic,
+        payload: &message.payload,
+        qos: contract_qos(qos(message.qos)),
+        retain: message.retain,
+        user_properties: &borrowed(&message.user_properties),
+        content_type: message.content_type.as_deref(),
+    })
+}
+
+pub(super) fn check_question(question: &sdk::Question) -> Result<(), String> {
+    match question.action {
+        sdk::Action::Publish | sdk::Action::Receive => check_topic_name(&question.topic),
+        sdk::Action::Subscribe => TopicFilter::new(&question.topic)
+            .map(drop)
+            .map_err(|error| format!("{:?}: {error}", question.topic)),
     }
 }
 
-impl ClientFields {
-    pub(super) fn principal(&self) -> Principal {
-        let username: Option<Arc<str>> = self.username.as_deref().map(Arc::from);
-        Principal::new(self.client_id.as_str(), username).with_details(PrincipalDetails {
-            attributes: self.attributes.clone(),
-            rules: None,
-            address: self.address,
-            listener: self.listener.as_str().into(),
-        })
+pub(super) fn check_topic_name(topic: &str) -> Result<(), String> {
+    TopicName::new(topic)
+        .map(drop)
+        .map_err(|error| format!("{topic:?}: {error}"))
+}
+
+fn address(text: Option<String>) -> Result<Option<SocketAddr>, String> {
+    let address = text.map(|text| text.parse()).transpose();
+    address.map_err(|error| format!("`address`: {error}"))
+}
+
+fn qos(qos: sdk::Qos) -> Qos {
+    match qos {
+        sdk::Qos::AtMostOnce => Qos::AtMostOnce,
+        sdk::Qos::AtLeastOnce => Qos::AtLeastOnce,
+        sdk::Qos::ExactlyOnce => Qos::ExactlyOnce,
     }
 }
 
@@ -225,44 +158,4 @@ fn borrowed(pairs: &[(String, String)]) -> Vec<(&str, &str)> {
         .iter()
         .map(|(name, value)| (&**name, &**value))
         .collect()
-}
-
-impl Authorize {
-    /// Converts the access requests (questions) to WIT types and passes them to `ask`.
-    pub(super) fn with_questions<T>(&self, ask: impl FnOnce(&[acl::Question<'_>]) -> T) -> T {
-        let fields = self.questions.iter();
-        let properties: Vec<_> = fields
-            .map(|input| borrowed(&input.user_properties))
-            .collect();
-        let fields = self.questions.iter().zip(&properties);
-        let questions: Vec<_> = fields
-            .map(|(input, properties)| acl::Question {
-                action: match input.action {
-                    ActionName::Publish => acl::Action::Publish,
-                    ActionName::Receive => acl::Action::Receive,
-                    ActionName::Subscribe => acl::Action::Subscribe,
-                },
-                topic: &input.topic,
-                qos: contract_qos(input.qos),
-                retain: input.retain,
-                user_properties: properties,
-            })
-            .collect();
-        ask(&questions)
-    }
-}
-
-impl Publish {
-    /// Converts the message to WIT types and passes it to `ask`.
-    pub(super) fn with_message<T>(&self, ask: impl FnOnce(filter::Message<'_>) -> T) -> T {
-        let message = &self.message;
-        ask(filter::Message {
-            topic: &message.topic,
-            payload: &message.payload.0,
-            qos: contract_qos(message.qos),
-            retain: message.retain,
-            user_properties: &borrowed(&message.user_properties),
-            content_type: message.content_type.as_deref(),
-        })
-    }
 }

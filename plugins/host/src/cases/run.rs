@@ -1,6 +1,8 @@
 //! Execution of test cases.
 
+use dunlin_auth::{ConnectRequest, Principal};
 use dunlin_plugin_services::Response;
+use dunlin_sdk::{Message, Question, cases::compare::matches};
 use serde_json::Value;
 
 use crate::{
@@ -8,11 +10,10 @@ use crate::{
     bindings::exports::dunlin::plugin::auth,
     cases::{
         bridge_batch,
-        case::{Case, CaseResult},
+        case::{Case, CaseInput, CaseResult},
         connector,
-        input::{Authenticate, Authorize, CaseInput, Publish},
-        output::{answers_json, fault_json, matches, outcome_json, verdict_json},
-        values::JsonBytes,
+        input::{with_message, with_questions},
+        output::{answers_json, fault_json, outcome_json, verdict_json},
     },
     plugin::{
         auth_convert::{CheckedOutcome, RequestView, check_outcome},
@@ -30,15 +31,19 @@ use crate::{
 /// # Errors
 /// If the test case is for another plugin class.
 pub fn replay(plugin: &Plugin, case: &Case) -> Result<CaseResult, String> {
-    let http = case.http.iter().map(|answer| answer.response()).collect();
+    let http = case.http.clone();
     let run = match (plugin, &case.input) {
         (Plugin::Auth(plugin), CaseInput::Authenticate(request, responses)) => {
             authenticate(plugin, http, request, responses)
         }
-        (Plugin::Acl(plugin), CaseInput::Authorize(input)) => authorize(plugin, http, input),
-        (Plugin::Filter(plugin), CaseInput::Publish(input)) => publish(plugin, http, input),
-        (Plugin::Bridge(plugin), CaseInput::Bridge(direction, batch)) => {
-            bridge_batch::replay(plugin, http, *direction, batch)
+        (Plugin::Acl(plugin), CaseInput::Authorize(client, questions)) => {
+            authorize(plugin, http, client, questions)
+        }
+        (Plugin::Filter(plugin), CaseInput::Publish(client, message)) => {
+            publish(plugin, http, client, message)
+        }
+        (Plugin::Bridge(plugin), CaseInput::Bridge(direction, bridge, batch)) => {
+            bridge_batch::replay(plugin, http, *direction, bridge, batch)
         }
         (Plugin::Connector(plugin), CaseInput::Connector(call, servers)) => {
             connector::replay(plugin, http, call, servers)
@@ -66,11 +71,15 @@ pub fn replay(plugin: &Plugin, case: &Case) -> Result<CaseResult, String> {
     })
 }
 
-fn authorize(plugin: &AclPlugin, http: Vec<Response>, input: &Authorize) -> DryRun<Value> {
-    let principal = input.client.principal();
-    let client = ClientView::new(&principal);
+fn authorize(
+    plugin: &AclPlugin,
+    http: Vec<Response>,
+    client: &Principal,
+    questions: &[Question],
+) -> DryRun<Value> {
+    let client = ClientView::new(client);
     plugin.core.dry_run(http, |store, guest| {
-        input.with_questions(|questions| {
+        with_questions(questions, |questions| {
             let answers = guest.call_authorize(store, client.client(), questions)?;
             if answers.len() == questions.len() {
                 Ok(answers_json(&answers))
@@ -85,11 +94,15 @@ fn authorize(plugin: &AclPlugin, http: Vec<Response>, input: &Authorize) -> DryR
     })
 }
 
-fn publish(plugin: &FilterPlugin, http: Vec<Response>, input: &Publish) -> DryRun<Value> {
-    let principal = input.client.principal();
-    let client = ClientView::new(&principal);
+fn publish(
+    plugin: &FilterPlugin,
+    http: Vec<Response>,
+    client: &Principal,
+    message: &Message,
+) -> DryRun<Value> {
+    let client = ClientView::new(client);
     plugin.core.dry_run(http, |store, guest| {
-        input.with_message(|message| {
+        with_message(message, |message| {
             let verdict = guest.call_on_publish(store, client.client(), message)?;
             Ok(verdict_json(&check_verdict(verdict)?))
         })
@@ -101,11 +114,10 @@ fn publish(plugin: &FilterPlugin, http: Vec<Response>, input: &Publish) -> DryRu
 fn authenticate(
     plugin: &AuthPlugin,
     http: Vec<Response>,
-    request: &Authenticate,
-    responses: &[JsonBytes],
+    request: &ConnectRequest,
+    responses: &[Vec<u8>],
 ) -> DryRun<Value> {
-    let request = request.request();
-    let input = RequestView::new(&request);
+    let input = RequestView::new(request);
     let enhanced = request.authentication.is_some();
     plugin.core.dry_run(http, |store, guest| {
         let mut replies = responses.iter();
@@ -113,8 +125,7 @@ fn authenticate(
         loop {
             let rules = granted_rules(&answer);
             let outcome = check_outcome(answer, enhanced).map_err(GuestError::InvalidAnswer)?;
-            let (CheckedOutcome::Continue { state, .. }, Some(JsonBytes(data))) =
-                (&outcome, replies.next())
+            let (CheckedOutcome::Continue { state, .. }, Some(data)) = (&outcome, replies.next())
             else {
                 return Ok(outcome_json(&outcome, rules.as_deref()));
             };

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use dunlin_plugin_services::{HttpError, Request, Response, TcpError};
+use dunlin_sdk::cases::server::RecordedServer;
 
 use crate::fault::shorten;
 
@@ -13,32 +14,17 @@ const MAX_SENT_BYTES: usize = 64 << 20;
 #[derive(Default)]
 pub(crate) struct RecordedNetwork {
     /// Servers for future connections.
-    servers: VecDeque<ScriptedServer>,
-    /// Servers that the connector has connected to. The index is the handle of the connection.
-    pub(crate) connected: Vec<ScriptedServer>,
+    servers: VecDeque<RecordedServer>,
+    /// Servers that the connector has connected to, with the bytes that it has sent to them. The
+    /// index is the handle of the connection.
+    pub(crate) connected: Vec<(RecordedServer, Vec<u8>)>,
     responses: VecDeque<Response>,
     pub(crate) requests: Vec<Request>,
     sent_bytes: usize,
 }
 
-/// Server's side of one TCP connection.
-pub(crate) struct ScriptedServer {
-    pub(crate) readable: VecDeque<u8>,
-    /// Each write of the connector makes the next reply readable.
-    pub(crate) replies: VecDeque<Vec<u8>>,
-    /// Whether the server closes the connection after its last reply.
-    pub(crate) closes: bool,
-    pub(crate) received: Vec<u8>,
-}
-
-impl ScriptedServer {
-    fn is_closed(&self) -> bool {
-        self.closes && self.replies.is_empty()
-    }
-}
-
 impl RecordedNetwork {
-    pub(crate) fn new(servers: VecDeque<ScriptedServer>, responses: Vec<Response>) -> Self {
+    pub(crate) fn new(servers: VecDeque<RecordedServer>, responses: Vec<Response>) -> Self {
         RecordedNetwork {
             servers,
             responses: responses.into(),
@@ -66,35 +52,24 @@ impl RecordedNetwork {
             shorten(&mut error, 1_000);
             return Err(TcpError::Failed(error));
         };
-        self.connected.push(server);
+        self.connected.push((server, Vec::new()));
         // The size of a test case file limits the number of servers.
         Ok(self.connected.len() as u32 - 1)
     }
 
     pub(super) fn write(&mut self, handle: u32, bytes: &[u8]) -> Result<(), TcpError> {
         self.count_sent(bytes.len()).map_err(TcpError::Failed)?;
-        let server = self.server(handle)?;
-        if server.is_closed() {
+        let (server, sent) = self.connected.get_mut(handle as usize).ok_or_else(closed)?;
+        if !server.accept_write() {
             return Err(closed());
         }
-        server.received.extend(bytes);
-        server
-            .readable
-            .extend(server.replies.pop_front().unwrap_or_default());
+        sent.extend(bytes);
         Ok(())
     }
 
     pub(super) fn read(&mut self, handle: u32, max_bytes: usize) -> Result<Vec<u8>, TcpError> {
-        let server = self.server(handle)?;
-        if server.readable.is_empty() && !server.is_closed() {
-            return Err(TcpError::TimedOut);
-        }
-        let count = max_bytes.min(server.readable.len());
-        Ok(server.readable.drain(..count).collect())
-    }
-
-    fn server(&mut self, handle: u32) -> Result<&mut ScriptedServer, TcpError> {
-        self.connected.get_mut(handle as usize).ok_or_else(closed)
+        let (server, _) = self.connected.get_mut(handle as usize).ok_or_else(closed)?;
+        server.read(max_bytes).ok_or(TcpError::TimedOut)
     }
 
     fn count_sent(&mut self, bytes: usize) -> Result<(), String> {
