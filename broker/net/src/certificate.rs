@@ -9,6 +9,8 @@ use std::fmt::Write as _;
 
 use rustls::pki_types::CertificateDer;
 
+use crate::der::{Element, TAG_SEQUENCE};
+
 /// Subject of a verified client certificate. It was verified against `tls.client_ca`, or by a proxy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientCertificate {
@@ -57,7 +59,7 @@ impl ClientCertificate {
             .find(|attribute| attribute.oid == OID_COMMON_NAME);
         Some(Self {
             common_name: common_name
-                .and_then(|attribute| attribute.value.text())
+                .and_then(|attribute| decode_text(&attribute.value))
                 .filter(|name| !name.contains('\0')),
             subject: subject_text(&attributes),
         })
@@ -78,7 +80,7 @@ fn subject_text(attributes: &[Attribute<'_>]) -> String {
             .iter()
             .find(|(oid, _)| *oid == attribute.oid)
             .map(|(_, name)| *name);
-        match (name, attribute.value.text()) {
+        match (name, decode_text(&attribute.value)) {
             (Some(name), Some(value)) => {
                 text.push_str(name);
                 text.push('=');
@@ -149,68 +151,24 @@ fn format_oid(oid: &[u8]) -> String {
 }
 
 const TAG_OID: u8 = 0x06;
-const TAG_SEQUENCE: u8 = 0x30;
 const TAG_SET: u8 = 0x31;
 
-/// An element in DER encoding (X.690), such as a string or a sequence.
-struct Element<'a> {
-    tag: u8,
-    content: &'a [u8],
-    /// The whole element: tag, length and content.
-    encoded: &'a [u8],
-}
-
-impl<'a> Element<'a> {
-    fn take(bytes: &mut &'a [u8]) -> Option<Self> {
-        let whole = *bytes;
-        let (&tag, rest) = whole.split_first()?;
-        let (&short, rest) = rest.split_first()?;
-        let (length, rest) = match short {
-            0..=0x7F => (usize::from(short), rest),
-            // Certificates are at most 16 MiB long (RFC 8446, 4.4.2), so three length bytes are enough.
-            0x81..=0x83 => {
-                let (length, rest) = rest.split_at_checked(usize::from(short & 0x7F))?;
-                (
-                    length
-                        .iter()
-                        .fold(0, |sum, byte| (sum << 8) | usize::from(*byte)),
-                    rest,
-                )
-            }
-            _ => return None,
-        };
-        let (content, rest) = rest.split_at_checked(length)?;
-        *bytes = rest;
-        Some(Self {
-            tag,
-            content,
-            encoded: &whole[..whole.len() - rest.len()],
-        })
-    }
-
-    fn expect(bytes: &mut &'a [u8], tag: u8) -> Option<&'a [u8]> {
-        Self::take(bytes)
-            .filter(|element| element.tag == tag)
-            .map(|element| element.content)
-    }
-
-    /// Decodes an element that contains a character string (RFC 5280, 4.1.2.4 and appendix A).
-    fn text(&self) -> Option<String> {
-        match self.tag {
-            // UTF8String, NumericString, PrintableString, IA5String, VisibleString
-            0x0C | 0x12 | 0x13 | 0x16 | 0x1A => String::from_utf8(self.content.to_vec()).ok(),
-            // TeletexString, which contains Latin-1 in practice
-            0x14 => Some(self.content.iter().copied().map(char::from).collect()),
-            // BMPString
-            0x1E => {
-                let units = self.content.chunks(2).map(|pair| match *pair {
-                    [high, low] => Some(u16::from_be_bytes([high, low])),
-                    _ => None,
-                });
-                String::from_utf16(&units.collect::<Option<Vec<_>>>()?).ok()
-            }
-            _ => None,
+/// Decodes an element that contains a character string (RFC 5280, 4.1.2.4 and appendix A).
+fn decode_text(element: &Element<'_>) -> Option<String> {
+    match element.tag {
+        // UTF8String, NumericString, PrintableString, IA5String, VisibleString
+        0x0C | 0x12 | 0x13 | 0x16 | 0x1A => String::from_utf8(element.content.to_vec()).ok(),
+        // TeletexString, which contains Latin-1 in practice
+        0x14 => Some(element.content.iter().copied().map(char::from).collect()),
+        // BMPString
+        0x1E => {
+            let units = element.content.chunks(2).map(|pair| match *pair {
+                [high, low] => Some(u16::from_be_bytes([high, low])),
+                _ => None,
+            });
+            String::from_utf16(&units.collect::<Option<Vec<_>>>()?).ok()
         }
+        _ => None,
     }
 }
 

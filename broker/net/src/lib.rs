@@ -25,6 +25,7 @@
 
 mod certificate;
 pub mod client;
+pub mod der;
 mod forwarded;
 mod handshake;
 mod ignore_dates;

@@ -7,6 +7,7 @@ use std::num::NonZeroU64;
 use std::time::{Duration, SystemTime};
 
 use dunlin_meta::NodeId;
+use dunlin_net::der::{certificate_fields, elements};
 use rustls::pki_types::CertificateDer;
 
 use crate::ClusterId;
@@ -38,15 +39,8 @@ pub(crate) fn cluster_of(certificate: &CertificateDer<'_>) -> Option<ClusterId> 
 
 /// Returns the last second in which a certificate is valid (RFC 5280, 4.1.2.5), or `None` if it cannot be parsed.
 pub fn valid_until(certificate: &CertificateDer<'_>) -> Option<SystemTime> {
-    let mut outer = Element::take(&mut certificate.as_ref())?.content;
-    let mut body = Element::take(&mut outer)?.content;
-    // Skips the certificate's version, serial number, signature algorithm and issuer.
-    for _ in 0..4 {
-        Element::take(&mut body)?;
-    }
-    let mut validity = Element::take(&mut body)?.content;
-    let _not_before = Element::take(&mut validity)?;
-    let not_after = Element::take(&mut validity)?;
+    let validity = certificate_fields(certificate)?.nth(3)?;
+    let not_after = elements(validity.content).nth(1)?;
     let text = std::str::from_utf8(not_after.content).ok()?;
     let digits = text.strip_suffix('Z')?;
     // Two-digit years range from 1950 to 2049.
@@ -78,32 +72,6 @@ fn seconds(year: u64, rest: &str) -> Option<u64> {
     let days = 365 * years + years / 4 - years / 100 + years / 400 + (153 * months + 2) / 5 + day;
     // 719,469 is the value of `days` for 1 January 1970.
     Some((days.checked_sub(719_469)?) * 86_400 + hour * 3_600 + minute * 60 + second)
-}
-
-/// DER element of a certificate.
-struct Element<'a> {
-    tag: u8,
-    content: &'a [u8],
-}
-
-impl<'a> Element<'a> {
-    fn take(input: &mut &'a [u8]) -> Option<Self> {
-        let (&[tag, first], mut rest) = input.split_first_chunk()?;
-        let mut length = usize::from(first);
-        if first & 0x80 != 0 {
-            // Certificates are shorter than 16 MiB, so three length bytes are enough.
-            let bytes = rest
-                .get(..usize::from(first & 0x7F))
-                .filter(|b| b.len() <= 3)?;
-            length = bytes
-                .iter()
-                .fold(0, |length, byte| length << 8 | usize::from(*byte));
-            rest = &rest[bytes.len()..];
-        }
-        let (content, rest) = rest.split_at_checked(length)?;
-        *input = rest;
-        Some(Self { tag, content })
-    }
 }
 
 #[cfg(test)]
