@@ -2,6 +2,8 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use time::{Duration, OffsetDateTime};
+
 /// Converts a time to whole seconds since 1970.
 pub fn unix_seconds(time: SystemTime) -> f64 {
     let since_1970 = time.duration_since(UNIX_EPOCH);
@@ -22,20 +24,12 @@ pub fn format_utc(millis: u64) -> String {
     format!("{year}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}")
 }
 
-/// Converts days since 1970-01-01 into year, month and day. Based on Howard Hinnant's `civil_from_days`: years start in
-/// March, so that a leap day is the last day of a year.
+/// Converts days since 1970-01-01 into year, month and day.
 pub fn date(days: u64) -> (u64, u64, u64) {
-    const FROM_MARCH_0000: u64 = 719_468;
+    // The crate `time` ends with the year 9999, but the calendar repeats after 400 years.
     const IN_400_YEARS: u64 = 146_097;
-    let days = days + FROM_MARCH_0000;
-    let (era, day) = (days / IN_400_YEARS, days % IN_400_YEARS);
-    let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let day = day - (153 * month + 2) / 5 + 1;
-    let (next_year, month) = match month {
-        0..10 => (0, month + 3),
-        _ => (1, month - 9),
-    };
-    (400 * era + year + next_year, month, day)
+    let date = OffsetDateTime::UNIX_EPOCH.date() + Duration::days((days % IN_400_YEARS) as i64);
+    let (year, month, day) = date.to_calendar_date();
+    let year = days / IN_400_YEARS * 400 + year as u64;
+    (year, month as u64, day.into())
 }

@@ -1,6 +1,7 @@
 //! Timestamps of points, in nanoseconds since 1970.
 
 use dunlin_sdk::connector::Batch;
+use time::{Date, Month, OffsetDateTime};
 
 use crate::config::TimeUnit;
 
@@ -106,17 +107,13 @@ fn rfc3339(text: &str) -> Option<u64> {
 
 /// Returns the days from 1970-01-01 to a date.
 fn days(date: &str) -> Option<i64> {
+    const EPOCH: i32 = OffsetDateTime::UNIX_EPOCH.to_julian_day();
     let mut parts = date.splitn(3, '-');
     let mut part = |length| digits(parts.next()?, length);
     let (year, month, day) = (part(4)?, part(2)?, part(2)?);
-    let leap_years = |year: i64| year / 4 - year / 100 + year / 400;
-    let february = 28 + leap_years(year) - leap_years(year - 1);
-    let months = [31, february, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
-    let (length, earlier) = months.get(..month as usize)?.split_last()?;
-    let years = (year - 1970) * 365 + leap_years(year - 1) - leap_years(1969);
-    (1..=*length)
-        .contains(&day)
-        .then(|| years + earlier.iter().sum::<i64>() + day - 1)
+    let month = Month::try_from(month as u8).ok()?;
+    let date = Date::from_calendar_date(year as i32, month, day as u8).ok()?;
+    Some((date.to_julian_day() - EPOCH).into())
 }
 
 fn digits(text: &str, length: usize) -> Option<i64> {

@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 use dunlin_meta::NodeId;
 use dunlin_net::der::{certificate_fields, elements};
 use rustls::pki_types::CertificateDer;
+use time::{Date, Month};
 
 use crate::ClusterId;
 
@@ -63,15 +64,12 @@ fn seconds(year: u64, rest: &str) -> Option<u64> {
         *field = rest.get(2 * index..2 * index + 2)?.parse::<u64>().ok()?;
     }
     let [month, day, hour, minute, second] = fields;
-    if year < 1970 || !(1..=12).contains(&month) || !(1..=31).contains(&day) {
-        return None;
-    }
-    // Years start in March here, which makes a leap day the last day of its year.
-    let years = if month > 2 { year } else { year - 1 };
-    let months = (month + 9) % 12;
-    let days = 365 * years + years / 4 - years / 100 + years / 400 + (153 * months + 2) / 5 + day;
-    // 719,469 is the value of `days` for 1 January 1970.
-    Some((days.checked_sub(719_469)?) * 86_400 + hour * 3_600 + minute * 60 + second)
+    let month = Month::try_from(u8::try_from(month).ok()?).ok()?;
+    let start = Date::from_calendar_date(year.try_into().ok()?, month, 1).ok()?;
+    let start = u64::try_from(start.midnight().assume_utc().unix_timestamp()).ok()?;
+    (1..=31)
+        .contains(&day)
+        .then(|| start + (day - 1) * 86_400 + hour * 3_600 + minute * 60 + second)
 }
 
 #[cfg(test)]
