@@ -85,17 +85,16 @@ impl Template {
             let (valid, invalid): (Vec<_>, Vec<_>) = values
                 .iter()
                 .partition(|value| topic::is_level(value) && !is_special(value));
-            if permission == Permission::Deny && (!invalid.is_empty() || values.is_empty()) {
-                return Err(format!(
-                    "claim {name} has no valid value for {:?}",
-                    self.filter
-                ));
+            if permission == Permission::Deny && values.is_empty() {
+                return Err(format!("claim `{name}` has no value for {:?}", self.filter));
             }
             if !invalid.is_empty() {
-                log::debug(format!(
-                    "claim {name} has no valid value for {:?}",
-                    self.filter
-                ));
+                let filter = &self.filter;
+                let problem = format!("a value of claim `{name}` cannot be a level of {filter:?}");
+                if permission == Permission::Deny {
+                    return Err(problem);
+                }
+                log::debug(format!("{problem}, ignoring it"));
             }
             filters = filters
                 .iter()

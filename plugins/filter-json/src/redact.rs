@@ -26,7 +26,7 @@ impl Redaction {
     /// If both `with` and `hash` are set, or the hash key is too short.
     pub fn check(&self) -> Result<(), String> {
         match (&self.with, &self.hash) {
-            (Some(_), Some(_)) => Err(format!("{}: set either with or hash", self.at)),
+            (Some(_), Some(_)) => Err(format!("{}: set either `with` or `hash`", self.at)),
             (_, Some(key)) if key.len() < 16 => Err(format!(
                 "{}: the hash key must have at least 16 bytes",
                 self.at
