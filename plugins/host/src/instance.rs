@@ -63,6 +63,34 @@ pub(crate) trait World: Sized + 'static {
     ) -> wasmtime::Result<Self::Guest>;
 }
 
+/// Defines the [`World`] of a plugin class, whose bindings are in the module `$exports`.
+macro_rules! world {
+    ($name:ident, $class:ident, $exports:ident) => {
+        pub(crate) struct $name;
+
+        impl $crate::instance::World for $name {
+            const CLASS: $crate::PluginClass = $crate::PluginClass::$class;
+            type Indices = $exports::GuestIndices;
+            type Guest = $exports::Guest;
+
+            fn indices(
+                linked: &wasmtime::component::InstancePre<$crate::instance::state::InstanceState>,
+            ) -> wasmtime::Result<Self::Indices> {
+                $exports::GuestIndices::new(linked)
+            }
+
+            fn guest(
+                indices: &Self::Indices,
+                store: &mut wasmtime::Store<$crate::instance::state::InstanceState>,
+                instance: &wasmtime::component::Instance,
+            ) -> wasmtime::Result<Self::Guest> {
+                indices.load(store, instance)
+            }
+        }
+    };
+}
+pub(crate) use world;
+
 /// Creates instances of a plugin.
 pub(crate) struct InstanceFactory<W: World> {
     linked: InstancePre<InstanceState>,

@@ -7,19 +7,13 @@ use dunlin_auth::{
     RequestedSubscription, Validity,
 };
 use dunlin_topic::{TopicFilter, TopicName};
-use wasmtime::{
-    Store,
-    component::{Instance as Linked, InstancePre},
-};
 
 use crate::{
-    PluginClass,
     bindings::exports::dunlin::plugin::acl::{
         self, Action as ContractAction, Answer as ContractAnswer, Effect,
     },
     fault::{Fault, FaultKind},
-    instance::World,
-    instance::state::InstanceState,
+    instance::world,
     plugin::client::{ClientView, MAX_USER_PROPERTIES, user_properties},
     plugin::plugin_core::{GuestError, PluginCore, TimeLimit},
     qos::contract_qos,
@@ -33,25 +27,7 @@ pub struct AclPlugin {
     pub(crate) core: PluginCore<AclWorld>,
 }
 
-pub(crate) struct AclWorld;
-
-impl World for AclWorld {
-    const CLASS: PluginClass = PluginClass::Acl;
-    type Indices = acl::GuestIndices;
-    type Guest = acl::Guest;
-
-    fn indices(linked: &InstancePre<InstanceState>) -> wasmtime::Result<Self::Indices> {
-        acl::GuestIndices::new(linked)
-    }
-
-    fn guest(
-        indices: &Self::Indices,
-        store: &mut Store<InstanceState>,
-        instance: &Linked,
-    ) -> wasmtime::Result<Self::Guest> {
-        indices.load(store, instance)
-    }
-}
+world!(AclWorld, Acl, acl);
 
 const UNAVAILABLE: AccessResponse = AccessResponse {
     decision: Decision::Unavailable,

@@ -9,17 +9,13 @@ use tokio::{
     task::spawn_blocking,
     time::{self, Duration},
 };
-use wasmtime::{
-    Store,
-    component::{Instance as Linked, InstancePre},
-};
+use wasmtime::Store;
 
 use crate::{
-    PluginClass,
     bindings::exports::dunlin::plugin::auth,
     fault::{Fault, FaultKind},
-    instance::World,
     instance::state::InstanceState,
+    instance::world,
     plugin::auth_convert::{CheckedOutcome, RequestView, check_outcome},
     plugin::plugin_core::{GuestError, PluginCore, PluginError, TimeLimit},
 };
@@ -43,25 +39,7 @@ pub struct AuthPlugin {
     permits: Arc<Semaphore>,
 }
 
-pub(crate) struct AuthWorld;
-
-impl World for AuthWorld {
-    const CLASS: PluginClass = PluginClass::Auth;
-    type Indices = auth::GuestIndices;
-    type Guest = auth::Guest;
-
-    fn indices(linked: &InstancePre<InstanceState>) -> wasmtime::Result<Self::Indices> {
-        auth::GuestIndices::new(linked)
-    }
-
-    fn guest(
-        indices: &Self::Indices,
-        store: &mut Store<InstanceState>,
-        instance: &Linked,
-    ) -> wasmtime::Result<Self::Guest> {
-        indices.load(store, instance)
-    }
-}
+world!(AuthWorld, Auth, auth);
 
 /// State of an enhanced authentication between two steps.
 struct ExchangeState {

@@ -3,17 +3,14 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
-use wasmtime::{
-    Store,
-    component::{Instance as Linked, InstancePre},
-};
+use wasmtime::Store;
 
 use crate::{
-    BridgeMessage, BridgeOutput, PluginClass,
+    BridgeMessage, BridgeOutput,
     bindings::exports::dunlin::plugin::bridge::{self, Mapped},
     fault::{Fault, FaultKind, shorten},
-    instance::World,
     instance::state::InstanceState,
+    instance::world,
     plugin::bridge_convert::{MessageView, convert_output, guest_bytes},
     plugin::plugin_core::{GuestError, PluginCore, PluginError, TimeLimit},
 };
@@ -37,25 +34,7 @@ pub struct BridgePlugin {
     chunk_messages: AtomicUsize,
 }
 
-pub(crate) struct BridgeWorld;
-
-impl World for BridgeWorld {
-    const CLASS: PluginClass = PluginClass::Bridge;
-    type Indices = bridge::GuestIndices;
-    type Guest = bridge::Guest;
-
-    fn indices(linked: &InstancePre<InstanceState>) -> wasmtime::Result<Self::Indices> {
-        bridge::GuestIndices::new(linked)
-    }
-
-    fn guest(
-        indices: &Self::Indices,
-        store: &mut Store<InstanceState>,
-        instance: &Linked,
-    ) -> wasmtime::Result<Self::Guest> {
-        indices.load(store, instance)
-    }
-}
+world!(BridgeWorld, Bridge, bridge);
 
 /// Direction of a message through a bridge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,16 +7,12 @@ use std::sync::{
 use std::time::Duration;
 
 use dunlin_metrics::Histogram;
-use wasmtime::{
-    Store,
-    component::{Instance as Linked, InstancePre},
-};
 
 use crate::{
-    BridgeMessage, PluginClass, PluginStatus,
+    BridgeMessage, PluginStatus,
     bindings::exports::dunlin::plugin::connector,
     fault::{Fault, FaultKind},
-    instance::{World, network::NetworkGrants, state::InstanceState},
+    instance::{network::NetworkGrants, world},
     plugin::{bridge_convert::guest_bytes, plugin_core::PluginCore},
 };
 
@@ -33,25 +29,7 @@ pub struct ConnectorPlugin {
     pub(super) call_durations: Histogram,
 }
 
-pub(crate) struct ConnectorWorld;
-
-impl World for ConnectorWorld {
-    const CLASS: PluginClass = PluginClass::Connector;
-    type Indices = connector::GuestIndices;
-    type Guest = connector::Guest;
-
-    fn indices(linked: &InstancePre<InstanceState>) -> wasmtime::Result<Self::Indices> {
-        connector::GuestIndices::new(linked)
-    }
-
-    fn guest(
-        indices: &Self::Indices,
-        store: &mut Store<InstanceState>,
-        instance: &Linked,
-    ) -> wasmtime::Result<Self::Guest> {
-        indices.load(store, instance)
-    }
-}
+world!(ConnectorWorld, Connector, connector);
 
 /// Counts an instance in the status of its plugin until it is dropped.
 pub(super) struct CountedInstance(Arc<AtomicUsize>);

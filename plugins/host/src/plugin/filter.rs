@@ -4,19 +4,14 @@ use std::time::Duration;
 
 use dunlin_auth::{FilterOutcome, Principal, PublishFilter, PublishedMessage, Replacement};
 use dunlin_topic::TopicName;
-use wasmtime::{
-    Store,
-    component::{Instance as Linked, InstancePre},
-};
 
 use crate::{
-    OnFailure, PluginClass,
+    OnFailure,
     bindings::exports::dunlin::plugin::filter::{
         self, Replacement as ContractReplacement, Verdict,
     },
     fault::{Fault, FaultKind, shorten},
-    instance::World,
-    instance::state::InstanceState,
+    instance::world,
     plugin::client::{ClientView, MAX_USER_PROPERTIES, user_properties},
     plugin::plugin_core::{GuestError, PluginCore, PluginError, TimeLimit},
     qos::contract_qos,
@@ -31,25 +26,7 @@ pub struct FilterPlugin {
     on_failure: OnFailure,
 }
 
-pub(crate) struct FilterWorld;
-
-impl World for FilterWorld {
-    const CLASS: PluginClass = PluginClass::Filter;
-    type Indices = filter::GuestIndices;
-    type Guest = filter::Guest;
-
-    fn indices(linked: &InstancePre<InstanceState>) -> wasmtime::Result<Self::Indices> {
-        filter::GuestIndices::new(linked)
-    }
-
-    fn guest(
-        indices: &Self::Indices,
-        store: &mut Store<InstanceState>,
-        instance: &Linked,
-    ) -> wasmtime::Result<Self::Guest> {
-        indices.load(store, instance)
-    }
-}
+world!(FilterWorld, Filter, filter);
 
 impl FilterPlugin {
     pub(crate) fn new(core: PluginCore<FilterWorld>, on_failure: OnFailure) -> Self {
