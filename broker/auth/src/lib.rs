@@ -42,7 +42,6 @@ mod authorize;
 mod background_drop;
 mod client_names;
 mod connect;
-mod decision;
 mod decision_cache;
 mod encoding;
 mod file;
@@ -60,7 +59,6 @@ pub use acl::{AclFile, AclRule, RuleAccess, RuleClients};
 pub use authenticate::{Authenticator, AuthenticatorOutcome, BoxFuture, Denial, Grant};
 pub use authorize::{AccessResponse, Authorizer, Explanation, Validity};
 pub use connect::{Certificate, ConnectRequest, EnhancedAuthentication, PeerIdentity, network_of};
-pub use decision::{Coverage, Decision};
 pub use decision_cache::{CachedDecision, DecisionCache};
 pub use encoding::DecodedText;
 pub use file::FileError;
@@ -73,5 +71,5 @@ pub use password::{
     PasswordFileChange, PasswordHash, delete_user, hash_password, set_password,
 };
 pub use principal::{Principal, PrincipalDetails};
-pub use request::{AccessRequest, Action, RequestedSubscription};
+pub use request::{AccessRequest, Action, Coverage, Decision, RequestedSubscription};
 pub use rules::{GrantedRules, Permission};

@@ -20,7 +20,6 @@ mod format;
 mod options;
 mod property;
 mod publish;
-mod runtime;
 mod source;
 mod subscribe;
 mod url;

@@ -13,9 +13,8 @@ use dunlin_topic::TopicName;
 
 use crate::Failure;
 use crate::broker::Broker;
-use crate::connection::Connection;
+use crate::connection::{Connection, block_on};
 use crate::options::{ConnectOptions, QosArgument, qos, seconds};
-use crate::runtime::block_on;
 use crate::source::{self, Source};
 
 /// Number of consecutive lost connections without an acknowledged message after which `dunlin pub` gives up.

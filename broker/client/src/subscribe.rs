@@ -16,10 +16,9 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::Failure;
 use crate::broker::Broker;
-use crate::connection::Connection;
+use crate::connection::{Connection, block_on};
 use crate::format::{Format, ReceivedMessage};
 use crate::options::{ConnectOptions, QosArgument, qos, seconds};
-use crate::runtime::block_on;
 
 /// Time without progress after which `dunlin sub` stops sending its last packets. Short, because it delays Ctrl+C.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(3);

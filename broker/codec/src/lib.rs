@@ -44,7 +44,6 @@ mod encode;
 mod error;
 mod fixed_header;
 mod packet;
-mod packet_id;
 mod properties;
 mod qos;
 mod reason;
@@ -63,9 +62,8 @@ pub use packet::{
     SubscribeFiltersBuf, SubscriptionOptions, Unsubscribe, UnsubscribeFilters,
     UnsubscribeFiltersBuf, Will, decode_short_ack, encode_ack,
 };
-pub use packet_id::PacketId;
 pub use properties::{Properties, PropertiesBuf, Property, PropertyContext, PublishSummary};
-pub use qos::Qos;
+pub use qos::{PacketId, Qos};
 pub use reason::ReasonCode;
 pub use sender::Sender;
 pub use version::Version;

@@ -1,4 +1,4 @@
-//! Quality of service levels.
+//! Quality of service levels, and the identifiers that acknowledgements refer to.
 
 /// Quality of service, which defines how often a message may arrive (MQTT 5, 4.3).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -25,3 +25,7 @@ impl Qos {
         }
     }
 }
+
+/// Identifier of an unacknowledged PUBLISH, SUBSCRIBE or UNSUBSCRIBE (MQTT 5, 2.2.1).
+/// Never zero [MQTT-2.2.1-3].
+pub type PacketId = core::num::NonZeroU16;

@@ -4,8 +4,6 @@ pub(crate) mod budget;
 pub(crate) mod large_payloads;
 pub(crate) mod release_conditions;
 pub(crate) mod samples;
-mod scheduling;
-mod slices;
 pub(crate) mod timer;
 pub(crate) mod trace;
 pub(crate) mod trace_notes;
@@ -17,12 +15,15 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use dunlin_codec::{BurstLimits, ReasonCode};
 use dunlin_metrics::{Counter, Timing, WorkerCounters};
-use dunlin_router::{Dispatch, Router};
+use dunlin_router::{Dispatch, Router, SliceOutcome};
 use dunlin_session::{Delivery, Failure};
 use dunlin_time::{Clock, Now};
+use tokio::task::yield_now;
+use tokio::time::sleep;
 
 use crate::session_locator::SessionLocator;
 use crate::spans::SpanBuffer;
@@ -130,9 +131,7 @@ impl Worker {
         let worker = self.clone();
         tokio::task::spawn_local(async move { worker.write_batch.run().await });
         let worker = self.clone();
-        tokio::task::spawn_local(
-            async move { slices::run(&worker.router, &worker.dispatch).await },
-        );
+        tokio::task::spawn_local(async move { run_slices(&worker.router, &worker.dispatch).await });
         loop {
             poll_fn(|context| self.dispatch.borrow_mut().poll_mailboxes(context)).await;
         }
@@ -196,5 +195,24 @@ impl Worker {
         self.now();
         self.counters.record_since(timing, since_us, 1);
         result
+    }
+}
+
+/// Pause while another thread works on a slice or has to catch up.
+const SLICE_RETRY_INTERVAL: Duration = Duration::from_millis(1);
+
+/// Queues messages with very many recipients, one slice after each poll of the worker's sockets. Never returns.
+async fn run_slices(router: &Router, dispatch: &RefCell<Dispatch>) {
+    loop {
+        router.wait_for_large_fan_out().await;
+        loop {
+            let outcome = dispatch.borrow_mut().run_slice();
+            match outcome {
+                SliceOutcome::Done => break,
+                // The connections that the slice has woken run first.
+                SliceOutcome::More => yield_now().await,
+                SliceOutcome::Wait => sleep(SLICE_RETRY_INTERVAL).await,
+            }
+        }
     }
 }

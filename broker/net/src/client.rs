@@ -7,8 +7,6 @@
 mod buffered_stream;
 mod failure;
 mod quic;
-mod read_write;
-mod settings;
 mod trust;
 
 use std::net::{IpAddr, SocketAddr};
@@ -20,13 +18,11 @@ use tokio::net::{TcpSocket, TcpStream, lookup_host};
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
 
-pub use buffered_stream::BufferedStream;
+pub use buffered_stream::{BufferedStream, ReadWrite};
 pub use failure::TlsFailure;
 pub use quic::{DEFAULT_QUIC_PORT, QuicConfig, QuicFailure};
-pub use read_write::ReadWrite;
 pub use rustls::ClientConfig;
-pub use settings::TlsSettings;
-pub use trust::{load_ca_certificates, tls_config};
+pub use trust::{TlsSettings, load_ca_certificates, tls_config};
 
 use crate::websocket::{WebSocket, request_upgrade};
 

@@ -7,12 +7,12 @@
 
 mod client_upgrade;
 pub(crate) mod frames;
-mod origin;
 mod stream;
 mod upgrade;
 
 pub(crate) use client_upgrade::request_upgrade;
-pub use origin::{is_ip_or_localhost, is_same_origin};
 pub(crate) use stream::WebSocket;
 pub(crate) use upgrade::upgrade;
-pub use upgrade::{UpgradeError, UpgradeRefusal, accept_upgrade};
+pub use upgrade::{
+    UpgradeError, UpgradeRefusal, accept_upgrade, is_ip_or_localhost, is_same_origin,
+};

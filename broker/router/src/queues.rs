@@ -8,4 +8,3 @@ pub mod outbox;
 pub mod overflow;
 pub mod pacing;
 pub mod paused;
-pub mod timestamp;

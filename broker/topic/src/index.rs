@@ -1,7 +1,6 @@
 //! Subscription index: finds the subscriptions that match a topic.
 
 mod cache;
-mod change;
 mod exact;
 mod generation;
 mod level_map;
@@ -18,10 +17,9 @@ use foldhash::fast::RandomState;
 use hashbrown::HashSet;
 
 pub use cache::{CacheLimits, MatchCache};
-pub use change::{Inserted, Removed};
 pub use matches::Matches;
 pub use pages::{ListLimit, Page};
-pub use targets::Target;
+pub use targets::{Inserted, Removed, Target};
 
 use crate::{TopicFilter, TopicName};
 use cache::CacheEntry;

@@ -6,7 +6,6 @@ pub(crate) mod authority;
 pub(crate) mod bootstrap;
 pub(crate) mod certificate;
 pub(crate) mod error;
-pub(crate) mod failover_request;
 pub(crate) mod first_token;
 pub(crate) mod join;
 pub(crate) mod recover;

@@ -45,7 +45,6 @@
 //! documents the first bytes of each connection of a link.
 
 mod accept;
-mod cluster_id;
 mod endpoints;
 pub mod exit_notice;
 #[cfg(test)]
@@ -58,12 +57,11 @@ mod registration;
 mod resolver;
 mod transport;
 
-pub use cluster_id::ClusterId;
 pub use dunlin_meta::NodeId;
 pub use endpoints::close_reason::REMOVED_MESSAGE;
 pub use identity::Identity;
 pub use identity::authority::{AUTHORITY_LIFETIME, Authority, CERTIFICATE_LIFETIME, PublicKey};
-pub use identity::certificate::valid_until;
+pub use identity::certificate::{ClusterId, valid_until};
 pub use identity::private_file::write as write_private;
 pub use identity::secret::{MIN_SECRET_BYTES, derive_authority};
 pub use identity::token::{JoinToken, TokenError};

@@ -14,11 +14,9 @@ use dunlin_sdk::{
 use serde::Deserialize;
 use serde_json::Value;
 
-mod claims;
 pub mod rules;
 
-use claims::claim;
-use rules::Rules;
+use rules::{Rules, claim};
 
 /// Maximum number of attributes in the plugin interface.
 const MAX_ATTRIBUTES: usize = 64;

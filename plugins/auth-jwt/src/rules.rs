@@ -4,8 +4,6 @@ use dunlin_sdk::{Permission, Rule, json, log, topic};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::claims::claim;
-
 /// Maximum number of rules in the plugin interface.
 const MAX_RULES: usize = 1024;
 
@@ -111,6 +109,15 @@ impl Template {
                 .map(|filter| Rule { permission, filter }),
         );
         Ok(())
+    }
+}
+
+/// Returns a claim by name. Names that start with a slash are JSON pointers (RFC 6901).
+pub(crate) fn claim<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
+    if name.starts_with('/') {
+        claims.pointer(name)
+    } else {
+        claims.get(name)
     }
 }
 

@@ -2,14 +2,13 @@
 
 pub(crate) mod inspect;
 pub(crate) mod load;
-pub(crate) mod runtime;
 
 use std::{path::PathBuf, sync::Arc, thread};
 
 use crate::{
     Broker, LoadError, Plugin, PluginSettings,
     component::cache::CodeCache,
-    host::runtime::Runtime,
+    host::load::Runtime,
     instance::{engine::new_engine, hashing::HashingSemaphore, ticker::Ticker},
 };
 

@@ -16,8 +16,6 @@ use std::task::{Poll, Waker};
 use tokio::sync::Notify;
 use tokio::task::yield_now;
 
-use super::scheduling::run_ready_tasks;
-
 /// Units of work between two polls of the sockets.
 const UNITS_PER_POLL: usize = 512;
 
@@ -118,6 +116,19 @@ impl WorkBudget {
         waker.wake();
         true
     }
+}
+
+/// Continues after the tasks that are ready now, without waiting for a poll of the sockets.
+pub(super) async fn run_ready_tasks() {
+    let mut has_yielded = false;
+    poll_fn(|context| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use std::task::{Context, Poll, Waker};
 
 use tokio::task::unconstrained;
 
-use super::scheduling::run_ready_tasks;
+use super::budget::run_ready_tasks;
 
 /// Maximum bytes of one connection in a batch. Larger output isn't worth the copy.
 const MAX_WRITE_BYTES: usize = 4096;

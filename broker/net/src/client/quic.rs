@@ -17,7 +17,7 @@ pub use failure::QuicFailure;
 use socket::{ClientSocket, wait_for_refusal};
 use stream::QuicStream;
 
-use super::read_write::ReadWrite;
+use super::buffered_stream::ReadWrite;
 
 /// Customary UDP port of MQTT over QUIC.
 pub const DEFAULT_QUIC_PORT: u16 = 14567;

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use dunlin_codec::Qos;
 use dunlin_journal::QueuedDelivery;
 use dunlin_metrics::WorkerCounters;
-use dunlin_session::Delivery;
+use dunlin_session::{Delivery, Identifiers, Provenance, timestamp};
 
 use super::capacity::Capacity;
+use super::dropped;
 use super::mailbox::Queues;
-use super::{dropped, timestamp};
 use crate::sessions::queue::PushOutcome;
 use crate::sessions::session::{QueueOwner, Session};
 
@@ -64,7 +64,7 @@ impl Outbox {
         {
             delivery.qos = Qos::AtMostOnce;
         }
-        timestamp::add_if_requested(session, &mut delivery, capacity);
+        add_timestamp_if_requested(session, &mut delivery, capacity);
         let is_stored = session.is_stored() && is_stored(capacity, session, &delivery);
         if is_stored || delivery.message.is_held_until_durable() {
             return self.reserve(capacity, session, delivery, is_stored, slow_consumer);
@@ -166,4 +166,27 @@ pub(crate) fn note_outcome(
 fn is_stored(capacity: &Capacity, session: &Session, delivery: &Delivery) -> bool {
     delivery.qos != Qos::AtMostOnce
         || capacity.limits.keep_qos_0 && !session.is_connected() && !capacity.is_store_busy()
+}
+
+/// Adds the time to a delivery if its subscription requests it, and the store can't keep the provenance of its message.
+/// Connectors and webhooks need this while a cluster has nodes that don't know provenance. Call it before the
+/// delivery is queued or stored.
+#[inline]
+pub fn add_timestamp_if_requested(session: &Session, delivery: &mut Delivery, capacity: &Capacity) {
+    if delivery.identifiers.as_slice().first() == Some(&timestamp::REQUEST) {
+        add_timestamp(session, delivery, capacity);
+    }
+}
+
+#[cold]
+fn add_timestamp(session: &Session, delivery: &mut Delivery, capacity: &Capacity) {
+    // For other clients, the identifier has no special meaning.
+    if session.owner() != QueueOwner::Bridge {
+        return;
+    }
+    delivery.identifiers = match Provenance::decode(delivery.message.provenance()) {
+        Some(_) if capacity.keeps_provenance() => Identifiers::None,
+        Some(provenance) => timestamp::encode(provenance.accepted_ms),
+        None => timestamp::encode(capacity.clock.system_ms()),
+    };
 }

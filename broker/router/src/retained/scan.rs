@@ -16,7 +16,7 @@ use dunlin_topic::{Cursor, TopicName};
 use super::store::Retained;
 use crate::ports::{PluginTime, Urgency};
 use crate::queues::capacity::Capacity;
-use crate::queues::timestamp;
+use crate::queues::outbox::add_timestamp_if_requested;
 use crate::sessions::access;
 use crate::sessions::session::Session;
 use crate::sessions::subscriptions::RetainedScan;
@@ -144,7 +144,7 @@ impl Retained {
             {
                 continue;
             }
-            timestamp::add_if_requested(session, &mut delivery, turn.capacity);
+            add_timestamp_if_requested(session, &mut delivery, turn.capacity);
             if !session.is_stored() || delivery.qos == Qos::AtMostOnce {
                 // This returns no error: there is no limit, and only the calling connection can end the session.
                 let _ = session.push(delivery, &UNLIMITED);

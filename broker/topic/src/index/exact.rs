@@ -6,8 +6,7 @@ use foldhash::fast::RandomState;
 use hashbrown::HashTable;
 use parking_lot::RwLock;
 
-use super::change::{Inserted, Removed};
-use super::targets::{Target, Targets};
+use super::targets::{Inserted, Removed, Target, Targets};
 
 /// Number of shards, which must be a power of two. Large enough to make lock contention rare, and to let a shard of an
 /// index with a million filters grow in well under a millisecond.

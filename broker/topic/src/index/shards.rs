@@ -5,9 +5,8 @@ use std::hash::BuildHasher;
 use foldhash::quality::RandomState;
 use parking_lot::Mutex;
 
-use super::change::{Inserted, Removed};
 use super::generation::Generation;
-use super::targets::{Target, Targets};
+use super::targets::{Inserted, Removed, Target, Targets};
 use super::trie::Trie;
 use crate::{TopicFilter, TopicName};
 

@@ -4,7 +4,7 @@ use dunlin_meta::{Incarnation, StoreId};
 
 use super::golden::{expect_bytes, golden};
 use super::{NODE, id, node};
-use crate::joining::failover_request::FailoverRequest;
+use crate::joining::admission::FailoverRequest;
 use crate::joining::join::save_members;
 use crate::metadata::failover_record::FailoverRecord;
 

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use dunlin_meta::wire::{Reader, Wire};
+use dunlin_meta::wire::{DecodeError, Reader, Wire};
 use dunlin_meta::{
-    ClusterState, Command, Epoch, MemberStatus, NodeId, NodeInfo, Refusal, TokenHash, Versions,
+    ClusterState, Command, Epoch, MemberStatus, NodeId, NodeInfo, Refusal, StoreId, TokenHash,
+    Versions, wire_struct,
 };
 use dunlin_peer::{
     Applicant, BoxFuture, CertificateIssuer, CertificateRequest, CertificateResponse,
@@ -14,7 +15,6 @@ use dunlin_peer::{
 
 use crate::joining::authority::NodeCredentials;
 use crate::joining::error::AdmissionError;
-use crate::joining::failover_request::FailoverRequest;
 use crate::joining::tokens::{
     MAX_TOKEN_NODES, TokenMatch, derive_node_id, look_up, unix_time, use_up,
 };
@@ -221,4 +221,27 @@ fn members_to_replace(state: &ClusterState, name: &str) -> Result<Vec<NodeId>, A
         return Err(AdmissionError::NameInUse(name.into()));
     }
     Ok(named.into_iter().map(|member| member.node.id).collect())
+}
+
+/// Request of a follower for a certificate for a failover instance, which will serve a failed
+/// node's session store from the replica.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct FailoverRequest {
+    pub node: NodeInfo,
+    pub store: StoreId,
+}
+
+wire_struct! {
+    FailoverRequest { node store }
+}
+
+impl FailoverRequest {
+    /// Decodes a member's request for a certificate. Returns `None` if the certificate is for the
+    /// member itself and not for a failover instance.
+    pub fn read(details: &[u8]) -> Result<Option<Self>, DecodeError> {
+        match details {
+            [] => Ok(None),
+            details => Reader(details).read().map(Some),
+        }
+    }
 }

@@ -16,7 +16,7 @@ use dunlin_meta::{
 use dunlin_peer::{Identity, renew};
 use dunlin_router::Router;
 
-use crate::joining::failover_request::FailoverRequest;
+use crate::joining::admission::FailoverRequest;
 use crate::joining::join::{is_member, new_node_id, save_members};
 use crate::metadata::handle::ProposeError;
 use crate::metadata::view::ClusterView;

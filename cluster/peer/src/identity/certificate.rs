@@ -3,6 +3,7 @@
 //! Each certificate has a single DNS name, which is never resolved: `NODE.CLUSTER.dunlin` for a node,
 //! `authority.CLUSTER.dunlin` for a CA.
 
+use std::fmt;
 use std::num::NonZeroU64;
 use std::time::{Duration, SystemTime};
 
@@ -11,7 +12,15 @@ use dunlin_net::der::{certificate_fields, elements};
 use rustls::pki_types::CertificateDer;
 use time::{Date, Month};
 
-use crate::ClusterId;
+/// ID of a cluster: a random number generated when the cluster is bootstrapped, or derived from the cluster's secret.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct ClusterId(pub u128);
+
+impl fmt::Display for ClusterId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:032x}", self.0)
+    }
+}
 
 pub(crate) fn node_name(cluster: ClusterId, node: NodeId) -> String {
     format!("{node}.{cluster}.dunlin")

@@ -3,7 +3,7 @@
 use crate::{
     GrantName, Host, Limits, LoadError, Manifest, PluginClass,
     component::{link, manifest::required_grants},
-    host::{load::describe, runtime::Runtime},
+    host::load::{Runtime, describe},
     plugin::{
         acl::AclWorld, auth::AuthWorld, bridge::BridgeWorld, connector::ConnectorWorld,
         filter::FilterWorld,

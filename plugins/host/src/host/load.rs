@@ -7,21 +7,22 @@ use std::sync::{
 
 use dunlin_plugin_services::{HttpClient, KeySetSettings, KeySets, PluginMetrics, RateLimiter};
 use sha2::{Digest, Sha256};
+use wasmtime::Engine;
 
 use crate::{
-    AclPlugin, AuthPlugin, BridgePlugin, ConnectorPlugin, FilterPlugin, GrantName, Grants, Limits,
-    Manifest, Plugin, PluginClass, PluginSettings, cases,
+    AclPlugin, AuthPlugin, BridgePlugin, Broker, ConnectorPlugin, FilterPlugin, GrantName, Grants,
+    Limits, Manifest, Plugin, PluginClass, PluginSettings, cases,
     component::{
         LinkedComponent,
-        cache::{CodeOrigin, hex},
+        cache::{CodeCache, CodeOrigin, hex},
         link,
         manifest::required_grants,
         schema,
     },
     fault::{Fault, FaultKind, error_chain},
-    host::runtime::Runtime,
     instance::{
-        InstanceFactory, World, call::Phase, context::PluginContext, network::NetworkGrants,
+        InstanceFactory, World, call::Phase, context::PluginContext, hashing::HashingSemaphore,
+        network::NetworkGrants, ticker::Ticker,
     },
     plugin::{
         acl::AclWorld,
@@ -36,6 +37,15 @@ use crate::{
 
 /// Maximum size of a component file.
 const MAX_FILE_BYTES: u64 = 64 << 20;
+
+/// State shared by all plugins of a [`Host`](crate::Host).
+pub(crate) struct Runtime {
+    pub(crate) ticker: Arc<Ticker>,
+    pub(crate) broker: Arc<dyn Broker>,
+    pub(crate) hashing: Arc<HashingSemaphore>,
+    pub(crate) cache: Option<CodeCache>,
+    pub(crate) engine: Engine,
+}
 
 pub(crate) fn load(
     runtime: &Runtime,
