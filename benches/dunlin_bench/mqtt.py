@@ -1,16 +1,19 @@
-"""A minimal MQTT 5 client, which sends prepared packets in bulk."""
+"""MQTT packets, and a minimal client that sends prepared packets in bulk.
+
+A `version` is the protocol level: 4 for MQTT 3.1.1, or 5.
+"""
 
 import socket
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from typing import Self
 
-HOST = "127.0.0.1"
-CONNACK, PUBLISH, PUBACK, SUBACK, UNSUBACK = 2, 3, 4, 9, 11
+from .processes import HOST, Failure
+
+CONNECT, CONNACK, PUBLISH, PUBACK, PUBREC, PUBREL, PUBCOMP, SUBSCRIBE, SUBACK, UNSUBSCRIBE, UNSUBACK = range(1, 12)
 DISCONNECT = b"\xe0\0"
-NO_PROPERTIES = b"\0"
-
-
-class Failure(Exception):
-    """A case cannot continue."""
+NO_PROPERTIES = {4: b"", 5: b"\0"}
+# Session expiry interval of a session that never expires.
+FOREVER = 0xFFFF_FFFF
 
 
 def string(text: str) -> bytes:
@@ -18,47 +21,73 @@ def string(text: str) -> bytes:
     return len(encoded).to_bytes(2) + encoded
 
 
-def packet(first_byte: int, body: bytes) -> bytes:
-    header, length = bytearray([first_byte]), len(body)
+def variable_integer(data: bytes, at: int) -> tuple[int, int]:
+    """Returns the number at an offset, and the offset after it. Raises IndexError if it is incomplete."""
+    value = shift = 0
+    while True:
+        value |= (data[at] & 127) << shift
+        at, shift = at + 1, shift + 7
+        if data[at - 1] < 128:
+            return value, at
+
+
+def packet(kind: int, body: bytes, flags: int = 0) -> bytes:
+    header, length = [kind << 4 | flags], len(body)
     while length > 127:
         header.append(length & 127 | 128)
         length >>= 7
-    return bytes(header) + bytes([length]) + body
+    return bytes([*header, length]) + body
 
 
-def connect(client_id: str, user: str | None = None, is_persistent: bool = False) -> bytes:
-    flags = (0 if is_persistent else 0x02) | (0x80 if user else 0)
-    properties = b"\x05\x11\xff\xff\xff\xff" if is_persistent else NO_PROPERTIES
-    names = string(client_id) + (string(user) if user else b"")
-    return packet(0x10, string("MQTT") + bytes([5, flags, 0, 0]) + properties + names)
+def connect(client_id: str, login: Sequence[str] = (), version: int = 5, keep_alive: int = 0, expiry: int = 0) -> bytes:
+    """`login` is a user name, optionally with a password. The session is persistent if it has an `expiry` (MQTT 5)."""
+    flags = (0, 0x80, 0xC0)[len(login)] | (0 if expiry else 0x02)
+    properties = b"\x05\x11" + expiry.to_bytes(4) if expiry else NO_PROPERTIES[version]
+    header = string("MQTT") + bytes([version, flags]) + keep_alive.to_bytes(2) + properties
+    return packet(CONNECT, header + b"".join(map(string, (client_id, *login))))
 
 
-def publish(topic: str, payload: bytes, packet_id: int | None = None, retain: bool = False) -> bytes:
-    """Returns a PUBLISH, which has QoS 1 if it has a packet ID."""
-    identifier = packet_id.to_bytes(2) if packet_id else b""
-    first_byte = 0x30 | (2 if packet_id else 0) | retain
-    return packet(first_byte, string(topic) + identifier + NO_PROPERTIES + payload)
+def publish(
+    topic: str, payload: bytes, packet_id: int = 0, retain: bool = False, qos: int = 1, version: int = 5
+) -> bytes:
+    """Returns a PUBLISH, which has QoS 0 unless it has a packet ID."""
+    identifier, flags = (packet_id.to_bytes(2), qos << 1) if packet_id else (b"", 0)
+    return packet(PUBLISH, string(topic) + identifier + NO_PROPERTIES[version] + payload, flags | retain)
 
 
-def subscribe(filters: Iterable[str], qos: int = 0, packet_id: int = 1) -> bytes:
+def subscribe(filters: Iterable[str], qos: int = 0, packet_id: int = 1, version: int = 5) -> bytes:
     entries = b"".join(string(it) + bytes([qos]) for it in filters)
-    return packet(0x82, packet_id.to_bytes(2) + NO_PROPERTIES + entries)
+    return packet(SUBSCRIBE, packet_id.to_bytes(2) + NO_PROPERTIES[version] + entries, 2)
 
 
 def unsubscribe(filters: Iterable[str], packet_id: int = 1) -> bytes:
-    return packet(0xA2, packet_id.to_bytes(2) + NO_PROPERTIES + b"".join(map(string, filters)))
+    return packet(UNSUBSCRIBE, packet_id.to_bytes(2) + NO_PROPERTIES[5] + b"".join(map(string, filters)), 2)
 
 
 class Client:
-    """A connected client with blocking calls."""
+    """A connected client with a clean session and blocking calls."""
 
-    def __init__(self, port: int, client_id: str, user: str | None = None) -> None:
-        self.socket = socket.create_connection((HOST, port))
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    keep_alive = 0
+
+    def __init__(
+        self, port: int, client_id: str, login: Sequence[str] = (), version: int = 5, timeout: float | None = None
+    ) -> None:
+        self.version, self.socket = version, self.open(port, timeout)
         self.reader = self.socket.makefile("rb")
-        self.send(connect(client_id, user))
+        self.send(connect(client_id, login, version, self.keep_alive))
         if reason := self.expect(CONNACK)[1]:
             raise Failure(f"{client_id} was refused with reason {reason:#x}")
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def open(self, port: int, timeout: float | None) -> socket.socket:
+        tcp = socket.create_connection((HOST, port), timeout)
+        tcp.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        return tcp
 
     def send(self, packets: bytes) -> None:
         self.socket.sendall(packets)
@@ -77,6 +106,12 @@ class Client:
             raise Failure(f"expected packet type {kind}, got {received}: {self.read(min(length, 200))!r}")
         return length
 
+    def skip_message(self, read_bytes: int) -> None:
+        """Discards the next packet, which must be a PUBLISH, in parts of `read_bytes`."""
+        left = self.expect_header(PUBLISH)
+        while left:
+            left -= len(self.read(min(left, read_bytes)))
+
     def expect_puback(self) -> int:
         """Returns the reason code of the next packet, which must be a PUBACK."""
         body = self.expect(PUBACK)
@@ -88,11 +123,11 @@ class Client:
 
     def expect_granted(self, kind: int = SUBACK) -> None:
         """Reads a SUBACK or UNSUBACK without an error."""
-        if (reason := max(self.expect(kind)[3:])) >= 0x80:
+        if (reason := max(self.expect(kind)[2 + len(NO_PROPERTIES[self.version]) :])) >= 0x80:
             raise Failure(f"a filter was refused with reason {reason:#x}")
 
-    def subscribe(self, topic_filter: str) -> None:
-        self.send(subscribe([topic_filter]))
+    def subscribe(self, topic_filter: str, qos: int = 0) -> None:
+        self.send(subscribe([topic_filter], qos, version=self.version))
         self.expect_granted()
 
     def read(self, count: int) -> bytes:
@@ -100,6 +135,12 @@ class Client:
         if len(data) < count:
             raise Failure("the broker closed the connection")
         return data
+
+    def receive(self, limit: int = 1 << 16) -> bytes:
+        """Returns the bytes that have arrived. Bypasses the buffer of `read`, which must be empty."""
+        if data := self.socket.recv(limit):
+            return data
+        raise Failure("the broker closed the connection")
 
     def close(self) -> None:
         self.reader.close()

@@ -9,9 +9,10 @@ from collections.abc import Callable
 from multiprocessing.connection import Connection
 
 from . import mqtt
+from .processes import Failure
 
 PROCESSES = multiprocessing.get_context("fork")
-MESSAGE_INTERVAL, CONNECT_INTERVAL = 0.01, 0.05
+CONNECT_INTERVAL = 0.05
 # Seconds for which outstanding answers are awaited at the end.
 GRACE = 1.5
 
@@ -19,11 +20,21 @@ GRACE = 1.5
 Samples = list[tuple[float, float]]
 
 
-def exchange_messages(port: int, control: Connection) -> Samples:
+def exchange_messages(
+    control: Connection,
+    publisher: mqtt.Client,
+    subscriber: mqtt.Client,
+    topic: str,
+    interval: float,
+    payload_bytes: int = 4,
+    grace: float = GRACE,
+) -> Samples:
     """Sends QoS 0 messages from one client to another at a fixed rate, whether or not earlier ones have arrived."""
-    publisher, subscriber = mqtt.Client(port, "pair-publisher"), mqtt.Client(port, "pair-subscriber")
-    subscriber.subscribe("pair/x")
-    size = len(mqtt.publish("pair/x", bytes(4)))
+
+    def message(number: int) -> bytes:
+        return mqtt.publish(topic, number.to_bytes(payload_bytes), version=publisher.version)
+
+    size = len(message(0))
     sent: list[float] = []
     received: dict[int, float] = {}
     pending = b""
@@ -31,25 +42,23 @@ def exchange_messages(port: int, control: Connection) -> Samples:
     def receive_until(deadline: float) -> None:
         nonlocal pending
         while select.select([subscriber.socket], [], [], max(deadline - time.monotonic(), 0))[0]:
-            if not (data := subscriber.socket.recv(65536)):
-                raise mqtt.Failure("the broker closed the connection of the pair")
-            pending, now = pending + data, time.monotonic()
+            pending, now = pending + subscriber.receive(), time.monotonic()
             while len(pending) >= size:
-                received[int.from_bytes(pending[size - 4 : size])], pending = now, pending[size:]
+                received[int.from_bytes(pending[size - payload_bytes : size])], pending = now, pending[size:]
 
     control.send(None)
     start = time.monotonic()
-    while not control.poll():
+    while not sent or not control.poll():
         sent.append(time.monotonic())
-        publisher.send(mqtt.publish("pair/x", (len(sent) - 1).to_bytes(4)))
-        receive_until(start + len(sent) * MESSAGE_INTERVAL)
-    deadline = time.monotonic() + GRACE
+        publisher.send(message(len(sent) - 1))
+        receive_until(start + len(sent) * interval)
+    deadline = time.monotonic() + grace
     while len(received) < len(sent) and time.monotonic() < deadline:
-        receive_until(time.monotonic() + MESSAGE_INTERVAL)
+        receive_until(time.monotonic() + interval)
     return [(at, received.get(number, deadline) - at) for number, at in enumerate(sent)]
 
 
-def connect_clients(port: int, control: Connection) -> Samples:
+def connect_clients(control: Connection, port: int) -> Samples:
     """Connects one new client after the other, and measures the time until its CONNACK."""
     starts: list[float] = []
     ends: list[float] = []
@@ -73,14 +82,14 @@ def connect_clients(port: int, control: Connection) -> Samples:
 
 
 class Observer:
-    """Runs `observe` in a process of its own, until `finish` is called."""
+    """Runs `observe` in a process of its own, until `finish` is called. It keeps copies of open sockets."""
 
-    def __init__(self, observe: Callable[[int, Connection], Samples], port: int) -> None:
+    def __init__(self, observe: Callable[[Connection], Samples]) -> None:
         self.control, remote = PROCESSES.Pipe()
 
         def run() -> None:
             signal.signal(signal.SIGTERM, signal.SIG_DFL)
-            remote.send(observe(port, remote))
+            remote.send(observe(remote))
 
         self.process = PROCESSES.Process(target=run, daemon=True)
         self.process.start()
@@ -101,4 +110,4 @@ class Observer:
         except EOFError:
             pass
         self.process.kill()
-        raise mqtt.Failure("an unrelated client has lost its connection or got no answer")
+        raise Failure("an unrelated client has lost its connection or got no answer")

@@ -8,8 +8,8 @@ import signal
 import socket
 import subprocess
 import time
-import urllib.request
 from collections.abc import Callable
+from http.client import HTTPConnection
 from typing import Self
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
@@ -18,9 +18,8 @@ HOST = "127.0.0.1"
 # Maximum time in seconds for a start, a failover or a query, also on an overloaded machine.
 TIMEOUT = 300
 
-# Abstract sockets that keep other runs of this script from choosing the same ports.
+# Abstract sockets that keep other benchmarks from choosing the same ports.
 RESERVATIONS: list[socket.socket] = []
-OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
 class Failure(Exception):
@@ -32,7 +31,7 @@ def free_port() -> int:
     while True:
         port, reservation = random.randrange(10_000, 32_000), socket.socket(socket.AF_UNIX)
         with contextlib.suppress(OSError), socket.socket() as tcp, socket.socket(type=socket.SOCK_DGRAM) as udp:
-            reservation.bind(f"\0dunlin-connectors-{port}")
+            reservation.bind(f"\0dunlin-bench-{port}")
             tcp.bind((HOST, port))
             udp.bind((HOST, port))
             RESERVATIONS.append(reservation)
@@ -40,9 +39,15 @@ def free_port() -> int:
         reservation.close()
 
 
-def http(port: int, path: str, body: bytes | None = None, timeout: float = TIMEOUT) -> bytes:
-    with OPENER.open(f"http://{HOST}:{port}{path}", body, timeout) as response:
-        return bytes(response.read())
+def http(port: int, path: str, form: bytes | None = None, timeout: float | None = TIMEOUT) -> bytes:
+    """Sends a GET request, or a POST request with a form. Returns the body of a successful response."""
+    with contextlib.closing(HTTPConnection(HOST, port, timeout)) as connection:
+        headers = {"content-type": "application/x-www-form-urlencoded"} if form else {}
+        connection.request("POST" if form else "GET", path, form, headers)
+        response = connection.getresponse()
+        if response.status >= 300:
+            raise OSError(f"{path}: status {response.status}")
+        return response.read()
 
 
 def output(*command: str) -> bytes:
@@ -76,10 +81,20 @@ def process_tree(root: int) -> dict[int, list[str]]:
 
 
 class Process:
-    """A program that runs, with its descendants, until the end of a `with` block."""
+    """A program that runs, with its descendants, until the end of a `with` block.
 
-    def __init__(self, command: list[str], log: pathlib.Path, stdin: int | None = None, stdout: int | None = None):
-        self.command, self.log, self.stdin, self.stdout = command, log, stdin, stdout
+    Linux may schedule each session as a group. `has_session` therefore changes the program's share of a busy CPU.
+    """
+
+    def __init__(
+        self,
+        command: list[str],
+        log: pathlib.Path,
+        stdin: int = subprocess.DEVNULL,
+        stdout: int | None = None,
+        has_session: bool = True,
+    ) -> None:
+        self.command, self.log, self.stdin, self.stdout, self.has_session = command, log, stdin, stdout, has_session
 
     def __enter__(self) -> Self:
         self.start()
@@ -90,8 +105,13 @@ class Process:
 
     def start(self) -> None:
         with open(self.log, "ab") as log:
-            stdin, stdout = self.stdin or subprocess.DEVNULL, self.stdout or log
-            self.child = subprocess.Popen(self.command, stdin=stdin, stdout=stdout, stderr=log, start_new_session=True)
+            self.child = subprocess.Popen(
+                self.command,
+                stdin=self.stdin,
+                stdout=self.stdout or log,
+                stderr=log,
+                start_new_session=self.has_session,
+            )
 
     def kill(self) -> None:
         """Sends SIGKILL to the process and its descendants."""
@@ -103,6 +123,12 @@ class Process:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
         self.child.wait()
+
+    def stop(self) -> None:
+        """Sends SIGTERM, and waits for a successful exit."""
+        self.child.terminate()
+        if self.child.wait(TIMEOUT) != 0:
+            raise self.failure(f"the process exited with status {self.child.returncode}")
 
     def exit_status(self) -> int | None:
         """Returns the exit code or signal without reaping the process, so that its CPU time stays readable."""
@@ -119,7 +145,7 @@ class Process:
 
         def holds() -> object:
             if (status := self.exit_status()) is not None:
-                raise Failure(f"{self.command[0]} exited with status {status}")
+                raise Failure(f"the process exited with status {status} before {event}")
             return condition()
 
         try:

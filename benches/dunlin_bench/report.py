@@ -1,48 +1,67 @@
-"""Parts that benches/speed and benches/scale share: the set-up of TLS, and the file of results."""
+"""Tables and result files."""
 
 import datetime
 import json
 import os
 import pathlib
 import platform
-import subprocess
+import re
+import statistics
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent
+from .processes import ROOT
 
-# Runs a program with the defaults of OpenSSL. The system's configuration may prefer a slower key exchange than X25519,
-# which would only affect Mosquitto.
-WITH_OPENSSL_DEFAULTS = ["env", "OPENSSL_CONF=/dev/null"]
+RESULTS = ROOT / "benches" / "results"
 
-
-def create_certificate(directory: pathlib.Path) -> None:
-    """Creates server.pem and server.key for 127.0.0.1, and ca.pem, which signs them. All keys are ECDSA P-256."""
-
-    def create(name: str, *options: str) -> None:
-        key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", f"{name}.key"]
-        command = ["openssl", "req", "-x509", *key, "-subj", f"/CN={name}", "-days", "1", "-out", f"{name}.pem"]
-        subprocess.run([*command, *options], cwd=directory, check=True, capture_output=True)
-
-    create("ca")
-    extensions = ["-addext", "subjectAltName=IP:127.0.0.1,DNS:localhost", "-addext", "basicConstraints=CA:FALSE"]
-    create("server", "-CA", "ca.pem", "-CAkey", "ca.key", *extensions)
+# The figures of one run, as they are saved.
+Report = dict[str, Any]
 
 
-def save(benchmark: str, results: object) -> None:
-    """Writes results to a new file in benches/results, with the time and a description of the machine."""
+class Table:
+    """Prints each line as soon as it is known. A column is a format specification, such as `>10`."""
+
+    def __init__(self, *columns: str, gap: str = " ") -> None:
+        self.columns, self.gap = columns, gap
+
+    def print(self, *cells: object) -> None:
+        line = self.gap.join(format(str(cell), column) for cell, column in zip(cells, self.columns, strict=True))
+        print(line.rstrip(), flush=True)
+
+
+def print_table(rows: Sequence[Sequence[object]], gap: str = "  ") -> None:
+    """Prints complete rows in columns that are as wide as their contents."""
+    table = Table(*(f"<{max(len(str(it)) for it in column)}" for column in zip(*rows)), gap=gap)
+    for row in rows:
+        table.print(*row)
+
+
+def number(value: float | None) -> str:
+    if value is None:
+        return "-"
+    return f"{value:.2f}" if value < 100 else f"{value:.0f}"
+
+
+def figure(report: Any, path: str) -> float | None:
+    """Returns the value at a path such as `latency.p99_us`, or None if the report has none."""
+    for key in path.split("."):
+        report = (report or {}).get(key)
+    return None if report is None else float(report)
+
+
+def median(reports: Iterable[Report], path: str) -> float | None:
+    """Returns the median of a figure, or None if a run has no such value."""
+    figures = [figure(report, path) for report in reports]
+    return None if None in figures else statistics.median(it for it in figures if it is not None)
+
+
+def save(benchmark: str, content: Mapping[str, object], directory: pathlib.Path = RESULTS, **host: str) -> None:
+    """Writes a new file with the time, a description of the machine to which `host` adds, and the content."""
     now = datetime.datetime.now(datetime.UTC)
-    folder = ROOT / "benches" / "results"
-    folder.mkdir(exist_ok=True)
-    path = folder / f"{benchmark}-{now:%Y%m%d-%H%M%S}.json"
-    document = {"at": now.isoformat(timespec="seconds"), "host": host(), "results": results}
+    cpu = re.search(r"^model name\s*: (.*)", pathlib.Path("/proc/cpuinfo").read_text(), re.MULTILINE)
+    machine = {"cpu": cpu[1] if cpu else platform.machine(), "cpus": os.cpu_count(), "kernel": platform.release()}
+    document = {"at": now.isoformat(timespec="seconds"), "host": machine | host, **content}
+    directory.mkdir(exist_ok=True)
+    path = directory / f"{benchmark}-{now:%Y%m%d-%H%M%S}.json"
     path.write_text(json.dumps(document, indent=1) + "\n")
-    print(f"results: {path.relative_to(ROOT)}")
-
-
-def host() -> dict[str, object]:
-    info = pathlib.Path("/proc/cpuinfo").read_text().splitlines()
-    models = [line.split(":", 1)[1].strip() for line in info if line.startswith("model name")]
-    return {
-        "cpu": models[0] if models else platform.machine(),
-        "cpus": os.cpu_count(),
-        "kernel": platform.release(),
-    }
+    print(f"results: {path.relative_to(ROOT) if path.is_relative_to(ROOT) else path}")

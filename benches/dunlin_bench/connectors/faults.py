@@ -16,6 +16,7 @@ import argparse
 import bisect
 import contextlib
 import ctypes
+import functools
 import os
 import pathlib
 import random
@@ -23,9 +24,11 @@ import time
 import tomllib
 from collections.abc import Iterator
 
-from .broker import Broker, cluster_tables, connector_table
-from .mqtt import SteadyPublisher
-from .processes import Failure, output, wait_until
+from ..brokers import Dunlin, cluster
+from ..processes import Failure, output, wait_until
+from ..report import print_table
+from .broker import SETTINGS, connector_table, connectors, wait_for_connectors, wait_until_drained
+from .clients import SteadyPublisher
 from .targets import Target
 
 FAULTS = ["server", "node", "network"]
@@ -53,8 +56,12 @@ def enter_network_namespace() -> None:
     output("ip", "link", "set", "lo", "up")
 
 
+def has_replica(node: Dunlin) -> bool:
+    return any(it >= 2 for it in node.metric("cluster_copies"))
+
+
 class Scenario:
-    def __init__(self, options: argparse.Namespace, target: Target, nodes: list[Broker]) -> None:
+    def __init__(self, options: argparse.Namespace, target: Target, nodes: list[Dunlin]) -> None:
         self.options, self.target, self.nodes = options, target, nodes
         self.publisher = SteadyPublisher([it.port for it in nodes], options.rate)
 
@@ -70,20 +77,20 @@ class Scenario:
         else:
             self.kill_node(has_publisher=number % 2 == 0)
 
-    def connector_node(self) -> Broker | None:
+    def connector_node(self) -> Dunlin | None:
         """Returns the node on which the connector works, unless that is a failover instance."""
-        working = [it["node"] for it in self.nodes[0].connectors() if it["state"] == "working"]
+        working = [it["node"] for it in connectors(self.nodes[0]) if it["state"] == "working"]
         return next((it for it in self.nodes if working == [it.name]), None)
 
-    def wait_for_cluster(self) -> Broker:
+    def wait_for_cluster(self) -> Dunlin:
         """Waits until all nodes have a replica, and returns the node that runs the connector."""
         for node in self.nodes:
             node.wait_until_ready()
         for node in self.nodes:
-            node.wait_until(f"{node.name} has a replica", node.has_replica)
-        found: list[Broker] = []
+            node.wait_until(f"{node.name} has a replica", functools.partial(has_replica, node))
+        found: list[Dunlin] = []
 
-        def find() -> list[Broker]:
+        def find() -> list[Dunlin]:
             found.extend(filter(None, [self.connector_node()]))
             return found
 
@@ -103,7 +110,7 @@ class Scenario:
         victim.kill()
 
         def has_failed_over() -> bool:
-            return any(it["node"] != victim.name and it["out"]["messages"] for it in other.connectors())
+            return any(it["node"] != victim.name and it["out"]["messages"] for it in connectors(other))
 
         other.wait_until("the connector delivers after the failover", has_failed_over)
         victim.start()
@@ -115,9 +122,9 @@ class Scenario:
 
         def has_caught_up() -> bool:
             later = self.publisher.sent - mark
-            return [
-                it["state"] == "working" and it["queued_messages"] < later for it in self.nodes[0].connectors()
-            ] == [True]
+            return [it["state"] == "working" and it["queued_messages"] < later for it in connectors(self.nodes[0])] == [
+                True
+            ]
 
         self.nodes[0].wait_until("the connector has caught up", has_caught_up)
         return mark
@@ -126,7 +133,7 @@ class Scenario:
         """Injects the faults, and yields the first ID after each recovery."""
         if len(self.nodes) > 1:
             self.wait_for_cluster()
-        self.nodes[0].wait_for_connectors()
+        wait_for_connectors(self.nodes[0])
         self.publisher.start()
         try:
             self.catch_up()
@@ -140,7 +147,7 @@ class Scenario:
         finally:
             self.publisher.is_stopping = True
         self.publisher.join()
-        self.nodes[0].wait_until("the queue is empty", self.nodes[0].is_drained)
+        wait_until_drained(self.nodes[0])
 
 
 def report(scenario: Scenario, fault: str, marks: list[int]) -> bool:
@@ -182,11 +189,10 @@ def report(scenario: Scenario, fault: str, marks: list[int]) -> bool:
         "duplicates": f"{sum(duplicates):,}, per fault {duplicates} (allowed: {allowed} each)",
         "reordered": f"{reordered:,} within a connection, {overtaken:,} in all ({target.order})",
     }
-    lines = [f"{target.name}, {fault}, {len(marks)} times: {'passed' if has_passed else 'FAILED'}"]
-    lines += [f"  {name:<15}{value}" for name, value in rows.items()]
+    print(f"{target.name}, {fault}, {len(marks)} times: {'passed' if has_passed else 'FAILED'}")
+    print_table([("", name, value) for name, value in rows.items()])
     if target.caveat and not has_passed:
-        lines.append(f"  {target.caveat}")
-    print("\n".join(lines), flush=True)
+        print(f"  {target.caveat}", flush=True)
     return has_passed
 
 
@@ -198,12 +204,13 @@ def run_fault(options: argparse.Namespace, system: type[Target], directory: path
         target = stack.enter_context(system(directory))
         target.wait_until_ready()
         connector = connector_table(options, target, "bench", "sensors/#", target.create_for_readings(TABLE))
-        names = ["a", "b", "c"]
-        tables = cluster_tables(names, options.takeover) if fault == "node" else [""]
-        nodes = [
-            stack.enter_context(Broker(options.binary, directory / name, table + connector))
-            for name, table in zip(names, tables)
-        ]
+        if fault == "node":
+            settings = SETTINGS | {"cluster.takeover": f"{options.takeover}s"}
+            nodes = cluster(options.binary, directory, settings, tables=connector, has_session=True)
+        else:
+            nodes = [Dunlin(options.binary, directory / "broker", SETTINGS, tables=connector, has_session=True)]
+        for node in nodes:
+            stack.enter_context(node)
         scenario = Scenario(options, target, nodes)
         return report(scenario, fault, list(scenario.run(fault)))
 

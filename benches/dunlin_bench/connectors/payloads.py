@@ -11,8 +11,12 @@ import argparse
 import json
 import pathlib
 
-from .broker import DEAD_LETTER_TOPIC, Broker, connector_table
-from .mqtt import DeadLetters, publish_all, publish_packet
+from .. import mqtt
+from ..brokers import Dunlin
+from ..processes import TIMEOUT
+from ..report import print_table
+from .broker import DEAD_LETTER_TOPIC, SETTINGS, connector_table, connectors, wait_for_connectors, wait_until_drained
+from .clients import publish_all, publish_packet, read_dead_letters
 from .targets import Target
 
 VALUES = {
@@ -53,12 +57,6 @@ def show(value: bytes) -> str:
     return repr(value)[1:] if len(value) <= 48 else f"{repr(value[:10])[1:]}... ({len(value):,} bytes)"
 
 
-def print_table(rows: list[list[str]]) -> None:
-    widths = [max(map(len, column)) for column in zip(*rows)]
-    for row in rows:
-        print("  ".join(cell.ljust(width) for cell, width in zip(row, widths)).rstrip())
-
-
 def run(options: argparse.Namespace, system: type[Target], directory: pathlib.Path) -> bool:
     with system(directory) as target:
         target.wait_until_ready()
@@ -73,14 +71,15 @@ def run(options: argparse.Namespace, system: type[Target], directory: pathlib.Pa
             for source in ("payload", "json")
             for number, value in enumerate(VALUES.values())
         }
-        with Broker(options.binary, directory / "broker", tables) as broker:
+        with Dunlin(options.binary, directory / "broker", SETTINGS, tables=tables) as broker:
             broker.wait_until_ready()
-            broker.wait_for_connectors(len(places))
-            subscriber = DeadLetters(broker.port, DEAD_LETTER_TOPIC)
+            wait_for_connectors(broker, len(places))
+            subscriber = mqtt.Client(broker.port, "", timeout=TIMEOUT)
+            subscriber.subscribe(DEAD_LETTER_TOPIC)
             packets = [publish_packet(topic, number, data) for number, (topic, data) in enumerate(sent.items())]
             publish_all(broker.port, [(len(packets), b"".join(packets))])
-            broker.wait_until("the queues are empty", broker.is_drained)
-            letters = list(subscriber.read(sum(it["out"]["dead_letters"] for it in broker.connectors())))
+            wait_until_drained(broker)
+            letters = list(read_dead_letters(subscriber, sum(it["out"]["dead_letters"] for it in connectors(broker))))
         stored = {name: target.values(name, part) for name, (_, part) in places.items()}
         problems = [f"the target contains {it}" for it in target.names() if "injected" in it]
 

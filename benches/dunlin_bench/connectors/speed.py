@@ -20,15 +20,18 @@ import statistics
 import time
 from dataclasses import dataclass
 
-from .broker import Broker, connector_table
-from .mqtt import WINDOW, Readings, publish_all
-from .processes import HOST, Failure, Process, wait_until
+from ..brokers import Dunlin
+from ..processes import HOST, Failure, Process, wait_until
+from ..report import Table
+from .broker import SETTINGS, connector_table, wait_for_connectors, wait_until_drained
+from .clients import WINDOW, Readings, publish_all
 from .targets import Target
 
 CONNECTOR, PIPELINE, BASELINE = "connector", "pipeline", "no subscriber"
 CHUNK_MESSAGES = WINDOW // 4
 # Interval in seconds at which the end of a run is detected.
 POLL_INTERVAL = 0.05
+TABLE = Table("<24", ">11", *[">10"] * 4, gap="")
 
 
 @dataclass
@@ -47,7 +50,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--variant", action="append", choices=[CONNECTOR, PIPELINE, BASELINE], help="default: all")
 
 
-def start_pipeline(stack: contextlib.ExitStack, broker: Broker, writer: list[str], messages: int) -> list[Process]:
+def start_pipeline(stack: contextlib.ExitStack, broker: Dunlin, writer: list[str], messages: int) -> list[Process]:
     subscriber = ["mosquitto_sub", "-h", HOST, "-p", str(broker.port), "-t", "sensors/#", "-q", "1"]
     subscriber += ["-c", "-i", "pipeline", "-F", "%t\t%p", "-C", str(messages)]
     reading, writing = os.pipe()
@@ -80,11 +83,11 @@ def measure(
         if variant == CONNECTOR:
             tables = connector_table(options, target, "bench", "sensors/#", config)
     with contextlib.ExitStack() as stack:
-        broker = stack.enter_context(Broker(options.binary, directory, tables))
+        broker = stack.enter_context(Dunlin(options.binary, directory, SETTINGS, tables=tables, has_session=True))
         broker.wait_until_ready()
         pipeline = start_pipeline(stack, broker, target.writer(name), messages) if variant == PIPELINE else []
         if variant == CONNECTOR:
-            broker.wait_for_connectors()
+            wait_for_connectors(broker)
 
         def cpu_seconds() -> list[float]:
             return [broker.cpu_seconds(), sum(it.cpu_seconds() for it in pipeline), target.cpu_seconds()]
@@ -92,7 +95,7 @@ def measure(
         before, begin = cpu_seconds(), time.monotonic()
         publish_all(broker.port, chunks)
         if variant == CONNECTOR:
-            broker.wait_until("the queue is empty", broker.is_drained, POLL_INTERVAL)
+            wait_until_drained(broker, POLL_INTERVAL)
         for process in pipeline:
             wait_for_exit(process)
         seconds, after = time.monotonic() - begin, cpu_seconds()
@@ -107,7 +110,7 @@ def measure(
 def print_row(label: str, results: list[Result]) -> None:
     rows = [(it.rate, it.broker, it.pipeline, it.broker + it.pipeline, it.server) for it in results]
     rate, *cpu = (statistics.median(column) for column in zip(*rows))
-    print(f"{label:<24}{rate:>11,.0f}" + "".join(f"{it:>10.2f}" for it in cpu), flush=True)
+    TABLE.print(label, f"{rate:,.0f}", *(f"{it:.2f}" for it in cpu))
 
 
 def run(options: argparse.Namespace, system: type[Target], directory: pathlib.Path) -> bool:
@@ -122,7 +125,7 @@ def run(options: argparse.Namespace, system: type[Target], directory: pathlib.Pa
         if not variants:
             raise Failure("there is no pipeline for this system")
         print(f"\n{target.name}: {options.messages:,} messages, CPU in µs per message")
-        print(f"{'':<24}{'messages/s':>11}" + "".join(f"{it:>10}" for it in ("broker", "pipeline", "both", "target")))
+        TABLE.print("", "messages/s", "broker", "pipeline", "both", "target")
         results: dict[str, list[Result]] = {it: [] for it in variants}
         for repetition in range(options.repeat):
             for number, variant in enumerate(variants):

@@ -11,7 +11,7 @@ import time
 import urllib.parse
 from typing import Any, ClassVar
 
-from .processes import HOST, ROOT, TIMEOUT, Process, free_port, http, output
+from ..processes import HOST, ROOT, TIMEOUT, Process, free_port, http, output
 
 # MQTT topics with the value that was stored for each.
 Values = list[tuple[str, bytes | None]]

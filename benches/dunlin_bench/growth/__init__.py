@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Measures how much the large operations of one client or operator delay all other clients.
 
     benches/growth --binary target/release/dunlin --size 20000
@@ -10,27 +9,21 @@ latency of the pair over all runs, and the longest wait of a new client. Brokers
 and use free loopback ports. The full size needs about 6 GiB of memory.
 """
 
-import argparse
 import pathlib
-import resource
-import signal
-import sys
 import tempfile
 
-sys.dont_write_bytecode = True
+from .. import command
+from ..report import save
+from .data import DataSets
+from .report import Row, print_header, print_row
+from .runner import Runner
+from .stages import STAGES
 
 
-def main() -> None:
-    from bench_common import save
-    from growth_bench import report
-    from growth_bench.data import DataSets
-    from growth_bench.runner import Runner
-    from growth_bench.stages import STAGES
-
+def main() -> bool:
     cases = {case.name: case for stage in STAGES for case in stage.cases}
     epilog = "cases:\n" + "\n".join(f"  {name:18}{case.summary}" for name, case in cases.items())
-    formatter = argparse.RawDescriptionHelpFormatter
-    parser = argparse.ArgumentParser(description=__doc__, epilog=epilog, formatter_class=formatter)
+    parser = command.parser(__doc__, epilog)
     parser.add_argument("--binary", metavar="PATH", type=pathlib.Path, required=True)
     parser.add_argument("--before", metavar="PATH", type=pathlib.Path, help="earlier binary to compare with")
     parser.add_argument("--size", type=int, default=1_000_000, help="number of sessions, retained messages or filters")
@@ -44,32 +37,23 @@ def main() -> None:
     options = parser.parse_args()
     if options.size < 1000 or options.runs < 1:
         parser.error("--size must be at least 1000, and --runs at least 1")
-    # An exception stops the processes that were started.
-    for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGINT):
-        signal.signal(number, lambda received, _: sys.exit(128 + received))
-    _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
-
     given = {"before": options.before, "binary": options.binary}
-    binaries = {label: path.resolve() for label, path in given.items() if path}
-    results: dict[str, list[report.Row]] = {}
+    binaries = {label: str(path.resolve()) for label, path in given.items() if path}
+    results: dict[str, list[Row]] = {}
     with tempfile.TemporaryDirectory(prefix="dunlin-growth-") as temporary:
         scratch = pathlib.Path(temporary)
         # The earlier binary writes the data, because both can read it.
         data = DataSets((options.data or scratch / "prepared").resolve(), next(iter(binaries.values())), scratch)
         for label, binary in binaries.items():
-            report.print_header(binary)
+            print_header(binary)
             runner = Runner(binary, scratch, data, options.size, options.runs, options.cap)
             results[label] = []
             for stage in STAGES:
                 for row in runner.run(stage, options.cases):
-                    report.print_row(row)
+                    print_row(row)
                     results[label].append(row)
     if not options.no_save:
         rows = {label: [row.to_json() for row in rows] for label, rows in results.items()}
-        save("growth", {"size": options.size, "runs": options.runs, "cap_seconds": options.cap, **rows})
-    sys.exit(1 if any(row.error for row in results["binary"]) else 0)
-
-
-if __name__ == "__main__":
-    main()
+        content = {"size": options.size, "runs": options.runs, "cap_seconds": options.cap, **rows}
+        save("growth", {"results": content})
+    return not any(row.error for row in results["binary"])

@@ -2,7 +2,8 @@
 
 import base64
 
-from . import mqtt, retained
+from .. import mqtt
+from . import retained
 from .case import Context
 from .data import OPEN_ACL
 
@@ -64,7 +65,7 @@ def publish_with_many_rules(context: Context) -> None:
         rules = "".join(map(rule.format, range(count)))
         context.broker.write_files({"access.acl_file": f"{PAIR_RULE}user ada\n{rules}"})
         context.broker.reload()
-        client = mqtt.Client(context.broker.port, kind, "ada")
+        client = mqtt.Client(context.broker.port, kind, ["ada"])
         for _ in context.runs():
             with context.measure(f"{MESSAGES_PER_WRITE} messages, {count} {kind}"):
                 client.send(messages)

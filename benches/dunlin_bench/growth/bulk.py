@@ -2,7 +2,7 @@
 
 import time
 
-from . import mqtt
+from .. import mqtt
 from .case import Context
 
 CLIENTS, FILTERS_PER_PACKET = 1000, 100
@@ -54,9 +54,7 @@ def large_payloads(context: Context) -> None:
             with context.measure(f"{size / 1e6:g} MB to {subscriber_count}") as figures:
                 publisher.send(message)
                 for subscriber in subscribers:
-                    left = subscriber.expect_header(mqtt.PUBLISH)
-                    while left:
-                        left -= len(subscriber.read(min(left, 1 << 16)))
+                    subscriber.skip_message(1 << 16)
                 figures["rss_mib"] = context.broker.resident_mib()
     with context.measure("idle afterwards, still connected") as figures:
         time.sleep(min(RELEASE_SECONDS, context.cap / 2, context.size / 20_000))

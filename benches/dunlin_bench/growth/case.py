@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from multiprocessing.connection import Connection
 
+from ..brokers import Settings
 from .broker import Broker
 from .data import DataSet
 
@@ -71,6 +72,6 @@ class Stage:
 
     cases: list[Case]
     data: DataSet | None = None
-    settings: Mapping[str, str] = field(default_factory=dict)
+    settings: Settings = field(default_factory=dict)
     # Returns the files of the broker for a size.
     files: Callable[[int], Mapping[str, str]] = lambda _: {}

@@ -3,7 +3,6 @@
 import os
 import pathlib
 import shutil
-import signal
 import socket
 import sys
 import tempfile
@@ -11,9 +10,10 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from . import mqtt
+from .. import mqtt
+from ..observers import PROCESSES
+from ..processes import Failure
 from .broker import Broker
-from .observers import PROCESSES
 
 CREATING_PROCESSES = 3
 # Number of connections or messages that wait for the same write to the disk.
@@ -34,7 +34,7 @@ def create_sessions(broker: Broker, count: int) -> None:
             sockets = []
             for number in numbers[first : first + BATCH]:
                 filters = [f"device/{number}/command", f"group/{number % 1000}/+", "all/#"]
-                connect = mqtt.connect(f"s{number:08}", is_persistent=True)
+                connect = mqtt.connect(f"s{number:08}", expiry=mqtt.FOREVER)
                 sockets.append(connection := socket.socket(socket.AF_UNIX))
                 connection.connect(path)
                 connection.sendall(connect + mqtt.subscribe(filters, qos=1) + mqtt.DISCONNECT)
@@ -49,12 +49,12 @@ def create_sessions(broker: Broker, count: int) -> None:
         process.start()
     for process in processes:
         process.join()
-    if (created := broker.metric("subscriptions")) != 3 * count:
-        raise mqtt.Failure(f"{count} sessions have {created} subscriptions")
+    if (created := int(broker.metric("subscriptions")[0])) != 3 * count:
+        raise Failure(f"{count} sessions have {created} subscriptions")
 
 
 def create_retained(broker: Broker, count: int) -> None:
-    client, step = mqtt.Client(broker.port, "writer", "writer"), 4 * BATCH
+    client, step = mqtt.Client(broker.port, "writer", ["writer"]), 4 * BATCH
     for first in range(0, count, step):
         numbers = range(first, min(first + step, count))
         client.send(b"".join(mqtt.publish(retained_topic(it), bytes(20), it - first + 1, True) for it in numbers))
@@ -81,7 +81,7 @@ class DataSets:
     """The prepared data directories in `directory`, which `binary` creates when they are first needed."""
 
     directory: pathlib.Path
-    binary: pathlib.Path
+    binary: str
     scratch: pathlib.Path
 
     def copy(self, data: DataSet, size: int, target: pathlib.Path) -> None:
@@ -103,12 +103,12 @@ class DataSets:
             files = {"access.acl_file": OPEN_ACL} if data == RETAINED else {}
             broker = Broker(self.binary, pathlib.Path(directory), {}, files)
             try:
-                if not broker.start(timeout=60):
-                    raise mqtt.Failure("the broker does not start")
+                if not broker.starts_within(60):
+                    raise Failure("the broker does not start")
                 data.create(broker, count)
-                broker.stop(signal.SIGTERM)
-            finally:
                 broker.stop()
+            finally:
+                broker.kill()
             self.directory.mkdir(parents=True, exist_ok=True)
             partial = target.with_suffix(f".{os.getpid()}")
             shutil.move(broker.directory / "data", partial)

@@ -2,15 +2,15 @@
 
 import dataclasses
 import math
-import pathlib
 import statistics
 from dataclasses import dataclass, field
 from typing import Self
 
+from ..observers import Samples
+from ..report import Table
 from .case import Run
-from .observers import Samples
 
-COLUMNS = "{:17} {:42} {:>4} {:>10} {:>9} {:>9} {:>7} {:>10}  {}"
+TABLE = Table("<17", "<42", ">4", ">10", ">9", ">9", ">7", ">10", "")
 
 
 @dataclass
@@ -59,10 +59,9 @@ class Row:
         return {name: round(it, 4) if isinstance(it, float) else it for name, it in fields if it is not None}
 
 
-def print_header(binary: pathlib.Path) -> None:
+def print_header(binary: str) -> None:
     print(f"\n{binary}")
-    titles = ["case", "operation", "runs", "duration", "pair p99", "pair max", "samples", "new client", ""]
-    print(COLUMNS.format(*titles).rstrip(), flush=True)
+    TABLE.print("case", "operation", "runs", "duration", "pair p99", "pair max", "samples", "new client", "")
 
 
 def print_row(row: Row) -> None:
@@ -71,9 +70,8 @@ def print_row(row: Row) -> None:
         return
     duration = f"> {row.seconds:g} s" if row.is_capped else milliseconds(row.seconds * 1000)
     pair = [milliseconds(row.pair_p99_ms), milliseconds(row.pair_max_ms), row.pair_samples or ""]
-    figures = " ".join(f"{name}={value}" for name, value in row.figures.items())
-    line = COLUMNS.format(row.case, row.operation, row.runs, duration, *pair, milliseconds(row.connect_max_ms), figures)
-    print(line.rstrip(), flush=True)
+    figures = "".join(f" {name}={value}" for name, value in row.figures.items())
+    TABLE.print(row.case, row.operation, row.runs, duration, *pair, milliseconds(row.connect_max_ms), figures)
 
 
 def milliseconds(value: float | None) -> str:

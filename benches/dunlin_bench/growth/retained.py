@@ -3,7 +3,7 @@
 import socket
 import time
 
-from . import mqtt
+from .. import mqtt
 from .case import Context
 from .data import retained_topic
 
@@ -18,9 +18,7 @@ def receive_all(context: Context, operation: str) -> None:
         client.send(mqtt.subscribe(["#"]))
         data = b""
         while last not in data:
-            if not (more := client.socket.recv(1 << 18)):
-                raise mqtt.Failure("the broker closed the connection")
-            data = data[-len(last) :] + more
+            data = data[-len(last) :] + client.receive(1 << 18)
     client.close()
 
 

@@ -7,21 +7,30 @@ import tempfile
 import time
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
+from multiprocessing.connection import Connection
 
+from .. import mqtt
+from ..observers import PROCESSES, Observer, Samples, connect_clients, exchange_messages
+from ..processes import Failure
 from .broker import Broker
 from .case import Case, Context, Run, Stage
 from .data import DataSets
-from .mqtt import Failure
-from .observers import PROCESSES, Observer, connect_clients, exchange_messages
 from .report import Row
 
 # Maximum seconds for a start that isn't measured, and for the preparations of a case.
 SETUP_TIMEOUT = 180
+MESSAGE_INTERVAL = 0.01
+
+
+def observe_pair(control: Connection, port: int) -> Samples:
+    publisher, subscriber = mqtt.Client(port, "pair-publisher"), mqtt.Client(port, "pair-subscriber")
+    subscriber.subscribe("pair/x")
+    return exchange_messages(control, publisher, subscriber, "pair/x", MESSAGE_INTERVAL)
 
 
 @dataclass(frozen=True)
 class Runner:
-    binary: pathlib.Path
+    binary: str
     scratch: pathlib.Path
     data: DataSets
     size: int
@@ -45,23 +54,24 @@ class Runner:
                         rows = [Row(case.name, "", error=str(error))]
                     # The broker may still be busy with an unfinished operation.
                     if any(row.error or row.is_capped for row in rows):
-                        broker.stop()
+                        broker.kill()
                     yield from rows
             finally:
-                broker.stop()
+                broker.kill()
 
     def restart(self, case: Case, broker: Broker) -> Row:
-        broker.stop()
+        broker.kill()
         start = time.monotonic()
-        if not broker.start(self.cap):
+        if not broker.starts_within(self.cap):
             return Row(case.name, "start", seconds=self.cap, runs=1, is_capped=True)
         seconds = time.monotonic() - start
         return Row(case.name, "start", seconds=seconds, runs=1, figures={"rss_mib": broker.resident_mib()})
 
     def observe(self, name: str, function: Callable[[Context], None], broker: Broker) -> list[Row]:
-        if not broker.child and not broker.start(SETUP_TIMEOUT):
+        if not broker.is_running and not broker.starts_within(SETUP_TIMEOUT):
             raise Failure(f"the broker is not ready after {SETUP_TIMEOUT} s")
-        pair, probe = Observer(exchange_messages, broker.pair_port), Observer(connect_clients, broker.probe_port)
+        pair = Observer(lambda control: observe_pair(control, broker.ports["pair"]))
+        probe = Observer(lambda control: connect_clients(control, broker.ports["probe"]))
         try:
             runs = self.execute(function, broker)
         finally:

@@ -3,12 +3,13 @@
 import json
 import urllib.parse
 
-from . import mqtt
+from .. import mqtt
+from ..processes import Failure
 from .case import Context
 
 
 def api_pages(context: Context) -> None:
-    sessions = context.broker.metric("subscriptions") // 3
+    sessions = int(context.broker.metric("subscriptions")[0]) // 3
     paths = {
         "100 clients": "/api/v1/clients",
         "100 subscriptions": "/api/v1/subscriptions",
@@ -32,7 +33,7 @@ def whole_list(context: Context) -> None:
                     break
                 query["after"] = page["next"]
         if count < context.size:
-            raise mqtt.Failure(f"the list has only {count} clients")
+            raise Failure(f"the list has only {count} clients")
 
 
 def fan_out(context: Context) -> None:

@@ -50,17 +50,17 @@ STAGES = [
     ),
     Stage(
         [Case("retained-limit", "reason code beyond limits.retained_messages", retained.beyond_limit)],
-        settings={"limits.retained_messages": str(retained.LIMIT)},
+        settings={"limits.retained_messages": retained.LIMIT},
     ),
     Stage(
         [
             Case("filters", "1000 clients add and remove SIZE filters in total", bulk.filters_of_many_clients),
             Case("one-client", "one client adds and removes SIZE / 10 filters", bulk.filters_of_one_client),
         ],
-        settings={"limits.subscriptions": "100000000"},
+        settings={"limits.subscriptions": 100_000_000},
     ),
     Stage(
         [Case("payloads", "payloads of up to SIZE * 250 bytes, and memory afterwards", bulk.large_payloads)],
-        settings={"limits.packet_size": '"256 MiB"', "limits.queued_bytes": '"1 GiB"'},
+        settings={"limits.packet_size": "256 MiB", "limits.queued_bytes": "1 GiB"},
     ),
 ]

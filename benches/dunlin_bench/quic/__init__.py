@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Compares MQTT over QUIC with TLS over TCP on a network with delay and packet loss.
 
 Each packet between a client and the broker is delayed by 50 ms, so a round trip takes 100 ms. Packets are lost
@@ -22,23 +21,25 @@ import contextlib
 import itertools
 import os
 import pathlib
-import signal
-import subprocess
 import sys
 import tempfile
 import time
-from typing import Any
 
-sys.dont_write_bytecode = True
+from .. import command
+from ..brokers import MOSQUITTO, Certificate
+from ..processes import Failure
+from ..report import RESULTS, Report, save
+from .network import Network
+from .report import errors, medians_ms, print_table
+from .runs import COLUMNS, Run
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent
 FIRST_PORT = 20_000
 # Time between the starts of two runs, so that their handshakes don't compete for the CPU.
 STAGGER_SECONDS = 0.023
 
 
 def parse_options() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = command.parser(__doc__)
     parser.add_argument("--binary", metavar="PATH", help="dunlin binary (default: a new release build)")
     parser.add_argument("--runs", type=int, default=5, help="runs per transport and loss rate (default: 5)")
     parser.add_argument("--delay", metavar="MS", type=float, default=50, help="one-way delay (default: 50)")
@@ -46,7 +47,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--connects", type=int, default=100, help="connections per run (default: 100)")
     parser.add_argument("--pairs", type=int, default=2, help="publishers and subscribers per run (default: 2)")
     parser.add_argument("--seconds", type=float, default=100, help="duration of the traffic (default: 100)")
-    parser.add_argument("--results", metavar="DIRECTORY", type=pathlib.Path, default=ROOT / "benches" / "results")
+    parser.add_argument("--results", metavar="DIRECTORY", type=pathlib.Path, default=RESULTS)
     parser.add_argument("--in-namespace", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
     if min(options.runs, options.connects, options.pairs, options.seconds) <= 0:
@@ -58,22 +59,21 @@ def parse_options() -> argparse.Namespace:
 def enter_namespace(binary: str | None) -> None:
     """Builds the binary if necessary, and restarts this script in a new network namespace."""
     if not binary:
-        subprocess.run(["cargo", "build", "--release", "-p", "dunlin"], cwd=ROOT, check=True)
-        binary = str(ROOT / "target" / "release" / "dunlin")
-    command = [sys.executable, *sys.argv, "--binary", binary, "--in-namespace"]
-    os.execvp("unshare", ["unshare", "--net", "--map-root-user", *command])
+        command.build("dunlin")
+        binary = str(command.RELEASE / "dunlin")
+    script = [sys.executable, "-B", *sys.argv, "--binary", binary, "--in-namespace"]
+    os.execvp("unshare", ["unshare", "--net", "--map-root-user", *script])
 
 
-def measure(options: argparse.Namespace, directory: pathlib.Path) -> dict[str, Any]:
-    from quic_bench.network import Network
-    from quic_bench.report import medians_ms
-    from quic_bench.runs import COLUMNS, Run, create_certificate, find_mosquitto
-
-    create_certificate(directory)
-    columns = [column for column in COLUMNS if column != "mosquitto" or find_mosquitto()]
+def measure(options: argparse.Namespace, directory: pathlib.Path) -> Report:
+    certificate = Certificate(directory)
+    columns = [column for column in COLUMNS if column != "mosquitto" or MOSQUITTO]
     conditions = itertools.product(range(options.runs), options.loss, columns)
-    runs = [Run(options.binary, it, loss, port, directory) for port, (_, loss, it) in enumerate(conditions, FIRST_PORT)]
-    reports: dict[float, dict[str, list[dict[str, Any]]]] = {loss: {it: [] for it in columns} for loss in options.loss}
+    runs = [
+        Run(options.binary, column, loss, port, directory, certificate)
+        for port, (_, loss, column) in enumerate(conditions, FIRST_PORT)
+    ]
+    reports: dict[float, dict[str, list[Report]]] = {loss: {it: [] for it in columns} for loss in options.loss}
     # The brokers stop first, which ends the load generators after an interruption.
     with (
         Network(options.delay / 1000, options.loss) as network,
@@ -104,28 +104,17 @@ def measure(options: argparse.Namespace, directory: pathlib.Path) -> dict[str, A
     return {"one_way_delay_ms": options.delay, "relay_lateness_p99_ms": network.lateness_p99_ms(), "results": results}
 
 
-def main() -> None:
-    from connector_bench.processes import Failure
-    from quic_bench import report
-
+def main() -> bool:
     options = parse_options()
     if not options.in_namespace:
         enter_namespace(options.binary)
-    # An exception stops the processes that were started.
-    for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGINT):
-        signal.signal(number, lambda received, _: sys.exit(128 + received))
     with tempfile.TemporaryDirectory(prefix="dunlin-quic-") as directory:
-        try:
-            content = measure(options, pathlib.Path(directory))
-        except Failure as failure:
-            sys.exit(str(failure))
+        content = measure(options, pathlib.Path(directory))
     print(f"One-way delay of {options.delay:g} ms, medians of {options.runs} runs")
-    report.print_table(content["results"])
+    print_table(content["results"])
     print(f"The relay delayed 99 % of the packets by at most {content['relay_lateness_p99_ms']} ms more.")
-    print(f"Results: {report.save(options.results, content)}")
-    if errors := report.errors(content["results"]):
-        sys.exit("\n".join(["The medians exclude these failed measurements:", *errors]))
-
-
-if __name__ == "__main__":
-    main()
+    congestion_control = pathlib.Path("/proc/sys/net/ipv4/tcp_congestion_control").read_text().strip()
+    save("quic", content, options.results, tcp_congestion_control=congestion_control)
+    if failed := errors(content["results"]):
+        raise Failure("\n".join(["the medians exclude these measurements:", *failed]))
+    return True

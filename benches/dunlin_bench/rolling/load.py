@@ -1,47 +1,18 @@
-#!/usr/bin/env python3
-"""Measures what clients with persistent sessions notice of a rolling restart or upgrade.
+"""Clients with persistent sessions that reconnect, and count what they lose."""
 
-Starts three nodes on this machine. Each client subscribes to a topic of its own, and
-publishers send to these topics at QoS 1 and 2. Then each node in turn gets SIGTERM, is
-started again, and becomes ready.
-
-A client that loses its connection tries a random node at once, and the next one if that
-node doesn't listen. After a refusal, it waits a second. An outage lasts from the first
-attempt to the CONNACK that accepts the client. The delay of a message lasts from its
-creation to its first delivery, so it also contains pauses in which clients stay connected.
-
-    benches/rolling                            restart target/release/dunlin
-    benches/rolling --upgrade-from old/dunlin  upgrade from another binary
-    benches/rolling --clients 100 --rate 50 target/debug/dunlin
-
-The exit code is 1 if a session or an acknowledged message was lost, a QoS 2 message was
-duplicated, or messages were reordered.
-"""
-
-import argparse
 import collections
-import contextlib
-import json
-import pathlib
 import random
-import resource
-import secrets
 import select
-import signal
 import socket
-import struct
-import subprocess
-import sys
-import tempfile
 import time
-import urllib.request
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent
+from .. import mqtt
+from ..mqtt import CONNACK, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, SUBACK, packet, variable_integer
+from ..processes import HOST, Failure
 
-# Maximum time in seconds for a node to start or stop, and for all clients to subscribe.
+# Maximum time in seconds for all clients to subscribe.
 TIMEOUT = 120
 # Time in seconds without a delivery after which missing messages count as lost.
 DELIVERY_TIMEOUT = 30
@@ -53,94 +24,6 @@ SETUP_WINDOW = 200
 PUBLISH_WINDOW = 16
 # Number of publishers for each QoS.
 PUBLISHERS = {1: 30, 2: 6}
-
-CONFIG = """\
-workers = {workers}
-data_dir = "{directory}/data"
-
-[[listeners]]
-address = "{host}:21883"
-
-[access]
-allow_anonymous = true
-
-[limits]
-connections_per_address = "unlimited"
-queued_messages = "unlimited"
-queued_bytes = "unlimited"
-
-[logging]
-connections = false
-
-[admin]
-address = "{host}:29883"
-
-[cluster]
-name = "node-{number}"
-address = "{host}:27883"
-advertise = ["{host}:27883"]
-secret = "{secret}"
-join = {seeds}
-"""
-
-CONNACK, PUBLISH, PUBACK, PUBREC, PUBREL, PUBCOMP, SUBACK = 2, 3, 4, 5, 6, 7, 9
-
-
-class Node:
-    def __init__(self, host: str, directory: pathlib.Path, binary: str) -> None:
-        self.host, self.directory = host, directory
-        self.process = self.spawn(binary)
-
-    def spawn(self, binary: str) -> "subprocess.Popen[bytes]":
-        with open(self.directory / "log", "ab") as log:
-            command = [binary, "serve", "--config", str(self.directory / "dunlin.toml")]
-            return subprocess.Popen(command, stdout=log, stderr=log)
-
-    def wait_until_ready(self) -> None:
-        deadline = time.monotonic() + TIMEOUT
-        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        while time.monotonic() < deadline and self.process.poll() is None:
-            url = f"http://{self.host}:29883/readyz"
-            with contextlib.suppress(OSError), opener.open(url, timeout=1):
-                return
-            time.sleep(0.1)
-        log = (self.directory / "log").read_text(errors="replace")
-        sys.exit(f"a node did not become ready:\n{log[-4000:]}")
-
-
-def roll(nodes: list[Node], binary: str, pause: float) -> None:
-    """Restarts the nodes one at a time with this binary."""
-    time.sleep(pause)
-    for number, node in enumerate(nodes):
-        begin = time.monotonic()
-        node.process.send_signal(signal.SIGTERM)
-        if node.process.wait(TIMEOUT) != 0:
-            sys.exit(f"node-{number} exited with code {node.process.returncode}")
-        stopped = time.monotonic()
-        node.process = node.spawn(binary)
-        node.wait_until_ready()
-        ready = time.monotonic()
-        print(f"node-{number}: stopped in {stopped - begin:.1f} s, ready in {ready - stopped:.1f} s", flush=True)
-        time.sleep(pause)
-
-
-def packet(first: int, body: bytes) -> bytes:
-    assert len(body) < 128
-    return bytes([first, len(body)]) + body
-
-
-def text(value: str) -> bytes:
-    return struct.pack("!H", len(value)) + value.encode()
-
-
-def variable_integer(data: bytes, at: int) -> tuple[int, int]:
-    """Returns the number at an offset, and the offset after it. Raises IndexError if it is incomplete."""
-    value = shift = 0
-    while True:
-        value |= (data[at] & 127) << shift
-        at, shift = at + 1, shift + 7
-        if data[at - 1] < 128:
-            return value, at
 
 
 @dataclass
@@ -178,10 +61,10 @@ class Client:
 
 
 class Load:
-    def __init__(self, hosts: list[str], subscribers: int) -> None:
-        self.hosts, self.subscribers = hosts, subscribers
+    def __init__(self, ports: list[int], subscribers: int) -> None:
+        self.ports, self.subscribers = ports, subscribers
         count = subscribers + sum(PUBLISHERS.values())
-        self.clients = [Client(number, number % len(hosts)) for number in range(count)]
+        self.clients = [Client(number, number % len(ports)) for number in range(count)]
         first = subscribers + PUBLISHERS[1]
         self.publishers = {1: self.clients[subscribers:first], 2: self.clients[first:]}
         self.poller = select.epoll()
@@ -196,23 +79,21 @@ class Load:
         client.sock = socket.socket()
         client.sock.setblocking(False)
         client.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        client.sock.connect_ex((self.hosts[client.node], 21883))
+        client.sock.connect_ex((HOST, self.ports[client.node]))
         self.by_descriptor[client.sock.fileno()] = client
         self.poller.register(client.sock, select.EPOLLIN)
         client.unread = client.unsent = b""
-        # No keep alive, and a session expiry interval of an hour.
-        header = text("MQTT") + b"\5\0\0\0" + b"\5\x11" + struct.pack("!I", 3600)
-        self.send(client, packet(0x10, header + text(f"client-{client.number}")))
+        self.send(client, mqtt.connect(f"client-{client.number}", expiry=3600))
 
     def reconnect(self, client: Client, pause: float) -> None:
         assert client.sock
         del self.by_descriptor[client.sock.fileno()]
         client.sock.close()
         client.sock = None
-        client.node = (client.node + 1) % len(self.hosts)
+        client.node = (client.node + 1) % len(self.ports)
         if client.is_connected:
             client.is_connected, client.lost_at = False, time.monotonic()
-            client.node = self.random.randrange(len(self.hosts))
+            client.node = self.random.randrange(len(self.ports))
         if pause:
             self.paused.append((time.monotonic() + pause, client))
         else:
@@ -269,7 +150,7 @@ class Load:
             self.receive(client, first >> 1 & 3, body)
         elif kind == PUBREL:
             client.unreleased.discard(packet_id)
-            self.send(client, packet(PUBCOMP << 4, packet_id))
+            self.send(client, packet(PUBCOMP, packet_id))
         elif kind in (PUBACK, PUBREC, PUBCOMP) and packet_id in client.in_flight:
             number, _ = client.in_flight.pop(packet_id)
             if kind != PUBCOMP and body[2:3] >= b"\x80":
@@ -277,7 +158,7 @@ class Load:
             elif kind != PUBCOMP:
                 self.messages[number].is_acknowledged = True
                 if kind == PUBREC:
-                    client.in_flight[packet_id] = (number, packet(PUBREL << 4 | 2, packet_id))
+                    client.in_flight[packet_id] = (number, packet(PUBREL, packet_id, 2))
                     self.send(client, client.in_flight[packet_id][1])
             self.publish(client)
 
@@ -289,7 +170,7 @@ class Load:
             client.outages.append(time.monotonic() - client.lost_at)
             client.lost_at = None
         if not client.is_subscribed:
-            self.send(client, packet(0x82, b"\xff\xff\0" + text(f"rolling/{client.number}") + b"\2"))
+            self.send(client, mqtt.subscribe([f"rolling/{client.number}"], qos=2, packet_id=0xFFFF))
         for _, repeated in client.in_flight.values():
             duplicate = 8 if repeated[0] >> 4 == PUBLISH else 0
             self.send(client, bytes([repeated[0] | duplicate]) + repeated[1:])
@@ -298,7 +179,7 @@ class Load:
     def receive(self, client: Client, qos: int, body: bytes) -> None:
         at = 2 + int.from_bytes(body[:2], "big")
         packet_id, number = body[at : at + 2], int.from_bytes(body[-8:], "big")
-        self.send(client, packet((PUBACK if qos == 1 else PUBREC) << 4, packet_id))
+        self.send(client, packet(PUBACK if qos == 1 else PUBREC, packet_id))
         if qos == 2:
             if packet_id in client.unreleased:
                 return
@@ -327,10 +208,9 @@ class Load:
             number = client.backlog.popleft()
             message = self.messages[number]
             client.last_packet_id = client.last_packet_id % 65_000 + 1
-            packet_id = struct.pack("!H", client.last_packet_id)
-            body = text(f"rolling/{message.target}") + packet_id + b"\0" + struct.pack("!Q", number)
-            client.in_flight[packet_id] = (number, packet(PUBLISH << 4 | message.qos << 1, body))
-            self.send(client, client.in_flight[packet_id][1])
+            data = mqtt.publish(f"rolling/{message.target}", number.to_bytes(8), client.last_packet_id, qos=message.qos)
+            client.in_flight[client.last_packet_id.to_bytes(2)] = (number, data)
+            self.send(client, data)
 
     def poll(self) -> None:
         while self.paused and self.paused[0][0] <= time.monotonic():
@@ -346,7 +226,7 @@ class Load:
         deadline, started = time.monotonic() + TIMEOUT, 0
         while self.counts["subscribed"] < len(self.clients):
             if time.monotonic() > deadline:
-                sys.exit(f"only {self.counts['subscribed']} clients have subscribed")
+                raise Failure(f"only {self.counts['subscribed']} clients have subscribed")
             for client in self.clients[started : self.counts["subscribed"] + SETUP_WINDOW]:
                 self.connect(client)
                 started += 1
@@ -372,84 +252,3 @@ class Load:
             # Late duplicates get a second to arrive.
             if is_complete and time.monotonic() - progress_at > 1:
                 return
-
-
-def distribution(seconds: list[float]) -> str:
-    if not seconds:
-        return "none"
-    ordered = sorted(seconds)
-    p50, p99 = (ordered[(len(ordered) - 1) * percent // 100] for percent in (50, 99))
-    within = 100 * sum(it <= 1 for it in ordered) / len(ordered)
-    return f"p50 {p50:.2f} s, p99 {p99:.2f} s, maximum {ordered[-1]:.2f} s; {within:.1f} % of {len(ordered)} within 1 s"
-
-
-def report(load: Load) -> bool:
-    """Prints the results, and returns whether all guarantees were kept."""
-    counts, clients = load.counts, load.clients
-    acknowledged = collections.Counter(it.qos for it in load.messages if it.is_acknowledged)
-    violations = {
-        "clients still offline": sum(not it.is_connected for it in clients),
-        "sessions lost": counts["sessions lost"],
-        "messages lost": sum(it.is_acknowledged and not it.is_delivered for it in load.messages),
-        "duplicated at QoS 2": counts["duplicated at QoS 2"],
-        "reordered": counts["reordered"],
-    }
-    rows = {
-        "outages": distribution([outage for it in clients for outage in it.outages]),
-        "longest outage per client": distribution([max(it.outages) for it in clients if it.outages]),
-        "delay of messages": distribution(load.delays),
-        "CONNECTs refused": counts["refused"],
-        "attempts without CONNACK": f"{counts['closed before CONNACK']} (node not listening, or stopping)",
-        "acknowledged": f"{acknowledged[1]} at QoS 1, {acknowledged[2]} at QoS 2, of {len(load.messages)}",
-        "duplicated at QoS 1": f"{counts['duplicated at QoS 1']} (allowed)",
-        **violations,
-    }
-    for name, value in rows.items():
-        print(f"{name:<27}{value}")
-    return not any(violations.values())
-
-
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("binary", nargs="?", default=str(ROOT / "target" / "release" / "dunlin"))
-    parser.add_argument("--upgrade-from", metavar="BINARY", help="binary that the nodes run before their restart")
-    parser.add_argument("--clients", type=int, default=10_000)
-    parser.add_argument("--rate", type=int, default=1_000, help="QoS 1 messages per second; QoS 2 adds a tenth")
-    parser.add_argument("--pause", type=float, default=10, help="seconds between a node's start and the next stop")
-    parser.add_argument("--workers", type=int, default=1)
-    parser.add_argument("--keep", metavar="DIRECTORY", type=pathlib.Path, help="new directory for data and logs")
-    options = parser.parse_args()
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    # Each node has its own loopback address, so that all can use the same ports.
-    network = f"127.{random.randrange(1, 255)}.{random.randrange(255)}"
-    hosts = [f"{network}.{number}" for number in (1, 2, 3)]
-    seeds = json.dumps([f"{host}:27883" for host in hosts])
-    common = {"workers": options.workers, "secret": secrets.token_hex(32), "seeds": seeds}
-    nodes: list[Node] = []
-    with tempfile.TemporaryDirectory(prefix="dunlin-rolling-") as temporary:
-        try:
-            for number, host in enumerate(hosts):
-                directory = pathlib.Path(options.keep or temporary, str(number)).resolve()
-                directory.mkdir(parents=True)
-                config = CONFIG.format(directory=directory, host=host, number=number, **common)
-                (directory / "dunlin.toml").write_text(config)
-                nodes.append(Node(host, directory, options.upgrade_from or options.binary))
-            for node in nodes:
-                node.wait_until_ready()
-            load = Load(hosts, options.clients)
-            load.subscribe_all()
-            with ThreadPoolExecutor() as executor:
-                rolled = executor.submit(roll, nodes, options.binary, options.pause)
-                load.publish_until(rolled.done, {1: options.rate, 2: options.rate // 10})
-                rolled.result()
-            load.wait_for_deliveries()
-        finally:
-            for node in nodes:
-                node.process.kill()
-                node.process.wait(TIMEOUT)
-    sys.exit(0 if report(load) else 1)
-
-
-if __name__ == "__main__":
-    main()

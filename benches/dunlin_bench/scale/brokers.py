@@ -5,46 +5,14 @@ import contextlib
 import dataclasses
 import os
 import pathlib
-import socket
 import tempfile
 from collections.abc import Iterator
 
-from bench_common import WITH_OPENSSL_DEFAULTS, create_certificate
-from connector_bench.processes import HOST, Process, free_port
+from ..brokers import Broker, Certificate, Dunlin, Mosquitto, Settings, private_file, unlimited
 
-BROKER_CPU, CLIENT_CPU = 0, 1
-
-DUNLIN_TOML = """\
-workers = 1
-data_dir = "{directory}/data"
-admin.address = "{host}:{admin_port}"
-logging.level = "warn"
-limits.connections = 19000
-limits.handshakes_per_second = "unlimited"
-access.allow_anonymous = {anonymous}
-{password_file}
-[[listeners]]
-address = "{host}:{port}"
-"""
-DUNLIN_TRANSPORTS = {
-    "tcp": "",
-    "tls": 'tls = {{ certificate = "{directory}/server.pem", key = "{directory}/server.key" }}\n',
-    "ws": 'protocol = "websockets"\n',
-}
-
-MOSQUITTO_CONF = """\
-user root
-log_type error
-set_tcp_nodelay true
-allow_anonymous {anonymous}
-{password_file}
-listener {port} {host}
-"""
-MOSQUITTO_TRANSPORTS = {
-    "tcp": "",
-    "tls": "certfile {directory}/server.pem\nkeyfile {directory}/server.key\n",
-    "ws": "protocol websockets\n",
-}
+BROKER_CPU, CLIENT_CPU = "0", 1
+TRANSPORTS = ["tcp", "tls", "ws"]
+SETTINGS = {"workers": 1, "logging.level": "warn", "limits.connections": 19_000, **unlimited("handshakes_per_second")}
 
 
 @dataclasses.dataclass(frozen=True)
@@ -54,12 +22,12 @@ class Setup:
     transport: str = "tcp"
     # Contents of the password file.
     users: str = ""
-    # TOML table of an authentication plugin, only for Dunlin.
-    plugin: str = ""
+    # Settings of an authentication plugin, only for Dunlin.
+    plugin: Settings = dataclasses.field(default_factory=dict)
 
 
 @dataclasses.dataclass(frozen=True)
-class Broker:
+class Candidate:
     name: str
     program: str
 
@@ -68,52 +36,36 @@ class Broker:
         return self.name != "mosquitto"
 
     @contextlib.contextmanager
-    def running(self, setup: Setup) -> Iterator[tuple[Process, int]]:
-        """Runs the broker on its CPU. Yields the process and the port."""
-        with tempfile.TemporaryDirectory(prefix="dunlin-scale-") as name:
-            directory, port = pathlib.Path(name), free_port()
-            command = [*WITH_OPENSSL_DEFAULTS, "taskset", "-c", str(BROKER_CPU), *self.configure(directory, port, setup)]
-            with Process(command, directory / "log") as process:
-                process.wait_until(f"{self.name} listens", lambda: is_listening(port), interval=0.02)
-                yield process, port
+    def running(self, setup: Setup) -> Iterator[Broker]:
+        """Runs the broker on its CPU."""
+        with (
+            tempfile.TemporaryDirectory(prefix="dunlin-scale-") as directory,
+            self.configure(pathlib.Path(directory), setup) as broker,
+        ):
+            broker.wait_until_listening()
+            yield broker
 
-    def configure(self, directory: pathlib.Path, port: int, setup: Setup) -> list[str]:
-        """Writes the files of the broker, and returns its command line."""
-        users = directory / "users"
-        users.touch(0o600)
-        users.write_text(setup.users)
-        if setup.transport == "tls":
-            create_certificate(directory)
+    def configure(self, directory: pathlib.Path, setup: Setup) -> Broker:
+        users, is_open = private_file(directory / "users", setup.users), not (setup.users or setup.plugin)
         if self.is_dunlin:
-            config, arguments = directory / "dunlin.toml", ["serve", "--config"]
-            template = DUNLIN_TOML + DUNLIN_TRANSPORTS[setup.transport]
-            password_file = f'access.password_file = "{users}"'
-        else:
-            config, arguments = directory / "mosquitto.conf", ["-c"]
-            template = MOSQUITTO_CONF + MOSQUITTO_TRANSPORTS[setup.transport]
-            password_file = f"password_file {users}"
-        text = template.format(
-            directory=directory,
-            host=HOST,
-            port=port,
-            admin_port=free_port(),
-            anonymous="false" if setup.users or setup.plugin else "true",
-            password_file=password_file if setup.users else "",
-        )
-        config.write_text(text + setup.plugin)
-        return [self.program, *arguments, str(config)]
+            settings = {**SETTINGS, "access.allow_anonymous": is_open, **setup.plugin}
+            settings |= {"access.password_file": users} if setup.users else {}
+            listener: Settings = {"protocol": "websockets"} if setup.transport == "ws" else {}
+            if setup.transport == "tls":
+                listener = Certificate(directory).dunlin
+            return Dunlin(self.program, directory, settings, listener, cpus=BROKER_CPU, has_session=True)
+        lines = ["log_type error", "set_tcp_nodelay true", f"allow_anonymous {str(is_open).lower()}"]
+        lines += [f"password_file {users}"] if setup.users else []
+        lines += ["protocol websockets"] if setup.transport == "ws" else []
+        lines += Certificate(directory).mosquitto if setup.transport == "tls" else []
+        return Mosquitto(self.program, directory, lines, cpus=BROKER_CPU, has_session=True)
 
 
-def selected(options: argparse.Namespace) -> list[Broker]:
+def selected(options: argparse.Namespace) -> list[Candidate]:
     programs = {"dunlin": options.binary, "before": options.before, "mosquitto": options.mosquitto}
-    return [Broker(name, program) for name, program in programs.items() if program]
+    return [Candidate(name, program) for name, program in programs.items() if program]
 
 
 def use_client_cpu() -> None:
     """Moves this process and its future children to the CPU of the clients."""
     os.sched_setaffinity(0, {CLIENT_CPU})
-
-
-def is_listening(port: int) -> bool:
-    with socket.create_connection((HOST, port), 1):
-        return True

@@ -3,8 +3,10 @@
 import socket
 import ssl
 import struct
+from collections.abc import Sequence
 
-from connector_bench.processes import HOST, Failure
+from .. import mqtt
+from ..processes import HOST, Failure
 
 CONNACK = b"\x20\x02\x00\x00"
 SUBACK = b"\x90\x03\x00\x01\x01"
@@ -26,26 +28,12 @@ TLS.verify_mode = ssl.CERT_NONE
 TLS.set_ecdh_curve("X25519")
 
 
-def packet(first_byte: int, body: bytes) -> bytes:
-    assert len(body) < 120, "one length byte must suffice, also for a WebSocket frame"
-    return bytes([first_byte, len(body)]) + body
+def connect(number: int, login: Sequence[str]) -> bytes:
+    return mqtt.connect(f"device-{number}", login, 4, KEEP_ALIVE_SECONDS)
 
 
-def string(text: str) -> bytes:
-    return struct.pack("!H", len(text)) + text.encode()
-
-
-def connect(client_id: str, login: tuple[str, str] | None = None) -> bytes:
-    header = string("MQTT") + struct.pack("!BBH", 4, 0xC2 if login else 0x02, KEEP_ALIVE_SECONDS)
-    return packet(0x10, header + b"".join(map(string, (client_id, *(login or ())))))
-
-
-def subscribe(client_id: str) -> bytes:
-    return packet(0x82, b"\x00\x01" + string(f"devices/{client_id}") + b"\x01")
-
-
-def publish(client_id: str, payload: bytes) -> bytes:
-    return packet(0x30, string(f"devices/{client_id}") + payload)
+def topic(number: int) -> str:
+    return f"devices/device-{number}"
 
 
 def new_socket(number: int) -> socket.socket:
@@ -57,39 +45,38 @@ def new_socket(number: int) -> socket.socket:
     return tcp
 
 
-class Client:
+class Device(mqtt.Client):
     """Blocking client that is connected and subscribed to its own topic."""
 
-    def __init__(self, port: int, transport: str, number: int, login: tuple[str, str] | None = None) -> None:
-        self.id, self.is_websocket = f"device-{number}", transport == "ws"
-        self.socket = new_socket(number)
-        self.socket.settimeout(TIMEOUT)
+    keep_alive = KEEP_ALIVE_SECONDS
+
+    def __init__(self, port: int, transport: str, number: int, login: Sequence[str] = ()) -> None:
+        self.transport, self.number = transport, number
+        super().__init__(port, f"device-{number}", login, 4, TIMEOUT)
+        self.subscribe(topic(number), qos=1)
+
+    def open(self, port: int, timeout: float | None) -> socket.socket:
+        self.socket = new_socket(self.number)
+        self.socket.settimeout(timeout)
         self.socket.connect((HOST, port))
-        if transport == "tls":
-            self.socket = TLS.wrap_socket(self.socket)
-        if self.is_websocket:
+        if self.transport == "ws":
             self.socket.sendall(UPGRADE)
             head = b""
             while not head.endswith(b"\r\n\r\n"):
-                head += self.read(1024)
+                head += self.receive(1024)
             if not head.startswith(b"HTTP/1.1 101"):
                 raise Failure(f"the broker refused the WebSocket upgrade: {head!r}")
-        self.request(connect(self.id, login), CONNACK)
-        self.request(subscribe(self.id), SUBACK)
+        return TLS.wrap_socket(self.socket) if self.transport == "tls" else self.socket
 
-    def request(self, request: bytes, expected: bytes) -> None:
-        if self.is_websocket:
-            # Binary frames. A mask of zeros leaves the payload unchanged.
-            request = bytes([0x82, 0x80 | len(request), 0, 0, 0, 0]) + request
-            expected = bytes([0x82, len(expected)]) + expected
-        self.socket.sendall(request)
-        response = b""
-        while len(response) < len(expected):
-            response += self.read(len(expected) - len(response))
-        if response != expected:
-            raise Failure(f"{self.id} received {response!r} instead of {expected!r}")
+    def send(self, packets: bytes) -> None:
+        if self.transport == "ws":
+            assert len(packets) < 126, "one length byte must suffice"
+            # A binary frame. A mask of zeros leaves the payload unchanged.
+            packets = bytes([0x82, 0x80 | len(packets), 0, 0, 0, 0]) + packets
+        super().send(packets)
 
-    def read(self, limit: int) -> bytes:
-        if received := self.socket.recv(limit):
-            return received
-        raise Failure(f"the broker closed the connection of {self.id}")
+    def expect_header(self, kind: int) -> int:
+        # Each response is short and has its own frame.
+        if self.transport == "ws" and self.read(2)[0] != 0x82:
+            raise Failure("expected a binary WebSocket frame")
+        return super().expect_header(kind)

@@ -16,19 +16,18 @@ import re
 import resource
 import time
 
-from connector_bench.processes import Failure
-
+from ..processes import Failure
+from ..report import Report
 from . import brokers
-from .clients import Client
-from .table import Report, Table
+from .clients import Device
+from .table import Medians
 
 # Time in seconds for the broker and the kernel to release temporary memory.
 SETTLE_TIME = 1
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    transports = list(brokers.DUNLIN_TRANSPORTS)
-    parser.add_argument("--transports", nargs="+", choices=transports, default=transports)
+    parser.add_argument("--transports", nargs="+", choices=brokers.TRANSPORTS, default=brokers.TRANSPORTS)
     parser.add_argument("--clients", nargs=2, type=int, default=[5_000, 18_000], metavar=("FEW", "MANY"))
 
 
@@ -37,7 +36,7 @@ def run(options: argparse.Namespace) -> list[object]:
     if not 0 < few < many:
         raise Failure("--clients needs a positive number and a larger one")
     brokers.use_client_cpu()
-    table = Table({"broker bytes": "broker_bytes", "kernel bytes": "kernel_bytes"})
+    table = Medians({"broker bytes": "broker_bytes", "kernel bytes": "kernel_bytes"})
     for transport in options.transports:
         for broker in brokers.selected(options):
             runs = [measure(broker, transport, few, many) for _ in range(options.runs)]
@@ -45,12 +44,12 @@ def run(options: argparse.Namespace) -> list[object]:
     return table.rows
 
 
-def measure(broker: brokers.Broker, transport: str, few: int, many: int) -> Report:
-    with broker.running(brokers.Setup(transport)) as (process, port), contextlib.ExitStack() as sockets:
+def measure(broker: brokers.Candidate, transport: str, few: int, many: int) -> Report:
+    with broker.running(brokers.Setup(transport)) as process, contextlib.ExitStack() as sockets:
         samples = []
         for numbers in (range(few), range(few, many)):
             for number in numbers:
-                sockets.enter_context(Client(port, transport, number).socket)
+                sockets.enter_context(Device(process.port, transport, number))
             time.sleep(SETTLE_TIME)
             samples.append(sample(process.child.pid))
     slopes = {key: (samples[1][key] - samples[0][key]) / (many - few) for key in samples[0]}

@@ -11,9 +11,8 @@ lines. Needs about 3 GiB of memory.
 import argparse
 import json
 
-from connector_bench.processes import output
-
-from .table import Table
+from ..processes import output
+from .table import Medians
 
 COLUMNS = {
     "seconds": "seconds",
@@ -31,7 +30,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> list[object]:
-    table = Table(COLUMNS)
+    table = Medians(COLUMNS)
     arguments = [f"--clients={options.clients}", f"--messages={options.messages}"]
     for name, program in {"dunlin": options.binary, "before": options.before}.items():
         if program:

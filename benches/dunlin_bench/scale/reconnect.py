@@ -16,35 +16,30 @@ share another one, so the results include some of their own delays.
 """
 
 import argparse
+import asyncio
 import base64
 import contextlib
 import hashlib
+import math
 import os
-import pathlib
-import subprocess
-import tempfile
+import re
+import socket
 from collections.abc import Iterator
+from multiprocessing.connection import Connection
 
-from bench_common import ROOT
-
+from ..brokers import PASSWORD, argon2_hash, auth_http, plugin
+from ..observers import PROCESSES, Observer, Samples, exchange_messages
+from ..processes import HOST
+from ..report import Report
 from . import brokers
-from .background import accepting_service, pair_latency
-from .clients import Client
+from .clients import Device, topic
 from .storm import Storm
-from .table import Report, Table
+from .table import Medians
 
 LOGINS = ["pbkdf2", "argon2", "http"]
-PASSWORD = "a password"
 PBKDF2_ROUNDS = 101
-
-PLUGIN = """
-[[plugins]]
-name = "auth-http"
-path = "{root}/plugins/dist/auth-http.wasm"
-grants.http = ["private:http://127.0.0.1:{port}"]
-config.url = "http://127.0.0.1:{port}/"
-config.body.json = {{ user = "%{{username}}", password = "%{{password}}" }}
-"""
+# Time in seconds between two messages of the pair.
+MESSAGE_INTERVAL = 0.002
 
 COLUMNS = {
     "seconds": "seconds",
@@ -65,7 +60,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> list[object]:
     brokers.use_client_cpu()
-    table = Table(COLUMNS)
+    table = Medians(COLUMNS)
     for login in options.logins:
         users = min(options.argon2_users, options.clients) if login == "argon2" else options.clients
         with prepared(login, users, options.binary) as setup:
@@ -81,7 +76,7 @@ def run(options: argparse.Namespace) -> list[object]:
 def prepared(login: str, users: int, dunlin: str) -> Iterator[brokers.Setup]:
     if login == "http":
         with accepting_service() as port:
-            yield brokers.Setup(plugin=PLUGIN.format(root=ROOT, port=port))
+            yield brokers.Setup(plugin=plugin("auth-http", auth_http(port)))
     else:
         # All users have the same hash, which saves time here. Brokers still verify each user separately.
         password_hash = argon2_hash(dunlin) if login == "argon2" else pbkdf2_hash()
@@ -95,23 +90,53 @@ def pbkdf2_hash() -> str:
     return f"$7${PBKDF2_ROUNDS}${base64.b64encode(salt).decode()}${base64.b64encode(digest).decode()}"
 
 
-def argon2_hash(dunlin: str) -> str:
-    with tempfile.TemporaryDirectory(prefix="dunlin-scale-") as directory:
-        file = pathlib.Path(directory, "users")
-        command = [dunlin, "passwd", "--password-stdin", str(file), "user"]
-        subprocess.run(command, input=f"{PASSWORD}\n", text=True, check=True, stdout=subprocess.DEVNULL)
-        return file.read_text().strip().removeprefix("user:")
+@contextlib.contextmanager
+def accepting_service() -> Iterator[int]:
+    """Runs an HTTP service that accepts every login at once. Yields its port."""
+
+    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with contextlib.suppress(asyncio.IncompleteReadError, OSError), contextlib.closing(writer):
+            while True:
+                length = re.search(rb"(?i)content-length: *(\d+)", await reader.readuntil(b"\r\n\r\n"))
+                await reader.readexactly(int(length[1]) if length else 0)
+                writer.write(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n")
+
+    async def serve() -> None:
+        await (await asyncio.start_server(answer, sock=listener, backlog=1024)).serve_forever()
+
+    with socket.create_server((HOST, 0)) as listener:
+        process = PROCESSES.Process(target=lambda: asyncio.run(serve()))
+        process.start()
+        try:
+            yield listener.getsockname()[1]
+        finally:
+            process.kill()
+            process.join()
 
 
-def measure(broker: brokers.Broker, setup: brokers.Setup, users: int, options: argparse.Namespace) -> dict[str, Report]:
+def percentiles(samples: Samples) -> Report:
+    latencies, shares = sorted(took for _, took in samples), {"p50_us": 0.5, "p99_us": 0.99, "max_us": 1}
+    return {key: latencies[round(share * (len(latencies) - 1))] * 1e6 for key, share in shares.items()}
+
+
+def measure(
+    broker: brokers.Candidate, setup: brokers.Setup, users: int, options: argparse.Namespace
+) -> dict[str, Report]:
+    def exchange(control: Connection) -> Samples:
+        # A lost message fails the run, because the observer then never finishes.
+        return exchange_messages(control, sender, receiver, topic(receiver.number), MESSAGE_INTERVAL, 8, math.inf)
+
     reports: dict[str, Report] = {}
-    with broker.running(setup) as (_, port):
-        sender, receiver = (Client(port, "tcp", options.clients + it, ("pair", PASSWORD)) for it in range(2))
-        with sender.socket, receiver.socket:
-            for state in ("cold", "warm"):
-                with pair_latency(sender, receiver) as finish:
-                    storm = Storm(port, options.clients, lambda number: (f"user-{number % users}", PASSWORD))
-                    with contextlib.closing(storm):
-                        report = storm.run(options.limit)
-                        reports[state] = {"clients": options.clients, "users": users, **report, "pair_latency": finish()}
+    with (
+        broker.running(setup) as process,
+        Device(process.port, "tcp", options.clients, ("pair", PASSWORD)) as sender,
+        Device(process.port, "tcp", options.clients + 1, ("pair", PASSWORD)) as receiver,
+    ):
+        for state in ("cold", "warm"):
+            # The observer starts first, so that it has no copies of the sockets of the storm.
+            pair = Observer(exchange)
+            storm = Storm(process.port, options.clients, lambda number: (f"user-{number % users}", PASSWORD))
+            with contextlib.closing(storm):
+                report = {"clients": options.clients, "users": users, **storm.run(options.limit)}
+                reports[state] = report | {"pair_latency": percentiles(pair.finish())}
     return reports

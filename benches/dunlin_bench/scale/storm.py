@@ -9,10 +9,10 @@ import socket
 import time
 from collections.abc import Callable
 
-from connector_bench.processes import HOST
-
+from .. import mqtt
+from ..processes import HOST
+from ..report import Report
 from . import clients
-from .table import Report
 
 # Time in seconds after which a client gives up an attempt.
 ATTEMPT_TIMEOUT = 10
@@ -82,9 +82,8 @@ class Storm:
         self.poller.register(attempt.socket, select.EPOLLOUT)
 
     def advance(self, attempt: Attempt) -> None:
-        client_id = f"device-{attempt.number}"
         if not attempt.expected:
-            attempt.socket.sendall(clients.connect(client_id, self.login(attempt.number)))
+            attempt.socket.sendall(clients.connect(attempt.number, self.login(attempt.number)))
             attempt.expected = clients.CONNACK
             self.poller.modify(attempt.socket, select.EPOLLIN)
             return
@@ -95,7 +94,7 @@ class Storm:
         elif not attempt.expected.startswith(attempt.received):
             self.fail(attempt, "refused")
         elif attempt.received == clients.CONNACK:
-            attempt.socket.sendall(clients.subscribe(client_id))
+            attempt.socket.sendall(mqtt.subscribe([clients.topic(attempt.number)], qos=1, version=4))
             attempt.expected, attempt.received = clients.SUBACK, b""
         elif attempt.received == clients.SUBACK:
             self.remove(attempt)

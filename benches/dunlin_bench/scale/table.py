@@ -1,28 +1,19 @@
 """Tables of medians."""
 
-import statistics
 from collections.abc import Mapping, Sequence
-from typing import Any
 
-Report = Mapping[str, Any]
+from ..report import Report, Table, median, number
 
 
-class Table:
+class Medians:
     """Prints a line for each row, and keeps the reports of all runs."""
 
     def __init__(self, columns: Mapping[str, str]) -> None:
         """`columns` maps each heading to the path of its value in a report, such as `latency.p99_us`."""
-        self.columns = columns
+        self.columns, self.table = columns, Table("<36", *[">15"] * len(columns))
         self.rows: list[object] = []
-        print(" " * 36, *(f"{heading:>15}" for heading in columns), flush=True)
+        self.table.print("", *columns)
 
     def add(self, name: str, runs: Sequence[Report]) -> None:
         self.rows.append({"row": name, "runs": runs})
-        medians = (statistics.median(figure(run, path) for run in runs) for path in self.columns.values())
-        cells = (f"{it:>15.2f}" if it % 1 and it < 100 else f"{it:>15.0f}" for it in medians)
-        print(f"{name:<36}", *cells, flush=True)
-
-
-def figure(report: Report, path: str) -> float:
-    key, _, rest = path.partition(".")
-    return figure(report[key], rest) if rest else float(report[key])
+        self.table.print(name, *(number(median(runs, path)).removesuffix(".00") for path in self.columns.values()))
