@@ -2,4 +2,4 @@
 
 pub mod dispatch;
 mod openapi;
-mod table;
+pub mod table;

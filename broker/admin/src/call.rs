@@ -7,7 +7,6 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::StatusCode;
 use hyper::body::Incoming;
-use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
 use crate::context::Admin;
@@ -57,14 +56,6 @@ impl Call {
     /// Returns the value of a Boolean parameter, or `None` if it is missing.
     pub fn flag(&self, name: &str) -> Option<bool> {
         self.text(name).map(|value| value == "true")
-    }
-
-    /// Parses the JSON body of the request.
-    ///
-    /// # Errors
-    /// An error response, if the body is not valid JSON or doesn't match `T`.
-    pub fn json<T: DeserializeOwned>(&self) -> Result<T, Reply> {
-        serde_json::from_slice(&self.body).map_err(|error| reply::bad_request(&error.to_string()))
     }
 }
 

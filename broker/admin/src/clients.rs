@@ -7,6 +7,5 @@ pub mod list;
 mod merge;
 mod order;
 mod page;
-mod public_format;
 pub mod subscriptions;
 mod summary;

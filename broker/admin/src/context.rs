@@ -9,7 +9,7 @@ pub mod records;
 mod tokens;
 
 pub use broker::Admin;
-pub use config::{ActiveConfig, ReloadRequest, Reloaded};
+pub use config::{ActiveConfig, ReloadError, ReloadRequest, Reloaded};
 pub use live_stats::{Counts, Flood, LiveStats};
 pub use mqtt::MqttEndpoint;
 pub use tokens::AdminTokens;

@@ -13,32 +13,23 @@ mod client;
 mod delivery;
 mod permission;
 mod recipients;
-mod step;
 
+use dunlin_api::explain::{Explanation, Step};
 use dunlin_codec::Qos;
 use dunlin_router::Publication;
 use dunlin_topic::TopicName;
-use hyper::StatusCode;
-use serde_json::{Value, json};
 
 use crate::bridge_state;
 use crate::call::Call;
 use crate::context::Admin;
 use crate::http::parameter::{NODE, Parameter, ParameterType};
-use crate::http::reply::{self, Reply};
-use crate::peers::replies::NodeReplies;
+use crate::http::reply::{self, Answer};
+use crate::peers::replies::{NodeReplies, NodeReply};
 use crate::route::Route;
 use client::Client;
 use recipients::PAYLOAD;
-use step::Step;
 
-pub const ROUTES: &[Route] = &[Route::get(
-    "explain",
-    "Explain whether a message from or to a client would be delivered",
-    |call| Box::pin(async move { explain(&call).await }),
-)
-.on_all_nodes(best_reply)
-.with_parameters(&[
+const PARAMETERS: &[Parameter] = &[
     Parameter::new("client", ParameterType::Text, "Client ID").required(),
     Parameter::new(
         "topic",
@@ -51,23 +42,39 @@ pub const ROUTES: &[Route] = &[Route::get(
         ParameterType::OneOf(&["publish", "receive"]),
         "Whether the client publishes the message or receives it; default publish",
     ),
-    Parameter::new("user", ParameterType::Text, "Assume a client with this user name, instead of looking for a session"),
-    Parameter::new("listener", ParameterType::Text, "Assume a client on this listener; default with user: the first one"),
+    Parameter::new(
+        "user",
+        ParameterType::Text,
+        "Assume a client with this user name, instead of looking for a session",
+    ),
+    Parameter::new(
+        "listener",
+        ParameterType::Text,
+        "Assume a client on this listener; default with user: the first one",
+    ),
     NODE,
-]),
-Route::get(
-    "recipients",
-    "Clients, bridges and webhooks on one node that get a message, with the state of their queues",
-    |call| Box::pin(async move { recipients::list(&call).await }),
-)
-.with_parameters(&[
-    Parameter::new("topic", ParameterType::Topic, "Topic name, with any mount point").required(),
-    NODE,
-])];
+];
 
-async fn explain(call: &Call) -> Reply {
+pub fn routes() -> Vec<Route> {
+    let about = "Explain whether a message from or to a client would be delivered";
+    let about_recipients = "Clients, bridges and webhooks on one node that get a message, with the state of their queues";
+    let topic = Parameter::new(
+        "topic",
+        ParameterType::Topic,
+        "Topic name, with any mount point",
+    );
+    vec![
+        Route::get("explain", about, explain)
+            .with_parameters(PARAMETERS)
+            .on_all_nodes(best_reply),
+        Route::get("recipients", about_recipients, recipients::list)
+            .with_parameters(&[topic.required(), NODE]),
+    ]
+}
+
+async fn explain(call: &Call) -> Answer<Explanation> {
     let (Some(client_id), Some(topic)) = (call.text("client"), call.text("topic")) else {
-        return reply::bad_request("client and topic are required");
+        return Err(reply::bad_request("client and topic are required"));
     };
     let receives = call.text("action") == Some("receive");
     let found = match (call.text("user"), call.text("listener")) {
@@ -94,12 +101,13 @@ async fn explain(call: &Call) -> Reply {
         Err(unknown) => vec![unknown],
     };
     let stops_at = steps.iter().position(|step| !step.passed);
-    reply::json(&json!({
-        "arrives": stops_at.is_none(),
-        "stops_at": stops_at,
-        "assumed": is_assumed,
-        "steps": steps.iter().map(Step::to_json).collect::<Vec<_>>(),
-    }))
+    Ok(Explanation {
+        arrives: stops_at.is_none(),
+        stops_at,
+        assumed: Some(is_assumed),
+        steps,
+        ..Explanation::default()
+    })
 }
 
 /// Describes a client that is a bridge or webhook whose remote system is down. Its session in this broker is connected
@@ -134,11 +142,8 @@ async fn publish_steps(call: &Call, client: &Client, topic: &str) -> Vec<Step> {
             message.publisher = session.id;
         }
         let plan = admin.dispatch.borrow_mut().plan(&message);
-        let (own, mut nodes) = tokio::join!(
-            recipients::on_this_node(admin, &plan),
-            recipients::on_other_nodes(call, &plan, topic.as_str())
-        );
-        nodes.insert(0, own);
+        let mut nodes = vec![recipients::on_this_node(admin, &plan)];
+        nodes.extend(recipients::on_other_nodes(call, &plan, topic.as_str()).await);
         let node_name = |store_id| recipients::node_name(admin, store_id);
         steps.extend(delivery::steps(&plan, &nodes, node_name));
     }
@@ -168,28 +173,20 @@ async fn receive_steps(admin: &Admin, client: &Client, topic: &str) -> Vec<Step>
 
 /// Returns the reply of the node that has the client's session. If no node has the session, prefers the reply of a node
 /// that knows the client's names, and then of one that recently refused the client.
-fn best_reply(answers: NodeReplies) -> Reply {
-    let first = |value: &Value| value.pointer("/steps/0").cloned().unwrap_or_default();
-    let is_known = |value: &&Value| first(value)["passed"] == true;
-    let has_session = |value: &&Value| is_known(value) && value["assumed"] != true;
-    // Nodes of version 0.2 ignore a given user name and describe the session instead.
-    let knows_users = |value: &&Value| value["assumed"].is_boolean();
+fn best_reply(answers: NodeReplies) -> Answer<Explanation> {
+    let is_known = |it: &Explanation| it.steps.first().is_some_and(|step| step.passed);
+    // Nodes of version 0.2 ignore a given user name and describe the session instead. They don't send `assumed`.
+    let has_session = |it: &Explanation| is_known(it) && it.assumed == Some(false);
     // The reply of a node that refused the client contains the reason, so its text is longer than that of other nodes.
-    let length = |value: &&Value| first(value)["text"].as_str().map(str::len);
-    let values = || answers.replies.iter().map(|answer| &answer.value);
-    match values()
-        .find(|value| has_session(value) && knows_users(value))
-        .or_else(|| values().find(is_known))
-        .or_else(|| values().max_by_key(length))
-    {
-        Some(value) if !value["error"].is_string() => {
-            let mut value = value.clone();
-            if let Some(fields) = value.as_object_mut() {
-                fields.insert("missing".into(), answers.missing.clone().into());
-            }
-            reply::json(&value)
-        }
-        Some(value) => reply::with_json(StatusCode::BAD_REQUEST, value),
-        None => reply::not_found("no node responded"),
-    }
+    let length = |it: &Explanation| it.steps.first().map(|step| step.text.len());
+    let all = || answers.replies.iter().filter_map(NodeReply::parse);
+    let best = all().find(has_session).or_else(|| all().find(is_known));
+    let Some(best) = best.or_else(|| all().max_by_key(length)) else {
+        return Err(match answers.replies.last().and_then(NodeReply::error) {
+            Some(error) => reply::bad_request(&error),
+            None => reply::not_found("no node responded"),
+        });
+    };
+    let missing = Some(answers.missing);
+    Ok(Explanation { missing, ..best })
 }

@@ -8,7 +8,7 @@
 //!                                        access  └─▶ api      /api/v1/...
 //!                                        checks
 //!  api          table of routes, OpenAPI, requests to all nodes
-//!  clients  topics  messages  explain  overview  cluster  operations  metrics     handlers by topic, each with its `ROUTES`
+//!  access  clients  topics  messages  explain  overview  cluster  operations  metrics     handlers by topic, each with its `routes`
 //!  route  call  types of routes and of the requests that match them
 //!  bridge_state state and queue of each bridge and webhook
 //!  queue_state  whether the queue of a client is full or drops messages
@@ -17,8 +17,9 @@
 //!  http         responses, event streams, parameters, authentication
 //! ```
 //!
-//! Each of these modules uses only modules below it. To add a route, add it to the `ROUTES` of the module for its
-//! topic, and describe its response in `api/shapes.json`.
+//! Each of these modules uses only modules below it. To add a route, add it to the `routes` of the module for its
+//! topic. The types that its handler takes and returns belong into `dunlin-api`; the OpenAPI description is generated
+//! from them.
 //!
 //! The server starts before the broker has read its sessions and messages from the store. Until the broker is ready, it
 //! answers health checks, and serves the dashboard's files and the metrics of a node without a majority. Other requests
@@ -47,9 +48,10 @@ mod route;
 mod server;
 mod topics;
 
+pub use api::table::openapi;
 pub use cluster::condition::exchange_conditions;
 pub use context::{
-    ActiveConfig, Admin, AdminTokens, LiveStats, MqttEndpoint, ReloadRequest, Reloaded,
+    ActiveConfig, Admin, AdminTokens, LiveStats, MqttEndpoint, ReloadError, ReloadRequest, Reloaded,
 };
 pub use peers::identity::is_api_request;
 pub use server::connections::{listen, serve_node};

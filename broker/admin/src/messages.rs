@@ -1,12 +1,9 @@
 //! API routes for messages: publishing, retained messages, and live views of topics, packets and dropped messages.
 
 pub mod drops;
-mod incident;
 pub mod payload;
 pub mod publish;
 mod publisher;
 pub mod retained;
 pub mod topics;
 pub mod trace;
-
-pub use incident::to_json as incident_json;

@@ -73,6 +73,11 @@ impl ClientQueueState {
     }
 }
 
+/// Converts a limit for the API: `usize::MAX`, which means unlimited, becomes `None`.
+pub fn finite(limit: usize) -> Option<u64> {
+    (limit < usize::MAX).then_some(limit as u64)
+}
+
 /// Returns whether a queue has dropped a message within the last seconds.
 pub fn is_recent(drops: &IncidentRecord) -> bool {
     drops.at.elapsed().unwrap_or_default() < DROPPING_TIME

@@ -1,24 +1,39 @@
 //! Routes of the API. The same tables route and validate requests and generate `openapi.json`.
 
-use std::future::Future;
 use std::pin::Pin;
 
 use dunlin_config::AdminRole;
 use dunlin_text::percent;
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::call::Call;
 use crate::http::parameter::Parameter;
-use crate::http::reply::Reply;
+use crate::http::reply::{self, Answer, Reply};
+use crate::http::stream::{self, Stream};
 use crate::peers::replies::NodeReplies;
 
-/// Handles a request that matched a route.
-pub type Handler = fn(Call) -> Pin<Box<dyn Future<Output = Reply>>>;
+/// Function that handles the requests of a route, and whose result is the type of the route's response.
+pub trait Handler<T>: AsyncFn(&Call) -> Answer<T> + Copy + Send + Sync + 'static {}
 
-/// Merges the replies of all nodes into one response.
-pub type Merge = fn(NodeReplies) -> Reply;
+impl<T, H: AsyncFn(&Call) -> Answer<T> + Copy + Send + Sync + 'static> Handler<T> for H {}
+
+type BoxedHandler = Box<dyn Fn(Call) -> Pin<Box<dyn Future<Output = Reply>>> + Send + Sync>;
+type Describe = fn(&mut SchemaGenerator) -> Schema;
+
+/// Successful response of a route.
+pub trait Response: 'static {
+    /// Media type and schema of the body; `None` if there is no body.
+    const CONTENT: Option<(&str, Describe)>;
+
+    fn into_reply(self) -> Reply;
+}
+
+/// Response without a body (204).
+pub struct NoContent;
 
 /// API route: method, path, parameters, required role and handler.
-#[derive(Clone, Copy)]
 pub struct Route {
     /// HTTP method: `GET`, `POST` or `DELETE`. `GET` routes also handle HEAD requests.
     pub method: &'static str,
@@ -30,31 +45,45 @@ pub struct Route {
     /// Minimum role of the caller's token.
     pub role: AdminRole,
     /// Query parameters that the route accepts.
-    pub parameters: &'static [Parameter],
-    pub handler: Handler,
+    pub parameters: Vec<Parameter>,
+    /// Schema of the request body, if the route takes one.
+    pub body: Option<Describe>,
+    /// [`Response::CONTENT`] of the response that API clients get.
+    pub content: Option<(&'static str, Describe)>,
+    pub handler: BoxedHandler,
     /// Function that merges the replies of all nodes; `None` if one node handles the request alone.
-    pub merge: Option<Merge>,
+    pub merge: Option<Box<dyn Fn(NodeReplies) -> Reply + Send + Sync>>,
     /// Whether the audit log includes the `topic` in the request body.
     pub logs_topic: bool,
 }
 
 impl Route {
     /// Creates a GET route for all roles that may read.
-    pub const fn get(path: &'static str, about: &'static str, handler: Handler) -> Self {
+    pub fn get<T: Response>(
+        path: &'static str,
+        about: &'static str,
+        handler: impl Handler<T>,
+    ) -> Self {
         Route {
             method: "GET",
             path,
             about,
             role: AdminRole::Read,
-            parameters: &[],
-            handler,
+            parameters: Vec::new(),
+            body: None,
+            content: T::CONTENT,
+            handler: Box::new(move |call| Box::pin(async move { to_reply(handler(&call).await) })),
             merge: None,
             logs_topic: false,
         }
     }
 
     /// Creates a POST route for operators. Requests are written to the audit log.
-    pub const fn post(path: &'static str, about: &'static str, handler: Handler) -> Self {
+    pub fn post<T: Response>(
+        path: &'static str,
+        about: &'static str,
+        handler: impl Handler<T>,
+    ) -> Self {
         Route {
             method: "POST",
             role: AdminRole::Operate,
@@ -62,8 +91,28 @@ impl Route {
         }
     }
 
+    /// Creates a [POST route](Self::post) whose handler also gets the JSON body of the request.
+    pub fn post_json<B: DeserializeOwned + JsonSchema, T: Response>(
+        path: &'static str,
+        about: &'static str,
+        handler: impl AsyncFn(&Call, B) -> Answer<T> + Copy + Send + Sync + 'static,
+    ) -> Self {
+        let parse_first = async move |call: &Call| match serde_json::from_slice(&call.body) {
+            Ok(body) => handler(call, body).await,
+            Err(error) => Err(reply::bad_request(&error.to_string())),
+        };
+        Route {
+            body: Some(B::json_schema),
+            ..Route::post(path, about, parse_first)
+        }
+    }
+
     /// Creates a DELETE route for operators. Requests are written to the audit log.
-    pub const fn delete(path: &'static str, about: &'static str, handler: Handler) -> Self {
+    pub fn delete<T: Response>(
+        path: &'static str,
+        about: &'static str,
+        handler: impl Handler<T>,
+    ) -> Self {
         Route {
             method: "DELETE",
             ..Route::post(path, about, handler)
@@ -72,19 +121,20 @@ impl Route {
 
     /// Sets the minimum role of the caller's token.
     #[must_use]
-    pub const fn with_role(self, role: AdminRole) -> Self {
+    pub fn with_role(self, role: AdminRole) -> Self {
         Route { role, ..self }
     }
 
     /// Sets the query parameters that the route accepts. Others are ignored.
     #[must_use]
-    pub const fn with_parameters(self, parameters: &'static [Parameter]) -> Self {
+    pub fn with_parameters(self, parameters: &[Parameter]) -> Self {
+        let parameters = parameters.to_vec();
         Route { parameters, ..self }
     }
 
     /// Includes the `topic` of the request body in the audit log.
     #[must_use]
-    pub const fn logs_topic(self) -> Self {
+    pub fn logs_topic(self) -> Self {
         Route {
             logs_topic: true,
             ..self
@@ -93,9 +143,19 @@ impl Route {
 
     /// Makes all nodes of the cluster handle requests that match the route. `merge` combines their replies.
     #[must_use]
-    pub const fn on_all_nodes(self, merge: Merge) -> Self {
+    pub fn on_all_nodes<T: Response>(self, merge: fn(NodeReplies) -> Answer<T>) -> Self {
         Route {
-            merge: Some(merge),
+            content: T::CONTENT,
+            merge: Some(Box::new(move |replies| to_reply(merge(replies)))),
+            ..self
+        }
+    }
+
+    /// Makes all nodes of the cluster handle requests that match the route, and responds with the first success.
+    #[must_use]
+    pub fn on_any_node(self) -> Self {
+        Route {
+            merge: Some(Box::new(NodeReplies::first_success)),
             ..self
         }
     }
@@ -133,12 +193,42 @@ impl Route {
     }
 }
 
+impl<T: Serialize + JsonSchema + 'static> Response for T {
+    const CONTENT: Option<(&str, Describe)> =
+        Some(("application/json", SchemaGenerator::subschema_for::<T>));
+
+    fn into_reply(self) -> Reply {
+        reply::json(&self)
+    }
+}
+
+impl<E: JsonSchema + 'static> Response for Stream<E> {
+    const CONTENT: Option<(&str, Describe)> =
+        Some((stream::MEDIA_TYPE, SchemaGenerator::subschema_for::<E>));
+
+    fn into_reply(self) -> Reply {
+        self.0
+    }
+}
+
+impl Response for NoContent {
+    const CONTENT: Option<(&str, Describe)> = None;
+
+    fn into_reply(self) -> Reply {
+        reply::no_content()
+    }
+}
+
+fn to_reply(answer: Answer<impl Response>) -> Reply {
+    answer.map_or_else(|other| other, Response::into_reply)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn arguments(pattern: &'static str, path: &str) -> Option<Vec<(&'static str, String)>> {
-        Route::get(pattern, "", |_| unreachable!()).match_path(path)
+        Route::get(pattern, "", async |_: &Call| Ok(NoContent)).match_path(path)
     }
 
     #[test]

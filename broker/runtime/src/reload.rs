@@ -1,6 +1,6 @@
 //! Reloads the configuration on SIGHUP, on request of the API, and when one of its files changes.
 
-use dunlin_admin::{Admin, ReloadRequest, Reloaded};
+use dunlin_admin::{Admin, ReloadError, ReloadRequest, Reloaded};
 use dunlin_config::{AcceptedConfig, Config, LoadedConfig, SettingChange};
 use dunlin_subsystems::bridges;
 use dunlin_subsystems::listeners::ReviewCompletion;
@@ -79,7 +79,7 @@ fn finish(
         }
         if let Some(reply) = reply {
             // Sending fails if the requester has disconnected.
-            let _ = reply.send(outcome);
+            let _ = reply.send(outcome.map_err(ReloadError::Refused));
         }
     };
     if is_accepted && !review.is_complete() {

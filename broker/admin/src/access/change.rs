@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use dunlin_api::access::{Access, AccessChanged};
 use dunlin_subsystems::cluster::CommitError;
 use dunlin_subsystems::managed_access::document::Document;
 use dunlin_subsystems::managed_access::edit::{Edit, EditError};
 use dunlin_subsystems::managed_access::leftovers;
 use hyper::StatusCode;
-use serde_json::{Value, json};
 
 use crate::call::Call;
 use crate::http::parameter::{Parameter, ParameterType};
@@ -43,7 +43,7 @@ pub async fn base(call: &Call, obstacle: Option<&str>) -> Result<Arc<Document>, 
         "users and rules have version {}, not {version}, so the change was not applied: check them and try again",
         document.version
     );
-    Err(reply::error(StatusCode::CONFLICT, &what))
+    Err(reply::conflict(&what))
 }
 
 /// Returns the next version of `base`.
@@ -54,7 +54,7 @@ fn prepare(base: &Document, edit: &Edit) -> Result<Document, Reply> {
     edit.apply(base).map_err(|error| match error {
         EditError::Invalid(what) => reply::bad_request(&what),
         EditError::NotFound(what) => reply::not_found(&what),
-        EditError::Conflict(what) => reply::error(StatusCode::CONFLICT, &what),
+        EditError::Conflict(what) => reply::conflict(&what),
     })
 }
 
@@ -67,7 +67,7 @@ pub async fn commit(
     call: &Call,
     edit: &Edit,
     check: impl Fn(&Document) -> Result<(), Reply>,
-) -> Result<(Arc<Document>, Value), Reply> {
+) -> Result<(Arc<Document>, AccessChanged), Reply> {
     let checked = |base: &Document| prepare(base, edit).and_then(|next| check(base).map(|()| next));
     let store = &call.admin.access;
     let (base, outcome) = store.change(requested_version(call), checked).await?;
@@ -89,17 +89,9 @@ pub async fn commit(
     let request = NodeRequest::from_this_node(&format!("/api/v1/access?version={version}"));
     let (replies, mut missing) = request.send_to_all(&call.admin.cluster).await;
     let behind = replies.into_iter();
-    let behind = behind.filter(|reply| reply.value["version"].as_u64() < Some(version));
+    let behind = behind.filter(|reply| reply.parse().is_none_or(|it: Access| it.version < version));
     missing.extend(behind.map(|reply| reply.node));
-    Ok((base, json!({ "version": version, "missing": missing })))
-}
-
-/// Adds warnings to the body of a response, if there are any.
-pub fn warn(answer: &mut Value, warnings: impl IntoIterator<Item = String>) {
-    let warnings: Vec<_> = warnings.into_iter().collect();
-    if !warnings.is_empty() {
-        answer["warnings"] = warnings.into();
-    }
+    Ok((base, AccessChanged { version, missing }))
 }
 
 fn requested_version(call: &Call) -> Option<u64> {

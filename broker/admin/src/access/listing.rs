@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
+use dunlin_api::access::AccessPage;
 use dunlin_auth::AccessPolicy;
 use dunlin_subsystems::managed_access::document::Document;
 use hyper::StatusCode;
-use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
 
 use crate::call::Call;
 use crate::http::parameter::{AFTER, LIMIT, NODE, Parameter, ParameterType};
-use crate::http::reply::{self, Reply};
+use crate::http::reply::{self, Answer};
+use crate::peers::replies::page;
 
 /// Parameters of both lists.
 pub const PARAMETERS: &[Parameter] = &[
@@ -36,7 +37,7 @@ pub struct Listing {
 
 impl Listing {
     /// Responds with the result of `list`, which runs on another thread because files can have many entries.
-    pub async fn respond(call: Call, list: fn(&Listing) -> Value) -> Reply {
+    pub async fn respond<T: Send + 'static>(call: &Call, list: fn(&Listing) -> T) -> Answer<T> {
         let listing = Listing {
             document: call.admin.access.document(),
             policies: call.admin.listeners.borrow().policies(),
@@ -44,10 +45,8 @@ impl Listing {
             after: call.text(AFTER.name).unwrap_or_default().to_owned(),
             limit: call.limit(),
         };
-        match spawn_blocking(move || list(&listing)).await {
-            Ok(page) => reply::json(&page),
-            Err(error) => reply::error(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
-        }
+        let page = spawn_blocking(move || list(&listing)).await;
+        page.map_err(|error| reply::error(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()))
     }
 
     /// Returns the access policies of the listeners.
@@ -60,23 +59,19 @@ impl Listing {
         self.search.is_empty() || text.to_lowercase().contains(&self.search)
     }
 
-    /// Returns the requested page as the field `name` of a response. Each entry has a unique key, which orders the list
-    /// and serves as cursor.
-    pub fn page<T>(
-        &self,
-        name: &str,
-        mut entries: Vec<(String, T)>,
-        describe: impl Fn(&T) -> Value,
-    ) -> Value {
-        entries.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
-        let rest = &entries[entries.partition_point(|(key, _)| *key <= self.after)..];
-        let page = &rest[..rest.len().min(self.limit)];
-        let next = page.last().filter(|_| page.len() < rest.len());
-        json!({
-            "version": self.document.version,
-            name: page.iter().map(|(_, entry)| describe(entry)).collect::<Vec<_>>(),
-            "total": entries.len(),
-            "next": next.map(|(key, _)| key),
-        })
+    /// Returns the entries on the requested page. Each entry has a unique key, which orders the list and serves as
+    /// cursor.
+    pub fn page<T>(&self, mut entries: Vec<(String, T)>) -> (impl Iterator<Item = T>, AccessPage) {
+        let (version, total) = (self.document.version, entries.len());
+        entries.retain(|(key, _)| *key > self.after);
+        let (entries, next) = page(entries, self.limit, false);
+        (
+            entries.into_iter(),
+            AccessPage {
+                version,
+                total,
+                next,
+            },
+        )
     }
 }

@@ -2,37 +2,34 @@
 
 use std::collections::BTreeMap;
 
+use dunlin_api::access::{AccessChanged, Rule, RuleCreated, RuleRecord, Rules};
 use dunlin_auth::AccessPolicy;
 use dunlin_config::AdminRole;
-use dunlin_subsystems::managed_access::document::{Document, RuleRecord};
+use dunlin_subsystems::managed_access::document::{Document, rule_record};
 use dunlin_subsystems::managed_access::edit::Edit;
 use hyper::StatusCode;
-use serde_json::{Value, json};
 
 use super::change::{self, VERSION};
 use super::listing::{self, Listing};
 use super::status::Scope;
 use crate::call::Call;
 use crate::http::parameter::{Parameter, ParameterType};
-use crate::http::reply::{self, Reply};
+use crate::http::reply::{self, Answer};
 use crate::route::Route;
 
-pub const ROUTES: &[Route] = &[
-    Route::get("acl", "Managed rules and the rules of ACL files", |call| {
-        Box::pin(Listing::respond(call, list))
-    })
-    .with_parameters(listing::PARAMETERS),
-    Route::post("acl", "Create a managed rule", |call| {
-        Box::pin(async move { create(&call).await.unwrap_or_else(|refusal| refusal) })
-    })
-    .with_parameters(&[VERSION, CONFIRM])
-    .with_role(AdminRole::Admin),
-    Route::delete("acl/{rule}", "Delete a managed rule", |call| {
-        Box::pin(async move { delete(&call).await.unwrap_or_else(|refusal| refusal) })
-    })
-    .with_parameters(&[VERSION, CONFIRM])
-    .with_role(AdminRole::Admin),
-];
+pub fn routes() -> Vec<Route> {
+    let page = async |call: &Call| Listing::respond(call, list).await;
+    vec![
+        Route::get("acl", "Managed rules and the rules of ACL files", page)
+            .with_parameters(listing::PARAMETERS),
+        Route::post_json("acl", "Create a managed rule", create)
+            .with_parameters(&[VERSION, CONFIRM])
+            .with_role(AdminRole::Admin),
+        Route::delete("acl/{rule}", "Delete a managed rule", delete)
+            .with_parameters(&[VERSION, CONFIRM])
+            .with_role(AdminRole::Admin),
+    ]
+}
 
 const CONFIRM: Parameter = Parameter::new(
     "confirm",
@@ -40,13 +37,13 @@ const CONFIRM: Parameter = Parameter::new(
     "Required for the first and the last rule without an ACL file, which change the access to all other topics",
 );
 
-fn list(listing: &Listing) -> Value {
+fn list(listing: &Listing) -> Rules {
     let files = listing.policies().filter_map(AccessPolicy::acl_file);
     let files = files.filter_map(|file| Some((file.path()?.display().to_string(), file)));
     let files: BTreeMap<_, _> = files.collect();
     let configured = files.iter().flat_map(|(path, file)| {
         let rules = file.rules();
-        rules.map(move |(line, rule)| (Some(path.as_str()), line, RuleRecord::from(rule)))
+        rules.map(move |(line, rule)| (Some(path.as_str()), line, rule_record(rule)))
     });
     let managed = listing.document.rules.iter();
     let managed = managed.map(|(id, rule)| (None, *id, rule.clone()));
@@ -57,44 +54,50 @@ fn list(listing: &Listing) -> Value {
         let key = format!("{} {number:010}", file.unwrap_or_default());
         (key, (file, number, rule))
     });
-    listing.page("rules", found.collect(), |(file, number, rule)| {
-        let mut entry = json!(rule);
-        entry["managed"] = file.is_none().into();
-        entry["id"] = json!(file.is_none().then_some(number));
-        entry["file"] = json!(file);
-        entry["line"] = json!(file.map(|_| number));
-        entry
-    })
+    let (rules, page) = listing.page(found.collect());
+    let rules = rules.map(|(file, number, rule)| Rule {
+        id: file.is_none().then_some(number),
+        managed: file.is_none(),
+        file: file.map(Into::into),
+        line: file.map(|_| number),
+        clients: rule.clients,
+        user: rule.user,
+        access: rule.access,
+        topic: rule.topic,
+    });
+    let rules = rules.collect();
+    Rules { rules, page }
 }
 
-async fn create(call: &Call) -> Result<Reply, Reply> {
-    let rule: RuleRecord = call.json()?;
+async fn create(call: &Call, rule: RuleRecord) -> Answer<RuleCreated> {
     let (user, edit) = (rule.user.clone(), Edit::CreateRule(rule));
     let scope = Scope::of(&call.admin);
     change::base(call, scope.rule_obstacle()).await?;
     let check = |base: &Document| require_confirmation(call, scope.first_rule_effect(base));
-    let (base, mut answer) = change::commit(call, &edit, check).await?;
-    answer["id"] = (base.head.last_rule + 1).into();
+    let (base, change) = change::commit(call, &edit, check).await?;
     let unknown = user.filter(|user| !base.users.contains_key(user) && scope.lacks_user(user));
     let warning = unknown.map(|user| {
         format!(
             "No such user: {user:?}. The rule has no effect until a client logs in with this name."
         )
     });
-    change::warn(&mut answer, warning);
-    Ok(reply::json(&answer))
+    Ok(RuleCreated {
+        change,
+        id: base.head.last_rule + 1,
+        warnings: warning.map(|warning| vec![warning]),
+    })
 }
 
-async fn delete(call: &Call) -> Result<Reply, Reply> {
+async fn delete(call: &Call) -> Answer<AccessChanged> {
     let scope = Scope::of(&call.admin);
     change::base(call, scope.obstacle()).await?;
     let id = call.text("rule").and_then(|id| id.parse().ok());
     let edit = Edit::DeleteRule(id.unwrap_or_default());
     let check = |base: &Document| require_confirmation(call, scope.last_rule_effect(base));
-    Ok(reply::json(&change::commit(call, &edit, check).await?.1))
+    Ok(change::commit(call, &edit, check).await?.1)
 }
 
-fn require_confirmation(call: &Call, effect: Option<String>) -> Result<(), Reply> {
+fn require_confirmation(call: &Call, effect: Option<String>) -> Answer<()> {
     match effect.filter(|_| call.flag(CONFIRM.name) != Some(true)) {
         Some(effect) => {
             let what =

@@ -2,52 +2,49 @@
 
 use std::sync::Arc;
 
+use dunlin_api::access::Access;
 use dunlin_auth::{AccessPolicy, AllowAnonymous};
 use dunlin_subsystems::managed_access::document::Document;
-use serde_json::json;
 
 use crate::call::Call;
 use crate::context::Admin;
 use crate::http::parameter::{NODE, Parameter, ParameterType};
-use crate::http::reply::{self, Reply};
+use crate::http::reply::Answer;
 use crate::route::Route;
 
-pub const ROUTES: &[Route] = &[Route::get(
-    "access",
-    "Version and number of managed users and rules, and the listeners to which they apply",
-    |call| Box::pin(status(call)),
-)
-.with_parameters(&[
-    NODE,
-    Parameter::new(
-        "version",
-        ParameterType::Version,
-        "Wait up to 1.5 seconds until this version is in effect",
-    ),
-])];
+pub fn routes() -> Vec<Route> {
+    let about =
+        "Version and number of managed users and rules, and the listeners to which they apply";
+    vec![Route::get("access", about, status).with_parameters(&[NODE, VERSION])]
+}
 
+const VERSION: Parameter = Parameter::new(
+    "version",
+    ParameterType::Version,
+    "Wait up to 1.5 seconds until this version is in effect",
+);
 const NO_DATA_DIR: &str = "managed users and rules are stored in data_dir, which this broker does not use because \
                            of store = \"memory\"";
 
-async fn status(call: Call) -> Reply {
+async fn status(call: &Call) -> Answer<Access> {
     let admin = &call.admin;
     if let Some(version) = call.text("version").and_then(|text| text.parse().ok()) {
         admin.access.wait_for(version).await;
     }
     let document = admin.access.document();
     let scope = Scope::of(admin);
-    reply::json(&json!({
-        "version": document.version,
-        "users": document.users.len(),
-        "rules": document.rules.len(),
-        "user_listeners": scope.listeners(AccessPolicy::uses_managed_users),
-        "rule_listeners": scope.listeners(AccessPolicy::uses_managed_rules),
-        "cannot_create_users": scope.user_obstacle(),
-        "cannot_create_rules": scope.rule_obstacle(),
-        "first_user_effects": scope.first_user_effects(),
-        "first_rule_effect": scope.first_rule_effect(&document),
-        "last_rule_effect": scope.last_rule_effect(&document),
-    }))
+    Ok(Access {
+        version: document.version,
+        users: document.users.len(),
+        rules: document.rules.len(),
+        user_listeners: scope.listeners(AccessPolicy::uses_managed_users),
+        rule_listeners: scope.listeners(AccessPolicy::uses_managed_rules),
+        cannot_create_users: scope.user_obstacle().map(Into::into),
+        cannot_create_rules: scope.rule_obstacle().map(Into::into),
+        first_user_effects: scope.first_user_effects(),
+        first_rule_effect: scope.first_rule_effect(&document),
+        last_rule_effect: scope.last_rule_effect(&document),
+    })
 }
 
 /// The parts of the broker that managed users and rules affect.
@@ -151,8 +148,8 @@ impl Scope {
         (!names.is_empty()).then(|| names.join(", "))
     }
 
-    fn listeners(&self, is_included: impl Fn(&AccessPolicy) -> bool) -> Vec<&str> {
+    fn listeners(&self, is_included: impl Fn(&AccessPolicy) -> bool) -> Vec<String> {
         let included = self.policies.iter().filter(|(_, it)| is_included(it));
-        included.map(|(name, _)| name.as_str()).collect()
+        included.map(|(name, _)| name.clone()).collect()
     }
 }

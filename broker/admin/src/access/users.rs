@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use dunlin_api::access::{
+    AccessChanged, NewPassword, NewUser, User, UserCreated, UserDeleted, Users,
+};
 use dunlin_auth::{AccessPolicy, PasswordHash, hash_password};
 use dunlin_config::AdminRole;
 use dunlin_subsystems::managed_access::edit::{DEFAULT_DENY_TOPIC, Edit};
 use dunlin_subsystems::managed_access::leftovers;
 use hyper::StatusCode;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
@@ -16,36 +18,37 @@ use super::change::{self, VERSION};
 use super::listing::{self, Listing};
 use super::status::Scope;
 use crate::call::Call;
-use crate::http::reply::{self, Reply};
+use crate::http::reply::{self, Answer};
 use crate::route::Route;
 
-pub const ROUTES: &[Route] = &[
-    Route::get(
-        "users",
-        "Managed users and the users of password files",
-        |call| Box::pin(Listing::respond(call, list)),
-    )
-    .with_parameters(listing::PARAMETERS),
-    Route::post("users", "Create a managed user", |call| {
-        Box::pin(async move { create(&call).await.unwrap_or_else(|refusal| refusal) })
-    })
-    .with_parameters(&[VERSION])
-    .with_role(AdminRole::Admin),
-    Route::post(
-        "users/{name}",
-        "Change the password of a managed user, whose clients stay connected",
-        |call| Box::pin(async move { set_password(&call).await.unwrap_or_else(|refusal| refusal) }),
-    )
-    .with_parameters(&[VERSION])
-    .with_role(AdminRole::Admin),
-    Route::delete(
-        "users/{name}",
-        "Delete a managed user with its connections, sessions and managed rules",
-        |call| Box::pin(async move { delete(&call).await.unwrap_or_else(|refusal| refusal) }),
-    )
-    .with_parameters(&[VERSION])
-    .with_role(AdminRole::Admin),
-];
+pub fn routes() -> Vec<Route> {
+    let page = async |call: &Call| Listing::respond(call, list).await;
+    vec![
+        Route::get(
+            "users",
+            "Managed users and the users of password files",
+            page,
+        )
+        .with_parameters(listing::PARAMETERS),
+        Route::post_json("users", "Create a managed user", create)
+            .with_parameters(&[VERSION])
+            .with_role(AdminRole::Admin),
+        Route::post_json(
+            "users/{name}",
+            "Change the password of a managed user, whose clients stay connected",
+            set_password,
+        )
+        .with_parameters(&[VERSION])
+        .with_role(AdminRole::Admin),
+        Route::delete(
+            "users/{name}",
+            "Delete a managed user with its connections, sessions and managed rules",
+            delete,
+        )
+        .with_parameters(&[VERSION])
+        .with_role(AdminRole::Admin),
+    ]
+}
 
 const MAX_PASSWORD_BYTES: usize = 1_024;
 const MAX_HASH_BYTES: usize = 512;
@@ -53,23 +56,7 @@ const MAX_HASH_BYTES: usize = 512;
 /// Lets one password be hashed at a time, which takes 19 MiB.
 static HASHING: Semaphore = Semaphore::const_new(1);
 
-// Passwords are parsed as any value, because the error for a value of the wrong type would quote it.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct NewUser {
-    name: String,
-    password: Option<Value>,
-    password_hash: Option<Value>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct NewPassword {
-    password: Option<Value>,
-    password_hash: Option<Value>,
-}
-
-fn list(listing: &Listing) -> Value {
+fn list(listing: &Listing) -> Users {
     let files = listing.policies().filter_map(AccessPolicy::password_file);
     let files: BTreeMap<_, _> = files
         .map(|(path, users)| (path.display().to_string(), users))
@@ -84,37 +71,32 @@ fn list(listing: &Listing) -> Value {
     let key = |name, file: Option<&str>| format!("{name} :{}", file.unwrap_or_default());
     let found = all.filter(|(name, _)| listing.matches(name));
     let found = found.map(|(name, file)| (key(name, file), (name, file)));
-    listing.page("users", found.collect(), |&(name, file)| {
-        let overriding = overriding_file(listing.policies(), name).filter(|_| file.is_none());
-        json!({
-            "name": name,
-            "managed": file.is_none(),
-            "file": file,
-            "overridden_by": overriding,
-        })
-    })
+    let (users, page) = listing.page(found.collect());
+    let users = users.map(|(name, file)| User {
+        name: name.into(),
+        managed: file.is_none(),
+        file: file.map(Into::into),
+        overridden_by: overriding_file(listing.policies(), name).filter(|_| file.is_none()),
+    });
+    let users = users.collect();
+    Users { users, page }
 }
 
-async fn create(call: &Call) -> Result<Reply, Reply> {
-    let NewUser {
-        name,
-        password,
-        password_hash,
-    } = call.json()?;
+async fn create(call: &Call, user: NewUser) -> Answer<UserCreated> {
+    let name = user.name;
     let scope = Scope::of(&call.admin);
     change::base(call, scope.user_obstacle()).await?;
     let policies = scope.policies.iter().map(|(_, policy)| &**policy);
     if let Some(file) = overriding_file(policies, &name) {
         let what = format!("user {name:?} exists already in {file}");
-        return Err(reply::error(StatusCode::CONFLICT, &what));
+        return Err(reply::conflict(&what));
     }
-    let hash = new_hash(password, password_hash).await?;
+    let hash = new_hash(user.password, user.password_hash).await?;
     let edit = Edit::CreateUser {
         name: name.clone(),
         hash,
     };
-    let (base, mut answer) = change::commit(call, &edit, |_| Ok(())).await?;
-    answer["effects"] = json!(scope.first_user_effects());
+    let (base, change) = change::commit(call, &edit, |_| Ok(())).await?;
     let managed = base.rules_of(&name).into_iter();
     let mut places: Vec<_> = managed.map(|id| format!("managed rule {id}")).collect();
     places.extend(leftovers::files_with_rules(&scope.policies, &name));
@@ -124,32 +106,30 @@ async fn create(call: &Call) -> Result<Reply, Reply> {
             places.join(", ")
         )
     });
-    change::warn(&mut answer, warning);
     // The first user ends access to the API without a token. A caller that had this access must not be locked out.
     let had_no_token = call.caller.name.is_none() && !call.caller.is_node;
-    if let Some(token) = call.admin.tokens.created().filter(|_| had_no_token) {
-        answer["admin_token"] = token.reveal().into();
-    }
-    Ok(reply::json(&answer))
+    let token = call.admin.tokens.created().filter(|_| had_no_token);
+    Ok(UserCreated {
+        change,
+        effects: scope.first_user_effects(),
+        warnings: warning.map(|warning| vec![warning]),
+        admin_token: token.map(|token| token.reveal().into()),
+    })
 }
 
-async fn set_password(call: &Call) -> Result<Reply, Reply> {
-    let NewPassword {
-        password,
-        password_hash,
-    } = call.json()?;
+async fn set_password(call: &Call, user: NewPassword) -> Answer<AccessChanged> {
     let scope = Scope::of(&call.admin);
     let base = change::base(call, scope.obstacle()).await?;
     let name = call.text("name").unwrap_or_default().to_owned();
     if !base.users.contains_key(&name) {
         refuse_configured(&scope, &name)?;
     }
-    let hash = new_hash(password, password_hash).await?;
-    let (_, answer) = change::commit(call, &Edit::SetPassword { name, hash }, |_| Ok(())).await?;
-    Ok(reply::json(&answer))
+    let hash = new_hash(user.password, user.password_hash).await?;
+    let edit = Edit::SetPassword { name, hash };
+    Ok(change::commit(call, &edit, |_| Ok(())).await?.1)
 }
 
-async fn delete(call: &Call) -> Result<Reply, Reply> {
+async fn delete(call: &Call) -> Answer<UserDeleted> {
     let scope = Scope::of(&call.admin);
     let base = change::base(call, scope.obstacle()).await?;
     let name = call.text("name").unwrap_or_default().to_owned();
@@ -162,7 +142,7 @@ async fn delete(call: &Call) -> Result<Reply, Reply> {
         name: name.clone(),
         rules,
     };
-    let (base, mut answer) = change::commit(call, &edit, |_| Ok(())).await?;
+    let (base, change) = change::commit(call, &edit, |_| Ok(())).await?;
     let mut deleted = base.rules_of(&name);
     deleted.retain(|_| removes_rules);
     let files = leftovers::files_with_rules(&scope.policies, &name).into_iter();
@@ -176,13 +156,16 @@ async fn delete(call: &Call) -> Result<Reply, Reply> {
              rule allows."
         )
     });
-    change::warn(&mut answer, in_files.chain(replaced));
-    answer["deleted_rules"] = deleted.into();
-    Ok(reply::json(&answer))
+    let warnings: Vec<_> = in_files.chain(replaced).collect();
+    Ok(UserDeleted {
+        change,
+        deleted_rules: deleted,
+        warnings: (!warnings.is_empty()).then_some(warnings),
+    })
 }
 
 /// Returns an error response if a password file has this user.
-fn refuse_configured(scope: &Scope, name: &str) -> Result<(), Reply> {
+fn refuse_configured(scope: &Scope, name: &str) -> Answer<()> {
     let mut policies = scope.policies.iter();
     match policies.find_map(|(_, policy)| file_with(policy, name)) {
         Some(file) => {
@@ -212,7 +195,7 @@ fn file_with(policy: &AccessPolicy, name: &str) -> Option<String> {
 }
 
 /// Returns the hash to store for a request, which has either a password or its hash.
-async fn new_hash(password: Option<Value>, given: Option<Value>) -> Result<String, Reply> {
+async fn new_hash(password: Option<Value>, given: Option<Value>) -> Answer<String> {
     let problem = match (password, given) {
         (Some(password), None) => return hash(password).await,
         (None, Some(Value::String(text))) if text.len() <= MAX_HASH_BYTES => {
@@ -234,7 +217,7 @@ async fn new_hash(password: Option<Value>, given: Option<Value>) -> Result<Strin
 }
 
 /// Hashes a password on another thread.
-async fn hash(password: Value) -> Result<String, Reply> {
+async fn hash(password: Value) -> Answer<String> {
     let password = match password {
         Value::String(text) if (1..=MAX_PASSWORD_BYTES).contains(&text.len()) => text,
         _ => {

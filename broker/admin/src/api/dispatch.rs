@@ -8,61 +8,64 @@ use hyper::{Method, Request, StatusCode};
 use serde_json::Value;
 use tokio::task::spawn_local;
 
-use super::table::routes;
+use super::table::ROUTES;
 use crate::call::{self, Call};
 use crate::context::Admin;
 use crate::http::caller::Caller;
 use crate::http::guard::Refusal;
 use crate::http::parameter::ParameterType;
 use crate::http::query;
-use crate::http::reply::{self, Reply};
+use crate::http::reply::{self, Answer, Reply};
 use crate::peers::replies::{NodeReplies, NodeReply};
 use crate::peers::request::NodeRequest;
 use crate::route::Route;
 
 /// Handles a request below `/api/v1/` whose caller is known. Checks whether the caller's role allows it.
 pub async fn handle(admin: Rc<Admin>, caller: Caller, request: Request<Incoming>) -> Reply {
-    if [Method::GET, Method::HEAD].contains(request.method()) {
-        return handle_request(admin, caller, request).await;
+    let is_read = [Method::GET, Method::HEAD].contains(request.method());
+    let reply = async {
+        handle_request(admin, caller, request)
+            .await
+            .unwrap_or_else(|refusal| refusal)
+    };
+    if is_read {
+        return reply.await;
     }
     // Requests that change something run in a separate task, so that they are completed and logged even if the API
     // client disconnects.
-    let reply = spawn_local(handle_request(admin, caller, request)).await;
+    let reply = spawn_local(reply).await;
     reply
         .unwrap_or_else(|error| reply::error(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()))
 }
 
-async fn handle_request(admin: Rc<Admin>, caller: Caller, request: Request<Incoming>) -> Reply {
+async fn handle_request(
+    admin: Rc<Admin>,
+    caller: Caller,
+    request: Request<Incoming>,
+) -> Answer<Reply> {
     let (head, body) = request.into_parts();
     let path = head.uri.path().trim_start_matches("/api/v1/");
-    let (route, mut arguments) = match find(&head.method, path) {
-        Ok(found) => found,
-        Err(refusal) => return refusal,
-    };
+    let (route, mut arguments) = find(&head.method, path)?;
     if caller.role < route.role {
         let (role, needed) = (caller.role.as_str(), route.role.as_str());
         let what = format!(
             "this request needs a token with the role {needed}, but this one has the role {role}"
         );
-        return reply::error(StatusCode::FORBIDDEN, &what);
+        return Err(reply::error(StatusCode::FORBIDDEN, &what));
     }
     for (name, value) in &arguments {
         let kind = ParameterType::for_placeholder(name);
         if !kind.accepts(value) {
-            return reply::bad_request(&format!("{name}: must be {}", kind.expected()));
+            let what = format!("{name}: must be {}", kind.expected());
+            return Err(reply::bad_request(&what));
         }
     }
-    let parameters = match query::parse(head.uri.query(), route.parameters) {
-        Ok(parameters) => parameters,
-        Err(what) => return reply::bad_request(&what),
-    };
-    let body = match call::read_body(body).await {
-        Ok(body) => body,
-        Err(refusal) => return refusal,
-    };
+    let parameters = query::parse(head.uri.query(), &route.parameters);
+    let parameters = parameters.map_err(|what| reply::bad_request(&what))?;
+    let body = call::read_body(body).await?;
     // The token may have been revoked while the body was on its way.
     if !admin.tokens.still_admit(&caller) {
-        return Refusal::Token.reply();
+        return Err(Refusal::Token.reply());
     }
     let node_request = NodeRequest::new(&caller, &head, &parameters, &body);
     // The audit log must name the client, even if its ID is not in the path.
@@ -81,7 +84,7 @@ async fn handle_request(admin: Rc<Admin>, caller: Caller, request: Request<Incom
         let what = format!("{} {path}{id}", route.method);
         log(&caller, &what, topic.as_deref(), reply.status());
     }
-    reply
+    Ok(reply)
 }
 
 /// Handles a request on this node, on the node named in its `node` parameter, or on all nodes.
@@ -93,7 +96,7 @@ async fn respond(route: &Route, call: Call, node_request: &NodeRequest) -> Reply
     let cluster = &admin.cluster;
     let node = call.text("node").map(str::to_owned);
     let other = node.as_deref().filter(|node| !admin.has_name_or_id(node));
-    let Some(merge) = route.merge else {
+    let Some(merge) = &route.merge else {
         return match other {
             Some(node) => node_request.forward_to(cluster, node).await,
             None => (route.handler)(call).await,
@@ -129,7 +132,9 @@ fn find(method: &Method, path: &str) -> Result<Found, Reply> {
         &Method::HEAD => "GET",
         other => other.as_str(),
     };
-    let fitting = routes().filter_map(|route| Some((route, route.match_path(path)?)));
+    let fitting = ROUTES
+        .iter()
+        .filter_map(|route| Some((route, route.match_path(path)?)));
     let mut allowed = Vec::new();
     for (route, arguments) in fitting {
         if route.method == wanted {

@@ -1,113 +1,87 @@
-//! `openapi.json`, generated from the route tables.
-//!
-//! `shapes.json` describes the responses in a shorter notation, which is converted to JSON Schema: objects have exactly
-//! the listed fields, the value `string?` may be null, and the field `payload?` may be missing.
-
-use std::collections::BTreeMap;
+//! `openapi.json`, generated from the routes and from the types of their requests and responses.
 
 use dunlin_subsystems::version;
-use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use schemars::generate::SchemaSettings;
+use schemars::transform::{RecursiveTransform, Transform};
+use schemars::{Schema, SchemaGenerator};
+use serde_json::{Value, json};
 
 use crate::http::parameter::{Parameter, ParameterType};
+use crate::http::stream;
 use crate::route::Route;
 
-/// Media type of event streams; also their entry in `shapes.json`.
-const STREAM: &str = "text/event-stream";
-
-/// Contents of `shapes.json`. The keys of `answers` and `bodies` are API requests, such as `GET clients`.
-#[derive(Deserialize)]
-struct Shapes {
-    /// Shape of the response to each request; `null` if the response has no body (204).
-    answers: BTreeMap<String, Option<String>>,
-    shapes: BTreeMap<String, Value>,
-    /// JSON Schemas of request bodies.
-    bodies: BTreeMap<String, Value>,
-}
-
-impl Shapes {
-    fn read() -> Result<Self, serde_json::Error> {
-        serde_json::from_str(include_str!("shapes.json"))
-    }
-}
-
 /// Returns the OpenAPI document for these routes. `needs_token` is set if requests need an admin token.
-///
-/// # Errors
-/// `shapes.json` is invalid.
-pub fn document(
-    routes: impl Iterator<Item = &'static Route>,
-    needs_token: bool,
-) -> Result<Value, serde_json::Error> {
-    let shapes = Shapes::read()?;
-    let mut paths = Map::new();
+pub fn document(routes: &[Route], needs_token: bool) -> Value {
+    // Responses are described as they are written, because reading them tolerates missing fields.
+    let mut settings = SchemaSettings::draft2020_12().for_serialize();
+    settings.definitions_path = "/components/schemas".into();
+    let mut schemas = settings
+        .with_transform(RecursiveTransform(tighten))
+        .into_generator();
+    let mut paths = json!({});
     for route in routes {
         let path = format!("/api/v1/{}", route.path);
-        let operations = paths.entry(path).or_insert_with(|| json!({}));
-        operations[route.method.to_lowercase()] = operation(route, &shapes);
+        paths[path][route.method.to_lowercase()] = operation(route, &mut schemas);
     }
-    let schemas = shapes.shapes.iter();
-    let schemas = schemas.map(|(name, shape)| (name.clone(), schema(shape)));
-    let security = if needs_token {
-        json!([{ "token": [] }])
-    } else {
-        json!([])
-    };
-    Ok(json!({
+    json!({
         "openapi": "3.1.0",
         "info": { "title": "Dunlin", "version": version::NUMBER },
         "paths": paths,
         "components": {
-            "schemas": schemas.collect::<Map<_, _>>(),
+            "schemas": schemas.take_definitions(true),
             "securitySchemes": { "token": { "type": "http", "scheme": "bearer" } },
         },
-        "security": security,
-    }))
+        "security": Vec::from_iter(needs_token.then(|| json!({ "token": [] }))),
+    })
 }
 
-fn operation(route: &Route, shapes: &Shapes) -> Value {
-    let request = format!("{} {}", route.method, route.path);
+fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
     let placeholders = route.placeholders().map(|name| {
-        json!({
-            "name": name,
-            "in": "path",
-            "required": true,
-            "schema": values(ParameterType::for_placeholder(name)),
-        })
+        let schema = values(ParameterType::for_placeholder(name));
+        json!({ "name": name, "in": "path", "required": true, "schema": schema })
     });
     let parameters = placeholders.chain(route.parameters.iter().map(parameter));
-    let answer = shapes.answers.get(&request).and_then(Option::as_deref);
-    let status = if answer.is_some() { "200" } else { "204" };
-    let mut responses = json!({
-        status: { "description": route.about },
-        "default": { "description": "Error message", "content": json_of(&reference("Error")) },
-    });
-    match answer {
-        Some(STREAM) => responses[status]["content"] = json!({ STREAM: {} }),
-        Some(name) => responses[status]["content"] = json_of(&reference(name)),
-        None => {}
-    }
+    let json_of = |schema: Schema| json!({ "application/json": { "schema": schema } });
+    let error = json_of(schemas.subschema_for::<dunlin_api::Error>());
+    let status = route.content.map_or("204", |_| "200");
     let mut operation = json!({
         "summary": route.about,
         "description": format!("Requires a token with the role {}.", route.role.as_str()),
         "parameters": parameters.collect::<Vec<_>>(),
-        "responses": responses,
+        "responses": {
+            status: { "description": route.about },
+            "default": { "description": "Error message", "content": error },
+        },
     });
-    if answer == Some(STREAM) {
-        operation["tags"] = json!(["stream"]);
+    if let Some((media_type, describe)) = route.content {
+        let content = json!({ media_type: { "schema": describe(schemas) } });
+        operation["responses"][status]["content"] = content;
+        if media_type == stream::MEDIA_TYPE {
+            operation["tags"] = json!(["stream"]);
+        }
     }
-    if let Some(body) = shapes.bodies.get(&request) {
+    if let Some(describe) = route.body {
+        let mut body = describe(&mut SchemaGenerator::default());
+        RecursiveTransform(tighten).transform(&mut body);
         operation["requestBody"] = json!({ "required": true, "content": json_of(body) });
     }
     operation
 }
 
-fn json_of(schema: &Value) -> Value {
-    json!({ "application/json": { "schema": schema } })
-}
-
-fn reference(name: &str) -> Value {
-    json!({ "$ref": format!("#/components/schemas/{name}") })
+/// Gives a struct exactly its fields, and removes what is only true of the Rust type: the defaults of missing fields,
+/// and the widths of numbers.
+fn tighten(schema: &mut Schema) {
+    let Some(schema) = schema.as_object_mut() else {
+        return;
+    };
+    if schema.get("type").is_some_and(|kind| kind == "object") {
+        schema.entry("additionalProperties").or_insert(false.into());
+    }
+    let is_width = |format: &str| format.starts_with("uint") || format == "double";
+    schema.retain(|key, value| match key.as_str() {
+        "format" => !value.as_str().is_some_and(is_width),
+        key => key != "default",
+    });
 }
 
 fn parameter(parameter: &Parameter) -> Value {
@@ -138,62 +112,42 @@ fn values(kind: ParameterType) -> Value {
     }
 }
 
-/// Converts a type from the notation of `shapes.json` to JSON Schema.
-fn schema(shape: &Value) -> Value {
-    match shape {
-        Value::Object(fields) => {
-            let is_required = |name: &&String| !name.ends_with('?');
-            let properties = fields.iter();
-            let properties = properties
-                .map(|(name, shape)| (name.trim_end_matches('?').to_owned(), schema(shape)));
-            json!({
-                "type": "object",
-                "required": fields.keys().filter(is_required).collect::<Vec<_>>(),
-                "properties": properties.collect::<Map<_, _>>(),
-                "additionalProperties": false,
-            })
-        }
-        Value::Array(entries) => json!({
-            "type": "array",
-            "items": entries.first().map_or(json!({}), schema),
-        }),
-        Value::String(name) => match name.strip_suffix('?') {
-            Some(name) => json!({ "anyOf": [named(name), { "type": "null" }] }),
-            None => named(name),
-        },
-        _ => json!({}),
-    }
-}
-
-/// Converts a type name in `shapes.json` to JSON Schema. Names that start with a capital letter refer to another entry
-/// of that file, and others are JSON types, such as `string`.
-fn named(name: &str) -> Value {
-    if name.starts_with(char::is_uppercase) {
-        reference(name)
-    } else {
-        json!({ "type": name })
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::super::table::routes;
+    use super::super::table::openapi;
     use super::*;
 
     #[test]
-    fn every_response_has_a_shape_and_all_references_resolve() {
-        let shapes = Shapes::read().expect("shapes");
-        for route in routes() {
-            let request = format!("{} {}", route.method, route.path);
-            assert!(shapes.answers.contains_key(&request), "{request}");
+    fn every_response_has_a_schema_and_all_references_resolve() {
+        let document = openapi(true);
+        let paths = document["paths"].as_object().expect("paths").values();
+        for operation in paths.flat_map(|path| path.as_object().expect("operations").values()) {
+            let responses = &operation["responses"];
+            let content = responses["200"]["content"].as_object();
+            let has_schema =
+                content.is_some_and(|it| it.values().all(|it| it["schema"].is_object()));
+            assert!(has_schema || responses["204"].is_object(), "{operation}");
         }
-        let answers = shapes.answers.values().flatten();
-        let mut named: Vec<_> = answers.filter(|name| *name != STREAM).cloned().collect();
-        let text = schema(&json!(shapes.shapes)).to_string();
-        let references = text.split("#/components/schemas/").skip(1);
-        named.extend(references.filter_map(|rest| Some(rest.split_once('"')?.0.to_owned())));
-        for name in named {
-            assert!(shapes.shapes.contains_key(&name), "{name}");
+        for rest in document.to_string().split(r##""$ref":"#"##).skip(1) {
+            let (pointer, _) = rest.split_once('"').expect("a text");
+            assert!(document.pointer(pointer).is_some(), "{pointer}");
         }
+    }
+
+    #[test]
+    fn responses_have_exactly_their_fields_and_each_is_described() {
+        let document = openapi(false);
+        let schemas = document["components"]["schemas"]
+            .as_object()
+            .expect("schemas");
+        for (name, schema) in schemas {
+            for (field, about) in schema["properties"].as_object().into_iter().flatten() {
+                assert!(about["description"].is_string(), "{name}.{field}");
+                assert_eq!(schema["additionalProperties"], false, "{name}");
+            }
+        }
+        let required = json!(["version", "missing", "id"]);
+        assert_eq!(schemas["RuleCreated"]["required"], required);
+        assert_eq!(schemas["Anything"]["additionalProperties"], true);
     }
 }

@@ -1,11 +1,15 @@
-//! All routes of the API. Each module adds its routes to [`TABLES`].
+//! All routes of the API. Each module adds its routes to [`ROUTES`].
 
-use hyper::StatusCode;
+use std::sync::LazyLock;
 
-use super::openapi;
+use dunlin_api::Anything;
+use serde_json::Value;
+
+use super::openapi::document;
+use crate::call::Call;
 use crate::clients::{bans, details, list, subscriptions};
 use crate::cluster::{nodes, status};
-use crate::http::reply;
+use crate::http::reply::Answer;
 use crate::messages::{drops, publish, retained, topics, trace};
 use crate::metrics::stats;
 use crate::operations::{bridges, listeners, plugins, settings};
@@ -14,54 +18,50 @@ use crate::route::Route;
 use crate::topics::{list as topic_list, values};
 use crate::{access, explain};
 
-/// Route tables of all API modules.
-const TABLES: &[&[Route]] = &[
-    summary::ROUTES,
-    events::ROUTES,
-    history::ROUTES,
-    exchange::ROUTES,
-    alarms::ROUTES,
-    nodes::ROUTES,
-    list::ROUTES,
-    details::ROUTES,
-    subscriptions::ROUTES,
-    retained::ROUTES,
-    publish::ROUTES,
-    topics::ROUTES,
-    topic_list::ROUTES,
-    values::ROUTES,
-    drops::ROUTES,
-    explain::ROUTES,
-    trace::ROUTES,
-    bans::ROUTES,
-    access::status::ROUTES,
-    access::users::ROUTES,
-    access::rules::ROUTES,
-    listeners::ROUTES,
-    bridges::ROUTES,
-    plugins::ROUTES,
-    status::ROUTES,
-    settings::ROUTES,
-    stats::ROUTES,
-    OPENAPI,
-];
+/// All routes of the API.
+pub static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
+    let modules = [
+        summary::routes(),
+        events::routes(),
+        history::routes(),
+        exchange::routes(),
+        alarms::routes(),
+        nodes::routes(),
+        list::routes(),
+        details::routes(),
+        subscriptions::routes(),
+        retained::routes(),
+        publish::routes(),
+        topics::routes(),
+        topic_list::routes(),
+        values::routes(),
+        drops::routes(),
+        explain::routes(),
+        trace::routes(),
+        bans::routes(),
+        access::status::routes(),
+        access::users::routes(),
+        access::rules::routes(),
+        listeners::routes(),
+        bridges::routes(),
+        plugins::routes(),
+        status::routes(),
+        settings::routes(),
+        stats::routes(),
+        vec![Route::get(
+            "openapi.json",
+            "This API, as OpenAPI 3.1",
+            describe,
+        )],
+    ];
+    modules.into_iter().flatten().collect()
+});
 
-/// Describes all routes, including itself.
-const OPENAPI: &[Route] = &[Route::get(
-    "openapi.json",
-    "This API, as OpenAPI 3.1",
-    |call| {
-        Box::pin(async move {
-            let needs_token = !call.admin.tokens.accepted().is_empty();
-            match openapi::document(routes(), needs_token) {
-                Ok(document) => reply::json(&document),
-                Err(error) => reply::error(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
-            }
-        })
-    },
-)];
+/// Returns the OpenAPI description of the API. `needs_token` is set if requests need an admin token.
+pub fn openapi(needs_token: bool) -> Value {
+    document(&ROUTES, needs_token)
+}
 
-/// Returns all routes of the API.
-pub fn routes() -> impl Iterator<Item = &'static Route> {
-    TABLES.iter().copied().flatten()
+async fn describe(call: &Call) -> Answer<Anything> {
+    Ok(Anything(openapi(!call.admin.tokens.accepted().is_empty())))
 }

@@ -1,72 +1,52 @@
 //! `bans`: lists, sets and lifts bans of clients, users and addresses.
 
+use std::collections::HashSet;
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dunlin_api::Nothing;
+use dunlin_api::bans::{self as api, BanSet, Bans, Request, Told};
 use dunlin_auth::network_of;
 use dunlin_codec::ReasonCode;
 use dunlin_connection::{Ban, BanTarget, MAX_BANS};
 use dunlin_router::{Router, Session};
-use dunlin_subsystems::clients::bans::BanRecord;
+use dunlin_subsystems::clients::bans::{from_record, to_record};
 use dunlin_subsystems::clients::sessions;
-use hyper::StatusCode;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde::de::DeserializeOwned;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 
 use crate::call::Call;
 use crate::context::Admin;
 use crate::http::parameter::{NODE, Parameter, ParameterType};
-use crate::http::reply::{self, Reply};
-use crate::peers::replies::NodeReplies;
+use crate::http::reply::{self, Answer};
+use crate::peers::replies::{NodeReplies, NodeReply};
 use crate::peers::request::NodeRequest;
 use crate::route::Route;
 
-pub const ROUTES: &[Route] = &[
-    Route::get("bans", "Bans with their expiry and reason", |call| {
-        Box::pin(async move { list(&call) })
-    })
-    .with_parameters(&[
-        NODE,
-        Parameter::new(
-            ALL,
-            ParameterType::Flag,
-            "Include manual bans that ended within the last seven days",
-        ),
-    ])
-    .on_all_nodes(merge_bans),
-    Route::post(
-        "bans",
-        "Ban a client ID, a user name, an address, or a client ID from an address",
-        |call| Box::pin(async move { add(&call).await }),
-    )
-    .on_all_nodes(merge_change),
-    Route::delete("bans/{kind}/{value}", "Lift a ban", |call| {
-        Box::pin(async move { lift(&call) })
-    })
-    .on_all_nodes(merge_change),
-];
+pub fn routes() -> Vec<Route> {
+    let about_all = "Include manual bans that ended within the last seven days";
+    let about_add = "Ban a client ID, a user name, an address, or a client ID from an address";
+    vec![
+        Route::get("bans", "Bans with their expiry and reason", list)
+            .with_parameters(&[NODE, Parameter::new(ALL, ParameterType::Flag, about_all)])
+            .on_all_nodes(merge_bans),
+        Route::post_json("bans", about_add, add).on_all_nodes(|answers| {
+            merge_change(answers).map(|(ban, missing)| BanSet { ban, missing })
+        }),
+        Route::delete("bans/{kind}/{value}", "Lift a ban", lift).on_all_nodes(|answers| {
+            merge_change(answers).map(|(Nothing {}, missing)| Told { missing })
+        }),
+    ]
+}
 
 const ALL: &str = "all";
 /// Interval at which this node fetches the bans from the other nodes.
 const SYNC_INTERVAL: Duration = Duration::from_secs(10);
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Request {
-    kind: String,
-    value: String,
-    /// Duration of the ban in seconds. If it is missing, the ban lasts until an operator lifts it.
-    #[serde(default)]
-    seconds: Option<u32>,
-    #[serde(default)]
-    reason: Option<String>,
-}
-
-fn list(call: &Call) -> Reply {
+async fn list(call: &Call) -> Answer<Bans> {
     let now = call.admin.router.now().wall;
     let bans = call.admin.admissions.bans();
     let mut bans = match call.flag(ALL) {
@@ -74,38 +54,28 @@ fn list(call: &Call) -> Reply {
         _ => bans.list(now),
     };
     bans.sort_by_key(|(_, ban)| ban.until.map_or(u64::MAX, |until| until.0));
-    let bans: Vec<_> = bans
-        .iter()
-        .map(|(who, ban)| BanRecord::new(who, ban))
-        .collect();
-    reply::json(&json!({ "bans": bans }))
+    let bans = bans.iter().map(|(who, ban)| to_record(who, ban)).collect();
+    let missing = Vec::new();
+    Ok(Bans { bans, missing })
 }
 
 /// Merges the ban lists of all nodes. If several nodes have a ban with the same target, it is listed once.
-fn merge_bans(answers: NodeReplies) -> Reply {
-    let mut bans: Vec<&Value> = Vec::new();
-    for answer in &answers.replies {
-        for ban in answer.value["bans"].as_array().into_iter().flatten() {
-            let is_same =
-                |known: &&Value| ["kind", "value"].iter().all(|key| known[*key] == ban[*key]);
-            if !bans.iter().any(is_same) {
-                bans.push(ban);
-            }
-        }
-    }
-    reply::json(&json!({ "bans": bans, "missing": answers.missing }))
+fn merge_bans(answers: NodeReplies) -> Answer<Bans> {
+    let parts = answers.replies.iter().filter_map(NodeReply::parse::<Bans>);
+    let mut bans: Vec<_> = parts.flat_map(|part| part.bans).collect();
+    let mut targets = HashSet::new();
+    bans.retain(|ban| targets.insert((ban.kind.clone(), ban.value.clone())));
+    let missing = answers.missing;
+    Ok(Bans { bans, missing })
 }
 
 /// Merges the replies of all nodes to a request that sets or lifts a ban. The request succeeds if at least one node
-/// applied it. `missing` lists nodes that didn't reply; they fetch the change later, in [`sync_from_nodes`].
-fn merge_change(answers: NodeReplies) -> Reply {
-    let mut given = answers.replies.iter();
-    let done = given.find(|answer| answer.status.is_success());
-    let Some(mut answer) = done.map(|done| done.value.clone()) else {
-        return answers.first_success();
-    };
-    answer["missing"] = json!(answers.missing);
-    reply::json(&answer)
+/// applied it. Also returns the nodes that didn't reply; they fetch the change later, in [`sync_from_nodes`].
+fn merge_change<T: DeserializeOwned>(answers: NodeReplies) -> Answer<(T, Vec<String>)> {
+    match answers.replies.iter().find_map(NodeReply::parse) {
+        Some(done) => Ok((done, answers.missing)),
+        None => Err(answers.first_success()),
+    }
 }
 
 /// Periodically fetches the bans set by operators from other nodes, because this node may have been unreachable when a
@@ -114,10 +84,8 @@ pub async fn sync_from_nodes(admin: Rc<Admin>) {
     let request_to_nodes = NodeRequest::from_this_node(&format!("/api/v1/bans?{ALL}=true"));
     loop {
         let (answers, _) = request_to_nodes.send_to_all(&admin.cluster).await;
-        for mut answer in answers {
-            let entries = serde_json::from_value(answer.value["bans"].take());
-            let entries: Vec<BanRecord> = entries.unwrap_or_default();
-            let known = entries.into_iter().filter_map(BanRecord::into_ban);
+        for part in answers.iter().filter_map(NodeReply::parse::<Bans>) {
+            let known = part.bans.into_iter().filter_map(from_record);
             for (who, ban) in known.filter(|(_, ban)| ban.operator.is_some()) {
                 let (bans, now) = (admin.admissions.bans(), admin.router.now().wall);
                 if bans.merge(&who, &ban, now) {
@@ -129,15 +97,8 @@ pub async fn sync_from_nodes(admin: Rc<Admin>) {
     }
 }
 
-async fn add(call: &Call) -> Reply {
-    let request: Request = match call.json() {
-        Ok(request) => request,
-        Err(refusal) => return refusal,
-    };
-    let who = match BanTarget::parse(&request.kind, &request.value) {
-        Ok(who) => who,
-        Err(what) => return reply::bad_request(what),
-    };
+async fn add(call: &Call, request: Request) -> Answer<api::Ban> {
+    let who = BanTarget::parse(&request.kind, &request.value).map_err(reply::bad_request)?;
     let admin = &call.admin;
     let now = admin.router.now().wall;
     let seconds = request
@@ -151,15 +112,15 @@ async fn add(call: &Call) -> Reply {
         operator: Some(call.caller.name.clone().unwrap_or_else(|| "admin".into())),
         updated_at: now,
     };
-    let answer = json!(BanRecord::new(&who, &ban));
+    let answer = to_record(&who, &ban);
     if admin.admissions.bans().add(who.clone(), ban, None).is_err() {
         let what = format!("limit of {MAX_BANS} manual bans reached: lift some first");
-        return reply::error(StatusCode::CONFLICT, &what);
+        return Err(reply::conflict(&what));
     }
     // A task of its own continues if the caller closes its connection. It only fails if the runtime stops.
     let router = admin.router.clone();
     let _ = spawn_local(async move { disconnect(&router, &who).await }).await;
-    reply::json(&answer)
+    Ok(answer)
 }
 
 /// Disconnects all clients that a ban applies to, and discards their wills.
@@ -197,12 +158,12 @@ async fn disconnect(router: &Router, who: &BanTarget) {
     }
 }
 
-fn lift(call: &Call) -> Reply {
+async fn lift(call: &Call) -> Answer<Nothing> {
     let (kind, value) = (call.text("kind"), call.text("value"));
     let who = BanTarget::parse(kind.unwrap_or_default(), value.unwrap_or_default());
     let (bans, now) = (call.admin.admissions.bans(), call.admin.router.now().wall);
     match who.map(|who| bans.lift(&who, now)) {
-        Ok(true) => reply::json(&json!({})),
-        Ok(false) | Err(_) => reply::not_found("no such ban"),
+        Ok(true) => Ok(Nothing {}),
+        Ok(false) | Err(_) => Err(reply::not_found("no such ban")),
     }
 }

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use dunlin_router::{Session, TrafficRates};
+use dunlin_api::overview::BusyClient;
+use dunlin_router::Session;
 use dunlin_time::Monotonic;
-use serde_json::{Value, json};
 use tokio::task::yield_now;
 
 use super::summary::rate;
@@ -20,26 +20,24 @@ const SESSIONS_PER_STEP: usize = 1000;
 type Candidate<T> = (f64, f64, T);
 
 /// Returns the busiest clients among the sessions of this node, in descending order of their message rate.
-pub async fn collect(admin: &Admin, sessions: &[Arc<Session>]) -> Value {
+pub async fn collect(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<BusyClient> {
     let now = admin.router.now().monotonic;
-    let mut busiest: Vec<Candidate<(&Session, TrafficRates)>> = Vec::new();
+    let mut busiest: Vec<Candidate<&Session>> = Vec::new();
     for step in sessions.chunks(SESSIONS_PER_STEP) {
         for session in step {
             let rates = session.traffic_rates(now);
             if rates.received > 0.0 {
-                busiest.push((rates.received, rates.received_bytes, (&**session, rates)));
+                busiest.push((rates.received, rates.received_bytes, session));
             }
         }
-        keep_busiest(&mut busiest, |(session, _)| &session.client_id);
+        keep_busiest(&mut busiest, |session| &session.client_id);
         yield_now().await;
     }
-    let entries = busiest.iter().map(|(_, _, (session, rates))| {
-        json!({
-            "client_id": &*session.client_id,
-            "node": admin.name,
-            "received_per_second": rate(rates.received),
-            "received_bytes_per_second": rate(rates.received_bytes),
-        })
+    let entries = busiest.iter().map(|(messages, bytes, session)| BusyClient {
+        client_id: session.client_id.to_string(),
+        node: admin.name.clone(),
+        received_per_second: rate(*messages),
+        received_bytes_per_second: rate(*bytes),
     });
     entries.collect()
 }
@@ -57,22 +55,12 @@ pub fn select(sessions: &[Arc<Session>], now: Monotonic) -> impl Iterator<Item =
     busiest.into_iter().map(|(_, _, session)| session.clone())
 }
 
-/// Merges another node's busiest clients into `whole`. Nodes of version 0.1 report none.
-pub fn merge(whole: &mut Value, part: &Value) {
-    let entries = [&*whole, part].into_iter().filter_map(Value::as_array);
-    let candidates = entries.flatten().map(|entry| {
-        let number = |name| entry[name].as_f64().unwrap_or_default();
-        (
-            number("received_per_second"),
-            number("received_bytes_per_second"),
-            entry.clone(),
-        )
-    });
-    let mut busiest: Vec<_> = candidates.collect();
-    keep_busiest(&mut busiest, |entry| {
-        entry["client_id"].as_str().unwrap_or_default()
-    });
-    *whole = busiest.into_iter().map(|(_, _, entry)| entry).collect();
+/// Returns the busiest clients among those of several nodes.
+pub fn merge(clients: impl Iterator<Item = BusyClient>) -> Vec<BusyClient> {
+    let rated = clients.map(|it| (it.received_per_second, it.received_bytes_per_second, it));
+    let mut busiest: Vec<_> = rated.collect();
+    keep_busiest(&mut busiest, |client| &client.client_id);
+    busiest.into_iter().map(|(_, _, client)| client).collect()
 }
 
 fn keep_busiest<T>(clients: &mut Vec<Candidate<T>>, client_id: impl Fn(&T) -> &str) {
@@ -94,23 +82,20 @@ fn keep_busiest<T>(clients: &mut Vec<Candidate<T>>, client_id: impl Fn(&T) -> &s
 mod tests {
     use super::*;
 
-    fn clients(rates: &[(&str, u64, u64)]) -> Value {
-        let entries = rates.iter().map(|(id, messages, bytes)| {
-            json!({ "client_id": id, "received_per_second": messages, "received_bytes_per_second": bytes })
-        });
-        entries.collect()
-    }
-
     #[test]
     fn the_clients_with_most_messages_and_the_one_with_most_bytes_are_kept() {
-        let mut whole = clients(&[("a", 90, 9), ("c", 7, 9), ("e", 5, 9), ("f", 4, 9)]);
-        merge(&mut whole, &Value::Null);
-        merge(
-            &mut whole,
-            &clients(&[("b", 80, 9), ("d", 7, 9), ("camera", 1, 5000)]),
-        );
-        let ids = whole.as_array().into_iter().flatten();
-        let ids: Vec<_> = ids.map(|entry| &entry["client_id"]).collect();
+        let one = [("a", 90, 9), ("c", 7, 9), ("e", 5, 9), ("f", 4, 9)];
+        let other = [("b", 80, 9), ("d", 7, 9), ("camera", 1, 5000)];
+        let clients = one
+            .into_iter()
+            .chain(other)
+            .map(|(id, messages, bytes)| BusyClient {
+                client_id: id.into(),
+                node: String::new(),
+                received_per_second: messages.into(),
+                received_bytes_per_second: bytes.into(),
+            });
+        let ids: Vec<_> = merge(clients).into_iter().map(|it| it.client_id).collect();
         assert_eq!(ids, ["a", "b", "c", "d", "e", "camera"]);
     }
 }

@@ -3,21 +3,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dunlin_api::clients::{
+    ClientDetails, ClientSession, Disconnect, NodeClientDetails, SubscriptionDetails, Will,
+};
 use dunlin_codec::ReasonCode;
 use dunlin_router::{Router, Session};
 use dunlin_text::timestamps::unix_millis;
-use hyper::StatusCode;
-use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::public_format;
 use super::summary::summary;
 use crate::call::Call;
 use crate::http::parameter::{NODE, Parameter, ParameterType};
-use crate::http::reply::{self, Reply};
-use crate::peers::replies::NodeReplies;
-use crate::queue_state::ClientQueueState;
-use crate::route::Route;
+use crate::http::reply::{self, Answer};
+use crate::peers::replies::{NodeReplies, NodeReply};
+use crate::queue_state::{ClientQueueState, finite};
+use crate::route::{NoContent, Route};
 
 /// Time limit for a connection to return details about its client, and for other nodes to confirm that they received
 /// the client's will message.
@@ -33,134 +33,109 @@ const SESSION: Parameter = Parameter::new(
     "Also delete the session, even if the client is offline",
 );
 
-pub const ROUTES: &[Route] = &[
-    Route::get("clients/{id}", "One client and its session", |call| {
-        Box::pin(details_of(call))
-    })
-    .with_parameters(&[NODE])
-    .on_all_nodes(merge_details),
-    Route::delete("clients/{id}", "Disconnect a client (0x98)", |call| {
-        Box::pin(disconnect(call))
-    })
-    .with_parameters(&[SESSION, NODE])
-    .on_all_nodes(NodeReplies::first_success),
-    Route::get("client", "One client, with its ID as a parameter", |call| {
-        Box::pin(details_of(call))
-    })
-    .with_parameters(&[ID, NODE])
-    .on_all_nodes(merge_details),
-    Route::delete(
-        "client",
-        "Disconnect a client, with its ID as a parameter",
-        |call| Box::pin(disconnect(call)),
-    )
-    .with_parameters(&[ID, SESSION, NODE])
-    .on_all_nodes(NodeReplies::first_success),
-];
-
-fn merge_details(mut answers: NodeReplies) -> Reply {
-    let replies = &mut answers.replies;
-    replies.iter_mut().for_each(public_format::complete_one);
-    // Several nodes can have a session for the same bridge. The connected one belongs to the node that runs it.
-    replies.sort_by_key(|reply| reply.value["connected"] != true);
-    answers.first_success()
+pub fn routes() -> Vec<Route> {
+    let about_disconnect = "Disconnect a client, with its ID as a parameter";
+    vec![
+        Route::get("clients/{id}", "One client and its session", details_of)
+            .with_parameters(&[NODE])
+            .on_all_nodes(merge_details),
+        Route::delete("clients/{id}", "Disconnect a client (0x98)", disconnect)
+            .with_parameters(&[SESSION, NODE])
+            .on_any_node(),
+        Route::get(
+            "client",
+            "One client, with its ID as a parameter",
+            details_of,
+        )
+        .with_parameters(&[ID, NODE])
+        .on_all_nodes(merge_details),
+        Route::delete("client", about_disconnect, disconnect)
+            .with_parameters(&[ID, SESSION, NODE])
+            .on_any_node(),
+    ]
 }
 
-fn find(call: &Call) -> Result<Arc<Session>, Reply> {
+fn merge_details(answers: NodeReplies) -> Answer<ClientDetails> {
+    let found = answers.replies.iter().filter_map(NodeReply::parse);
+    let found = found.map(|details: NodeClientDetails| ClientDetails::from(details));
+    // Several nodes can have a session for the same bridge. The connected one belongs to the node that runs it.
+    let best = found.min_by_key(|details| !details.session.client.connected);
+    best.ok_or_else(|| answers.first_success())
+}
+
+fn find(call: &Call) -> Answer<Arc<Session>> {
     let session = call.text("id").and_then(|id| call.admin.router.session(id));
     session.ok_or_else(|| reply::not_found("no session has this client ID"))
 }
 
-async fn details_of(call: Call) -> Reply {
-    let session = match find(&call) {
-        Ok(session) => session,
-        Err(refusal) => return refusal,
-    };
-    let router = &call.admin.router;
-    let details = timeout(DETAILS_TIMEOUT, session.details())
-        .await
-        .ok()
-        .flatten();
-    let details = details.as_ref();
+async fn details_of(call: &Call) -> Answer<NodeClientDetails> {
+    let (session, router) = (find(call)?, &call.admin.router);
+    let details = timeout(DETAILS_TIMEOUT, session.details()).await;
+    let details = details.as_ref().ok().and_then(Option::as_ref);
     let will = details.and_then(|details| details.will.as_ref());
+    let expiry = details.map(|details| details.session_expiry);
     let disconnects = router.disconnects(&session.client_id, MAX_DISCONNECTS);
-    let disconnects = disconnects
-        .iter()
-        .map(|record| json!({ "cause": record.cause, "at": record.at.0 }));
-    let queue = ClientQueueState::read(router, &session);
-    let more = json!({
-        "keep_alive_seconds": details.map(|details| details.keep_alive),
-        "session_expiry_seconds": details
-            .map(|details| details.session_expiry)
-            .filter(|seconds| *seconds < u32::MAX),
-        "inflight": details.map(|details| details.inflight),
-        "inflight_limit": details.map(|details| details.inflight_limit),
-        "queue_limit": finite(queue.limits.messages),
-        "queue_limit_bytes": finite(queue.limits.bytes),
-        "queue_full": queue.is_overloaded(),
-        "queue_dropped": queue.dropped(),
-        "queue_dropped_at": queue.drops.as_ref().map(|drops| unix_millis(drops.at)),
-        "received": details.map(|details| details.received),
-        "sent": details.map(|details| details.sent),
-        "subscriptions": subscriptions(router, &session),
-        "will": will.map(|(topic, delay)| json!({
-            "topic": topic,
-            "delay_seconds": delay.as_secs(),
-        })),
-        "disconnects": disconnects.collect::<Vec<_>>(),
+    let disconnects = disconnects.into_iter().map(|record| Disconnect {
+        cause: record.cause.into(),
+        at: record.at.0,
     });
-    let mut client = summary(&call.admin, &session, router.now().monotonic);
-    if let (Some(client), Value::Object(more)) = (client.as_object_mut(), more) {
-        client.extend(more);
-    }
-    reply::json(&client)
+    let queue = ClientQueueState::read(router, &session);
+    Ok(NodeClientDetails {
+        subscriptions: subscriptions(router, &session),
+        session: ClientSession {
+            client: summary(&call.admin, &session, router.now().monotonic),
+            keep_alive_seconds: details.map(|details| details.keep_alive),
+            session_expiry_seconds: expiry.filter(|seconds| *seconds < u32::MAX),
+            inflight: details.map(|details| details.inflight),
+            inflight_limit: details.map(|details| details.inflight_limit),
+            queue_limit: finite(queue.limits.messages),
+            queue_limit_bytes: Some(finite(queue.limits.bytes)),
+            queue_full: Some(queue.is_overloaded()),
+            queue_dropped: Some(queue.dropped()),
+            queue_dropped_at: Some(queue.drops.map(|drops| unix_millis(drops.at))),
+            received: details.map(|details| details.received),
+            sent: details.map(|details| details.sent),
+            will: will.map(|(topic, delay)| Will {
+                topic: topic.to_string(),
+                delay_seconds: delay.as_secs(),
+            }),
+            disconnects: disconnects.collect(),
+        },
+    })
 }
 
-/// Converts a limit for the API: `usize::MAX`, which means unlimited, becomes `None`.
-fn finite(limit: usize) -> Option<usize> {
-    (limit < usize::MAX).then_some(limit)
-}
-
-fn subscriptions(router: &Router, session: &Session) -> Value {
+fn subscriptions(router: &Router, session: &Session) -> Vec<SubscriptionDetails> {
     let mut subscriptions = router.subscriptions_of(session);
     subscriptions.sort_unstable();
     let entries = subscriptions.iter().filter_map(|subscription| {
         let flags = router.subscription_flags(session, subscription)?;
-        Some(json!({
-            "filter": subscription.as_subscription().filter.as_str(),
-            "shared": subscription.as_subscription().share,
-            "qos": flags.qos() as u8,
-            "no_local": flags.no_local(),
-            "retain_as_published": flags.retain_as_published(),
-        }))
+        Some(SubscriptionDetails {
+            filter: subscription.as_subscription().filter.as_str().into(),
+            shared: subscription.as_subscription().share.map(Into::into),
+            qos: flags.qos() as u8,
+            no_local: flags.no_local(),
+            retain_as_published: flags.retain_as_published(),
+        })
     });
     entries.collect()
 }
 
-async fn disconnect(call: Call) -> Reply {
-    let session = match find(&call) {
-        Ok(session) => session,
-        Err(refusal) => return refusal,
-    };
+async fn disconnect(call: &Call) -> Answer<NoContent> {
+    let (session, admin) = (find(call)?, &call.admin);
     let what = "disconnected by the operator";
     let was_connected = session.disconnect(ReasonCode::AdministrativeAction, what);
     if call.flag("session") == Some(true) {
-        let admin = &call.admin;
         let evicted = admin.router.evict(&session.client_id, &admin.dispatch);
-        let receipt = match evicted.await {
-            Ok(receipt) => receipt,
-            Err(why) => return reply::error(StatusCode::CONFLICT, &why.to_string()),
-        };
+        let receipt = evicted
+            .await
+            .map_err(|why| reply::conflict(&why.to_string()))?;
         if let Some(receipt) = receipt {
             // Waits until other nodes have received the client's will message. Nodes that are unreachable for longer
             // receive it later.
             let _ = timeout(DETAILS_TIMEOUT, receipt.wait()).await;
         }
-        return reply::no_content();
+    } else if !was_connected {
+        return Err(reply::conflict("the client is not connected"));
     }
-    if was_connected {
-        reply::no_content()
-    } else {
-        reply::error(StatusCode::CONFLICT, "the client is not connected")
-    }
+    Ok(NoContent)
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use dunlin_api::clients::{Client, Clients};
 use dunlin_router::{ClientInfo, Listing, Router, Session};
 use dunlin_subsystems::clients::sessions;
 use serde_json::json;
@@ -16,15 +17,12 @@ use crate::bridge_state::queued_messages;
 use crate::call::Call;
 use crate::context::Admin;
 use crate::http::parameter::{AFTER, LIMIT, NODE, Parameter, ParameterType};
-use crate::http::reply::{self, Reply};
+use crate::http::reply::Answer;
 use crate::route::Route;
 
 const STATES: &[&str] = &["connected", "away", "queued"];
 
-pub const ROUTES: &[Route] = &[Route::get("clients", "Clients with their rates", |call| {
-    Box::pin(list(call))
-})
-.with_parameters(&[
+const PARAMETERS: &[Parameter] = &[
     Parameter::new(
         "search",
         ParameterType::Text,
@@ -63,8 +61,12 @@ pub const ROUTES: &[Route] = &[Route::get("clients", "Clients with their rates",
     LIMIT,
     AFTER,
     NODE,
-])
-.on_all_nodes(|answers| reply::json(&merge_pages(answers)))];
+];
+
+pub fn routes() -> Vec<Route> {
+    let route = Route::get("clients", "Clients with their rates", list).with_parameters(PARAMETERS);
+    vec![route.on_all_nodes(|answers| Ok(merge_pages(answers)))]
+}
 
 /// Search criteria for sessions.
 struct Search<'c> {
@@ -144,8 +146,8 @@ async fn from_index(router: &Router, after: &str, count: usize) -> Option<Vec<Ar
     Some(sessions)
 }
 
-async fn list(call: Call) -> Reply {
-    let (admin, search) = (&call.admin, Search::from_call(&call));
+async fn list(call: &Call) -> Answer<Clients> {
+    let (admin, search) = (&call.admin, Search::from_call(call));
     let (limit, after) = (call.limit(), call.text("after"));
     let order = Order::new(call.text("sort"), call.text("order"));
     let now = admin.router.now().monotonic;
@@ -179,18 +181,20 @@ async fn list(call: Call) -> Reply {
     let next = finish_page(&mut page, limit);
     let clients = page.into_values().map(|(session, value, is_connected)| {
         // The session may have changed during the scan. The list must agree with its order and its totals.
-        let mut client = summary(admin, &session, now);
+        let mut client = json!(summary(admin, &session, now));
         client[order.field] = value;
-        client["state"] = state(is_connected).into();
-        client
+        let mut client: Client =
+            serde_json::from_value(client).expect("`field` returns the type of the field");
+        client.state = state(is_connected).into();
+        client.completed()
     });
-    reply::json(&json!({
-        "clients": clients.collect::<Vec<_>>(),
-        "total": total,
-        "connected": connected,
-        "sort": order.field,
-        "order": order.direction(),
-        "next": next,
-        "missing": [],
-    }))
+    Ok(Clients {
+        clients: clients.collect(),
+        total,
+        connected,
+        sort: order.field.into(),
+        order: order.direction().into(),
+        next,
+        ..Clients::default()
+    })
 }

@@ -1,64 +1,52 @@
 //! Merges the pages of clients that several nodes have returned.
 
+use dunlin_api::clients::Clients;
 use hyper::StatusCode;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::order::Order;
-use super::public_format;
 use crate::peers::replies::{NodeReplies, NodeReply, page};
 
 /// Returns one page of the clients of all nodes.
 ///
 /// Nodes of version 0.1 reject or ignore the parameters `sort` and `order`. They are then listed in `missing` and in
 /// `cannot_sort`, because their pages don't continue at the cursor.
-pub fn merge_pages(answers: NodeReplies) -> Value {
-    let NodeReplies {
-        replies,
-        mut missing,
-        limit,
-    } = answers;
-    let order_of =
-        |reply: &NodeReply| Order::new(reply.value["sort"].as_str(), reply.value["order"].as_str());
-    let order = replies.first().map_or(Order::BY_CLIENT_ID, order_of);
-    let (mut entries, mut cannot_sort) = (Vec::new(), Vec::new());
-    let (mut total, mut connected, mut is_cut) = (0, 0, false);
-    for mut reply in replies {
-        let is_ok = reply.status == StatusCode::OK;
-        if !is_ok || order_of(&reply) != order {
-            if is_ok || reply.status == StatusCode::BAD_REQUEST {
-                cannot_sort.push(reply.node.clone());
+pub fn merge_pages(answers: NodeReplies) -> Clients {
+    let order_of = |part: &Clients| Order::new(Some(&part.sort), Some(&part.order));
+    let first = answers.replies.first().and_then(NodeReply::parse);
+    let order = first.as_ref().map_or(Order::BY_CLIENT_ID, order_of);
+    let mut whole = Clients {
+        sort: order.field.into(),
+        order: order.direction().into(),
+        missing: answers.missing,
+        ..Clients::default()
+    };
+    let (mut entries, mut is_cut) = (Vec::new(), false);
+    for reply in answers.replies {
+        let Some(part) = reply.parse().filter(|part| order_of(part) == order) else {
+            if [StatusCode::OK, StatusCode::BAD_REQUEST].contains(&reply.status) {
+                whole.cannot_sort.push(reply.node.clone());
             }
-            missing.push(reply.node);
+            whole.missing.push(reply.node);
             continue;
-        }
-        public_format::complete_list(&mut reply);
-        let value = &mut reply.value;
-        total += value["total"].as_u64().unwrap_or_default();
-        connected += value["connected"].as_u64().unwrap_or_default();
-        is_cut |= !value["next"].is_null();
-        if let Some(Value::Array(clients)) = value.get_mut("clients").map(Value::take) {
-            entries.extend(clients.into_iter().map(|client| {
-                let client_id = client["client_id"].as_str().unwrap_or_default();
-                (order.key(&client[order.field], client_id), client)
-            }));
+        };
+        whole.total += part.total;
+        whole.connected += part.connected;
+        is_cut |= part.next.is_some();
+        for client in part.clients {
+            let key = order.key(&json!(client)[order.field], &client.client_id);
+            entries.push((key, client.completed()));
         }
     }
-    let (clients, next) = page(entries, limit, is_cut);
-    missing.sort();
-    json!({
-        "clients": clients,
-        "total": total,
-        "connected": connected,
-        "sort": order.field,
-        "order": order.direction(),
-        "next": next,
-        "missing": missing,
-        "cannot_sort": cannot_sort,
-    })
+    (whole.clients, whole.next) = page(entries, answers.limit, is_cut);
+    whole.missing.sort();
+    whole
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::Value;
+
     use super::*;
 
     fn merged(replies: Vec<(&str, StatusCode, Value)>) -> Value {
@@ -67,11 +55,11 @@ mod tests {
             status,
             value,
         });
-        merge_pages(NodeReplies {
+        json!(merge_pages(NodeReplies {
             replies: replies.collect(),
             missing: vec!["down".into()],
             limit: 2,
-        })
+        }))
     }
 
     fn ids(page: &Value) -> Vec<&Value> {
@@ -104,8 +92,8 @@ mod tests {
 
     #[test]
     fn the_default_order_includes_nodes_of_version_0_1() {
-        let new = json!({ "clients": [{ "client_id": "b" }], "total": 1, "sort": "client_id", "order": "asc" });
-        let old = json!({ "clients": [{ "client_id": "a" }, { "client_id": "c" }], "total": 5, "next": "c" });
+        let new = json!({ "clients": [{ "client_id": "b", "state": "away" }], "total": 1, "sort": "client_id", "order": "asc" });
+        let old = json!({ "clients": [{ "client_id": "a", "state": "connected" }, { "client_id": "c" }], "total": 5, "next": "c" });
         let page = merged(vec![
             ("new", StatusCode::OK, new),
             ("old", StatusCode::OK, old),
@@ -113,5 +101,9 @@ mod tests {
         assert_eq!(ids(&page), ["a", "b"]);
         assert_eq!((&page["total"], &page["next"]), (&json!(6), &json!("b")));
         assert_eq!(page["cannot_sort"], json!([]));
+        assert_eq!(
+            [0, 1].map(|at| &page["clients"][at]["connected"]),
+            [true, false]
+        );
     }
 }

@@ -3,44 +3,53 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use dunlin_api::clients::{Subscription, Subscriptions};
 use dunlin_router::{Listing, Router, Session};
 use dunlin_subsystems::clients::sessions;
 use dunlin_topic::SubscriptionBuf;
-use serde_json::{Value, json};
 use tokio::task::yield_now;
 
 use super::page::{finish_page, insert_into_page};
 use crate::call::Call;
 use crate::http::parameter::{AFTER, LIMIT, NODE, Parameter, ParameterType};
-use crate::http::reply::{self, Reply};
+use crate::http::reply::Answer;
+use crate::peers::replies::{NodeReplies, page};
 use crate::route::Route;
 
-pub const ROUTES: &[Route] = &[
-    Route::get("subscriptions", "Subscriptions by filter", |call| {
-        Box::pin(list(call))
-    })
-    .with_parameters(&[
-        Parameter::new(
-            "filter",
-            ParameterType::Text,
-            "Only this topic filter, exactly as subscribed",
-        ),
-        Parameter::new("client", ParameterType::Text, "Only this client ID"),
-        LIMIT,
-        AFTER,
-        NODE,
-    ])
-    .on_all_nodes(|answers| answers.merge_lists("subscriptions", Some(sort_key))),
+const PARAMETERS: &[Parameter] = &[
+    Parameter::new(
+        "filter",
+        ParameterType::Text,
+        "Only this topic filter, exactly as subscribed",
+    ),
+    Parameter::new("client", ParameterType::Text, "Only this client ID"),
+    LIMIT,
+    AFTER,
+    NODE,
 ];
+
+pub fn routes() -> Vec<Route> {
+    let route = Route::get("subscriptions", "Subscriptions by filter", list);
+    vec![route.with_parameters(PARAMETERS).on_all_nodes(merge)]
+}
 
 /// Returns the key by which the list of subscriptions is sorted: topic filter, then client ID.
 fn sort_key_of(filter: &str, client_id: &str) -> String {
     format!("{filter} {client_id}")
 }
 
-fn sort_key(entry: &Value) -> String {
-    let text = |name: &str| entry[name].as_str().unwrap_or_default();
-    sort_key_of(text("filter"), text("client_id"))
+fn merge(answers: NodeReplies) -> Answer<Subscriptions> {
+    let limit = answers.limit;
+    let (parts, missing) = answers.parts::<Subscriptions>()?;
+    let is_cut = parts.iter().any(|part| part.next.is_some());
+    let entries = parts.into_iter().flat_map(|part| part.subscriptions);
+    let entries = entries.map(|it| (sort_key_of(&it.filter, &it.client_id), it));
+    let (subscriptions, next) = page(entries.collect(), limit, is_cut);
+    Ok(Subscriptions {
+        subscriptions,
+        next,
+        missing,
+    })
 }
 
 /// Returns the first `count` subscriptions after a cursor, or `None` if memory is too short for their index.
@@ -57,7 +66,7 @@ async fn from_index(
     listing.subscriptions(after.unwrap_or_default(), filter, count)
 }
 
-async fn list(call: Call) -> Reply {
+async fn list(call: &Call) -> Answer<Subscriptions> {
     let router = &call.admin.router;
     let (limit, after) = (call.limit(), call.text("after"));
     let filter = call.text("filter");
@@ -93,13 +102,54 @@ async fn list(call: Call) -> Reply {
     let next = next.or_else(|| page.keys().next_back().filter(|_| has_more).cloned());
     let entries = page.values().map(|(session, subscription)| {
         let flags = router.subscription_flags(session, subscription);
-        json!({
-            "filter": subscription.as_str(),
-            "client_id": &*session.client_id,
-            "node": call.admin.name,
-            "qos": flags.map(|flags| flags.qos() as u8),
-        })
+        Subscription {
+            filter: subscription.as_str().into(),
+            client_id: session.client_id.to_string(),
+            node: call.admin.name.clone(),
+            qos: flags.map(|flags| flags.qos() as u8),
+        }
     });
-    let entries: Vec<_> = entries.collect();
-    reply::json(&json!({ "subscriptions": entries, "next": next, "missing": [] }))
+    Ok(Subscriptions {
+        subscriptions: entries.collect(),
+        next,
+        missing: Vec::new(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use hyper::StatusCode;
+    use serde_json::json;
+
+    use super::*;
+    use crate::peers::replies::NodeReply;
+
+    fn merged(nodes: &[(&[&str], Option<&str>)], limit: usize) -> Subscriptions {
+        let replies = nodes.iter().map(|(filters, next)| {
+            let entries = filters
+                .iter()
+                .map(|filter| json!({ "filter": filter, "client_id": "x" }));
+            NodeReply {
+                node: String::new(),
+                status: StatusCode::OK,
+                value: json!({ "subscriptions": entries.collect::<Vec<_>>(), "next": next }),
+            }
+        });
+        let answers = NodeReplies {
+            replies: replies.collect(),
+            missing: vec!["c".into()],
+            limit,
+        };
+        merge(answers).ok().expect("a page")
+    }
+
+    #[test]
+    fn pages_of_all_nodes_are_merged() {
+        let page = merged(&[(&["a", "d"], None), (&["b", "b2", "c"], Some("c x"))], 3);
+        let filters: Vec<_> = page.subscriptions.iter().map(|it| &it.filter).collect();
+        assert_eq!(filters, ["a", "b", "b2"]);
+        assert_eq!(page.next.as_deref(), Some("b2 x"));
+        assert_eq!(page.missing, ["c"]);
+        assert_eq!(merged(&[(&["x"], None)], 1).next, None);
+    }
 }

@@ -1,36 +1,39 @@
-//! JSON format of clients in lists.
+//! Descriptions of clients in lists.
 
+use dunlin_api::clients::Client;
 use dunlin_codec::Version;
 use dunlin_connection::BRIDGE_CLIENT_ID_PREFIX;
 use dunlin_router::Session;
 use dunlin_time::Monotonic;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::bridge_state::queued_messages;
 use crate::context::Admin;
 
 /// Describes a client whose session is on this node.
-pub fn summary(admin: &Admin, session: &Session, now: Monotonic) -> Value {
+pub fn summary(admin: &Admin, session: &Session, now: Monotonic) -> Client {
     let (info, rates) = (session.client_info(), session.traffic_rates(now));
-    json!({
-        "client_id": &*session.client_id,
-        "node": admin.name,
-        "state": state(session.is_connected()),
-        "since_at": info.since.0,
-        "user": info.user.as_deref(),
-        "address": info.address().map(|address| address.to_string()),
-        "listener": info.listener.as_deref(),
-        "version": info.version.map(version_name),
-        "queued_messages": queued_messages(admin, session),
-        "queued_bytes": session.queued_bytes(),
-        "persistent": session.is_persistent(),
-        "subscription_count": admin.router.subscription_count(session),
-        "received_per_second": rate(rates.received),
-        "received_bytes_per_second": rate(rates.received_bytes),
-        "sent_per_second": rate(rates.sent),
-        "sent_bytes_per_second": rate(rates.sent_bytes),
-        "remote_connected": is_remote_connected(admin, session),
-    })
+    let connected = session.is_connected();
+    Client {
+        client_id: session.client_id.to_string(),
+        node: admin.name.clone(),
+        state: state(connected).into(),
+        connected,
+        since_at: info.since.0,
+        user: info.user.as_deref().map(Into::into),
+        address: info.address().map(|address| address.to_string()),
+        listener: info.listener.as_deref().map(Into::into),
+        version: info.version.map(|version| version_name(version).into()),
+        queued_messages: queued_messages(admin, session),
+        queued_bytes: session.queued_bytes(),
+        persistent: session.is_persistent(),
+        subscription_count: admin.router.subscription_count(session),
+        received_per_second: Some(rate(rates.received)),
+        received_bytes_per_second: Some(rate(rates.received_bytes)),
+        sent_per_second: Some(rate(rates.sent)),
+        sent_bytes_per_second: Some(rate(rates.sent_bytes)),
+        remote_connected: Some(is_remote_connected(admin, session)),
+    }
 }
 
 /// Returns one of the sortable fields of [`summary`], without the cost of the others.

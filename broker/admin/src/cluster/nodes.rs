@@ -2,19 +2,21 @@
 
 use std::time::Duration;
 
+use dunlin_api::Nothing;
+use dunlin_api::cluster::{Node, Nodes, Shed};
 use dunlin_router::Listing;
 use dunlin_subsystems::clients::drain;
 use dunlin_subsystems::process::usage::resident_memory_bytes;
 use dunlin_subsystems::{version, wiring};
-use hyper::StatusCode;
-use serde_json::{Map, Value, json};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 use crate::call::Call;
 use crate::context::Admin;
 use crate::http::parameter::NODE;
-use crate::http::reply::{self, Reply};
+use crate::http::reply::{self, Answer};
 use crate::overview::census;
-use crate::peers::replies::{NodeReplies, NodeReply};
+use crate::peers::replies::NodeReplies;
 use crate::route::Route;
 
 /// Time over which a drained node disconnects its clients.
@@ -23,167 +25,122 @@ const DRAIN_DURATION: Duration = Duration::from_secs(10);
 const SHED_PER_SECOND: usize = 200;
 const NO_OTHER_NODE: &str = "no other node is available for the clients";
 
-pub const ROUTES: &[Route] = &[
-    Route::get("nodes", "Nodes and their state", |call| {
-        Box::pin(list(call))
-    })
-    .with_parameters(&[NODE])
-    .on_all_nodes(merge_nodes),
-    Route::post(
-        "nodes/{node}/drain",
-        "Gradually move all clients of a node to other nodes",
-        |call| Box::pin(async move { drain(&call) }),
-    ),
-    Route::post(
-        "nodes/{node}/shed/{count}",
-        "Gradually move some clients of a node to other nodes",
-        |call| Box::pin(async move { shed(&call) }),
-    ),
-    Route::post(
-        "nodes/{node}/resume",
-        "Let a drained node accept clients again",
-        |call| {
-            Box::pin(async move {
-                call.admin.listeners.borrow().set_draining(false);
-                reply::json(&json!({}))
-            })
-        },
-    ),
-];
-
-async fn list(call: Call) -> Reply {
-    let admin = &call.admin;
-    let mut own = local_stats(admin).await;
-    let view = admin.cluster.view(&admin.router).await;
-    let (cluster, others) = match view {
-        Some(view) => {
-            own.extend(view.own);
-            (view.cluster, view.others)
-        }
-        None => (Value::Null, Vec::new()),
-    };
-    reply::json(&json!({
-        "nodes": [own],
-        "cluster": cluster,
-        "missing": [],
-        // What this node knows about the other nodes. The response uses it for nodes that don't reply themselves.
-        "others": others,
-    }))
+pub fn routes() -> Vec<Route> {
+    vec![
+        Route::get("nodes", "Nodes and their state", list)
+            .with_parameters(&[NODE])
+            .on_all_nodes(merge_nodes),
+        Route::post(
+            "nodes/{node}/drain",
+            "Gradually move all clients of a node to other nodes",
+            drain,
+        ),
+        Route::post(
+            "nodes/{node}/shed/{count}",
+            "Gradually move some clients of a node to other nodes",
+            shed,
+        ),
+        Route::post(
+            "nodes/{node}/resume",
+            "Let a drained node accept clients again",
+            resume,
+        ),
+    ]
 }
 
-async fn local_stats(admin: &Admin) -> Map<String, Value> {
+/// Reply of one node to `GET nodes`.
+#[derive(Serialize, Deserialize, JsonSchema)]
+struct OwnView {
+    #[serde(flatten)]
+    own: Nodes,
+    /// What the node knows about the other nodes, for those that don't reply themselves.
+    #[serde(default)]
+    others: Vec<Node>,
+}
+
+async fn list(call: &Call) -> Answer<OwnView> {
+    let alone = Node {
+        role: "alone".into(),
+        ..Node::default()
+    };
+    let (known, cluster, others) = match call.admin.cluster.view(&call.admin.router).await {
+        Some(view) => (view.own, Some(view.log), view.others),
+        None => (alone, None, Vec::new()),
+    };
+    let own = Nodes {
+        nodes: vec![with_load(&call.admin, known)],
+        cluster,
+        missing: Vec::new(),
+    };
+    Ok(OwnView { own, others })
+}
+
+/// Adds the state and load of this node to what its cluster knows about it.
+fn with_load(admin: &Admin, known: Node) -> Node {
+    let reason = admin.unready_reason();
     let (router, config) = (&admin.router, admin.config.running());
-    let state = match admin.unready_reason() {
+    let state = match reason {
         None if router.is_short_of_memory() || router.is_storage_low() => "short",
         None => "ready",
         Some(_) if admin.is_draining() => "draining",
         Some(_) if router.is_short_of_memory() || router.is_storage_low() => "short",
         Some(_) => "starting",
     };
-    let (clients, all) = (
-        Listing::of(router).connected(),
-        Listing::of(router).sessions(),
-    );
-    let queued = census::current(admin).queued().for_clients;
-    let stats = json!({
-        "name": admin.name,
-        "id": null,
-        "this": true,
-        "state": state,
-        "status": if admin.unready_reason().is_none() { "ready" } else { "unready" },
-        "unready_reason": admin.unready_reason(),
-        "role": "alone",
-        "zone": null,
-        "version": version::NUMBER,
-        "commit": version::commit(),
-        "uptime_seconds": router.now().monotonic.0 / 1000,
-        "cpu_percent": admin.cpu.percent(),
-        "memory_bytes": resident_memory_bytes(),
-        "memory_limit_bytes": wiring::effective_limits(&config.current.config).memory_bytes,
-        "clients": clients,
-        "sessions": all,
-        "subscriptions": router.total_subscriptions(),
-        "retained": router.total_retained().0,
-        "queued_messages": queued,
-        "applied": null,
-        "round_trips": [],
-        "waiting_for": [],
-        "error": null,
-    });
-    match stats {
-        Value::Object(stats) => stats,
-        _ => Map::new(),
+    let status = if reason.is_none() { "ready" } else { "unready" };
+    Node {
+        name: admin.name.clone(),
+        this: true,
+        state: state.into(),
+        status: known.status.or(Some(status.into())),
+        unready_reason: known.unready_reason.or(Some(reason.map(Into::into))),
+        version: Some(version::NUMBER.into()),
+        commit: Some(version::commit().map(Into::into)),
+        uptime_seconds: Some(router.now().monotonic.0 / 1000),
+        cpu_percent: Some(admin.cpu.percent()),
+        memory_bytes: resident_memory_bytes(),
+        memory_limit_bytes: wiring::effective_limits(&config.current.config).memory_bytes,
+        clients: Some(Listing::of(router).connected()),
+        sessions: Some(Listing::of(router).sessions()),
+        subscriptions: Some(router.total_subscriptions()),
+        retained: Some(router.total_retained().0),
+        queued_messages: Some(census::current(admin).queued().for_clients),
+        ..known
     }
 }
 
 /// Merges the replies of all nodes into one list of nodes, which includes those that didn't reply.
-fn merge_nodes(mut answers: NodeReplies) -> Reply {
-    let known = answers
-        .replies
-        .first_mut()
-        .map(|own| own.value["others"].take());
-    let known = known.as_ref().and_then(Value::as_array);
-    for NodeReply { value, .. } in answers.replies.iter_mut().skip(1) {
-        if let Some(node) = value.pointer_mut("/nodes/0") {
-            node["this"] = false.into();
-            // The status is the view of this node, as in `GET cluster`. Nodes of version 0.1 don't report their own.
-            if let Some(known) = known
-                .into_iter()
-                .flatten()
-                .find(|it| it["id"] == node["id"])
-            {
-                for field in ["status", "unready_reason", "failover_instance"] {
-                    node[field] = known[field].clone();
-                }
-            }
+fn merge_nodes(answers: NodeReplies) -> Answer<Nodes> {
+    let (parts, missing) = answers.parts::<OwnView>()?;
+    let mut parts = parts.into_iter();
+    let (mut whole, others) = parts
+        .next()
+        .map(|it| (it.own, it.others))
+        .unwrap_or_default();
+    for known in others.iter().filter(|it| missing.contains(&it.name)) {
+        let mut node = known.clone();
+        if node.status.as_deref() != Some("down") {
+            node.status = Some("unreachable".into());
         }
+        whole.nodes.push(node);
     }
-    let is_missing = |node: &&Value| answers.missing.iter().any(|name| node["name"] == **name);
-    let missing = known.into_iter().flatten().filter(is_missing);
-    let missing: Vec<_> = missing.map(unreachable).collect();
-    if let Some(own) = answers.replies.first_mut() {
-        if let Some(nodes) = own.value["nodes"].as_array_mut() {
-            nodes.extend(missing);
+    for mut node in parts.flat_map(|part| part.own.nodes) {
+        node.this = false;
+        // The status is the view of this node, as in `GET cluster`. Nodes of version 0.1 don't report their own.
+        if let Some(known) = others.iter().find(|known| known.id == node.id) {
+            node.status = known.status.clone();
+            node.unready_reason = known.unready_reason.clone();
+            node.failover_instance = known.failover_instance;
         }
-        if let Some(own) = own.value.as_object_mut() {
-            own.remove("others");
-        }
+        whole.nodes.push(node);
     }
-    let name = |node: &Value| node["name"].as_str().unwrap_or_default().to_owned();
-    answers.limit = usize::MAX;
-    answers.merge_lists("nodes", Some(name))
+    whole.nodes.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(Nodes { missing, ..whole })
 }
 
-/// Describes a node that didn't reply, in the same format as nodes that did. `known` is what this node knows about it.
-fn unreachable(known: &Value) -> Value {
-    let mut node = json!({
-        "this": false,
-        "state": "away",
-        "uptime_seconds": null,
-        "cpu_percent": null,
-        "memory_bytes": null,
-        "memory_limit_bytes": null,
-        "clients": null,
-        "sessions": null,
-        "subscriptions": null,
-        "retained": null,
-        "queued_messages": null,
-        "round_trips": [],
-        "waiting_for": [],
-    });
-    if let (Some(node), Some(known)) = (node.as_object_mut(), known.as_object()) {
-        node.extend(known.clone());
-    }
-    if node["status"] != "down" {
-        node["status"] = "unreachable".into();
-    }
-    node
-}
-
-fn drain(call: &Call) -> Reply {
+async fn drain(call: &Call) -> Answer<Nothing> {
     let admin = &call.admin;
     if !admin.cluster.has_live_peers() {
-        return reply::error(StatusCode::CONFLICT, NO_OTHER_NODE);
+        return Err(reply::conflict(NO_OTHER_NODE));
     }
     admin.listeners.borrow().set_draining(true);
     let clients = drain::drainable_sessions(&admin.router);
@@ -193,25 +150,26 @@ fn drain(call: &Call) -> Reply {
         let what = "the node is being drained";
         drain::disconnect_gradually(&clients, what, DRAIN_DURATION, is_drained).await;
     });
-    reply::json(&json!({}))
+    Ok(Nothing {})
 }
 
-fn shed(call: &Call) -> Reply {
-    let count = call.text("count").and_then(|count| count.parse().ok());
-    let Some(count) = count else {
-        return reply::bad_request("count: must be an integer");
-    };
+async fn resume(call: &Call) -> Answer<Nothing> {
+    call.admin.listeners.borrow().set_draining(false);
+    Ok(Nothing {})
+}
+
+async fn shed(call: &Call) -> Answer<Shed> {
     let admin = &call.admin;
     if !admin.cluster.has_live_peers() {
-        return reply::error(StatusCode::CONFLICT, NO_OTHER_NODE);
+        return Err(reply::conflict(NO_OTHER_NODE));
     }
     let mut clients = drain::drainable_sessions(&admin.router);
-    clients.truncate(count);
+    clients.truncate(call.count("count").unwrap_or_default());
     let time = Duration::from_secs((clients.len() / SHED_PER_SECOND) as u64 + 1);
     let count = clients.len();
     tokio::task::spawn_local(async move {
         let what = "rebalancing clients between nodes";
         drain::disconnect_gradually(&clients, what, time, || true).await;
     });
-    reply::json(&json!({ "clients": count }))
+    Ok(Shed { clients: count })
 }

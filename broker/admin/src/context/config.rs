@@ -29,7 +29,19 @@ pub struct ActiveConfig {
 
 /// Request to reload the configuration. The main loop answers with the changed keys, or with the error that prevented
 /// the reload.
-pub type ReloadRequest = oneshot::Sender<Result<Reloaded, String>>;
+pub type ReloadRequest = oneshot::Sender<Result<Reloaded, ReloadError>>;
+
+/// Reason why the configuration was not reloaded.
+#[derive(Debug, thiserror::Error)]
+pub enum ReloadError {
+    /// The broker has refused the new configuration. The text has one line for each problem.
+    #[error("{0}")]
+    Refused(String),
+    #[error("too many reloads are pending")]
+    Busy,
+    #[error("the broker is stopping")]
+    Stopping,
+}
 
 /// Configuration keys changed by a reload, as `limits.connections: 10 -> 20`.
 #[derive(Debug, Default)]
@@ -107,20 +119,21 @@ impl ActiveConfig {
     /// Asks the main loop to reload the configuration, and returns the changed keys.
     ///
     /// # Errors
-    /// An error response, if the configuration is invalid, the broker is stopping, or too many reloads are pending.
-    pub async fn reload(&self) -> Result<Reloaded, Reply> {
+    /// The configuration is invalid, the broker is stopping, or too many reloads are pending.
+    pub async fn reload(&self) -> Result<Reloaded, ReloadError> {
         let (sender, outcome) = oneshot::channel();
-        if self.reloads.try_send(sender).is_err() {
-            let what = "too many reloads are pending";
-            return Err(reply::error(StatusCode::CONFLICT, what));
-        }
-        match outcome.await {
-            Ok(Ok(reloaded)) => Ok(reloaded),
-            Ok(Err(what)) => Err(reply::error(StatusCode::UNPROCESSABLE_ENTITY, &what)),
-            Err(_) => {
-                let what = "the broker is stopping";
-                Err(reply::error(StatusCode::SERVICE_UNAVAILABLE, what))
-            }
-        }
+        self.reloads.try_send(sender).or(Err(ReloadError::Busy))?;
+        outcome.await.unwrap_or(Err(ReloadError::Stopping))
+    }
+}
+
+impl From<ReloadError> for Reply {
+    fn from(error: ReloadError) -> Reply {
+        let status = match error {
+            ReloadError::Refused(_) => StatusCode::UNPROCESSABLE_ENTITY,
+            ReloadError::Busy => StatusCode::CONFLICT,
+            ReloadError::Stopping => StatusCode::SERVICE_UNAVAILABLE,
+        };
+        reply::error(status, &error.to_string())
     }
 }

@@ -6,10 +6,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use dunlin_api::overview::{BrokerEvent, Figures, Sample};
 use dunlin_metrics::{Counter, HistogramSnapshot, Registry, Timing};
 use dunlin_subsystems::housekeeping::system_topics::DROP_COUNTERS;
 use dunlin_text::timestamps::unix_millis;
-use serde_json::{Value, json};
 use tokio::sync::broadcast;
 use tokio::time::Instant;
 
@@ -20,9 +20,6 @@ use super::records::{Point, Records};
 const MAX_SAMPLES: usize = 300;
 /// Maximum number of events that wait for an open dashboard. If it reads too slowly, it loses the oldest events.
 const MAX_LAG: usize = 64;
-
-/// Event for open dashboards: its name and data.
-pub type DashboardEvent = (&'static str, Rc<Value>);
 
 /// Statistics of the last five minutes, and a channel that broadcasts new ones to open dashboards.
 pub struct LiveStats {
@@ -37,7 +34,7 @@ pub struct LiveStats {
     before_today: Cell<(u64, u64)>,
     /// Number of messages that bridges and webhooks have dropped, including those that no longer run.
     dropped_by_bridges: Cell<u64>,
-    events: broadcast::Sender<DashboardEvent>,
+    events: broadcast::Sender<Rc<BrokerEvent>>,
 }
 
 /// Beginning of a flood.
@@ -47,20 +44,6 @@ pub struct Flood {
     pub since: u64,
     /// Usual messages per second of the broker before the flood.
     pub usual_rate: f64,
-}
-
-/// Statistics of one second.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Sample {
-    /// Time of the sample in milliseconds since 1970.
-    at: u64,
-    /// Received PUBLISH packets per second.
-    received: f64,
-    sent: f64,
-    clients: u64,
-    /// Median delivery time in milliseconds; `None` if no delivery was measured. `p99_ms` is the 99th percentile.
-    p50_ms: Option<f64>,
-    p99_ms: Option<f64>,
 }
 
 /// Counter values at one point in time. Rates are computed from two of them.
@@ -87,22 +70,21 @@ impl Default for LiveStats {
 
 impl LiveStats {
     /// Returns a channel that receives new samples and other events for a dashboard.
-    pub fn subscribe(&self) -> broadcast::Receiver<DashboardEvent> {
+    pub fn subscribe(&self) -> broadcast::Receiver<Rc<BrokerEvent>> {
         self.events.subscribe()
     }
 
-    /// Returns all samples in the JSON format of `GET overview`.
-    pub fn history(&self) -> Value {
+    /// Returns all samples in the format of `GET overview`.
+    pub fn history(&self) -> Figures {
         let samples = self.samples.borrow();
-        let all = |value: fn(&Sample) -> Value| samples.iter().map(value).collect::<Vec<_>>();
-        json!({
-            "from": samples.front().map(|first| first.at),
-            "in": all(|sample| sample.received.into()),
-            "out": all(|sample| sample.sent.into()),
-            "clients": all(|sample| sample.clients.into()),
-            "p50_ms": all(|sample| sample.p50_ms.into()),
-            "p99_ms": all(|sample| sample.p99_ms.into()),
-        })
+        Figures {
+            from: samples.front().map(|first| first.at),
+            r#in: samples.iter().map(|sample| sample.r#in).collect(),
+            out: samples.iter().map(|sample| sample.out).collect(),
+            clients: samples.iter().map(|sample| sample.clients).collect(),
+            p50_ms: samples.iter().map(|sample| sample.p50_ms).collect(),
+            p99_ms: samples.iter().map(|sample| sample.p99_ms).collect(),
+        }
     }
 
     /// Returns the number of messages dropped since the start of the day (UTC) or of the broker, whichever is later.
@@ -147,13 +129,13 @@ impl LiveStats {
         }
         samples.push_back(sample);
         let series = &mut self.records.borrow_mut().own.series;
-        series.add(sample.at, sample.to_point());
+        series.add(sample.at, to_point(sample));
     }
 
     /// Sends an event to all open dashboards.
-    pub fn broadcast(&self, event: &'static str, data: Value) {
+    pub fn broadcast(&self, event: BrokerEvent) {
         // Sending fails if no dashboard is open. The event is then not needed.
-        let _ = self.events.send((event, Rc::new(data)));
+        let _ = self.events.send(Rc::new(event));
     }
 }
 
@@ -181,8 +163,8 @@ impl Counts {
         };
         Sample {
             at: unix_millis(SystemTime::now()),
-            received: rate(self.received, before.received),
-            sent: rate(self.sent, before.sent),
+            r#in: rate(self.received, before.received),
+            out: rate(self.sent, before.sent),
             clients: opened.saturating_sub(metrics.total(Counter::ConnectionsClosed)),
             p50_ms: milliseconds_of(0.5),
             p99_ms: milliseconds_of(0.99),
@@ -190,29 +172,15 @@ impl Counts {
     }
 }
 
-impl Sample {
-    /// Returns the statistics in the JSON format of the event `figures`.
-    pub fn to_json(self) -> Value {
-        json!({
-            "at": self.at,
-            "in": self.received,
-            "out": self.sent,
-            "clients": self.clients,
-            "p50_ms": self.p50_ms,
-            "p99_ms": self.p99_ms,
-        })
-    }
-
-    fn to_point(self) -> Point {
-        Point {
-            samples: 1,
-            received: self.received as f32,
-            sent: self.sent as f32,
-            clients: self.clients as f32,
-            timed: self.p99_ms.is_some().into(),
-            p50_ms: self.p50_ms.unwrap_or(0.0) as f32,
-            p99_ms: self.p99_ms.unwrap_or(0.0) as f32,
-        }
+fn to_point(sample: Sample) -> Point {
+    Point {
+        samples: 1,
+        received: sample.r#in as f32,
+        sent: sample.out as f32,
+        clients: sample.clients as f32,
+        timed: sample.p99_ms.is_some().into(),
+        p50_ms: sample.p50_ms.unwrap_or(0.0) as f32,
+        p99_ms: sample.p99_ms.unwrap_or(0.0) as f32,
     }
 }
 

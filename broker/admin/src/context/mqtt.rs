@@ -118,7 +118,7 @@ impl MqttEndpoint {
     ///
     /// # Errors
     /// A connection limit is reached.
-    pub fn accept(&self, upgraded: Upgraded, address: SocketAddr) -> Result<(), String> {
+    pub(crate) fn accept(&self, upgraded: Upgraded, address: SocketAddr) -> Result<(), String> {
         let parts = upgraded.downcast::<TokioIo<TcpStream>>();
         // This never fails, because the admin address accepts only TCP connections.
         let parts = parts.map_err(|_| "not a TCP connection")?;

@@ -125,10 +125,10 @@ impl Records {
     }
 
     /// Returns the names of the members whose copies aren't up to date.
-    pub fn missing(&self) -> Vec<&str> {
+    pub fn missing(&self) -> Vec<String> {
         let copies = self.copies.values();
         let missing = copies.filter(|it| it.is_member && !it.is_instance && !it.is_current());
-        let mut names: Vec<_> = missing.map(|copy| copy.name.as_str()).collect();
+        let mut names: Vec<_> = missing.map(|copy| copy.name.clone()).collect();
         names.sort_unstable();
         names
     }

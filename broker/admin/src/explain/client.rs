@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dunlin_api::explain::Step;
 use dunlin_auth::{Principal, PrincipalDetails};
 use dunlin_connection::{ListenerContext, session_principal};
 use dunlin_metrics::Incident;
 use dunlin_router::Session;
 use tokio::time::timeout;
 
-use super::step::Step;
 use crate::context::Admin;
 
 /// Time limit for a client's connection to return the client's user name, groups and attributes.

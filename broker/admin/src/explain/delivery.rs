@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use dunlin_api::explain::{BridgeDelivery, ClientQueue, Recipients, Step};
 use dunlin_router::{NodeDeliveryState, Router, RoutingPlan, Session, ShareTarget};
 use dunlin_text::display::{format_thousands, node_label};
 use dunlin_topic::TopicName;
 
-use super::recipients::{BridgeDelivery, ClientQueue, Recipients, reaches_a_group};
-use super::step::Step;
+use super::recipients::{reaches_a_group, to_bridge};
 use crate::bridge_state::BridgeState;
 use crate::queue_state::{BACK_PRESSURE_TEXT, ClientQueueState};
 
@@ -39,6 +39,14 @@ pub fn steps(
     steps.extend(queues(nodes, passes_queues, !bridges.is_empty()));
     steps.extend(to_bridges(&bridges, reaches_unknown || reaches_clients));
     steps
+}
+
+/// Adds the name of the node to the name of a subscriber, if it is another node.
+fn locate(recipients: &Recipients, name: &str) -> String {
+    match &recipients.node {
+        Some(node) => format!("{name} on {}", node_label(node)),
+        None => name.to_owned(),
+    }
 }
 
 /// Describes whether bridges and webhooks forward a message. Returns `None` if none of them gets it.
@@ -77,15 +85,15 @@ fn subscribers(
     }
     for node in nodes {
         names.extend(node.bridges.iter().map(|bridge| match &bridge.obstacle {
-            Some(obstacle) => format!("{} ({obstacle})", node.locate(&bridge.name)),
-            None => node.locate(&bridge.name),
+            Some(obstacle) => format!("{} ({obstacle})", locate(node, &bridge.name)),
+            None => locate(node, &bridge.name),
         }));
     }
     for node in nodes {
-        names.extend(node.clients.iter().map(|it| node.locate(&it.client_id)));
+        names.extend(node.clients.iter().map(|it| locate(node, &it.client_id)));
         unlisted += node.total_clients.saturating_sub(node.clients.len());
         for client_id in &node.denied {
-            let name = node.locate(client_id);
+            let name = locate(node, client_id);
             excluded.push(format!("{name} may not read this topic."));
         }
     }
@@ -134,7 +142,7 @@ fn queues(nodes: &[Recipients], passes: bool, has_bridges: bool) -> Option<Step>
         nodes.flat_map(|node| {
             node.clients
                 .iter()
-                .map(|it| (node.locate(&it.client_id), it))
+                .map(|it| (locate(node, &it.client_id), it))
         })
     };
     let (slowest, queue) = clients().max_by_key(|(_, it)| it.queued_messages)?;
@@ -212,7 +220,7 @@ pub fn to_client(
         None => format!("The subscription {} matches.", matching.as_str()),
     };
     if let Some(bridge) = bridge {
-        let forwarded = to_bridges(&[&BridgeDelivery::new(bridge, false)], false);
+        let forwarded = to_bridges(&[&to_bridge(bridge, false)], false);
         let matches = Step::new(TITLE, true, text);
         return [matches].into_iter().chain(forwarded).collect();
     }

@@ -3,15 +3,14 @@
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 
+use dunlin_api::explain::{Excerpt, Step};
 use dunlin_auth::{AccessRequest, Action, Decision, Explanation};
 use dunlin_codec::{Publish, Qos};
 use dunlin_connection::{PermittedPublish, PublishRefusal, check_publish};
 use dunlin_text::display::capitalize;
 use dunlin_topic::TopicName;
-use serde_json::{Value, json};
 
 use super::client::Client;
-use super::step::Step;
 
 const TITLE: &str = "Permission";
 /// Number of lines shown before and after the line with the access rule that decided.
@@ -107,19 +106,17 @@ fn describe(reason: &Explanation, allowed: bool) -> String {
 
 /// Returns the lines around `line` of a file with access rules, or `None` if the file can't be read or no longer has
 /// that line. The file may differ from the rules in effect until the broker has reloaded it after an edit.
-fn excerpt(file: &Path, line: usize) -> Option<Value> {
+fn excerpt(file: &Path, line: usize) -> Option<Excerpt> {
     let from = line.saturating_sub(CONTEXT_LINES).max(1);
     let lines = BufReader::new(std::fs::File::open(file).ok()?).lines();
     let around = lines.skip(from - 1).take(line - from + 1 + CONTEXT_LINES);
     let lines: Vec<_> = around.collect::<Result<_, _>>().ok()?;
     let cut = |line: &String| line[..line.floor_char_boundary(LINE_MAX)].to_owned();
-    (from + lines.len() > line).then(|| {
-        json!({
-            "file": file,
-            "from": from,
-            "line": line,
-            "lines": lines.iter().map(cut).collect::<Vec<_>>(),
-        })
+    (from + lines.len() > line).then(|| Excerpt {
+        file: file.display().to_string(),
+        from,
+        line,
+        lines: lines.iter().map(cut).collect(),
     })
 }
 
@@ -141,6 +138,8 @@ fn plugins(permitted: &PermittedPublish) -> Step {
 mod tests {
     use std::path::PathBuf;
 
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -149,7 +148,7 @@ mod tests {
         std::fs::write(file.path(), "1\n2\n3\n4\n5\n6\n").expect("it is written");
         let shown = |line| {
             let excerpt = excerpt(file.path(), line)?;
-            Some((excerpt["from"].clone(), excerpt["lines"].clone()))
+            Some((json!(excerpt.from), json!(excerpt.lines)))
         };
         assert_eq!(shown(1), Some((json!(1), json!(["1", "2", "3"]))));
         assert_eq!(shown(4), Some((json!(2), json!(["2", "3", "4", "5", "6"]))));

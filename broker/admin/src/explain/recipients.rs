@@ -3,21 +3,19 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
+use dunlin_api::explain::{BridgeDelivery, ClientQueue, Recipients};
 use dunlin_codec::Qos;
-use dunlin_router::{
-    NodeDeliveryState, PlannedSession, Publication, Router, RoutingPlan, ShareTarget,
-};
-use dunlin_text::display::{capitalize, node_label};
+use dunlin_router::{NodeDeliveryState, PlannedSession, Publication, RoutingPlan, ShareTarget};
+use dunlin_text::display::capitalize;
 use dunlin_text::percent::encode;
 use dunlin_topic::TopicName;
-use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::bridge_state::{self, BridgeState};
 use crate::call::Call;
 use crate::context::Admin;
-use crate::http::reply::{self, Reply};
+use crate::http::reply::{self, Answer};
 use crate::peers::request::NodeRequest;
 use crate::queue_state;
 
@@ -29,60 +27,54 @@ const MAX_LISTED: usize = 20;
 /// Time limit for another node's list. It is below the limit for a whole explanation, which a third node may wait for.
 const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Subscribers on one node that have a matching subscription which is not shared.
-#[derive(Debug, Default, Deserialize, Serialize)]
-pub struct Recipients {
-    /// Name of the node, if it is another one.
-    #[serde(skip)]
-    pub node: Option<String>,
-    /// Clients with full or dropping queues, then offline clients, then those with the longest queues.
-    pub clients: Vec<ClientQueue>,
-    /// Number of clients, including those that aren't listed.
-    pub total_clients: usize,
-    /// Number of clients whose queue is full.
-    pub full_queues: usize,
-    pub bridges: Vec<BridgeDelivery>,
-    /// Client IDs of subscribers that may not read the topic.
-    pub denied: Vec<String>,
-}
-
-/// Client that gets a message, with the state of its queue.
-#[derive(Debug, Default, Deserialize, Serialize)]
-pub struct ClientQueue {
-    pub client_id: String,
-    pub connected: bool,
-    pub queue_full: bool,
-    /// Whether the queue has dropped messages in the last seconds. Nodes of version 0.2 don't report this.
-    #[serde(default)]
-    pub queue_dropping: bool,
-    pub queued_messages: usize,
-}
-
-/// Bridge or webhook that gets a message.
-#[derive(Debug, Default, Deserialize, Serialize)]
-pub struct BridgeDelivery {
-    /// Kind and name, such as `bridge cloud`.
-    pub name: String,
-    /// Short reason why the message isn't forwarded now, such as `not connected`.
-    pub obstacle: Option<String>,
-    /// Sentences about what happens to the message.
-    pub text: String,
-}
-
 /// Handles `GET recipients`.
-pub async fn list(call: &Call) -> Reply {
+pub async fn list(call: &Call) -> Answer<Recipients> {
     let topic = call.text("topic").unwrap_or_default();
     let Ok(topic) = TopicName::new_bounded(topic, usize::MAX) else {
-        return reply::bad_request("topic: must be a topic name");
+        return Err(reply::bad_request("topic: must be a topic name"));
     };
     let message = Publication::from_server(topic, Qos::AtLeastOnce, false, PAYLOAD);
     let plan = call.admin.dispatch.borrow_mut().plan(&message);
-    reply::json(&serde_json::json!(on_this_node(&call.admin, &plan).await))
+    Ok(on_this_node(&call.admin, &plan))
 }
 
 /// Returns the recipients in a routing plan of this node.
-pub async fn on_this_node(admin: &Admin, plan: &RoutingPlan) -> Recipients {
-    Recipients::new(plan, &bridge_state::all(admin), &admin.router)
+pub fn on_this_node(admin: &Admin, plan: &RoutingPlan) -> Recipients {
+    let mut found = Recipients::default();
+    let mut clients: Vec<_> = plan.sessions.iter().filter(|it| it.qos.is_some()).collect();
+    for bridge in &bridge_state::all(admin) {
+        let client_id = bridge.client_id();
+        if let Some(at) = clients.iter().position(|it| *it.client_id == client_id) {
+            let takes_qos_0 = clients.remove(at).qos == Some(Qos::AtMostOnce);
+            found.bridges.push(to_bridge(bridge, takes_qos_0));
+        }
+    }
+    found.total_clients = clients.len();
+    found.full_queues = clients.iter().filter(|it| it.queue.is_full).count();
+    let is_dropping = |it: &PlannedSession| {
+        let drops = || admin.router.queue_drops(&it.client_id);
+        it.queue.messages > 0 && drops().as_ref().is_some_and(queue_state::is_recent)
+    };
+    clients.sort_by_cached_key(|it| {
+        let queue = it.queue;
+        Reverse((
+            queue.is_full,
+            is_dropping(it),
+            !queue.is_connected,
+            queue.messages,
+        ))
+    });
+    let listed = clients.iter().take(MAX_LISTED).map(|it| ClientQueue {
+        client_id: it.client_id.to_string(),
+        connected: it.queue.is_connected,
+        queue_full: it.queue.is_full,
+        queue_dropping: is_dropping(it),
+        queued_messages: it.queue.messages,
+    });
+    found.clients = listed.collect();
+    let denied = plan.denied.iter().take(MAX_LISTED);
+    found.denied = denied.map(ToString::to_string).collect();
+    found
 }
 
 /// Asks the other nodes that get a message for their recipients. Nodes that don't reply, such as those of version 0.1,
@@ -97,7 +89,7 @@ pub async fn on_other_nodes(call: &Call, plan: &RoutingPlan, topic: &str) -> Vec
         let (request, cluster) = (request.clone(), call.admin.cluster.clone());
         tasks.spawn_local(async move {
             let reply = timeout(NODE_TIMEOUT, request.send_to(&cluster, &name)).await;
-            let found: Recipients = serde_json::from_value(reply.ok()?.ok()?.value).ok()?;
+            let found: Recipients = reply.ok()?.ok()?.parse()?;
             let node = Some(name);
             Some(Recipients { node, ..found })
         });
@@ -120,83 +112,33 @@ pub fn reaches_a_group(plan: &RoutingPlan) -> bool {
     groups.any(|group| group.target != ShareTarget::Unavailable)
 }
 
-impl Recipients {
-    fn new(plan: &RoutingPlan, bridges: &[BridgeState], router: &Router) -> Self {
-        let mut found = Recipients::default();
-        let mut clients: Vec<_> = plan.sessions.iter().filter(|it| it.qos.is_some()).collect();
-        for bridge in bridges {
-            let client_id = bridge.client_id();
-            if let Some(at) = clients.iter().position(|it| *it.client_id == client_id) {
-                let takes_qos_0 = clients.remove(at).qos == Some(Qos::AtMostOnce);
-                found.bridges.push(BridgeDelivery::new(bridge, takes_qos_0));
-            }
-        }
-        found.total_clients = clients.len();
-        found.full_queues = clients.iter().filter(|it| it.queue.is_full).count();
-        let is_dropping = |it: &PlannedSession| {
-            let drops = || router.queue_drops(&it.client_id);
-            it.queue.messages > 0 && drops().as_ref().is_some_and(queue_state::is_recent)
-        };
-        clients.sort_by_cached_key(|it| {
-            let queue = it.queue;
-            Reverse((
-                queue.is_full,
-                is_dropping(it),
-                !queue.is_connected,
-                queue.messages,
-            ))
-        });
-        let listed = clients.iter().take(MAX_LISTED).map(|it| ClientQueue {
-            client_id: it.client_id.to_string(),
-            connected: it.queue.is_connected,
-            queue_full: it.queue.is_full,
-            queue_dropping: is_dropping(it),
-            queued_messages: it.queue.messages,
-        });
-        found.clients = listed.collect();
-        let denied = plan.denied.iter().take(MAX_LISTED);
-        found.denied = denied.map(ToString::to_string).collect();
-        found
-    }
-
-    /// Adds the name of the node to the name of a subscriber, if it is another node.
-    pub fn locate(&self, name: &str) -> String {
-        match &self.node {
-            Some(node) => format!("{name} on {}", node_label(node)),
-            None => name.to_owned(),
-        }
-    }
-}
-
-impl BridgeDelivery {
-    /// Describes the delivery to a bridge or webhook. `is_qos_0` is set if it gets the message with QoS 0.
-    pub fn new(bridge: &BridgeState, is_qos_0: bool) -> Self {
-        let stats = &bridge.stats;
-        let name = format!("{} {}", stats.kind, stats.name);
-        let subject = format!("{} \"{}\"", capitalize(stats.kind), stats.name);
-        let (obstacle, text) = if bridge.is_down() {
-            let error = stats.status.last_error.as_ref();
-            let error = error.map_or(String::new(), |error| format!(" Last error: {error}."));
-            let effect = if is_qos_0 && bridge.is_mqtt() {
-                "It gets this topic with QoS 0, so the message is dropped.".to_owned()
-            } else {
-                bridge.effect_text()
-            };
-            let state = bridge.down_text();
-            let text = format!("{subject} is {state}. {effect}{error}");
-            (Some(state), text)
-        } else if bridge.is_queue_full {
-            let text = format!("{subject} is too slow. {}", bridge.effect_text());
-            (Some("queue full"), text)
+/// Describes the delivery to a bridge or webhook. `is_qos_0` is set if it gets the message with QoS 0.
+pub fn to_bridge(bridge: &BridgeState, is_qos_0: bool) -> BridgeDelivery {
+    let stats = &bridge.stats;
+    let name = format!("{} {}", stats.kind, stats.name);
+    let subject = format!("{} \"{}\"", capitalize(stats.kind), stats.name);
+    let (obstacle, text) = if bridge.is_down() {
+        let error = stats.status.last_error.as_ref();
+        let error = error.map_or(String::new(), |error| format!(" Last error: {error}."));
+        let effect = if is_qos_0 && bridge.is_mqtt() {
+            "It gets this topic with QoS 0, so the message is dropped.".to_owned()
         } else {
-            let (address, queue) = (&stats.address, bridge.queue_text());
-            let text = format!("{subject} forwards the message to {address}. Queued: {queue}.");
-            (None, text)
+            bridge.effect_text()
         };
-        BridgeDelivery {
-            name,
-            obstacle: obstacle.map(Into::into),
-            text,
-        }
+        let state = bridge.down_text();
+        let text = format!("{subject} is {state}. {effect}{error}");
+        (Some(state), text)
+    } else if bridge.is_queue_full {
+        let text = format!("{subject} is too slow. {}", bridge.effect_text());
+        (Some("queue full"), text)
+    } else {
+        let (address, queue) = (&stats.address, bridge.queue_text());
+        let text = format!("{subject} forwards the message to {address}. Queued: {queue}.");
+        (None, text)
+    };
+    BridgeDelivery {
+        name,
+        obstacle: obstacle.map(Into::into),
+        text,
     }
 }

@@ -157,3 +157,9 @@ pub const AFTER: Parameter = Parameter::new(
 /// Parameter with the name or ID of the node that should handle the request.
 pub const NODE: Parameter =
     Parameter::new("node", ParameterType::Text, "Only this node, by name or ID");
+/// Parameter with a topic filter.
+pub const FILTER: Parameter = Parameter::new(
+    "filter",
+    ParameterType::Filter,
+    "Only topics that match this filter",
+);

@@ -1,15 +1,20 @@
 //! HTTP responses.
 
 use bytes::Bytes;
+use dunlin_api::Error;
 use http_body_util::Full;
 use hyper::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use hyper::{Response, StatusCode};
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::json;
 
 use super::body::Body;
 
 /// HTTP response with a complete body or a stream of events.
 pub type Reply = Response<Body>;
+
+/// Result of a handler: the response that its route declares, or any other one, which is usually an error.
+pub type Answer<T> = Result<T, Reply>;
 
 /// Builds a response with any status and content type.
 pub fn new(status: StatusCode, kind: &'static str, body: impl Into<Bytes>) -> Reply {
@@ -31,7 +36,7 @@ pub fn with_body(status: StatusCode, kind: &'static str, body: Body) -> Reply {
 }
 
 /// Builds a 200 response with JSON.
-pub fn json(value: &Value) -> Reply {
+pub fn json(value: &impl Serialize) -> Reply {
     with_json(StatusCode::OK, value)
 }
 
@@ -49,7 +54,7 @@ pub fn no_content() -> Reply {
 
 /// Builds an error response: `{"error": "..."}`.
 pub fn error(status: StatusCode, what: &str) -> Reply {
-    with_json(status, &json!({ "error": what }))
+    with_json(status, &Error { error: what.into() })
 }
 
 /// Builds a 400 response (Bad Request) with an error message.
@@ -60,6 +65,11 @@ pub fn bad_request(what: &str) -> Reply {
 /// Builds a 404 response (Not Found) with an error message.
 pub fn not_found(what: &str) -> Reply {
     error(StatusCode::NOT_FOUND, what)
+}
+
+/// Builds a 409 response (Conflict) with an error message.
+pub fn conflict(what: &str) -> Reply {
+    error(StatusCode::CONFLICT, what)
 }
 
 /// Builds a 405 response (Method Not Allowed). `allowed` lists the methods that are allowed, such as `GET, HEAD`.
@@ -75,6 +85,7 @@ pub fn method_not_allowed(allowed: &str) -> Reply {
 }
 
 /// Builds a JSON response with any status.
-pub fn with_json(status: StatusCode, value: &Value) -> Reply {
-    new(status, "application/json", value.to_string())
+pub fn with_json(status: StatusCode, value: &impl Serialize) -> Reply {
+    // The conversion to a `Value` sorts the keys.
+    new(status, "application/json", json!(value).to_string())
 }

@@ -1,11 +1,12 @@
 //! Server-sent events: HTTP responses that stream events.
 
-use std::future::Future;
+use std::marker::PhantomData;
 
 use bytes::Bytes;
 use hyper::StatusCode;
 use hyper::body::Incoming;
-use serde_json::Value;
+use serde::Serialize;
+use serde_json::json;
 use tokio::sync::mpsc;
 
 use super::body::{Body, EventSource, EventStream};
@@ -16,34 +17,35 @@ pub const MEDIA_TYPE: &str = "text/event-stream";
 /// Maximum number of events that wait for the client of an event stream.
 const MAX_BUFFERED: usize = 64;
 
+/// Response that streams events. `E` is an enum whose JSON has the fields `event` and `data`.
+pub struct Stream<E>(pub Reply, PhantomData<E>);
+
 /// Sending end of an event stream.
-#[derive(Clone)]
-pub struct Sender(mpsc::Sender<Bytes>);
+pub struct Sender<E>(mpsc::Sender<Bytes>, PhantomData<E>);
 
-impl Sender {
+impl<E: Serialize> Sender<E> {
     /// Sends an event to the client of the stream. Waits while the buffer is full.
-    pub async fn send(&self, event: &str, data: &Value) {
+    pub async fn send(&self, event: &E) {
+        let event = json!(event);
+        let (name, data) = (event["event"].as_str().unwrap_or_default(), &event["data"]);
+        let text = format!("event: {name}\ndata: {data}\n\n");
         // Sending fails if the client has disconnected. The task that sends the events is then dropped.
-        let _ = self.0.send(text(event, data)).await;
+        let _ = self.0.send(text.into()).await;
     }
-}
-
-fn text(event: &str, data: &Value) -> Bytes {
-    format!("event: {event}\ndata: {data}\n\n").into()
 }
 
 /// Builds a response that streams the events sent by `write`. `write` runs in a separate task, which is dropped when
 /// the client disconnects.
-pub fn from_task<W: Future<Output = ()> + 'static>(write: impl FnOnce(Sender) -> W) -> Reply {
+pub fn from_task<E: 'static>(write: impl AsyncFnOnce(Sender<E>) + 'static) -> Stream<E> {
     let (sender, events) = mpsc::channel(MAX_BUFFERED);
-    let writes = write(Sender(sender.clone()));
+    let writes = write(Sender(sender.clone(), PhantomData));
     tokio::task::spawn_local(async move {
         tokio::select! {
             () = writes => {}
             () = sender.closed() => {}
         }
     });
-    from(EventSource::Local(events))
+    Stream(from(EventSource::Local(events)), PhantomData)
 }
 
 /// Builds a response that passes on the event stream of another node.

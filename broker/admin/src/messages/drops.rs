@@ -3,26 +3,21 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use dunlin_api::messages::{Drops, Incident};
 use dunlin_metrics::IncidentRecord;
 use dunlin_text::display::capitalize;
 use dunlin_text::percent::encode;
+use dunlin_text::timestamps::unix_millis;
 use hyper::StatusCode;
-use serde_json::{Value, json};
 
-use super::incident;
 use crate::call::Call;
 use crate::http::parameter::{LIMIT, NODE, Parameter, ParameterType};
-use crate::http::reply::{self, Reply};
+use crate::http::reply::Answer;
 use crate::peers::replies::NodeReply;
 use crate::peers::request::NodeRequest;
 use crate::route::Route;
 
-pub const ROUTES: &[Route] = &[Route::get(
-    "drops",
-    "Recently refused clients and refused or dropped messages with the reason, latest first",
-    |call| Box::pin(async move { list(&call).await }),
-)
-.with_parameters(&[
+const PARAMETERS: &[Parameter] = &[
     Parameter::new(
         "client",
         ParameterType::Text,
@@ -35,7 +30,13 @@ pub const ROUTES: &[Route] = &[Route::get(
     ),
     LIMIT,
     NODE,
-])];
+];
+
+pub fn routes() -> Vec<Route> {
+    let about =
+        "Recently refused clients and refused or dropped messages with the reason, latest first";
+    vec![Route::get("drops", about, list).with_parameters(PARAMETERS)]
+}
 
 /// Texts that the listed entries must contain, in lower case.
 struct Filter {
@@ -43,20 +44,24 @@ struct Filter {
     reason: Option<String>,
 }
 
-/// Entries of one or more nodes.
-#[derive(Default)]
-struct Listing {
-    drops: Vec<Value>,
-    /// Number of matching entries, including those beyond the limit.
-    total: u64,
-    /// Values of `reason` in all entries, including those that don't match.
-    reasons: BTreeSet<String>,
-    /// Number of occurrences that are missing because the history of a node was full.
-    omitted: u64,
-    missing: Vec<String>,
+/// Describes a dropped message or a refused client. `node` is the name of this node.
+pub fn describe(node: &str, record: &IncidentRecord) -> Incident {
+    let incident = &record.incident;
+    Incident {
+        at: unix_millis(record.at),
+        client_id: incident.client_id.clone(),
+        user: incident.user.clone(),
+        address: incident.address.map(|address| address.to_string()),
+        listener: Some(incident.listener.clone()),
+        node: Some(node.into()),
+        topic: incident.topic.clone(),
+        reason: capitalize(incident.event),
+        text: incident.cause.clone(),
+        count: record.count,
+    }
 }
 
-async fn list(call: &Call) -> Reply {
+async fn list(call: &Call) -> Answer<Drops> {
     let filter = Filter {
         client: call.text("client").map(str::to_lowercase),
         reason: call.text("reason").map(str::to_lowercase),
@@ -65,35 +70,28 @@ async fn list(call: &Call) -> Reply {
     if !call.caller.is_node && call.text("node").is_none() {
         add_other_nodes(call, &filter, &mut listing).await;
     }
-    let drops = &mut listing.drops;
-    drops.sort_by_key(|drop| Reverse(drop["at"].as_u64()));
-    drops.truncate(call.limit());
-    reply::json(&json!({
-        "drops": listing.drops,
-        "total": listing.total,
-        "reasons": listing.reasons,
-        "omitted": listing.omitted,
-        "missing": listing.missing,
-    }))
+    listing.drops.sort_by_key(|drop| Reverse(drop.at));
+    listing.drops.truncate(call.limit());
+    Ok(listing)
 }
 
-fn own_entries(call: &Call, filter: &Filter) -> Listing {
+fn own_entries(call: &Call, filter: &Filter) -> Drops {
     let incidents = call.admin.router.metrics().incidents();
     let mut records = incidents.recent(0);
     let events: BTreeSet<_> = records.iter().map(|it| it.incident.event).collect();
     records.retain(|record| filter.matches_record(record));
     let shown = records.iter().take(call.limit());
-    let shown = shown.map(|record| incident::to_json(&call.admin.name, record));
-    Listing {
+    let shown = shown.map(|record| describe(&call.admin.name, record));
+    Drops {
         drops: shown.collect(),
-        total: records.len() as u64,
+        total: Some(records.len() as u64),
         reasons: events.into_iter().map(capitalize).collect(),
         omitted: incidents.omitted(),
         missing: Vec::new(),
     }
 }
 
-async fn add_other_nodes(call: &Call, filter: &Filter, listing: &mut Listing) {
+async fn add_other_nodes(call: &Call, filter: &Filter, listing: &mut Drops) {
     let mut target = format!("/api/v1/drops?limit={}", call.limit());
     for name in ["client", "reason"] {
         if let Some(text) = call.text(name) {
@@ -110,27 +108,24 @@ async fn add_other_nodes(call: &Call, filter: &Filter, listing: &mut Listing) {
             let request = NodeRequest::get(&call.caller, "/api/v1/drops?limit=1000".into());
             reply = request.send_to(cluster, &reply.node).await.unwrap_or(reply);
         }
-        listing.add(reply, filter);
+        add(listing, reply, filter);
     }
 }
 
-impl Listing {
-    fn add(&mut self, mut reply: NodeReply, filter: &Filter) {
-        let Some(Value::Array(mut drops)) = reply.value.get_mut("drops").map(Value::take) else {
-            return self.missing.push(reply.node);
-        };
-        let listed = reply.value["reasons"].as_array().into_iter().flatten();
-        let reasons = listed.chain(drops.iter().map(|drop| &drop["reason"]));
-        let reasons = reasons.filter_map(Value::as_str).map(str::to_owned);
-        self.reasons.extend(reasons);
-        drops.retain(|drop| drop.is_object() && filter.matches_json(drop));
-        for drop in &mut drops {
-            drop["node"] = reply.node.as_str().into();
-        }
-        self.total += reply.value["total"].as_u64().unwrap_or(drops.len() as u64);
-        self.omitted += reply.value["omitted"].as_u64().unwrap_or(0);
-        self.drops.extend(drops);
+/// Adds the matching entries of another node to `listing`.
+fn add(listing: &mut Drops, reply: NodeReply, filter: &Filter) {
+    let Some(mut part) = reply.parse::<Drops>() else {
+        return listing.missing.push(reply.node);
+    };
+    let reasons = part.drops.iter().map(|drop| drop.reason.clone());
+    listing.reasons.extend(reasons.chain(part.reasons));
+    part.drops.retain(|drop| filter.matches_entry(drop));
+    for drop in &mut part.drops {
+        drop.node = Some(reply.node.clone());
     }
+    *listing.total.get_or_insert(0) += part.total.unwrap_or(part.drops.len() as u64);
+    listing.omitted += part.omitted;
+    listing.drops.extend(part.drops);
 }
 
 impl Filter {
@@ -142,9 +137,9 @@ impl Filter {
         self.matches(names, [incident.event, &incident.cause].map(Some))
     }
 
-    fn matches_json(&self, drop: &Value) -> bool {
-        let names = ["client_id", "user", "address"].map(|key| drop[key].as_str());
-        self.matches(names, ["reason", "text"].map(|key| drop[key].as_str()))
+    fn matches_entry(&self, drop: &Incident) -> bool {
+        let names = [&drop.client_id, &drop.user, &drop.address].map(Option::as_deref);
+        self.matches(names, [Some(&drop.reason), Some(&drop.text)])
     }
 
     fn matches(&self, names: [Option<&str>; 3], reasons: [Option<&str>; 2]) -> bool {
@@ -158,13 +153,15 @@ impl Filter {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
     fn entries_of_earlier_versions_are_filtered_and_get_their_node() {
-        let reply = |node: &str, value| NodeReply {
+        let reply = |node: &str, status, value| NodeReply {
             node: node.into(),
-            status: StatusCode::OK,
+            status,
             value,
         };
         let filter = Filter {
@@ -175,12 +172,23 @@ mod tests {
             { "client_id": "Pump-1", "reason": "Publish denied" },
             { "client_id": "valve", "reason": "Client refused" },
         ]);
-        let mut listing = Listing::default();
-        listing.add(reply("old", json!({ "drops": drops })), &filter);
-        listing.add(reply("starting", json!({ "error": "starting" })), &filter);
-        let expected = json!({ "client_id": "Pump-1", "reason": "Publish denied", "node": "old" });
+        let mut listing = Drops::default();
+        let old = reply("old", StatusCode::OK, json!({ "drops": drops }));
+        let starting = reply(
+            "starting",
+            StatusCode::SERVICE_UNAVAILABLE,
+            json!({ "error": "starting" }),
+        );
+        add(&mut listing, old, &filter);
+        add(&mut listing, starting, &filter);
+        let expected = Incident {
+            client_id: Some("Pump-1".into()),
+            reason: "Publish denied".into(),
+            node: Some("old".into()),
+            ..Incident::default()
+        };
         assert_eq!(listing.drops, [expected]);
-        assert_eq!((listing.total, listing.reasons.len()), (1, 2));
+        assert_eq!((listing.total, listing.reasons.len()), (Some(1), 2));
         assert_eq!(listing.missing, ["starting"]);
     }
 }

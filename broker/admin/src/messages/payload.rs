@@ -2,18 +2,18 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use serde_json::Value;
+use dunlin_api::messages::Payload;
 
 /// Maximum number of bytes that a response contains of a payload. The rest is cut off.
 const PAYLOAD_MAX: usize = 4096;
 
-/// Returns the start of a payload, and the JSON key for it: `payload` for text, `payload_base64` for other data.
-pub fn payload_preview(payload: &[u8]) -> (&'static str, Value) {
+/// Returns the start of a payload.
+pub fn payload_preview(payload: &[u8]) -> Payload {
     payload_excerpt(&payload[..payload.len().min(PAYLOAD_MAX)], payload.len())
 }
 
-/// Returns the JSON key and value for `cut`, the start of a payload whose length is `payload_bytes`.
-pub fn payload_excerpt(cut: &[u8], payload_bytes: usize) -> (&'static str, Value) {
+/// Converts `cut`, the start of a payload whose length is `payload_bytes`.
+pub fn payload_excerpt(cut: &[u8], payload_bytes: usize) -> Payload {
     let text = match std::str::from_utf8(cut) {
         // The last character was cut in half, so it is omitted.
         Err(error) if cut.len() < payload_bytes && error.error_len().is_none() => {
@@ -21,9 +21,9 @@ pub fn payload_excerpt(cut: &[u8], payload_bytes: usize) -> (&'static str, Value
         }
         text => text,
     };
-    match text {
-        Ok(text) => ("payload", text.into()),
-        Err(_) => ("payload_base64", BASE64_STANDARD.encode(cut).into()),
+    Payload {
+        payload: text.ok().map(Into::into),
+        payload_base64: text.is_err().then(|| BASE64_STANDARD.encode(cut)),
     }
 }
 
@@ -33,17 +33,12 @@ mod tests {
 
     #[test]
     fn payloads_are_shown_as_text_if_possible_and_truncated() {
-        assert_eq!(payload_preview("hé".as_bytes()), ("payload", "hé".into()));
-        assert_eq!(
-            payload_preview(&[0, 255]),
-            ("payload_base64", "AP8=".into())
-        );
+        let preview = |payload| serde_json::json!(payload_preview(payload)).to_string();
+        assert_eq!(preview("hé".as_bytes()), r#"{"payload":"hé"}"#);
+        assert_eq!(preview(&[0, 255]), r#"{"payload_base64":"AP8="}"#);
         // `PAYLOAD_MAX` would cut a character in half, so that character is omitted.
         let long = format!("a{}", "é".repeat(PAYLOAD_MAX));
-        let (key, text) = payload_preview(long.as_bytes());
-        assert_eq!(
-            (key, text.as_str().map(str::len)),
-            ("payload", Some(PAYLOAD_MAX - 1))
-        );
+        let text = payload_preview(long.as_bytes()).payload;
+        assert_eq!(text.map(|text| text.len()), Some(PAYLOAD_MAX - 1));
     }
 }

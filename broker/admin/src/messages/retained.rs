@@ -1,53 +1,47 @@
 //! `retained`: lists, returns and deletes retained messages. Every node of a cluster has all retained messages.
 
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
+use dunlin_api::messages::{RetainedMessage, RetainedMessages, RetainedSummary};
 use dunlin_codec::Qos;
 use dunlin_session::Message;
 use dunlin_topic::{Cursor, TopicFilter, TopicName};
-use serde_json::{Value, json};
 use tokio::task::yield_now;
 
+use super::payload::payload_excerpt;
 use super::publisher::publish_as_operator;
 use crate::call::Call;
-use crate::http::parameter::{LIMIT, Parameter, ParameterType};
-use crate::http::reply::{self, Reply};
-use crate::route::Route;
+use crate::http::parameter::{FILTER, LIMIT, Parameter, ParameterType};
+use crate::http::reply::{self, Answer};
+use crate::route::{NoContent, Route};
 
-pub const ROUTES: &[Route] = &[
-    Route::get("retained", "Retained messages by topic", |call| {
-        Box::pin(list(call))
-    })
-    .with_parameters(&[
-        Parameter::new(
-            "filter",
-            ParameterType::Filter,
-            "Only topics that match this filter",
-        ),
-        LIMIT,
-        Parameter::new(
-            "after",
-            ParameterType::Topic,
-            "Value of `next` on the previous page",
-        )
-        .allow_empty(),
-    ]),
-    Route::get(
-        "retained/{topic}",
-        "A retained message with its payload",
-        |call| Box::pin(async move { details(&call) }),
-    ),
-    Route::delete("retained/{topic}", "Delete a retained message", |call| {
-        Box::pin(delete(call))
-    }),
+const PARAMETERS: &[Parameter] = &[
+    FILTER,
+    LIMIT,
+    Parameter::new(
+        "after",
+        ParameterType::Topic,
+        "Value of `next` on the previous page",
+    )
+    .allow_empty(),
 ];
 
-async fn list(call: Call) -> Reply {
+pub fn routes() -> Vec<Route> {
+    vec![
+        Route::get("retained", "Retained messages by topic", list).with_parameters(PARAMETERS),
+        Route::get(
+            "retained/{topic}",
+            "A retained message with its payload",
+            details,
+        ),
+        Route::delete("retained/{topic}", "Delete a retained message", delete),
+    ]
+}
+
+async fn list(call: &Call) -> Answer<RetainedMessages> {
     let (limit, router) = (call.limit(), &call.admin.router);
     // The parameters `filter` and `after` are valid, because the route has checked them.
     let Ok(filter) = TopicFilter::new_bounded(call.text("filter").unwrap_or("#"), usize::MAX)
     else {
-        return reply::bad_request("filter: must be a topic filter");
+        return Err(reply::bad_request("filter: must be a topic filter"));
     };
     let after = call
         .text("after")
@@ -65,21 +59,22 @@ async fn list(call: Call) -> Reply {
     }
     let is_cut = page.len() > limit;
     page.truncate(limit);
-    let next = page.last().filter(|_| is_cut).map(|(topic, _)| topic);
-    let messages: Vec<_> = page.iter().map(|(_, message)| summary(message)).collect();
-    reply::json(&json!({ "retained": messages, "next": next }))
+    let next = page.last().filter(|_| is_cut);
+    let next = next.map(|(topic, _)| topic.to_string());
+    let retained = page.iter().map(|(_, message)| summary(message)).collect();
+    Ok(RetainedMessages { retained, next })
 }
 
-fn summary(message: &Message) -> Value {
-    json!({
-        "topic": message.topic(),
-        "bytes": message.payload().len(),
-        "qos": message.qos() as u8,
-        "expires_at": message.expires().map(|at| at.0),
-    })
+fn summary(message: &Message) -> RetainedSummary {
+    RetainedSummary {
+        topic: message.topic().into(),
+        bytes: message.payload().len(),
+        qos: message.qos() as u8,
+        expires_at: message.expires().map(|at| at.0),
+    }
 }
 
-fn find(call: &Call) -> Result<Message, Reply> {
+fn find(call: &Call) -> Answer<Message> {
     let topic = call.text("topic").unwrap_or_default();
     let topic = TopicName::new_bounded(topic, usize::MAX);
     let topic = topic.map_err(|error| reply::bad_request(&format!("topic: {error}")))?;
@@ -87,30 +82,20 @@ fn find(call: &Call) -> Result<Message, Reply> {
     message.ok_or_else(|| reply::not_found("this topic has no retained message"))
 }
 
-fn details(call: &Call) -> Reply {
-    let message = match find(call) {
-        Ok(message) => message,
-        Err(refusal) => return refusal,
-    };
-    let mut answer = summary(&message);
-    match std::str::from_utf8(message.payload()) {
-        Ok(text) => answer["payload"] = text.into(),
-        Err(_) => answer["payload_base64"] = BASE64_STANDARD.encode(message.payload()).into(),
-    }
-    answer["content_type"] = message.properties().content_type().into();
-    reply::json(&answer)
+async fn details(call: &Call) -> Answer<RetainedMessage> {
+    let message = find(call)?;
+    Ok(RetainedMessage {
+        summary: summary(&message),
+        content: payload_excerpt(message.payload(), message.payload().len()),
+        content_type: message.properties().content_type().map(Into::into),
+    })
 }
 
-async fn delete(call: Call) -> Reply {
-    let message = match find(&call) {
-        Ok(message) => message,
-        Err(refusal) => return refusal,
-    };
+async fn delete(call: &Call) -> Answer<NoContent> {
+    let message = find(call)?;
     let Ok(topic) = TopicName::new_bounded(message.topic(), usize::MAX) else {
-        return reply::bad_request("topic: must be a topic name");
+        return Err(reply::bad_request("topic: must be a topic name"));
     };
-    match publish_as_operator(&call.admin, topic, Qos::AtLeastOnce, true, &[]).await {
-        Ok(_) => reply::no_content(),
-        Err(refusal) => refusal,
-    }
+    publish_as_operator(&call.admin, topic, Qos::AtLeastOnce, true, &[]).await?;
+    Ok(NoContent)
 }

@@ -3,16 +3,16 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use dunlin_api::topics::{LiveTopic, TopicEvent};
 use dunlin_session::Message;
 use dunlin_topic::SubscriptionBuf;
-use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::payload::payload_preview;
 use crate::call::Call;
-use crate::http::parameter::{NODE, Parameter, ParameterType};
-use crate::http::reply::{self, Reply};
-use crate::http::stream;
+use crate::http::parameter::{FILTER, NODE};
+use crate::http::reply::{self, Answer};
+use crate::http::stream::{self, Stream};
 use crate::route::Route;
 
 /// Interval between events on the stream of topics.
@@ -22,33 +22,25 @@ const MAX_TOPICS_PER_EVENT: usize = 1000;
 /// Maximum number of topics on a stream. Messages on further topics are ignored.
 const MAX_COUNTED_TOPICS: usize = 100_000;
 
-pub const ROUTES: &[Route] = &[Route::get(
-    "topics",
-    "Stream of the latest message of each topic, at most four times a second",
-    |call| Box::pin(async move { stream_topics(&call) }),
-)
-.with_parameters(&[
-    Parameter::new(
-        "filter",
-        ParameterType::Filter,
-        "Only topics that match this filter",
-    ),
-    NODE,
-])];
+pub fn routes() -> Vec<Route> {
+    let about = "Stream of the latest message of each topic, at most four times a second";
+    vec![Route::get("topics", about, stream_topics).with_parameters(&[FILTER, NODE])]
+}
 
-fn stream_topics(call: &Call) -> Reply {
+async fn stream_topics(call: &Call) -> Answer<Stream<TopicEvent>> {
     let filter = call.text("filter").unwrap_or("#");
     let Ok(subscription) = SubscriptionBuf::new(filter) else {
-        return reply::bad_request("filter: must be a topic filter, such as sensors/%23");
+        let what = "filter: must be a topic filter, such as sensors/%23";
+        return Err(reply::bad_request(what));
     };
     if subscription.as_subscription().share.is_some() {
-        return reply::bad_request(
+        return Err(reply::bad_request(
             "filter: shared subscriptions are not allowed, because they take messages from other clients",
-        );
+        ));
     }
     let router = call.admin.router.clone();
     let observer = router.observe(subscription);
-    stream::from_task(move |sender| async move {
+    Ok(stream::from_task(async move |sender| {
         let mut counts: HashMap<Box<str>, u64> = HashMap::new();
         loop {
             sleep(EVENT_INTERVAL).await;
@@ -64,22 +56,20 @@ fn stream_topics(call: &Call) -> Reply {
                 }
             }
             if !topics.is_empty() {
-                sender.send("topics", &Value::Array(topics)).await;
+                sender.send(&TopicEvent::Topics(topics)).await;
             }
         }
-    })
+    }))
 }
 
-fn describe(message: &Message, at: u64, count: u64) -> Value {
-    let mut topic = json!({
-        "topic": message.topic(),
-        "bytes": message.payload().len(),
-        "qos": message.qos() as u8,
-        "retained": message.retain(),
-        "at": at,
-        "count": count,
-    });
-    let (key, payload) = payload_preview(message.payload());
-    topic[key] = payload;
-    topic
+fn describe(message: &Message, at: u64, count: u64) -> LiveTopic {
+    LiveTopic {
+        topic: message.topic().into(),
+        bytes: message.payload().len(),
+        qos: message.qos() as u8,
+        retained: message.retain(),
+        at,
+        count,
+        content: payload_preview(message.payload()),
+    }
 }

@@ -1,24 +1,19 @@
 //! `trace`: streams the packets of a client, or the messages of a topic.
 
+use dunlin_api::messages::{Packet, TraceEvent};
 use dunlin_connection::{Trace, TraceFilter, TracedPacket};
 use dunlin_text::percent::encode;
-use serde_json::{Value, json};
 
 use super::payload::payload_preview;
 use crate::call::Call;
 use crate::http::parameter::{NODE, Parameter, ParameterType};
-use crate::http::reply::{self, Reply};
-use crate::http::stream;
-use crate::peers::events::{self, NodeEvent};
+use crate::http::reply::{self, Answer};
+use crate::http::stream::{self, Sender, Stream};
+use crate::peers::events;
 use crate::peers::request::NodeRequest;
 use crate::route::Route;
 
-pub const ROUTES: &[Route] = &[Route::get(
-    "trace",
-    "Stream of a client's packets, or of messages by topic",
-    |call| Box::pin(async move { trace(&call) }),
-)
-.with_parameters(&[
+const PARAMETERS: &[Parameter] = &[
     Parameter::new(
         "client",
         ParameterType::Text,
@@ -31,9 +26,14 @@ pub const ROUTES: &[Route] = &[Route::get(
     ),
     Parameter::new("payloads", ParameterType::Flag, "Include payloads"),
     NODE,
-])];
+];
 
-fn trace(call: &Call) -> Reply {
+pub fn routes() -> Vec<Route> {
+    let about = "Stream of a client's packets, or of messages by topic";
+    vec![Route::get("trace", about, trace).with_parameters(PARAMETERS)]
+}
+
+async fn trace(call: &Call) -> Answer<Stream<TraceEvent>> {
     let (subject, query) = match (call.text("client"), call.text("topic")) {
         (Some(id), None) => (
             TraceFilter::Client(id.into()),
@@ -43,7 +43,10 @@ fn trace(call: &Call) -> Reply {
             TraceFilter::Topic(filter.into()),
             format!("topic={}", encode(filter)),
         ),
-        _ => return reply::bad_request("either client or topic is required, not both"),
+        _ => {
+            let what = "either client or topic is required, not both";
+            return Err(reply::bad_request(what));
+        }
     };
     let payloads = call.flag("payloads").unwrap_or(false);
     let trace = call.admin.traces.watch(subject, payloads);
@@ -51,45 +54,43 @@ fn trace(call: &Call) -> Reply {
     let question = NodeRequest::get(&call.caller, target);
     let is_single_node = call.caller.is_node || call.text("node").is_some();
     let cluster = call.admin.cluster.clone();
-    stream::from_task(move |sender| async move {
+    Ok(stream::from_task(async move |sender| {
         if is_single_node {
             return send_packets(trace, &sender).await;
         }
         let mut remote_events = events::subscribe(question, &cluster).await;
         let remote_packets = async {
-            while let Some(NodeEvent { event, data, .. }) = remote_events.recv().await {
-                sender.send(&event, &data).await;
+            while let Some((_, event)) = remote_events.recv().await {
+                sender.send(&event).await;
             }
         };
         tokio::join!(send_packets(trace, &sender), remote_packets);
-    })
+    }))
 }
 
-async fn send_packets(mut trace: Trace, sender: &stream::Sender) {
+async fn send_packets(mut trace: Trace, sender: &Sender<TraceEvent>) {
     while let Some(packet) = trace.next().await {
         let missed = trace.skipped();
         if missed > 0 {
-            sender.send("missed", &json!({ "packets": missed })).await;
+            sender.send(&TraceEvent::Missed { packets: missed }).await;
         }
-        sender.send("packet", &describe(&packet)).await;
+        let packet = Box::new(describe(packet));
+        sender.send(&TraceEvent::Packet(packet)).await;
     }
 }
 
-fn describe(traced: &TracedPacket) -> Value {
-    let mut packet = json!({
-        "at": traced.at.0,
-        "client_id": &*traced.client_id,
-        "direction": if traced.is_incoming { "in" } else { "out" },
-        "packet": traced.packet,
-        "packet_id": traced.packet_id,
-        "topic": traced.topic,
-        "qos": traced.qos,
-        "bytes": traced.bytes,
-        "note": traced.note,
-    });
-    if let Some(payload) = &traced.payload {
-        let (key, payload) = payload_preview(payload);
-        packet[key] = payload;
+fn describe(traced: TracedPacket) -> Packet {
+    let content = traced.payload.as_deref().map(payload_preview);
+    Packet {
+        at: traced.at.0,
+        client_id: traced.client_id.to_string(),
+        direction: if traced.is_incoming { "in" } else { "out" }.into(),
+        packet: traced.packet.into(),
+        packet_id: traced.packet_id.map(Into::into),
+        topic: traced.topic,
+        qos: traced.qos,
+        bytes: traced.bytes,
+        note: traced.note,
+        content: content.unwrap_or_default(),
     }
-    packet
 }

@@ -1,33 +1,36 @@
 //! `stats`: current counters and gauges of a node.
 
+use dunlin_api::operations::Stats;
 use dunlin_subsystems::version;
-use serde_json::{Map, Value, json};
+use serde_json::Value;
 
 use super::broker::{counters, gauges};
 use super::sample::MetricSample;
-use crate::context::Admin;
-use crate::http::reply::{self, Reply};
+use crate::call::Call;
+use crate::http::reply::Answer;
 use crate::route::Route;
 
-pub const ROUTES: &[Route] = &[Route::get(
-    "stats",
-    "Counters and gauges of this node",
-    |call| Box::pin(async move { current(&call.admin) }),
-)];
+pub fn routes() -> Vec<Route> {
+    vec![Route::get(
+        "stats",
+        "Counters and gauges of this node",
+        current,
+    )]
+}
 
-fn current(admin: &Admin) -> Reply {
+async fn current(call: &Call) -> Answer<Stats> {
     let object = |figures: Vec<MetricSample>| {
         let entries = figures.into_iter();
         let entries = entries.map(|figure| (figure.name.to_owned(), number(figure.value)));
-        entries.collect::<Map<String, Value>>()
+        entries.collect()
     };
-    reply::json(&json!({
-        "version": version::NUMBER,
-        "commit": version::commit(),
-        "ready": admin.unready_reason().is_none(),
-        "gauges": object(gauges(admin)),
-        "counters": object(counters(admin)),
-    }))
+    Ok(Stats {
+        version: version::NUMBER.into(),
+        commit: version::commit().map(Into::into),
+        ready: call.admin.unready_reason().is_none(),
+        gauges: object(gauges(&call.admin)),
+        counters: object(counters(&call.admin)),
+    })
 }
 
 /// Converts the value of a metric to JSON. Integers get no decimal point.

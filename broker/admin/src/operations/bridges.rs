@@ -2,59 +2,45 @@
 
 use std::time::Duration;
 
+use dunlin_api::bridges::{self as api, Bridge, Bridges, Skipped, Traffic};
 use dunlin_bridge::{BlockingMessage, SkipOutcome, TrafficSnapshot};
-use hyper::StatusCode;
-use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use crate::bridge_state::{self, BridgeState};
 use crate::call::Call;
 use crate::http::parameter::NODE;
-use crate::http::reply::{self, Reply};
+use crate::http::reply::{self, Answer};
 use crate::peers::replies::NodeReplies;
-use crate::route::Route;
+use crate::queue_state::finite;
+use crate::route::{NoContent, Route};
 
 /// Time for which a request waits until the blocking message is found. Other nodes wait 30 s for the response.
 const SKIP_TIMEOUT: Duration = Duration::from_secs(25);
 
-pub const ROUTES: &[Route] = &[
-    Route::get(
-        "bridges",
-        "Bridges, webhooks and connectors with their state and queue",
-        |call| Box::pin(async move { list(&call.admin.name, &bridge_state::all(&call.admin)) }),
-    )
-    .with_parameters(&[NODE])
-    .on_all_nodes(|answers| answers.merge_lists("bridges", None)),
-    Route::post(
-        "bridges/{name}/reconnect",
-        "Restart a bridge, webhook or connector",
-        |call| Box::pin(reconnect(call)),
-    )
-    .with_parameters(&[NODE])
-    .on_all_nodes(NodeReplies::first_success),
-    Route::post(
-        "bridges/{name}/skip",
-        "Skip the message that blocks a bridge, webhook or connector",
-        |call| Box::pin(skip(call)),
-    )
-    .with_parameters(&[NODE])
-    .on_all_nodes(NodeReplies::first_success),
-];
+pub fn routes() -> Vec<Route> {
+    let about_list = "Bridges, webhooks and connectors with their state and queue";
+    let about_reconnect = "Restart a bridge, webhook or connector";
+    let about_skip = "Skip the message that blocks a bridge, webhook or connector";
+    let routes = [
+        Route::get("bridges", about_list, list).on_all_nodes(merge),
+        Route::post("bridges/{name}/reconnect", about_reconnect, reconnect).on_any_node(),
+        Route::post("bridges/{name}/skip", about_skip, skip).on_any_node(),
+    ];
+    routes.map(|route| route.with_parameters(&[NODE])).into()
+}
 
-async fn skip(call: Call) -> Reply {
+async fn skip(call: &Call) -> Answer<Skipped> {
     let name = call.text("name").unwrap_or_default();
     let request = {
         let bridges = call.admin.bridges.borrow();
         bridges.stats_of(name).zip(bridges.request_skip(name))
     };
     let Some((stats, outcome)) = request else {
-        return reply::not_found(&format!(
-            "no running bridge, webhook or connector is called {name}"
-        ));
+        let what = format!("no running bridge, webhook or connector is called {name}");
+        return Err(reply::not_found(&what));
     };
     let kind = stats.kind;
-    let refuse =
-        |why: String| reply::error(StatusCode::CONFLICT, &format!("nothing was skipped: {why}"));
+    let refuse = |why: String| Err(reply::conflict(&format!("nothing was skipped: {why}")));
     let skipped = match timeout(SKIP_TIMEOUT, outcome).await {
         Ok(Ok(SkipOutcome::Skipped(message))) => Some(message),
         Ok(Ok(SkipOutcome::Unreachable(error))) => {
@@ -67,80 +53,87 @@ async fn skip(call: Call) -> Reply {
         }
         Err(_) => None,
     };
-    reply::json(&json!({
-        "name": name,
-        "searching": skipped.is_none(),
-        "skipped": skipped.as_ref().map(message),
-        "dead_letter_topic": stats.dead_letter_topic,
-    }))
-}
-
-fn message(message: &BlockingMessage) -> Value {
-    json!({
-        "topic": message.topic,
-        "id": message.id,
-        "accepted_at": message.timestamp,
-        "messages": message.messages,
-        "reason": message.reason,
+    Ok(Skipped {
+        name: name.into(),
+        searching: skipped.is_none(),
+        skipped: skipped.map(message),
+        dead_letter_topic: stats.dead_letter_topic,
     })
 }
 
-async fn reconnect(call: Call) -> Reply {
+fn message(message: BlockingMessage) -> api::BlockingMessage {
+    api::BlockingMessage {
+        topic: message.topic,
+        id: message.id,
+        accepted_at: message.timestamp,
+        messages: message.messages,
+        reason: message.reason,
+    }
+}
+
+async fn reconnect(call: &Call) -> Answer<NoContent> {
     let name = call.text("name").unwrap_or_default();
     if !call.admin.bridges.borrow_mut().mark_for_restart(name) {
-        return reply::not_found(&format!("no bridge is called {name}"));
+        return Err(reply::not_found(&format!("no bridge is called {name}")));
     }
-    match call.admin.config.reload().await {
-        Ok(_) => reply::no_content(),
-        Err(refusal) => refusal,
+    call.admin.config.reload().await?;
+    Ok(NoContent)
+}
+
+async fn list(call: &Call) -> Answer<Bridges> {
+    let states = bridge_state::all(&call.admin).into_iter();
+    let bridges = states.map(|it| describe(&call.admin.name, it)).collect();
+    let missing = Vec::new();
+    Ok(Bridges { bridges, missing })
+}
+
+fn merge(answers: NodeReplies) -> Answer<Bridges> {
+    let (bridges, missing) = answers.join(|part: Bridges| part.bridges)?;
+    Ok(Bridges { bridges, missing })
+}
+
+fn describe(node: &str, state: BridgeState) -> Bridge {
+    let status = &state.stats.status;
+    let (sent, received) = (&status.outgoing, &status.incoming);
+    let last_success = sent.last_delivered.max(received.last_delivered);
+    let (skipped, by_bytes) = (status.last_skipped.as_ref(), state.is_limited_by_bytes());
+    Bridge {
+        node: node.into(),
+        state: Some(state.condition().into()),
+        queued_messages: Some(state.queued as u64),
+        queue_limit: Some(state.queue_limit as u64),
+        queued_bytes: Some(state.bytes as u64),
+        queue_limit_bytes: Some(finite(state.bytes_limit)),
+        queue_limited_by: Some(if by_bytes { "bytes" } else { "messages" }.into()),
+        queue_full: Some(state.is_queue_full),
+        queue_dropped: Some(state.queue_dropped),
+        dropped: Some(state.dropped()),
+        last_success_at: Some(last_success.map(|at| at.0)),
+        connected: status.connected,
+        last_error: state.error_text(),
+        blocking_message: Some(status.blocking.clone().map(message)),
+        last_skipped_topic: skipped.map(|it| it.topic.clone()),
+        last_skipped_reason: skipped.map(|it| it.reason.clone()),
+        fallbacks: status.fallbacks.iter().map(ToString::to_string).collect(),
+        reconnects: status.reconnects,
+        in_flight: status.in_flight,
+        out: direction(sent),
+        r#in: direction(received),
+        name: state.stats.name,
+        kind: Some(state.stats.kind.into()),
+        address: state.stats.address,
+        topics: state.stats.topics,
+        dead_letter_topic: state.stats.dead_letter_topic,
     }
 }
 
-fn list(node: &str, bridges: &[BridgeState]) -> Reply {
-    let bridges = bridges.iter().map(|state| {
-        let bridge = &state.stats;
-        let (sent, received) = (&bridge.status.outgoing, &bridge.status.incoming);
-        let last_success = sent.last_delivered.max(received.last_delivered);
-        let skipped = bridge.status.last_skipped.as_ref();
-        json!({
-            "name": bridge.name,
-            "kind": bridge.kind,
-            "node": node,
-            "state": state.condition(),
-            "queued_messages": state.queued,
-            "queue_limit": state.queue_limit,
-            "queued_bytes": state.bytes,
-            "queue_limit_bytes": (state.bytes_limit < usize::MAX).then_some(state.bytes_limit),
-            "queue_limited_by": if state.is_limited_by_bytes() { "bytes" } else { "messages" },
-            "queue_full": state.is_queue_full,
-            "queue_dropped": state.queue_dropped,
-            "dropped": state.dropped(),
-            "last_success_at": last_success.map(|at| at.0),
-            "address": bridge.address,
-            "topics": bridge.topics,
-            "connected": bridge.status.connected,
-            "last_error": state.error_text(),
-            "blocking_message": bridge.status.blocking.as_ref().map(message),
-            "last_skipped_topic": skipped.map(|it| &it.topic),
-            "last_skipped_reason": skipped.map(|it| &it.reason),
-            "dead_letter_topic": bridge.dead_letter_topic,
-            "fallbacks": bridge.status.fallbacks,
-            "reconnects": bridge.status.reconnects,
-            "in_flight": bridge.status.in_flight,
-            "out": direction(sent),
-            "in": direction(received),
-        })
-    });
-    reply::json(&json!({ "bridges": bridges.collect::<Vec<_>>(), "missing": [] }))
-}
-
-fn direction(traffic: &TrafficSnapshot) -> Value {
-    json!({
-        "messages": traffic.messages,
-        "bytes": traffic.bytes,
-        "dropped": traffic.dropped,
-        "skipped": traffic.skipped,
-        "dead_letters": traffic.dead_letters,
-        "filtered": traffic.filtered,
-    })
+fn direction(traffic: &TrafficSnapshot) -> Traffic {
+    Traffic {
+        messages: traffic.messages,
+        bytes: traffic.bytes,
+        dropped: traffic.dropped,
+        skipped: traffic.skipped,
+        dead_letters: traffic.dead_letters,
+        filtered: traffic.filtered,
+    }
 }

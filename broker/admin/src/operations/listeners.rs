@@ -1,30 +1,34 @@
 //! `listeners`: open MQTT listeners.
 
-use serde_json::json;
+use dunlin_api::operations::{Listener, Listeners};
 
-use crate::context::Admin;
+use crate::call::Call;
 use crate::http::parameter::NODE;
-use crate::http::reply::{self, Reply};
+use crate::http::reply::Answer;
+use crate::peers::replies::NodeReplies;
 use crate::route::Route;
 
-pub const ROUTES: &[Route] = &[Route::get("listeners", "Open MQTT listeners", |call| {
-    Box::pin(async move { list(&call.admin) })
-})
-.with_parameters(&[NODE])
-.on_all_nodes(|answers| answers.merge_lists("listeners", None))];
+pub fn routes() -> Vec<Route> {
+    let route = Route::get("listeners", "Open MQTT listeners", list);
+    vec![route.with_parameters(&[NODE]).on_all_nodes(merge)]
+}
 
-fn list(admin: &Admin) -> Reply {
-    let open = admin.listeners.borrow().open_listeners();
-    let listeners = open.iter().map(|listener| {
-        json!({
-            "name": listener.name,
-            "node": admin.name,
-            "address": listener.address,
-            "protocol": listener.protocol,
-            "tls": listener.tls,
-            "path": listener.path,
-            "connections": listener.connections,
-        })
+async fn list(call: &Call) -> Answer<Listeners> {
+    let open = call.admin.listeners.borrow().open_listeners();
+    let listeners = open.into_iter().map(|listener| Listener {
+        name: listener.name,
+        node: call.admin.name.clone(),
+        address: listener.address,
+        protocol: listener.protocol.into(),
+        tls: listener.tls,
+        path: listener.path,
+        connections: listener.connections,
     });
-    reply::json(&json!({ "listeners": listeners.collect::<Vec<_>>(), "missing": [] }))
+    let (listeners, missing) = (listeners.collect(), Vec::new());
+    Ok(Listeners { listeners, missing })
+}
+
+fn merge(answers: NodeReplies) -> Answer<Listeners> {
+    let (listeners, missing) = answers.join(|part: Listeners| part.listeners)?;
+    Ok(Listeners { listeners, missing })
 }

@@ -3,16 +3,16 @@
 use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
+use dunlin_api::overview::Problem;
 use dunlin_codec::Qos;
 use dunlin_router::Publication;
 use dunlin_text::timestamps::unix_millis;
 use dunlin_topic::TopicName;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::alarms::{MergedAlarm, merged};
-use super::census;
-use super::problems::{self, Problem};
+use super::{census, problems};
 use crate::context::Admin;
 use crate::context::records::Alarm;
 
@@ -77,7 +77,7 @@ impl AlarmTopics {
                 .alarm
                 .cleared_at
                 .get_or_insert(cleared.alarm.updated_at);
-            !publish("deactivate", false, &cleared.summary())
+            !publish("deactivate", false, &json!(cleared.summary()))
         });
         let active = alarms.iter().filter(|it| it.alarm.is_active());
         for new in active.clone() {
@@ -85,11 +85,11 @@ impl AlarmTopics {
                 .activated
                 .iter()
                 .any(|it| it.alarm.has_same_problem(&new.alarm));
-            if !is_known && publish("activate", false, &new.summary()) {
+            if !is_known && publish("activate", false, &json!(new.summary())) {
                 self.activated.push(new.clone());
             }
         }
-        let list: Value = active.map(MergedAlarm::summary).collect();
+        let list = json!(active.map(MergedAlarm::summary).collect::<Vec<_>>());
         if list != self.retained && publish("active", true, &list) {
             self.retained = list;
         }
@@ -111,8 +111,8 @@ fn to_alarm(problem: Problem) -> Alarm {
     let cut = |text: &str, chars| text.chars().take(chars).collect();
     let page = problem.page.into_iter();
     Alarm {
-        kind: problem.kind,
-        subject: cut(&problem.subject, MAX_NAME_CHARS),
+        kind: problem.kind.unwrap_or_default(),
+        subject: cut(&problem.subject.unwrap_or_default(), MAX_NAME_CHARS),
         title: cut(&problem.title, MAX_NAME_CHARS),
         text: cut(&problem.text, MAX_TEXT_CHARS),
         page: page.take_while(|it| it.len() <= MAX_NAME_CHARS).collect(),

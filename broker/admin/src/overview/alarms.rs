@@ -3,12 +3,12 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use serde_json::{Value, json};
+use dunlin_api::history::{self as api, AlarmSummary, Alarms};
 
 use crate::call::Call;
 use crate::context::records::{Alarm, Records};
 use crate::http::parameter::{LIMIT, Parameter, ParameterType};
-use crate::http::reply::{self, Reply};
+use crate::http::reply::Answer;
 use crate::route::Route;
 
 const STATE: Parameter = Parameter::new(
@@ -17,12 +17,10 @@ const STATE: Parameter = Parameter::new(
     "Only alarms in this state",
 );
 
-pub const ROUTES: &[Route] = &[Route::get(
-    "alarms",
-    "Active alarms, followed by cleared ones, newest first",
-    |call| Box::pin(async move { list(&call) }),
-)
-.with_parameters(&[STATE, LIMIT])];
+pub fn routes() -> Vec<Route> {
+    let about = "Active alarms, followed by cleared ones, newest first";
+    vec![Route::get("alarms", about, list).with_parameters(&[STATE, LIMIT])]
+}
 
 /// Alarm of the whole broker, with the names of the nodes that have reported it.
 #[derive(Clone, Debug)]
@@ -34,7 +32,7 @@ pub struct MergedAlarm {
 impl MergedAlarm {
     /// Returns the alarm in the format of `$SYS`, which clients may be allowed to read. It has no client IDs and addresses,
     /// and no text, which may quote files and errors.
-    pub fn summary(&self) -> Value {
+    pub fn summary(&self) -> AlarmSummary {
         let mut value = self.common_fields();
         let title = match &*self.alarm.kind {
             "queue_nearly_full" if self.alarm.title.ends_with(" is full") => {
@@ -46,27 +44,19 @@ impl MergedAlarm {
             "login_failures" => "Logins from an address keep failing",
             _ => return value,
         };
-        (value["subject"], value["title"]) = ("".into(), title.into());
+        (value.subject, value.title) = ("".into(), title.into());
         value
     }
 
-    fn common_fields(&self) -> Value {
-        let alarm = &self.alarm;
-        json!({
-            "kind": alarm.kind,
-            "subject": alarm.subject,
-            "title": alarm.title,
-            "nodes": self.nodes,
-            "raised_at": alarm.raised_at,
-            "cleared_at": alarm.cleared_at,
-        })
-    }
-
-    fn to_json(&self) -> Value {
-        let mut value = self.common_fields();
-        value["text"] = json!(self.alarm.text);
-        value["page"] = json!(self.alarm.page);
-        value
+    fn common_fields(&self) -> AlarmSummary {
+        AlarmSummary {
+            kind: self.alarm.kind.clone(),
+            subject: self.alarm.subject.clone(),
+            title: self.alarm.title.clone(),
+            nodes: self.nodes.iter().cloned().collect(),
+            raised_at: self.alarm.raised_at,
+            cleared_at: self.alarm.cleared_at,
+        }
     }
 }
 
@@ -104,18 +94,23 @@ pub fn merged(records: &Records, own_name: &str) -> Vec<MergedAlarm> {
     merged
 }
 
-fn list(call: &Call) -> Reply {
+async fn list(call: &Call) -> Answer<Alarms> {
     let records = call.admin.live_stats.records.borrow();
     let mut alarms = merged(&records, &call.admin.name);
     if let Some(state) = call.text(STATE.name) {
         alarms.retain(|it| it.alarm.is_active() == (state == "active"));
     }
-    let shown = alarms.iter().take(call.limit()).map(MergedAlarm::to_json);
-    reply::json(&json!({
-        "alarms": shown.collect::<Vec<_>>(),
-        "total": alarms.len(),
-        "missing": records.missing(),
-    }))
+    let total = alarms.len();
+    let shown = alarms.into_iter().take(call.limit()).map(|it| api::Alarm {
+        summary: it.common_fields(),
+        text: it.alarm.text,
+        page: it.alarm.page,
+    });
+    Ok(Alarms {
+        alarms: shown.collect(),
+        total,
+        missing: records.missing(),
+    })
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! Problems of bridges, webhooks and connectors.
 
+use dunlin_api::overview::Problem;
 use dunlin_text::display::{capitalize, format_thousands};
 
-use super::problem::Problem;
 use crate::bridge_state::BridgeState;
 
 /// Percentage of the queue limit from which a queue is reported.
@@ -102,7 +102,12 @@ mod tests {
         };
         (connector.stats.kind, connector.stats.name) = ("connector", "kafka".into());
         connector.stats.status.last_error = Some("down".into());
-        let kinds = |it: &BridgeState| find(it).into_iter().map(|it| it.kind).collect::<Vec<_>>();
+        let kinds = |it: &BridgeState| {
+            find(it)
+                .into_iter()
+                .filter_map(|it| it.kind)
+                .collect::<Vec<_>>()
+        };
         let all = [
             "bridge_disconnected",
             "bridge_queue_nearly_full",

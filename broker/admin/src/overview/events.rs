@@ -4,30 +4,27 @@ use std::collections::HashMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use hyper::StatusCode;
-use serde_json::Value;
+use dunlin_api::overview::{BrokerEvent, Sample, Summary};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::Instant;
 
-use super::collect::collect;
-use super::merge::{SAMPLED_FIELDS, merge};
+use super::merge::{longer, merge};
+use super::summary::collect;
 use crate::call::Call;
 use crate::context::Admin;
 use crate::http::caller::Caller;
 use crate::http::parameter::NODE;
-use crate::http::reply::Reply;
-use crate::http::stream;
-use crate::peers::events::{self, NodeEvent};
+use crate::http::reply::Answer;
+use crate::http::stream::{self, Sender, Stream};
+use crate::peers::events;
 use crate::peers::replies::NodeReply;
 use crate::peers::request::NodeRequest;
 use crate::route::Route;
 
-pub const ROUTES: &[Route] = &[Route::get(
-    "events",
-    "Stream of statistics, changes and dropped messages",
-    |call| Box::pin(async move { stream_events(&call) }),
-)
-.with_parameters(&[NODE])];
+pub fn routes() -> Vec<Route> {
+    let about = "Stream of statistics, changes and dropped messages";
+    vec![Route::get("events", about, stream_events).with_parameters(&[NODE])]
+}
 
 /// Maximum age of another node's statistics. Older ones are left out when the statistics of all nodes are summed.
 const MAX_AGE: Duration = Duration::from_secs(5);
@@ -35,14 +32,14 @@ const MAX_AGE: Duration = Duration::from_secs(5);
 /// Time within which every node sends its statistics at least once.
 const FIRST_ROUND: Duration = Duration::from_millis(1_200);
 
-fn stream_events(call: &Call) -> Reply {
+async fn stream_events(call: &Call) -> Answer<Stream<BrokerEvent>> {
     let reader = Reader {
         admin: call.admin.clone(),
         caller: call.caller.clone(),
         is_single_node: call.caller.is_node || call.text("node").is_some(),
         figures: HashMap::new(),
     };
-    stream::from_task(|sender| reader.read(sender))
+    Ok(stream::from_task(async |sender| reader.read(sender).await))
 }
 
 /// State of an open event stream (`GET events`), which covers this node or all nodes.
@@ -51,17 +48,17 @@ struct Reader {
     caller: Caller,
     is_single_node: bool,
     /// Latest statistics of each other node, with their time of arrival.
-    figures: HashMap<String, (Instant, Value)>,
+    figures: HashMap<String, (Instant, Sample)>,
 }
 
 impl Reader {
-    async fn read(mut self, sender: stream::Sender) {
+    async fn read(mut self, sender: Sender<BrokerEvent>) {
         let mut own_events = self.admin.live_stats.subscribe();
         // Other nodes only use the statistics, and long client IDs could make an overview too large for them.
         let wants_overview = !self.caller.is_node;
         if wants_overview {
             let own = collect(&self.admin).await;
-            sender.send("overview", &self.overview(own).await).await;
+            sender.send(&self.overview(own).await).await;
         }
         let mut others = if self.is_single_node {
             None
@@ -76,24 +73,21 @@ impl Reader {
         loop {
             let others = async { others.as_mut()?.recv().await };
             tokio::select! {
-                event = own_events.recv() => match event {
-                    Ok(("figures", _)) if Instant::now() < complete => {}
-                    Ok(("figures", own)) => sender.send("figures", &self.sum(&own)).await,
-                    Ok(("overview", _)) if !wants_overview => {}
-                    Ok(("overview", own)) => {
-                        let whole = self.overview(Value::clone(&own)).await;
-                        sender.send("overview", &whole).await;
-                    }
-                    Ok((event, data)) => sender.send(event, &data).await,
+                event = own_events.recv() => match event.as_deref() {
+                    Ok(BrokerEvent::Figures(_)) if Instant::now() < complete => {}
+                    Ok(BrokerEvent::Figures(own)) => sender.send(&self.sum(*own)).await,
+                    Ok(BrokerEvent::Overview(_)) if !wants_overview => {}
+                    Ok(BrokerEvent::Overview(own)) => sender.send(&self.overview(Summary::clone(own)).await).await,
+                    Ok(event) => sender.send(event).await,
                     // The client of this stream reads too slowly. It loses the oldest events and continues with newer
                     // ones.
                     Err(RecvError::Lagged(_)) => {}
                     Err(RecvError::Closed) => return,
                 },
-                Some(NodeEvent { node, event, data }) = others => match event.as_str() {
-                    "figures" => drop(self.figures.insert(node, (Instant::now(), data))),
-                    "drop" => sender.send("drop", &data).await,
-                    _ => {}
+                Some((node, event)) = others => match event {
+                    BrokerEvent::Figures(sample) => drop(self.figures.insert(node, (Instant::now(), sample))),
+                    BrokerEvent::Drop(_) => sender.send(&event).await,
+                    BrokerEvent::Overview(_) => {}
                 },
             }
         }
@@ -103,34 +97,28 @@ impl Reader {
         NodeRequest::get(&self.caller, format!("/api/v1/{path}"))
     }
 
-    async fn overview(&self, own: Value) -> Value {
-        if self.is_single_node {
-            return own;
+    async fn overview(&self, mut own: Summary) -> BrokerEvent {
+        if !self.is_single_node {
+            let request = self.request("overview");
+            let (replies, missing) = request.send_to_all(&self.admin.cluster).await;
+            merge(
+                &mut own,
+                replies.iter().filter_map(NodeReply::parse),
+                missing,
+            );
         }
-        let (mut given, missing) = self
-            .request("overview")
-            .send_to_all(&self.admin.cluster)
-            .await;
-        let own = NodeReply {
-            node: self.admin.name.clone(),
-            status: StatusCode::OK,
-            value: own,
-        };
-        given.insert(0, own);
-        merge(given, missing)
+        BrokerEvent::Overview(Box::new(own))
     }
 
-    fn sum(&self, own: &Value) -> Value {
-        let mut sum = own.clone();
-        let fresh = self
-            .figures
-            .values()
-            .filter(|(at, _)| at.elapsed() < MAX_AGE);
-        for (_, other) in fresh {
-            for (name, merge) in SAMPLED_FIELDS {
-                merge(&mut sum[name], &other[name]);
-            }
+    fn sum(&self, mut sum: Sample) -> BrokerEvent {
+        let others = self.figures.values();
+        for (_, other) in others.filter(|(at, _)| at.elapsed() < MAX_AGE) {
+            sum.r#in += other.r#in;
+            sum.out += other.out;
+            sum.clients += other.clients;
+            sum.p50_ms = longer(sum.p50_ms, other.p50_ms);
+            sum.p99_ms = longer(sum.p99_ms, other.p99_ms);
         }
-        sum
+        BrokerEvent::Figures(sum)
     }
 }

@@ -3,9 +3,10 @@
 use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
+use dunlin_api::Anything;
+use dunlin_api::cluster::Cluster;
 use dunlin_text::timestamps::unix_millis;
-use hyper::StatusCode;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -14,7 +15,7 @@ use crate::call::Call;
 use crate::context::Admin;
 use crate::context::records::Export;
 use crate::http::parameter::{Parameter, ParameterType};
-use crate::http::reply::{self, Reply};
+use crate::http::reply::Answer;
 use crate::peers::request::NodeRequest;
 use crate::route::Route;
 
@@ -36,12 +37,10 @@ const COPIES: Parameter = Parameter::new(
     "Include this node's copies of the records of other nodes",
 );
 
-pub const ROUTES: &[Route] = &[Route::get(
-    "history/records",
-    "Statistics and alarms of this node, in the format that nodes exchange",
-    |call| Box::pin(async move { export(&call) }),
-)
-.with_parameters(&[AFTER_AT, COPIES])];
+pub fn routes() -> Vec<Route> {
+    let about = "Statistics and alarms of this node, in the format that nodes exchange";
+    vec![Route::get("history/records", about, export).with_parameters(&[AFTER_AT, COPIES])]
+}
 
 /// Updates the copies, and removes old history. Never returns.
 pub async fn run(admin: Rc<Admin>) {
@@ -62,19 +61,18 @@ pub async fn run(admin: Rc<Admin>) {
     }
 }
 
-fn export(call: &Call) -> Reply {
+async fn export(call: &Call) -> Answer<Anything> {
     let after = call.text(AFTER_AT.name).and_then(|at| at.parse().ok());
     let with_copies = call.flag(COPIES.name).unwrap_or(false);
     let now = unix_millis(SystemTime::now());
     let records = call.admin.live_stats.records.borrow();
     let export = records.export(&call.admin.name, now, after.unwrap_or(0), with_copies);
-    reply::json(&json!(export))
+    Ok(Anything(json!(export)))
 }
 
-async fn update_copies(admin: &Admin, status: &Value) {
-    let mut nodes = status["nodes"].as_array().into_iter().flatten();
-    let own_id = nodes.find(|node| node["this"] == true);
-    let own_id = own_id.and_then(|node| node["id"].as_str());
+async fn update_copies(admin: &Admin, status: &Cluster) {
+    let own = status.nodes.iter().find(|node| node.this);
+    let own_id = own.map(|node| node.id.as_str());
     let mut requests = JoinSet::new();
     for (id, target) in plan_requests(admin, status) {
         let cluster = admin.cluster.clone();
@@ -82,9 +80,7 @@ async fn update_copies(admin: &Admin, status: &Value) {
             let request = NodeRequest::from_this_node(&target);
             let reply = request.send_to(&cluster, &id).await.ok();
             // Nodes of version 0.1 respond with 404, and starting nodes with 503.
-            let reply = reply.filter(|reply| reply.status == StatusCode::OK);
-            let export = reply.and_then(|it| serde_json::from_value::<Export>(it.value).ok());
-            (id, export)
+            (id, reply.and_then(|reply| reply.parse::<Export>()))
         });
     }
     while let Some(Ok((id, export))) = requests.join_next().await {
@@ -97,19 +93,17 @@ async fn update_copies(admin: &Admin, status: &Value) {
 }
 
 /// Records which nodes are members. Returns the ID of each running one, with the request for it.
-fn plan_requests(admin: &Admin, status: &Value) -> Vec<(String, String)> {
+fn plan_requests(admin: &Admin, status: &Cluster) -> Vec<(String, String)> {
     let copies = &mut admin.live_stats.records.borrow_mut().copies;
     copies.values_mut().for_each(|copy| copy.is_member = false);
     let mut sources = copies.values().filter(|it| it.replied_at.is_some()).count();
     let mut requests = Vec::new();
-    let nodes = status["nodes"].as_array().into_iter().flatten();
-    for node in nodes.filter(|node| node["this"] != true) {
-        let text = |key: &str| node[key].as_str().unwrap_or_default().to_owned();
-        let copy = copies.entry(text("id")).or_default();
-        copy.name = text("name");
+    for node in status.nodes.iter().filter(|node| !node.this) {
+        let copy = copies.entry(node.id.clone()).or_default();
+        copy.name = node.name.clone();
         copy.is_member = true;
-        copy.is_instance = node["failover_instance"] == true;
-        if !is_running(node) {
+        copy.is_instance = node.failover_instance;
+        if !is_running(&node.status) {
             copy.count_failure();
             continue;
         }
@@ -120,7 +114,7 @@ fn plan_requests(admin: &Admin, status: &Value) -> Vec<(String, String)> {
                 format!("copies={}", sources <= COPY_SOURCES)
             }
         };
-        requests.push((text("id"), format!("/api/v1/history/records?{query}")));
+        requests.push((node.id.clone(), format!("/api/v1/history/records?{query}")));
     }
     requests
 }

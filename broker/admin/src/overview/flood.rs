@@ -7,11 +7,11 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use dunlin_api::overview::Problem;
 use dunlin_router::{BRIDGE_CLIENT_ID_PREFIX, Session};
 use dunlin_text::display::format_thousands;
 use dunlin_text::timestamps::unix_millis;
 
-use super::problem::Problem;
 use crate::context::records::{RANGES, Records};
 use crate::context::{Admin, Flood};
 
@@ -152,7 +152,7 @@ mod tests {
         update(floods, rates.iter().copied(), &records, now);
         let flood = floods.first()?;
         let (_, rate) = rates.iter().find(|(id, _)| **id == *flood.client_id)?;
-        describe(flood, *rate).map(|problem| problem.subject)
+        describe(flood, *rate)?.subject
     }
 
     /// Returns the client that the first check reports.

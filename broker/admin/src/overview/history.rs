@@ -2,15 +2,15 @@
 
 use std::time::SystemTime;
 
+use dunlin_api::history::{History, Outage};
 use dunlin_text::timestamps::unix_millis;
-use serde_json::{Value, json};
 
 use super::alarms::merged;
 use super::problems::NODE_UNREACHABLE;
 use crate::call::Call;
 use crate::context::records::{Point, RANGES, Range, Records};
 use crate::http::parameter::{Parameter, ParameterType};
-use crate::http::reply::{self, Reply};
+use crate::http::reply::Answer;
 use crate::route::Route;
 
 /// Maximum time between a node's last sample and the alarm about it, if the outage is to begin at that sample.
@@ -27,28 +27,20 @@ const RANGE: Parameter = Parameter::new(
     "Time range up to now; default 5m",
 );
 
-pub const ROUTES: &[Route] = &[Route::get(
-    "history",
-    "Statistics of up to 24 hours, and the times at which nodes were unreachable",
-    |call| Box::pin(async move { get(&call) }),
-)
-.with_parameters(&[RANGE])];
-
-fn get(call: &Call) -> Reply {
-    let range = RANGES
-        .into_iter()
-        .find(|it| Some(it.name) == call.text(RANGE.name));
-    let (admin, now) = (&call.admin, unix_millis(SystemTime::now()));
-    let records = admin.live_stats.records.borrow();
-    reply::json(&history(
-        &records,
-        &admin.name,
-        range.unwrap_or(RANGES[0]),
-        now,
-    ))
+pub fn routes() -> Vec<Route> {
+    let about = "Statistics of up to 24 hours, and the times at which nodes were unreachable";
+    vec![Route::get("history", about, get).with_parameters(&[RANGE])]
 }
 
-fn history(records: &Records, own_name: &str, range: Range, now: u64) -> Value {
+async fn get(call: &Call) -> Answer<History> {
+    let name = call.text(RANGE.name);
+    let range = RANGES.into_iter().find(|it| Some(it.name) == name);
+    let (range, now) = (range.unwrap_or(RANGES[0]), unix_millis(SystemTime::now()));
+    let records = call.admin.live_stats.records.borrow();
+    Ok(history(&records, &call.admin.name, range, now))
+}
+
+fn history(records: &Records, own_name: &str, range: Range, now: u64) -> History {
     let first = range.first_step(now);
     let points_at = |step| {
         let copies = records.copies.values();
@@ -57,32 +49,32 @@ fn history(records: &Records, own_name: &str, range: Range, now: u64) -> Value {
         copies.chain([own]).flatten().collect::<Vec<_>>()
     };
     let steps: Vec<_> = (first..first + range.points).map(points_at).collect();
-    let column = |value: fn(&Point) -> Option<f32>, combine: fn(f32, f32) -> f32| -> Value {
+    let column = |value: fn(&Point) -> Option<f32>, combine: fn(f32, f32) -> f32| {
         let values = steps
             .iter()
             .map(|points| points.iter().filter_map(value).reduce(combine));
         let round = |value: f32| (f64::from(value) * 100.0).round() / 100.0;
-        values.map(|value| json!(value.map(round))).collect()
+        values.map(|value| value.map(round)).collect()
     };
     let add = |one: f32, other: f32| one + other;
     let from_at = first * range.step_ms;
-    json!({
-        "range": range.name,
-        "from_at": from_at,
-        "step_seconds": range.step_ms / 1000,
-        "in": column(|it| Some(it.received), add),
-        "out": column(|it| Some(it.sent), add),
-        "clients": column(|it| Some(it.clients), add),
+    History {
+        range: range.name.into(),
+        from_at,
+        step_seconds: range.step_ms / 1000,
+        r#in: column(|it| Some(it.received), add),
+        out: column(|it| Some(it.sent), add),
+        clients: column(|it| Some(it.clients), add),
         // Delivery times are those of the slowest node, so that fast nodes don't hide it.
-        "p50_ms": column(|it| (it.timed > 0).then_some(it.p50_ms), f32::max),
-        "p99_ms": column(|it| (it.timed > 0).then_some(it.p99_ms), f32::max),
-        "outages": outages(records, own_name, from_at, now),
-        "missing": records.missing(),
-    })
+        p50_ms: column(|it| (it.timed > 0).then_some(it.p50_ms), f32::max),
+        p99_ms: column(|it| (it.timed > 0).then_some(it.p99_ms), f32::max),
+        outages: outages(records, own_name, from_at, now),
+        missing: records.missing(),
+    }
 }
 
 /// Returns the periods since `from_at` in which nodes were unreachable, oldest first.
-fn outages(records: &Records, own_name: &str, from_at: u64, now: u64) -> Vec<Value> {
+fn outages(records: &Records, own_name: &str, from_at: u64, now: u64) -> Vec<Outage> {
     let last_sample = |node: &str, at| {
         let copy = records.copies.values().find(|copy| copy.name == node);
         let own = (node == own_name).then_some(&records.own);
@@ -95,11 +87,11 @@ fn outages(records: &Records, own_name: &str, from_at: u64, now: u64) -> Vec<Val
             // Detecting a failure takes several seconds.
             let start = last_sample(&alarm.subject, alarm.raised_at);
             let start = start.filter(|at| alarm.raised_at - at <= MAX_ALARM_DELAY_MS);
-            outages.push((
-                start.unwrap_or(alarm.raised_at),
-                alarm.subject,
-                alarm.cleared_at,
-            ));
+            outages.push(Outage {
+                from_at: start.unwrap_or(alarm.raised_at),
+                node: alarm.subject,
+                until_at: alarm.cleared_at,
+            });
         }
     }
     // The charts lack the values of a failed node before its alarm is raised.
@@ -107,20 +99,25 @@ fn outages(records: &Records, own_name: &str, from_at: u64, now: u64) -> Vec<Val
     for copy in copies.filter(|it| it.is_member && !it.is_instance && it.has_failed()) {
         let start = copy.record.series.last_sample_ms(now);
         let is_listed = |start| {
-            let mut of_node = outages.iter().filter(|(_, node, _)| *node == copy.name);
-            of_node.any(|(_, _, end)| end.is_none_or(|end| end >= start))
+            let mut of_node = outages.iter().filter(|it| it.node == copy.name);
+            of_node.any(|it| it.until_at.is_none_or(|end| end >= start))
         };
         if let Some(start) = start.filter(|start| !is_listed(*start)) {
-            outages.push((start, copy.name.clone(), None));
+            outages.push(Outage {
+                from_at: start,
+                node: copy.name.clone(),
+                until_at: None,
+            });
         }
     }
     outages.sort();
-    let to_json = |(start, node, end)| json!({ "node": node, "from_at": start, "until_at": end });
-    outages.into_iter().map(to_json).collect()
+    outages
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
     use crate::context::records::Alarm;
 
@@ -138,7 +135,7 @@ mod tests {
         (100..200).for_each(|second| copy.record.series.add(second * 1000, sample(10.0)));
         (0..2).for_each(|_| copy.count_failure());
         let outages = json!([{ "node": "b", "from_at": 200_000, "until_at": null }]);
-        let found = history(&records, "a", RANGES[0], 299_000);
+        let found = json!(history(&records, "a", RANGES[0], 299_000));
         let clients = [50, 150, 250].map(|second| found["clients"][second].as_f64());
         assert_eq!(clients, [None, Some(35.0), Some(25.0)]);
         assert_eq!(
@@ -156,7 +153,7 @@ mod tests {
             records.own.alarms.check(now, vec![problem.clone()]);
         }
         assert_eq!(
-            history(&records, "a", RANGES[1], 299_000)["outages"],
+            json!(history(&records, "a", RANGES[1], 299_000).outages),
             outages
         );
     }

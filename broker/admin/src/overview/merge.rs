@@ -1,96 +1,82 @@
 //! Merges the overviews of several nodes.
 
-use serde_json::Value;
+use dunlin_api::overview::{Overview, Problem, Summary};
 
-use super::members;
+use super::members::is_running;
 use crate::clients::busiest;
-use crate::peers::replies::NodeReply;
+use crate::http::reply::Answer;
+use crate::peers::replies::{NodeReplies, NodeReply};
 
-/// Fields of the overview that are summed over all nodes.
-const SUMMED_FIELDS: [&str; 5] = [
-    "sessions",
-    "subscriptions",
-    "queued_messages",
-    "dropped_today",
-    "memory_bytes",
-];
-
-/// Merges the overviews of the nodes that replied. Fields that can't be merged, such as `version`, are those of the
-/// first node in `given`.
-pub fn merge(given: Vec<NodeReply>, missing: Vec<String>) -> Value {
-    let mut values = given.into_iter().map(|answer| answer.value);
-    let mut whole = values.next().unwrap_or_default();
-    for part in values {
-        for name in SUMMED_FIELDS {
-            let sum = whole[name].as_u64().unwrap_or(0) + part[name].as_u64().unwrap_or(0);
-            whole[name] = sum.into();
-        }
-        for name in ["nodes", "attention"] {
-            // Several nodes may report the same problem, which is then listed once.
-            let of = |value: &Value| value[name].as_array().cloned().unwrap_or_default();
-            let (mut all, more) = (of(&whole), of(&part));
-            for entry in more {
-                if !all.iter().any(|known| is_same(known, &entry)) {
-                    all.push(entry);
-                }
-            }
-            whole[name] = all.into();
-        }
-        busiest::merge(&mut whole["busiest_clients"], &part["busiest_clients"]);
-        add_history(&mut whole["figures"], &part["figures"]);
-    }
-    members::mark_missing(&mut whole, &missing);
-    whole["missing"] = missing.into();
-    whole
+/// Merges the replies of all nodes to `GET overview`.
+pub fn merge_overviews(answers: NodeReplies) -> Answer<Overview> {
+    let mut parts = answers
+        .replies
+        .iter()
+        .filter_map(NodeReply::parse::<Overview>);
+    let Some(mut whole) = parts.next() else {
+        return Err(answers.first_success());
+    };
+    let all = &mut whole.figures;
+    let summaries = parts.map(|Overview { summary, figures }| {
+        merge_series(&mut all.r#in, figures.r#in, |one, other| one + other);
+        merge_series(&mut all.out, figures.out, |one, other| one + other);
+        merge_series(&mut all.clients, figures.clients, |one, other| one + other);
+        merge_series(&mut all.p50_ms, figures.p50_ms, longer);
+        merge_series(&mut all.p99_ms, figures.p99_ms, longer);
+        summary
+    });
+    merge(&mut whole.summary, summaries, answers.missing);
+    Ok(whole)
 }
 
-/// Returns whether two entries of a list describe the same item. Nodes may word the same problem differently, and those
-/// of version 0.1 don't report its kind and subject.
-fn is_same(one: &Value, other: &Value) -> bool {
-    if one["kind"].is_string() && other["kind"].is_string() {
-        one["kind"] == other["kind"] && one["subject"] == other["subject"]
-    } else {
-        one == other
+/// Adds the summaries of other nodes to `whole`. Fields that can't be merged, such as `version`, stay unchanged.
+pub fn merge(whole: &mut Summary, parts: impl Iterator<Item = Summary>, missing: Vec<String>) {
+    for part in parts {
+        whole.sessions += part.sessions;
+        whole.subscriptions += part.subscriptions;
+        whole.queued_messages += part.queued_messages;
+        whole.dropped_today += part.dropped_today;
+        *whole.memory_bytes.get_or_insert(0) += part.memory_bytes.unwrap_or(0);
+        add_new(&mut whole.nodes, part.nodes, PartialEq::eq);
+        // Several nodes may report the same problem, which is then listed once.
+        add_new(&mut whole.attention, part.attention, is_same);
+        let lists = [whole.busiest_clients.take(), part.busiest_clients];
+        whole.busiest_clients = Some(busiest::merge(lists.into_iter().flatten().flatten()));
+    }
+    // The cluster notices only after a few seconds that a member is unreachable.
+    for member in whole.members.iter_mut().flatten() {
+        if is_running(&member.status) && missing.contains(&member.name) {
+            member.status = "unreachable".into();
+        }
+    }
+    whole.missing = missing;
+}
+
+/// Returns the longer delivery time of two nodes, so that fast nodes don't hide a slow one.
+pub fn longer(one: Option<f64>, other: Option<f64>) -> Option<f64> {
+    if other > one { other } else { one }
+}
+
+fn add_new<T>(all: &mut Vec<T>, more: Vec<T>, is_same: fn(&T, &T) -> bool) {
+    for entry in more {
+        if !all.iter().any(|known| is_same(known, &entry)) {
+            all.push(entry);
+        }
     }
 }
 
-/// Merges a node's value of a statistic (second argument) into the value for the whole cluster (first argument).
-pub type MergeValue = fn(&mut Value, &Value);
-
-/// Names of the statistics that are sampled every second, and functions that merge the values of several nodes.
-pub const SAMPLED_FIELDS: [(&str, MergeValue); 5] = [
-    ("in", add),
-    ("out", add),
-    ("clients", add),
-    ("p50_ms", keep_longer),
-    ("p99_ms", keep_longer),
-];
+/// Returns whether two entries describe the same problem. Nodes may word it differently, and those of version 0.1
+/// don't report its kind and subject.
+fn is_same(one: &Problem, other: &Problem) -> bool {
+    one == other || one.kind.is_some() && (&one.kind, &one.subject) == (&other.kind, &other.subject)
+}
 
 /// Merges another node's samples of the last minutes into `whole`, second by second, starting with the newest. If the
 /// numbers of samples differ, the older samples in `whole` stay unchanged, and those in `part` are ignored.
-fn add_history(whole: &mut Value, part: &Value) {
-    for (name, merge) in SAMPLED_FIELDS {
-        let (Some(all), Some(more)) = (whole[name].as_array_mut(), part[name].as_array()) else {
-            continue;
-        };
-        for (one, other) in all.iter_mut().rev().zip(more.iter().rev()) {
-            merge(one, other);
-        }
+fn merge_series<T: Copy>(whole: &mut [T], part: Vec<T>, merge: fn(T, T) -> T) {
+    for (one, other) in whole.iter_mut().rev().zip(part.into_iter().rev()) {
+        *one = merge(*one, other);
     }
-}
-
-/// Keeps the longer delivery time of two nodes, so that fast nodes don't hide a slow one.
-fn keep_longer(one: &mut Value, other: &Value) {
-    if other.as_f64() > one.as_f64() {
-        *one = other.clone();
-    }
-}
-
-fn add(one: &mut Value, other: &Value) {
-    *one = match (one.as_u64(), other.as_u64()) {
-        (Some(one), Some(other)) => (one + other).into(),
-        _ => (one.as_f64().unwrap_or(0.0) + other.as_f64().unwrap_or(0.0)).into(),
-    };
 }
 
 #[cfg(test)]
@@ -102,8 +88,7 @@ mod tests {
 
     #[test]
     fn problems_are_identified_by_kind_and_subject() {
-        let problem =
-            |subject, text| json!({ "kind": "disk_full", "subject": subject, "text": text });
+        let problem = |subject, text| Problem::new("disk_full", subject, "", text, &[]);
         assert!(is_same(&problem("a", "1 MiB"), &problem("a", "2 MiB")));
         assert!(!is_same(&problem("a", "1 MiB"), &problem("b", "1 MiB")));
     }
@@ -121,9 +106,15 @@ mod tests {
                 "figures": { "from": 1, "in": rates, "out": rates, "clients": clients, "p99_ms": [null, rates[0]] },
             }),
         };
-        let given = vec![node("a", [1, 2], &[10.0, 20.0]), node("b", [5, 5], &[1.5])];
-        let whole = merge(given, vec!["c".into()]);
-        assert_eq!(whole["attention"], json!([{ "title": "c is away" }]));
+        let replies = vec![node("a", [1, 2], &[10.0, 20.0]), node("b", [5, 5], &[1.5])];
+        let answers = NodeReplies {
+            replies,
+            missing: vec!["c".into()],
+            limit: 100,
+        };
+        let whole = json!(merge_overviews(answers).ok());
+        let problem = json!({ "title": "c is away", "text": "", "page": [], "action": "" });
+        assert_eq!(whole["attention"], json!([problem]));
         assert_eq!(
             (&whole["sessions"], &whole["retained"]),
             (&json!(7), &json!(3))

@@ -5,16 +5,16 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use dunlin_api::cluster::{Cluster, Member};
+use dunlin_api::overview::Problem;
 use dunlin_router::{BRIDGE_CLIENT_ID_PREFIX, MemoryPressure, Router, Session};
-use serde_json::Value;
+use dunlin_text::display::{capitalize, format_thousands, node_label};
 
 use super::members::{describe_sessions, is_running};
-pub use super::problem::Problem;
-use super::{bridges, flood, password_queue, refusals};
+use super::{bridges, flood, refusals};
 use crate::bridge_state;
 use crate::context::Admin;
 use crate::queue_state::{BACK_PRESSURE_TEXT, ClientQueueState};
-use dunlin_text::display::{capitalize, format_thousands, node_label};
 
 /// Kind of the problem that a node is down or unreachable.
 pub const NODE_UNREACHABLE: &str = "node_unreachable";
@@ -25,12 +25,14 @@ const MIN_CERTIFICATE_VALIDITY: Duration = Duration::from_secs(30 * DAY);
 const DAY: u64 = 24 * 60 * 60;
 /// Maximum number of cluster changes that a node may have left to apply. With more, it is reported as lagging.
 const MAX_LAG: u64 = 1000;
+/// Expected wait for the verification of a password from which it is reported. Many clients give up after 5 to 30 seconds.
+const MIN_PASSWORD_WAIT: Duration = Duration::from_secs(3);
 
 /// Returns all current problems, starting with those of the disk, the memory and the cluster. `sessions` contains at
 /// least the sessions whose queues are nearly full, and the two that publish the most messages.
 pub async fn current(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
     let mut problems = resources(admin);
-    problems.extend(password_queue::find(admin));
+    problems.extend(password_queue(admin));
     if let Some(status) = admin.cluster.brief_status().await {
         // The overview merges the problems of all nodes, so it must say which node has them.
         for problem in &mut problems {
@@ -97,34 +99,46 @@ fn resources(admin: &Admin) -> Vec<Problem> {
     problems
 }
 
+/// Reports a long queue of password hashes on this node.
+fn password_queue(admin: &Admin) -> Option<Problem> {
+    let backlog = admin.listeners.borrow().hashing_pool().backlog();
+    (backlog.duration >= MIN_PASSWORD_WAIT).then(|| {
+        let text = format!(
+            "{} clients wait for the verification of their passwords, the last one for about {} s. Clients are \
+             refused after limits.authentication_timeout. If this persists, look for an address that guesses \
+             passwords, or add CPUs.",
+            format_thousands(backlog.clients as u64),
+            backlog.duration.as_secs()
+        );
+        Problem::new("password_queue", &admin.name, "Logins are delayed", text, &["refused"])
+    })
+}
+
 /// Finds nodes that are down or lagging, and problems between nodes, in the status of the cluster.
-fn nodes(status: &Value) -> Vec<Problem> {
-    let index = status["index"].as_u64().unwrap_or_default();
-    let nodes = status["nodes"].as_array().into_iter().flatten();
-    let troubles = || status["problems"].as_array().into_iter().flatten();
-    let problem = |node: &Value| {
-        let name = node["name"].as_str()?;
-        let is_instance = node["failover_instance"] == true;
+fn nodes(status: &Cluster) -> Vec<Problem> {
+    let troubles = || status.problems.iter();
+    let problem = |node: &Member| {
+        let (name, is_instance) = (node.name.as_str(), node.failover_instance);
         let label = if is_instance {
             capitalize(&node_label(name))
         } else {
             name.to_owned()
         };
-        let is_lost = !is_running(node) && !is_instance;
-        if let Some(error) = node["error"].as_str().or(is_lost.then_some("No response")) {
+        let is_lost = !is_running(&node.status) && !is_instance;
+        if let Some(error) = node.error.as_deref().or(is_lost.then_some("No response")) {
             let end = if error.ends_with(['.', '?']) { "" } else { "." };
-            let state = if node["status"] == "down" {
+            let state = if node.status == "down" {
                 "down"
             } else {
                 "unreachable"
             };
-            let is_voter = troubles().any(|it| it["kind"] == "voters" && it["subject"] == name);
+            let is_voter = troubles().any(|it| it.kind == "voters" && it.subject == name);
             let vote = if is_voter {
                 " The cluster lacks its vote."
             } else {
                 ""
             };
-            let sessions = describe_sessions(status, node);
+            let sessions = describe_sessions(status, name);
             let remedy = if is_instance {
                 "Check the node that runs it.".to_owned()
             } else {
@@ -139,7 +153,7 @@ fn nodes(status: &Value) -> Vec<Problem> {
                 &["cluster"],
             ));
         }
-        let behind = index.saturating_sub(node["applied"].as_u64()?);
+        let behind = status.index.saturating_sub(node.applied?);
         (behind > MAX_LAG).then(|| {
             let text = format!(
                 "The node has {} cluster changes left to apply and delays its clients until then. If this \
@@ -150,20 +164,15 @@ fn nodes(status: &Value) -> Vec<Problem> {
         })
     };
     // Each node reports its own disk and configuration, and unreachable voters are listed as nodes.
-    let is_listed = |it: &Value| {
-        matches!(
-            it["kind"].as_str(),
-            Some("disk" | "configuration" | "voters")
-        )
-    };
-    let troubles = troubles().filter(|it| !is_listed(it));
-    let troubles = troubles.filter_map(|it| {
-        let kind = format!("cluster_{}", it["kind"].as_str()?);
-        let title = format!("Cluster: {}", it["title"].as_str()?);
-        let (subject, text) = (it["subject"].as_str()?, it["text"].as_str()?);
-        Some(Problem::new(&kind, subject, title, text, &["cluster"]))
+    let troubles =
+        troubles().filter(|it| !["disk", "configuration", "voters"].contains(&&*it.kind));
+    let troubles = troubles.map(|it| {
+        let kind = format!("cluster_{}", it.kind);
+        let title = format!("Cluster: {}", it.title);
+        Problem::new(&kind, &it.subject, title, &it.text, &["cluster"])
     });
-    nodes.filter_map(problem).chain(troubles).collect()
+    let nodes = status.nodes.iter().filter_map(problem);
+    nodes.chain(troubles).collect()
 }
 
 /// Reports a certificate that expires soon. `left` is its remaining validity, or `None` if it has expired.
@@ -278,6 +287,10 @@ mod tests {
 
     use super::*;
 
+    fn problems(status: serde_json::Value) -> Vec<Problem> {
+        nodes(&serde_json::from_value(status).expect("a status"))
+    }
+
     #[test]
     fn certificates_are_reported_in_their_last_thirty_days() {
         let title = |days: Option<u64>| {
@@ -303,7 +316,7 @@ mod tests {
                 { "name": "c", "status": "down" },
                 { "name": instance, "status": state, "failover_instance": true },
             ] });
-            nodes(&status).remove(0).text
+            problems(status).remove(0).text
         };
         let served = text("c beside b", "ready");
         assert!(
@@ -325,9 +338,9 @@ mod tests {
             { "kind": "clock", "subject": "b", "title": "the clock of b differs", "text": "3 hours behind" },
             { "kind": "voters", "subject": "c", "text": "voter c is unreachable" },
         ] });
-        let titles: Vec<_> = nodes(&status)
+        let titles: Vec<_> = problems(status)
             .into_iter()
-            .map(|it| format!("{} {}: {}", it.kind, it.subject, it.title))
+            .map(|it| format!("{} {}: {}", it.kind.unwrap(), it.subject.unwrap(), it.title))
             .collect();
         assert_eq!(
             titles,

@@ -4,11 +4,10 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
+use dunlin_api::overview::Problem;
 use dunlin_connection::TAKEOVER_EVENT;
 use dunlin_metrics::{Incident, IncidentRecord, MAX_STREAK_GAP};
 use dunlin_text::display::{capitalize, format_thousands};
-
-use super::problem::Problem;
 
 /// Number of takeovers or failed logins in a row from which they are reported. Fewer are normal: a client replaces its
 /// own connection after a network failure, and people mistype passwords.
@@ -156,7 +155,7 @@ mod tests {
         let records = [takeovers("a", 3), takeovers("a", 2), takeovers("b", 4)];
         let subjects = |age| {
             let problems = find(&records, UNIX_EPOCH + age, false).into_iter();
-            problems.map(|it| it.subject).collect::<Vec<_>>()
+            problems.filter_map(|it| it.subject).collect::<Vec<_>>()
         };
         assert_eq!(subjects(MAX_STREAK_GAP), ["a"]);
         assert!(subjects(MAX_STREAK_GAP + Duration::from_secs(1)).is_empty());

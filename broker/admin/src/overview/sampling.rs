@@ -3,11 +3,12 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use dunlin_api::overview::BrokerEvent;
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::collect::collect;
+use super::summary::collect;
 use crate::context::{Admin, Counts};
-use crate::messages::incident_json;
+use crate::messages::drops;
 
 /// Interval between samples of the statistics.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -39,12 +40,13 @@ pub async fn run(admin: Rc<Admin>) {
         if !stats.has_subscribers() {
             continue;
         }
-        stats.broadcast("figures", sample.to_json());
+        stats.broadcast(BrokerEvent::Figures(sample));
         for entry in entries.iter().take(MAX_DROP_EVENTS).rev() {
-            stats.broadcast("drop", incident_json(&admin.name, entry));
+            let incident = drops::describe(&admin.name, entry);
+            stats.broadcast(BrokerEvent::Drop(Box::new(incident)));
         }
         if second % SAMPLES_PER_OVERVIEW == 0 {
-            stats.broadcast("overview", collect(&admin).await);
+            stats.broadcast(BrokerEvent::Overview(Box::new(collect(&admin).await)));
         }
     }
 }

@@ -1,21 +1,62 @@
 //! `overview`: summary of the whole broker.
 
-use super::collect::collect;
-use super::merge::merge;
+use dunlin_api::overview::{NodeClients, Overview, Summary};
+use dunlin_router::Listing;
+use dunlin_subsystems::process::usage::resident_memory_bytes;
+use dunlin_subsystems::version;
+
+use super::merge::merge_overviews;
+use super::{census, members, problems};
+use crate::bridge_state;
+use crate::call::Call;
+use crate::clients::busiest;
+use crate::context::Admin;
 use crate::http::parameter::NODE;
-use crate::http::reply;
+use crate::http::reply::Answer;
 use crate::route::Route;
 
-pub const ROUTES: &[Route] = &[Route::get(
-    "overview",
-    "State of the broker, open problems, and statistics of the last five minutes",
-    |call| {
-        Box::pin(async move {
-            let mut overview = collect(&call.admin).await;
-            overview["figures"] = call.admin.live_stats.history();
-            reply::json(&overview)
-        })
-    },
-)
-.with_parameters(&[NODE])
-.on_all_nodes(|answers| reply::json(&merge(answers.replies, answers.missing)))];
+pub fn routes() -> Vec<Route> {
+    let about = "State of the broker, open problems, and statistics of the last five minutes";
+    let route = Route::get("overview", about, overview).with_parameters(&[NODE]);
+    vec![route.on_all_nodes(merge_overviews)]
+}
+
+async fn overview(call: &Call) -> Answer<Overview> {
+    let summary = collect(&call.admin).await;
+    let figures = call.admin.live_stats.history();
+    Ok(Overview { summary, figures })
+}
+
+/// Collects this node's overview, without the samples of [`LiveStats`](crate::context::LiveStats).
+pub async fn collect(admin: &Admin) -> Summary {
+    let router = &admin.router;
+    let listing = Listing::of(router);
+    let (clients, session_count) = (listing.connected(), listing.sessions());
+    let (sessions, in_queues) = {
+        let census = census::current(admin);
+        (census.notable(), census.queued().for_clients)
+    };
+    let attention = problems::current(admin, &sessions).await;
+    let status = admin.cluster.status().await;
+    let busiest_clients = busiest::collect(admin, &sessions).await;
+    let in_bridges: usize = bridge_state::all(admin).iter().map(|it| it.taken).sum();
+    let (retained, retained_system) = router.retained_counts();
+    let name = admin.name.clone();
+    Summary {
+        version: version::NUMBER.into(),
+        commit: Some(version::commit().map(Into::into)),
+        uptime_seconds: router.now().monotonic.0 / 1000,
+        nodes: vec![NodeClients { name, clients }],
+        attention,
+        sessions: session_count,
+        subscriptions: router.total_subscriptions(),
+        retained: retained + retained_system,
+        retained_system: Some(retained_system),
+        busiest_clients: Some(busiest_clients),
+        queued_messages: in_queues + in_bridges,
+        dropped_today: admin.live_stats.dropped_today(router.metrics()),
+        memory_bytes: resident_memory_bytes(),
+        members: Some(status.map(members::list).unwrap_or_default()),
+        missing: Vec::new(),
+    }
+}

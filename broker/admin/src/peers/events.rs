@@ -4,20 +4,13 @@ use std::time::Duration;
 
 use dunlin_subsystems::cluster::{Cluster, Member};
 use http_body_util::BodyExt;
-use serde_json::Value;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 
 use crate::peers::request::{BoxError, NodeRequest};
-
-/// Event received from the event stream of another node.
-pub struct NodeEvent {
-    pub node: String,
-    /// Name of the event, such as `packet`.
-    pub event: String,
-    pub data: Value,
-}
 
 /// Delay before reopening an event stream from another node that has ended.
 const RECONNECT_INTERVAL: Duration = Duration::from_secs(2);
@@ -26,9 +19,12 @@ const EVENT_MAX: usize = 1024 * 1024;
 /// Maximum number of events from other nodes that wait to be read.
 const MAX_BUFFERED: usize = 256;
 
-/// Sends a request for an event stream to all other nodes. The returned receiver gets the events of all of them.
-/// Dropping it closes the streams.
-pub async fn subscribe(request: NodeRequest, cluster: &Cluster) -> mpsc::Receiver<NodeEvent> {
+/// Sends a request for an event stream to all other nodes. The returned receiver gets the events of all of them, each
+/// with the name of its node. Dropping it closes the streams.
+pub async fn subscribe<E: DeserializeOwned + 'static>(
+    request: NodeRequest,
+    cluster: &Cluster,
+) -> mpsc::Receiver<(String, E)> {
     let (sender, receiver) = mpsc::channel(MAX_BUFFERED);
     for member in cluster.other_members().await {
         let (request, cluster, sender) = (request.clone(), cluster.clone(), sender.clone());
@@ -50,11 +46,11 @@ pub async fn subscribe(request: NodeRequest, cluster: &Cluster) -> mpsc::Receive
     receiver
 }
 
-async fn read_events(
+async fn read_events<E: DeserializeOwned>(
     request: &NodeRequest,
     cluster: &Cluster,
     member: &Member,
-    to: &mpsc::Sender<NodeEvent>,
+    to: &mpsc::Sender<(String, E)>,
 ) -> Result<(), BoxError> {
     let mut body = request.open(cluster, member).await?;
     let mut received = Vec::new();
@@ -65,9 +61,9 @@ async fn read_events(
         received.extend_from_slice(&bytes);
         while let Some(end) = received.windows(2).position(|two| two == b"\n\n") {
             let event: Vec<u8> = received.drain(..end + 2).collect();
-            if let Some(event) = parse(&member.name, event.trim_ascii_end()) {
+            if let Some(event) = parse(event.trim_ascii_end()) {
                 // Sending fails if the receiver was dropped. This task then ends too.
-                let _ = to.send(event).await;
+                let _ = to.send((member.name.clone(), event)).await;
             }
         }
         if received.len() > EVENT_MAX {
@@ -77,29 +73,25 @@ async fn read_events(
     Ok(())
 }
 
-/// Parses a server-sent event. Returns `None` for comments, which only keep the connection alive, and for malformed
-/// events.
-fn parse(node: &str, text: &[u8]) -> Option<NodeEvent> {
+/// Parses a server-sent event. Returns `None` for comments, which only keep the connection alive, and for unknown or
+/// malformed events.
+fn parse<E: DeserializeOwned>(text: &[u8]) -> Option<E> {
     let text = std::str::from_utf8(text).ok()?;
     let (event, data) = text.strip_prefix("event: ")?.split_once("\ndata: ")?;
-    Some(NodeEvent {
-        node: node.to_owned(),
-        event: event.to_owned(),
-        data: serde_json::from_str(data).ok()?,
-    })
+    let data: Value = serde_json::from_str(data).ok()?;
+    E::deserialize(json!({ "event": event, "data": data })).ok()
 }
 
 #[cfg(test)]
 mod tests {
+    use dunlin_api::overview::BrokerEvent;
+
     use super::*;
 
     #[test]
     fn events_are_parsed_and_comments_skipped() {
-        let event = parse("a", b"event: drop\ndata: {\"count\":1}").expect("an event");
-        assert_eq!(
-            (event.event.as_str(), &event.data["count"]),
-            ("drop", &1.into())
-        );
-        assert!(parse("a", b":").is_none());
+        let event = parse(b"event: drop\ndata: {\"count\":1}");
+        assert!(matches!(event, Some(BrokerEvent::Drop(drop)) if drop.count == 1));
+        assert!(parse::<BrokerEvent>(b":").is_none());
     }
 }

@@ -1,11 +1,14 @@
 //! Replies of several nodes to the same API request, merged into one response.
 
 use bytes::Bytes;
+use dunlin_api::Error;
 use http_body_util::BodyExt;
 use hyper::StatusCode;
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 
-use crate::http::reply::{self, Reply};
+use crate::http::reply::{self, Answer, Reply};
 
 /// Reply of one node to an API request.
 #[derive(Debug)]
@@ -39,7 +42,20 @@ impl NodeReply {
         }
     }
 
-    fn reply(&self) -> Reply {
+    /// Returns the body of a successful reply.
+    pub fn parse<T: DeserializeOwned>(&self) -> Option<T> {
+        T::deserialize(&self.value)
+            .ok()
+            .filter(|_| self.status.is_success())
+    }
+
+    /// Returns the error message of a reply.
+    pub fn error(&self) -> Option<String> {
+        Some(Error::deserialize(&self.value).ok()?.error)
+    }
+
+    /// Returns the reply unchanged as a response.
+    pub fn reply(&self) -> Reply {
         match self.value {
             Value::Null => reply::new(self.status, "text/plain", Bytes::new()),
             _ => reply::with_json(self.status, &self.value),
@@ -48,43 +64,44 @@ impl NodeReply {
 }
 
 impl NodeReplies {
-    /// Merges the replies of all nodes: joins the lists in their field `name`, and adds up numbers. With a `key`, the
-    /// merged list is sorted by that key and cut to one page. The last key becomes the cursor of the next page.
-    pub fn merge_lists(self, name: &str, key: Option<fn(&Value) -> String>) -> Reply {
-        let NodeReplies {
-            replies,
-            mut missing,
-            limit,
-        } = self;
-        let mut replies = replies.into_iter();
-        let Some(mut whole) = replies.next().filter(|own| own.status == StatusCode::OK) else {
-            return reply::error(
-                StatusCode::BAD_GATEWAY,
-                "this node failed to handle the request",
-            );
-        };
-        let whole = &mut whole.value;
-        let mut entries = take_list(whole, name);
-        for NodeReply { mut value, .. } in replies {
-            entries.extend(take_list(&mut value, name));
-            if !value["next"].is_null() {
-                whole["next"] = value["next"].take();
-            }
-            add_counts(whole, &value);
+    /// Returns the bodies of the successful replies, and the sorted names of the nodes that didn't reply or whose
+    /// reply can't be read. Nodes that reply with an error, such as starting ones, are left out of both.
+    ///
+    /// # Errors
+    /// An error response, if the first reply is an error.
+    pub fn parts<T: DeserializeOwned>(mut self) -> Answer<(Vec<T>, Vec<String>)> {
+        if self
+            .replies
+            .first()
+            .is_none_or(|own| own.status != StatusCode::OK)
+        {
+            let what = "this node failed to handle the request";
+            return Err(reply::error(StatusCode::BAD_GATEWAY, what));
         }
-        if let Some(key) = key {
-            let keyed = entries.into_iter().map(|entry| (key(&entry), entry));
-            let is_cut = !whole["next"].is_null();
-            let (page, next) = page(keyed.collect(), limit, is_cut);
-            entries = page;
-            if let Some(cursor) = whole.get_mut("next") {
-                *cursor = next.into();
+        self.replies.retain(|reply| reply.status.is_success());
+        Ok(self.parts_or_missing())
+    }
+
+    /// Returns the bodies of the successful replies, and the sorted names of all other nodes.
+    pub fn parts_or_missing<T: DeserializeOwned>(mut self) -> (Vec<T>, Vec<String>) {
+        let mut parts = Vec::new();
+        for reply in self.replies {
+            match reply.parse() {
+                Some(part) => parts.push(part),
+                None => self.missing.push(reply.node),
             }
         }
-        missing.sort();
-        whole[name] = entries.into();
-        whole["missing"] = missing.into();
-        reply::json(whole)
+        self.missing.sort();
+        (parts, self.missing)
+    }
+
+    /// Like [`parts`](Self::parts), but joins one list of each part.
+    pub fn join<T: DeserializeOwned, E>(
+        self,
+        list: fn(T) -> Vec<E>,
+    ) -> Answer<(Vec<E>, Vec<String>)> {
+        let (parts, missing) = self.parts()?;
+        Ok((parts.into_iter().flat_map(list).collect(), missing))
     }
 
     /// Returns the first successful reply. If no node was successful, returns an error, preferably other than 404.
@@ -106,21 +123,6 @@ impl NodeReplies {
                 );
                 reply::not_found(&what)
             }
-        }
-    }
-}
-
-fn take_list(value: &mut Value, name: &str) -> Vec<Value> {
-    match value.get_mut(name).map(Value::take) {
-        Some(Value::Array(entries)) => entries,
-        _ => Vec::new(),
-    }
-}
-
-fn add_counts(whole: &mut Value, part: &Value) {
-    for (name, value) in whole.as_object_mut().into_iter().flatten() {
-        if let (Some(one), Some(other)) = (value.as_u64(), part[name].as_u64()) {
-            *value = json!(one + other);
         }
     }
 }
@@ -152,47 +154,6 @@ pub fn page<T>(
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn reply(names: &[&str], total: u64, next: Value) -> NodeReply {
-        let entries: Vec<_> = names.iter().map(|name| json!({ "name": name })).collect();
-        NodeReply {
-            node: String::new(),
-            status: StatusCode::OK,
-            value: json!({ "things": entries, "total": total, "next": next, "missing": [] }),
-        }
-    }
-
-    async fn joined(replies: Vec<NodeReply>, limit: usize) -> Value {
-        let replies = NodeReplies {
-            replies,
-            missing: vec!["c".into()],
-            limit,
-        };
-        let key = |entry: &Value| entry["name"].as_str().unwrap_or_default().to_owned();
-        NodeReply::from_reply("a", replies.merge_lists("things", Some(key)))
-            .await
-            .value
-    }
-
-    #[tokio::test]
-    async fn pages_of_all_nodes_are_merged() {
-        let nodes = || {
-            vec![
-                reply(&["a", "d"], 2, Value::Null),
-                reply(&["b", "b2", "c"], 7, json!("c")),
-            ]
-        };
-        let page = joined(nodes(), 3).await;
-        let expected = json!({
-            "things": [{"name": "a"}, {"name": "b"}, {"name": "b2"}],
-            "total": 9,
-            "next": "b2",
-            "missing": ["c"],
-        });
-        assert_eq!(page, expected);
-        let last = joined(vec![reply(&["x"], 1, Value::Null)], 1).await;
-        assert_eq!(last["next"], Value::Null);
-    }
 
     #[test]
     fn entries_with_the_same_key_stay_on_one_page() {

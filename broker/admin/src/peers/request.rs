@@ -69,18 +69,14 @@ impl NodeRequest {
 
     /// Creates a GET request that this node sends to other nodes for itself, not on behalf of an API client.
     pub fn from_this_node(target: &str) -> Self {
-        NodeRequest {
-            caller: Caller {
-                name: None,
-                token: None,
-                role: AdminRole::Read,
-                address: None,
-                is_node: true,
-            },
-            method: Method::GET,
-            target: target.to_owned(),
-            body: Bytes::new(),
-        }
+        let caller = Caller {
+            name: None,
+            token: None,
+            role: AdminRole::Read,
+            address: None,
+            is_node: true,
+        };
+        NodeRequest::get(&caller, target.to_owned())
     }
 
     /// Creates a GET request to other nodes on behalf of `caller`.

@@ -94,7 +94,7 @@ impl Startup {
     }
 
     /// Returns the running broker, or a message with the progress of its startup.
-    pub fn admin(&self) -> Result<&Rc<Admin>, String> {
+    pub(crate) fn admin(&self) -> Result<&Rc<Admin>, String> {
         self.admin.get().ok_or_else(|| match &*self.stage.borrow() {
             StartupStage::ReadingStore => {
                 format!("starting: {} % of data_dir read", self.progress.percent())

@@ -2,9 +2,9 @@
 
 use std::ops::Bound;
 
+use dunlin_api::topics::TopicValue;
 use dunlin_subsystems::topic_history::Rate;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use tokio::task::yield_now;
 
 use super::selection::Selection;
@@ -21,7 +21,7 @@ pub struct NodeActivity {
     /// count each topic once, even if it is used on several nodes.
     pub topics: Vec<(String, f64, f64)>,
     /// Latest values of the topics that may be on the requested page.
-    pub latest: Vec<(String, Value)>,
+    pub latest: Vec<(String, TopicValue)>,
     /// Whether the node has removed topics from its history for lack of space.
     pub is_full: bool,
 }
@@ -82,17 +82,21 @@ fn scan(
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
     fn the_format_between_nodes_is_stable() {
-        const TEXT: &str =
-            r#"{"topics":[["a/b",1.5,30.0]],"latest":[["a/b",{"at":7}]],"is_full":false}"#;
+        const TEXT: &str = concat!(
+            r#"{"topics":[["a/b",1.5,30.0]],"latest":[["a/b",{"at":7,"client_id":null,"node":null,"bytes":0,"qos":0,"#,
+            r#""retain":false}]],"is_full":false}"#
+        );
+        let value = TopicValue {
+            at: Some(7),
+            ..TopicValue::default()
+        };
         let activity = NodeActivity {
             topics: vec![("a/b".into(), 1.5, 30.0)],
-            latest: vec![("a/b".into(), json!({ "at": 7 }))],
+            latest: vec![("a/b".into(), value)],
             is_full: false,
         };
         assert_eq!(serde_json::to_string(&activity).expect("JSON"), TEXT);

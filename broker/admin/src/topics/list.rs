@@ -2,11 +2,11 @@
 
 use std::collections::HashMap;
 
+use dunlin_api::topics::{Topic, TopicValue, Topics};
 use dunlin_session::Message;
 use dunlin_subsystems::topic_history::Rate;
 use dunlin_text::percent::encode;
 use dunlin_topic::{TopicFilter, TopicName};
-use serde_json::{Value, json};
 use tokio::task::yield_now;
 
 use super::activity::{self, NodeActivity, TOPICS_PER_STEP};
@@ -15,8 +15,9 @@ use super::selection::{SORT_KEYS, Selection};
 use super::value::{self, rounded};
 use crate::call::Call;
 use crate::context::Admin;
-use crate::http::parameter::{LIMIT, Parameter, ParameterType};
-use crate::http::reply::{self, Reply};
+use crate::http::parameter::{FILTER, LIMIT, Parameter, ParameterType};
+use crate::http::reply::{self, Answer};
+use crate::peers::replies::NodeReplies;
 use crate::peers::request::NodeRequest;
 use crate::route::Route;
 
@@ -40,11 +41,7 @@ const LIST_PARAMETERS: &[Parameter] = &[
         ParameterType::Text,
         "Part of the topic, in upper or lower case",
     ),
-    Parameter::new(
-        "filter",
-        ParameterType::Filter,
-        "Only topics that match this filter",
-    ),
+    FILTER,
     SORT,
     LIMIT,
     AFTER,
@@ -61,25 +58,19 @@ const TREE_PARAMETERS: &[Parameter] = &[
     AFTER,
 ];
 
-pub const ROUTES: &[Route] = &[
-    Route::get(
-        "topics/list",
-        "Retained and recently used topics with estimated rates and latest values",
-        |call| Box::pin(list(call)),
-    )
-    .with_parameters(LIST_PARAMETERS),
-    Route::get(
-        "topics/tree",
-        "One level of the topic tree; rates include the topics below each entry",
-        |call| Box::pin(tree(call)),
-    )
-    .with_parameters(TREE_PARAMETERS),
-];
+pub fn routes() -> Vec<Route> {
+    let about_list = "Retained and recently used topics with estimated rates and latest values";
+    let about_tree = "One level of the topic tree; rates include the topics below each entry";
+    vec![
+        Route::get("topics/list", about_list, list).with_parameters(LIST_PARAMETERS),
+        Route::get("topics/tree", about_tree, tree).with_parameters(TREE_PARAMETERS),
+    ]
+}
 
-async fn list(call: Call) -> Reply {
-    let target = node_target(&call, "list", LIST_PARAMETERS);
+async fn list(call: &Call) -> Answer<Topics> {
+    let target = node_target(call, "list", LIST_PARAMETERS);
     let default = default_filter(call.text("search").unwrap_or_default());
-    respond(&call, target, call.text("filter").unwrap_or(&default), None).await
+    respond(call, target, call.text("filter").unwrap_or(&default), None).await
 }
 
 /// Returns the filter for a search without one. `#` doesn't match topics that start with `$`, so a search for such a
@@ -93,13 +84,13 @@ fn default_filter(search: &str) -> String {
     }
 }
 
-async fn tree(call: Call) -> Reply {
+async fn tree(call: &Call) -> Answer<Topics> {
     let mut prefix = call.text("prefix").unwrap_or_default().to_owned();
     if !prefix.is_empty() && !prefix.ends_with('/') {
         prefix.push('/');
     }
-    let target = node_target(&call, "tree", TREE_PARAMETERS);
-    respond(&call, target, &format!("{prefix}#"), Some(&prefix)).await
+    let target = node_target(call, "tree", TREE_PARAMETERS);
+    respond(call, target, &format!("{prefix}#"), Some(&prefix)).await
 }
 
 /// Returns the path and query with which other nodes get the request.
@@ -111,11 +102,14 @@ fn node_target(call: &Call, route: &str, parameters: &[Parameter]) -> String {
     format!("/api/v1/topics/{route}?{query}")
 }
 
-async fn respond(call: &Call, node_target: String, filter: &str, prefix: Option<&str>) -> Reply {
-    let filter = match TopicFilter::new_bounded(filter, usize::MAX) {
-        Ok(filter) => filter,
-        Err(error) => return reply::bad_request(&format!("invalid topic filter: {error}")),
-    };
+async fn respond(
+    call: &Call,
+    node_target: String,
+    filter: &str,
+    prefix: Option<&str>,
+) -> Answer<Topics> {
+    let filter = TopicFilter::new_bounded(filter, usize::MAX)
+        .map_err(|error| reply::bad_request(&format!("invalid topic filter: {error}")))?;
     let sort = call.text("sort").unwrap_or("topic");
     let selection = Selection {
         filter,
@@ -128,19 +122,20 @@ async fn respond(call: &Call, node_target: String, filter: &str, prefix: Option<
     let admin = &*call.admin;
     let own = activity::collect(admin, &selection).await;
     if call.caller.is_node {
-        return reply::json(&json!(own));
+        // Other nodes get only the history of this node, in a format of its own.
+        return Err(reply::json(&own));
     }
     let request = NodeRequest::get(&call.caller, node_target);
-    let (replies, mut missing) = request.send_to_all(&admin.cluster).await;
-    let mut nodes = vec![own];
-    for reply in replies {
-        match serde_json::from_value(reply.value) {
-            Ok(activity) => nodes.push(activity),
-            // Nodes of version 0.1 have no topic history, and return an error.
-            Err(_) => missing.push(reply.node),
-        }
+    let (replies, missing) = request.send_to_all(&admin.cluster).await;
+    let limit = selection.limit;
+    // Nodes of version 0.1 have no topic history, and return an error.
+    let (mut nodes, missing) = NodeReplies {
+        replies,
+        missing,
+        limit,
     }
-    missing.sort();
+    .parts_or_missing();
+    nodes.insert(0, own);
     let page = merge(admin, &selection, &nodes).await;
     let latest = latest_values(&nodes);
     let rows = page.rows.iter();
@@ -149,15 +144,15 @@ async fn respond(call: &Call, node_target: String, filter: &str, prefix: Option<
     // A row with an empty name can't be a cursor. No other row sorts before the cursor `/`.
     let next = page.rows.last().filter(|_| has_next);
     let next = next.map(|(name, _)| if name.is_empty() { "/" } else { name.as_str() });
-    reply::json(&json!({
-        "topics": rows.collect::<Vec<_>>(),
-        "total": page.total_rows,
-        "total_topics": page.total_topics,
-        "next": next,
-        "history_enabled": admin.topic_history.is_enabled(),
-        "history_full": nodes.iter().any(|node| node.is_full),
-        "missing": missing,
-    }))
+    Ok(Topics {
+        topics: rows.collect(),
+        total: page.total_rows,
+        total_topics: page.total_topics,
+        next: next.map(Into::into),
+        history_enabled: admin.topic_history.is_enabled(),
+        history_full: nodes.iter().any(|node| node.is_full),
+        missing,
+    })
 }
 
 async fn merge(admin: &Admin, selection: &Selection<'_>, nodes: &[NodeActivity]) -> Page {
@@ -185,37 +180,36 @@ async fn merge(admin: &Admin, selection: &Selection<'_>, nodes: &[NodeActivity])
 }
 
 /// Returns the newest value of each topic among all nodes.
-fn latest_values(nodes: &[NodeActivity]) -> HashMap<&str, &Value> {
+fn latest_values(nodes: &[NodeActivity]) -> HashMap<&str, &TopicValue> {
     let mut values: Vec<_> = nodes.iter().flat_map(|node| &node.latest).collect();
-    values.sort_by_key(|(_, value)| value["at"].as_u64());
+    values.sort_by_key(|(_, value)| value.at);
     let values = values.into_iter();
     values.map(|(name, value)| (name.as_str(), value)).collect()
 }
 
-fn describe(admin: &Admin, name: &str, row: &Row, recent: Option<&Value>) -> Value {
+fn describe(admin: &Admin, name: &str, row: &Row, recent: Option<&TopicValue>) -> Topic {
     let topic = TopicName::new_bounded(name, usize::MAX).ok();
     let retained = topic.and_then(|topic| admin.router.retained_message(topic));
-    json!({
-        "topic": name,
-        "is_topic": row.is_topic,
-        "subtopics": row.subtopics,
-        "messages_per_second": rounded(row.rate.messages),
-        "bytes_per_second": rounded(row.rate.bytes),
-        "retained": retained.is_some(),
-        "value": current_value(recent, retained.as_ref()),
-    })
+    Topic {
+        topic: name.into(),
+        is_topic: row.is_topic,
+        subtopics: row.subtopics,
+        messages_per_second: rounded(row.rate.messages),
+        bytes_per_second: rounded(row.rate.bytes),
+        retained: retained.is_some(),
+        value: current_value(recent, retained.as_ref()),
+    }
 }
 
 /// Returns the value to show for a topic. If the latest sample was retained but the retained message differs, the
 /// sample is outdated: a will or a message that wasn't sampled has replaced it.
-fn current_value(recent: Option<&Value>, retained: Option<&Message>) -> Option<Value> {
+fn current_value(recent: Option<&TopicValue>, retained: Option<&Message>) -> Option<TopicValue> {
     let retained = retained.map(|message| value::retained(message, ROW_PAYLOAD_BYTES));
     let (Some(recent), Some(retained)) = (recent, &retained) else {
         return recent.cloned().or(retained);
     };
-    let fields = ["bytes", "payload", "payload_base64"];
-    let is_same = fields.iter().all(|field| recent[field] == retained[field]);
-    let is_outdated = recent["retain"] == true && !is_same;
+    let is_same = recent.bytes == retained.bytes && recent.content == retained.content;
+    let is_outdated = recent.retain && !is_same;
     Some(if is_outdated { retained } else { recent }.clone())
 }
 

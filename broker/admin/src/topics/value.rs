@@ -1,40 +1,34 @@
 //! Values and rates of topics in the format of the API.
 
+use dunlin_api::topics::TopicValue;
 use dunlin_session::Message;
 use dunlin_subsystems::topic_history::RecentValue;
-use serde_json::{Value, json};
 
 use crate::messages::payload::payload_excerpt;
 
 /// Describes a message from the topic history of `node`.
-pub fn recent(node: &str, value: &RecentValue) -> Value {
-    let mut described = json!({
-        "at": value.at.0,
-        "client_id": Some(&*value.client_id).filter(|id| !id.is_empty()),
-        "node": node,
-        "bytes": value.payload_bytes,
-        "qos": value.qos as u8,
-        "retain": value.retain,
-    });
-    let (key, payload) = payload_excerpt(&value.payload, value.payload_bytes);
-    described[key] = payload;
-    described
+pub fn recent(node: &str, value: &RecentValue) -> TopicValue {
+    TopicValue {
+        at: Some(value.at.0),
+        client_id: (!value.client_id.is_empty()).then(|| value.client_id.to_string()),
+        node: Some(node.into()),
+        bytes: value.payload_bytes,
+        qos: value.qos as u8,
+        retain: value.retain,
+        content: payload_excerpt(&value.payload, value.payload_bytes),
+    }
 }
 
 /// Describes a retained message with at most `max_bytes` of its payload. Its time and publisher are unknown.
-pub fn retained(message: &Message, max_bytes: usize) -> Value {
+pub fn retained(message: &Message, max_bytes: usize) -> TopicValue {
     let payload = message.payload();
-    let mut described = json!({
-        "at": null,
-        "client_id": null,
-        "node": null,
-        "bytes": payload.len(),
-        "qos": message.qos() as u8,
-        "retain": true,
-    });
-    let (key, excerpt) = payload_excerpt(&payload[..payload.len().min(max_bytes)], payload.len());
-    described[key] = excerpt;
-    described
+    TopicValue {
+        bytes: payload.len(),
+        qos: message.qos() as u8,
+        retain: true,
+        content: payload_excerpt(&payload[..payload.len().min(max_bytes)], payload.len()),
+        ..TopicValue::default()
+    }
 }
 
 /// Rounds a rate to two decimals.

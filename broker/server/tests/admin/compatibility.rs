@@ -60,7 +60,7 @@ fn add_fields(document: &Value, schema: &Value, path: &str, found: &mut BTreeSet
         let schema = document.pointer(name.trim_start_matches('#'));
         add_fields(document, schema.expect("a schema"), path, found);
     }
-    // The schema of a nullable field is an `anyOf` of the field's type and null.
+    // The schema of a nullable field is an `anyOf` of the field's type and null, or lists both as its `type`.
     let either = schema["anyOf"].as_array().into_iter().flatten();
     for schema in either.filter(|schema| schema["type"] != "null") {
         add_fields(document, schema, path, found);
@@ -68,9 +68,8 @@ fn add_fields(document: &Value, schema: &Value, path: &str, found: &mut BTreeSet
     for (name, schema) in schema["properties"].as_object().into_iter().flatten() {
         add_fields(document, schema, &format!("{path}.{name}"), found);
     }
-    match schema["type"].as_str() {
+    match schema["type"].as_str().or(schema["type"][0].as_str()) {
         Some("array") => add_fields(document, &schema["items"], &format!("{path}[]"), found),
-        Some("object") if schema["properties"].is_object() => {}
         Some(kind) => {
             found.insert(format!("{path} {kind}"));
         }

@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use dunlin_api::bans::Ban as BanRecord;
 use dunlin_config::{Config, StoreKind};
 use dunlin_connection::{Admissions, Ban, BanTarget};
 use dunlin_router::Router;
 use dunlin_time::WallTime;
-use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
@@ -22,45 +22,29 @@ const MAX_FILE_BYTES: u64 = 16 * 1024 * 1024;
 /// Minimum interval between two writes of the file with the stored bans.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A ban as stored in `bans.json` and returned by the API.
-#[derive(Debug, Deserialize, Serialize)]
-pub struct BanRecord {
-    pub kind: String,
-    pub value: String,
-    /// Expiry of the ban in milliseconds since 1970. `None` for a permanent ban.
-    pub until_at: Option<u64>,
-    pub reason: String,
-    /// Operator who set the ban. `None` for an automatic ban.
-    pub by: Option<String>,
-    /// Time of the last change of the ban, in milliseconds since 1970.
-    #[serde(default)]
-    pub since_at: u64,
+/// Returns a ban as it is stored in `bans.json` and returned by the API.
+pub fn to_record(who: &BanTarget, ban: &Ban) -> BanRecord {
+    BanRecord {
+        kind: who.kind().into(),
+        value: who.to_string(),
+        until_at: ban.until.map(|until| until.0),
+        reason: ban.reason.clone(),
+        by: ban.operator.clone(),
+        since_at: ban.updated_at.0,
+    }
 }
 
-impl BanRecord {
-    pub fn new(who: &BanTarget, ban: &Ban) -> Self {
-        BanRecord {
-            kind: who.kind().into(),
-            value: who.to_string(),
-            until_at: ban.until.map(|until| until.0),
-            reason: ban.reason.clone(),
-            by: ban.operator.clone(),
-            since_at: ban.updated_at.0,
-        }
-    }
-
-    /// Converts the record into a ban. Returns `None` if its target is invalid, for example because a later release of
-    /// the broker wrote a kind of ban that this release doesn't know.
-    pub fn into_ban(self) -> Option<(BanTarget, Ban)> {
-        let who = BanTarget::parse(&self.kind, &self.value).ok()?;
-        let ban = Ban {
-            until: self.until_at.map(WallTime),
-            reason: self.reason,
-            operator: self.by,
-            updated_at: WallTime(self.since_at),
-        };
-        Some((who, ban))
-    }
+/// Converts a record into a ban. Returns `None` if its target is invalid, for example because a later release of the
+/// broker wrote a kind of ban that this release doesn't know.
+pub fn from_record(record: BanRecord) -> Option<(BanTarget, Ban)> {
+    let who = BanTarget::parse(&record.kind, &record.value).ok()?;
+    let ban = Ban {
+        until: record.until_at.map(WallTime),
+        reason: record.reason,
+        operator: record.by,
+        updated_at: WallTime(record.since_at),
+    };
+    Some((who, ban))
 }
 
 /// Loads the stored bans. Returns the path of their file, or `None` if the broker keeps all data in memory.
@@ -71,7 +55,7 @@ pub fn restore(config: &Config, admissions: &Admissions) -> Option<PathBuf> {
     let path = config.data_dir.join("bans.json");
     match read(&path) {
         Ok(entries) => {
-            for (who, ban) in entries.into_iter().filter_map(BanRecord::into_ban) {
+            for (who, ban) in entries.into_iter().filter_map(from_record) {
                 admissions.bans().restore(who, ban);
             }
         }
@@ -96,7 +80,7 @@ pub async fn save_on_change(path: PathBuf, admissions: Arc<Admissions>, router: 
     loop {
         admissions.bans().changed().await;
         let bans = admissions.bans().list_with_lifted(router.now().wall);
-        let entries = bans.iter().map(|(who, ban)| BanRecord::new(who, ban));
+        let entries = bans.iter().map(|(who, ban)| to_record(who, ban));
         let entries: Vec<_> = entries.collect();
         let target = path.clone();
         let written = spawn_blocking(move || write(&target, &entries)).await;

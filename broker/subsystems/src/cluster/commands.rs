@@ -5,39 +5,38 @@ use std::time::Duration;
 use dunlin_config::schema::scalar::Scalar;
 use dunlin_node::{Command, Node, NodeId};
 
+use super::view::ClusterCommand;
+
 /// Minimum time during which nodes trust both the old and the new certificate authority. Every running node gets a
 /// certificate of the new authority within this time.
 const MIN_OVERLAP: Duration = Duration::from_secs(30);
 
-/// Executes the command of the API path `cluster/{what}/{argument}`.
+/// Executes an operator's command.
 ///
 /// # Errors
 /// The command is invalid, or the cluster rejects it.
-pub async fn execute(node: &Node, what: &str, argument: &str) -> Result<(), String> {
-    let command = match what {
-        "transfer-leader" => {
+pub async fn execute(node: &Node, command: ClusterCommand<'_>) -> Result<(), String> {
+    let command = match command {
+        ClusterCommand::TransferLeader => {
             node.transfer_leadership();
             return Ok(());
         }
-        "rotate-ca" => {
-            let overlap = Duration::from_text(argument).filter(|it| *it >= MIN_OVERLAP);
+        ClusterCommand::RotateAuthority { overlap } => {
+            let overlap = Duration::from_text(overlap).filter(|it| *it >= MIN_OVERLAP);
             let overlap =
                 overlap.ok_or("the overlap must be a duration of at least 30s, such as 7d")?;
             let replaced = node.replace_authority(overlap).await;
             return replaced.map_err(|error| error.to_string());
         }
-        "voters" => Command::Voters {
-            count: argument.parse().map_err(|_| "voters: use 1, 3 or 5")?,
-        },
-        "remove" => {
-            let removed = find_member(node, argument).await?;
+        ClusterCommand::SetVoters(count) => Command::Voters { count },
+        ClusterCommand::Remove(member) => {
+            let removed = find_member(node, member).await?;
             let view = node.view().await.ok_or("the broker is stopping")?;
             if view.voters == [removed] && view.state.members().count() > 1 {
-                return Err(format!("{argument} is the only voter"));
+                return Err(format!("{member} is the only voter"));
             }
             Command::Remove { node: removed }
         }
-        _ => return Err(format!("unknown command: {what}")),
     };
     let outcome = node.propose(command).await;
     outcome.map_err(|error| error.to_string())

@@ -13,6 +13,7 @@ use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use dunlin_api::cluster::Cluster as ClusterStatus;
 use dunlin_config::{Config, LoadedConfig};
 use dunlin_connection::{PreAuthenticated, SessionLocator};
 use dunlin_journal::FormatVersion;
@@ -21,14 +22,13 @@ use dunlin_router::{Dispatch, Router};
 use dunlin_store::Preload;
 use dunlin_time::Clock;
 use prometheus::proto::MetricFamily;
-use serde_json::Value;
 
 use crate::internal_connections::ConnectorFactory;
 use crate::process::machine;
 use crate::storage::Storage;
 pub use commit_error::CommitError;
 use view::ClusterNodes;
-pub use view::{ClusterWait, OwnCondition, leader_metric};
+pub use view::{ClusterCommand, ClusterWait, OwnCondition, leader_metric};
 
 const ABSENT: &str =
     "this dunlin was built without clusters; use one built with the default features";
@@ -128,15 +128,15 @@ impl Cluster {
 
     pub async fn finish_wills(&self) {}
 
-    pub async fn status(&self) -> Option<Value> {
+    pub async fn status(&self) -> Option<ClusterStatus> {
         None
     }
 
-    pub async fn brief_status(&self) -> Option<Value> {
+    pub async fn brief_status(&self) -> Option<ClusterStatus> {
         None
     }
 
-    pub async fn command(&self, _: &str, _: &str) -> Result<(), String> {
+    pub async fn command(&self, _: ClusterCommand<'_>) -> Result<(), String> {
         Err(ABSENT.into())
     }
 

@@ -5,6 +5,7 @@ use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use dunlin_api::cluster::Cluster as ClusterStatus;
 use dunlin_config::{Config, LoadedConfig};
 use dunlin_connection::{PreAuthenticated, SessionLocator};
 use dunlin_journal::FormatVersion;
@@ -15,11 +16,10 @@ use dunlin_node::{
 use dunlin_router::{Dispatch, Router};
 use dunlin_time::Clock;
 use prometheus::proto::MetricFamily;
-use serde_json::Value;
 use tokio::task::spawn_local;
 
 use super::members::{self, Member};
-use super::view::{ClusterNodes, ClusterWait, OwnCondition};
+use super::view::{ClusterCommand, ClusterNodes, ClusterWait, OwnCondition};
 use super::{
     commands, failback, metrics, nodes, peers, problems, removal, replication, start, status,
 };
@@ -269,12 +269,12 @@ impl Cluster {
 
     /// Returns the state of the cluster from the perspective of this node. `None` if the broker belongs to no cluster
     /// or is stopping.
-    pub async fn status(&self) -> Option<Value> {
+    pub async fn status(&self) -> Option<ClusterStatus> {
         status::status(self.0.as_ref()?, true).await
     }
 
     /// Returns the [status](Self::status) without the numbers of sessions, which is cheap enough for periodic checks.
-    pub async fn brief_status(&self) -> Option<Value> {
+    pub async fn brief_status(&self) -> Option<ClusterStatus> {
         status::status(self.0.as_ref()?, false).await
     }
 
@@ -297,12 +297,12 @@ impl Cluster {
         Ok(token.to_string())
     }
 
-    /// Executes the command of the API path `cluster/{what}/{argument}`.
+    /// Executes an operator's command.
     ///
     /// # Errors
     /// The broker belongs to no cluster, the command is invalid, or the cluster rejects it.
-    pub async fn command(&self, what: &str, argument: &str) -> Result<(), String> {
+    pub async fn command(&self, command: ClusterCommand<'_>) -> Result<(), String> {
         let node = self.0.as_ref().ok_or(NO_CLUSTER)?;
-        commands::execute(node, what, argument).await
+        commands::execute(node, command).await
     }
 }

@@ -1,10 +1,8 @@
 //! Describes the nodes of the cluster for the API and the dashboard.
 
-use std::time::Duration;
-
+use dunlin_api::cluster::{self as api, Log, NodeQueue, RoundTrip};
 use dunlin_node::{ClusterHealth, Node, NodeId, with_node_names};
 use dunlin_router::Router;
-use serde_json::{Map, Value, json};
 
 use super::view::ClusterNodes;
 use crate::version;
@@ -17,7 +15,7 @@ pub async fn describe_nodes(node: &Node, router: &Router) -> Option<ClusterNodes
         view: &view,
         peers: &peers,
     };
-    let (mut own, mut others) = (Map::new(), Vec::new());
+    let (mut own, mut others) = (api::Node::default(), Vec::new());
     let (mut round_trips, mut waiting_for) = (Vec::new(), Vec::new());
     let mut leader = None;
     let role = |id: &NodeId| match view.voters.contains(id) {
@@ -30,67 +28,55 @@ pub async fn describe_nodes(node: &Node, router: &Router) -> Option<ClusterNodes
         if health.leader() == Some(id) {
             leader = Some(name.clone());
         }
-        let (zone, role) = (&member.node.zone, role(&id));
-        let (status, reason) = (health.state(member).as_str(), health.unready_reason(id));
-        let is_instance = view.state.failover_parent(id).is_some();
+        let known = api::Node {
+            id: Some(id.to_string()),
+            status: Some(health.state(member).as_str().into()),
+            unready_reason: Some(health.unready_reason(id).map(Into::into)),
+            failover_instance: Some(view.state.failover_parent(id).is_some()),
+            zone: Some(member.node.zone.clone()),
+            role: role(&id).into(),
+            ..api::Node::default()
+        };
         if id == node.id() {
-            let id = id.to_string();
-            let applied = view.state.last_applied();
             let store = view.state.store(member.store);
             let follower = store.and_then(|store| view.state.member(store.follower?).ok());
-            let copy = follower.map(|follower| &follower.node.name);
-            let known = json!({
-                "id": id,
-                "status": status,
-                "unready_reason": reason,
-                "failover_instance": is_instance,
-                "zone": zone,
-                "role": role,
-                "applied": applied,
-                "copy": copy,
-            });
-            own.extend(known.as_object().cloned().unwrap_or_default());
+            own = known;
+            own.applied = Some(view.state.last_applied());
+            own.copy = Some(follower.map(|follower| follower.node.name.clone()));
             continue;
         }
         let peer = peers.iter().find(|peer| peer.node == id);
         if let Some(time) = peer.and_then(|peer| peer.round_trip) {
-            round_trips.push(json!({ "node": name, "seconds": seconds(time) }));
+            let (node, seconds) = (name.clone(), time.as_micros() as f64 / 1e6);
+            round_trips.push(RoundTrip { node, seconds });
         }
         let queue = router.node_queue(member.store.get());
         let (messages, bytes) = queue.map_or((0, 0), |queue| queue.queue_usage());
-        waiting_for.push(json!({ "node": name, "messages": messages, "bytes": bytes }));
+        waiting_for.push(NodeQueue {
+            node: name.clone(),
+            messages,
+            bytes,
+        });
         let software = peer.map(|peer| version::split(&peer.software));
         let software = software.filter(|(number, _)| !number.is_empty());
-        others.push(json!({
-            "name": name,
-            "id": id.to_string(),
-            "status": status,
-            "unready_reason": reason,
-            "failover_instance": is_instance,
-            "zone": zone,
-            "role": role,
-            "applied": view.applied.get(&id),
-            "version": software.map(|(number, _)| number),
-            "commit": software.and_then(|(_, commit)| commit),
-            "error": health.link_error(member).map(with_node_names),
-        }));
+        others.push(api::Node {
+            name: name.clone(),
+            state: "away".into(),
+            applied: view.applied.get(&id).copied(),
+            version: software.map(|(number, _)| number.into()),
+            commit: Some(software.and_then(|(_, commit)| commit).map(Into::into)),
+            error: health
+                .link_error(member)
+                .map(|error| with_node_names(error).into()),
+            ..known
+        });
     }
-    own.insert("round_trips".into(), round_trips.into());
-    own.insert("waiting_for".into(), waiting_for.into());
-    let cluster = json!({
-        "leader": leader,
-        "term": view.term,
-        "index": view.state.last_applied(),
-        "voters": view.voters.len(),
-    });
-    Some(ClusterNodes {
-        own,
-        others,
-        cluster,
-    })
-}
-
-/// Converts a duration into seconds, with microsecond precision.
-fn seconds(time: Duration) -> Value {
-    (time.as_micros() as f64 / 1e6).into()
+    (own.round_trips, own.waiting_for) = (round_trips, waiting_for);
+    let log = Log {
+        leader,
+        term: view.term,
+        index: view.state.last_applied(),
+        voters: view.voters.len(),
+    };
+    Some(ClusterNodes { own, others, log })
 }

@@ -2,16 +2,16 @@
 
 use std::collections::HashMap;
 
+use dunlin_api::cluster::{Cluster, ClusterProblem, Member, MovingStore, UnavailableStore};
 use dunlin_node::{ClusterHealth, Node, with_node_names};
 use dunlin_text::timestamps::unix_seconds;
-use serde_json::{Value, json};
 
 use crate::version;
 
 /// Returns the state of the cluster from the perspective of this node. `None` if the broker is
-/// stopping. The numbers of sessions are null unless `counts_sessions` is set, which visits all
+/// stopping. The numbers of sessions are `None` unless `counts_sessions` is set, which visits all
 /// persistent sessions of the cluster.
-pub async fn status(node: &Node, counts_sessions: bool) -> Option<Value> {
+pub async fn status(node: &Node, counts_sessions: bool) -> Option<Cluster> {
     let view = node.view().await?;
     let peers = node.peers();
     let health = ClusterHealth {
@@ -46,53 +46,64 @@ pub async fn status(node: &Node, counts_sessions: bool) -> Option<Value> {
             .filter(|store| store.owner == id);
         let follower = store.and_then(|store| store.follower);
         let follower = follower.and_then(|node| view.state.member(node).ok());
-        json!({
-            "id": id.to_string(),
-            "name": member.node.name,
-            "zone": member.node.zone,
-            "version": Some(number).filter(|number| !number.is_empty()),
-            "commit": commit,
-            "addresses": member.node.addresses,
-            "status": health.state(member).as_str(),
-            "unready_reason": health.unready_reason(id),
-            "role": if view.voters.contains(&id) { "voter" } else { "learner" },
-            "leader": health.leader() == Some(id),
-            "failover_instance": view.state.failover_parent(id).is_some(),
-            "this": id == node.id(),
-            "applied": applied,
-            "sessions": sessions_in(member.store),
-            "filters": store.map(|store| store.interests().count()),
-            "copy": follower.map(|member| &member.node.name),
-            "round_trip_us": peer.and_then(|peer| peer.round_trip).map(|trip| trip.as_micros()),
-            "error": health.link_error(member).map(with_node_names),
-        })
+        let is_voter = view.voters.contains(&id);
+        let round_trip = peer.and_then(|peer| peer.round_trip);
+        Member {
+            id: id.to_string(),
+            name: member.node.name.clone(),
+            zone: member.node.zone.clone(),
+            version: (!number.is_empty()).then(|| number.into()),
+            commit: commit.map(Into::into),
+            addresses: member.node.addresses.clone(),
+            status: health.state(member).as_str().into(),
+            unready_reason: health.unready_reason(id).map(Into::into),
+            role: if is_voter { "voter" } else { "learner" }.into(),
+            leader: health.leader() == Some(id),
+            failover_instance: view.state.failover_parent(id).is_some(),
+            this: id == node.id(),
+            applied,
+            sessions: sessions_in(member.store),
+            filters: store.map(|store| store.interests().count()),
+            copy: follower.map(|member| member.node.name.clone()),
+            round_trip_us: round_trip.map(|trip| trip.as_micros() as u64),
+            error: health
+                .link_error(member)
+                .map(|error| with_node_names(error).into()),
+        }
     });
     // Session stores of removed nodes that another node takes over but does not serve yet.
     let moving = view.state.stores().filter_map(|(id, store)| {
         let mut members = view.state.members();
         let is_served = members.any(|member| member.store == id);
         let owner = view.state.member(store.owner).ok().filter(|_| !is_served)?;
-        Some(json!({ "to": owner.node.name, "sessions": sessions_in(id) }))
+        let (to, sessions) = (owner.node.name.clone(), sessions_in(id));
+        Some(MovingStore { to, sessions })
     });
-    let unavailable = health.unavailable_stores().into_iter().map(|it| {
-        json!({ "store": it.store.get(), "owner": it.owner, "replica": it.replica, "sessions": it.sessions })
+    let unavailable = health.unavailable_stores().into_iter();
+    let unavailable = unavailable.map(|it| UnavailableStore {
+        store: it.store.get(),
+        owner: it.owner,
+        replica: it.replica,
+        sessions: it.sessions,
     });
     let problems = node.problems().await;
-    let details = problems.iter().map(|it| {
-        json!({ "kind": it.kind.as_str(), "subject": it.subject, "title": it.title(), "text": it.text })
+    let details = problems.iter().map(|it| ClusterProblem {
+        kind: it.kind.as_str().into(),
+        subject: it.subject.clone(),
+        title: it.title(),
+        text: it.text.clone(),
     });
-    let overlap_ends = node.overlap_ends().map(unix_seconds);
-    Some(json!({
-        "troubles": problems.iter().map(|problem| &problem.text).collect::<Vec<_>>(),
-        "problems": details.collect::<Vec<_>>(),
-        "unavailable_stores": unavailable.collect::<Vec<_>>(),
-        "on_one_host": health.is_on_one_host(),
-        "cluster_version": view.state.version(),
-        "overlap_ends_at": overlap_ends.map(|seconds| seconds as u64),
-        "term": view.term,
-        "index": view.state.last_applied(),
-        "voters": view.voters.len(),
-        "nodes": members.collect::<Vec<_>>(),
-        "moving": moving.collect::<Vec<_>>(),
-    }))
+    Some(Cluster {
+        troubles: problems.iter().map(|it| it.text.clone()).collect(),
+        problems: details.collect(),
+        unavailable_stores: unavailable.collect(),
+        on_one_host: health.is_on_one_host(),
+        cluster_version: view.state.version(),
+        overlap_ends_at: node.overlap_ends().map(|end| unix_seconds(end) as u64),
+        term: view.term,
+        index: view.state.last_applied(),
+        voters: view.voters.len(),
+        nodes: members.collect(),
+        moving: moving.collect(),
+    })
 }

@@ -1,15 +1,30 @@
 //! State of a cluster's nodes, as this node sees them.
 
+use dunlin_api::cluster::{Log, Node};
 use dunlin_text::prometheus::{labelled_metric, metric_family};
 use prometheus::proto::{MetricFamily, MetricType};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 
 /// State of this node and of the other cluster members, in the format of `GET nodes`.
 pub struct ClusterNodes {
-    pub own: Map<String, Value>,
-    pub others: Vec<Value>,
-    pub cluster: Value,
+    /// This node, without its name, state and load.
+    pub own: Node,
+    /// The other members, as they are listed if they don't reply.
+    pub others: Vec<Node>,
+    pub log: Log,
+}
+
+/// Change of the cluster that an operator requests.
+#[derive(Clone, Copy, Debug)]
+pub enum ClusterCommand<'a> {
+    /// Makes another node the leader.
+    TransferLeader,
+    /// Replaces the certificate authority. Both are trusted for `overlap`, a duration such as `7d`.
+    RotateAuthority { overlap: &'a str },
+    /// Sets the number of voters.
+    SetVoters(u16),
+    /// Removes the member with this name or ID.
+    Remove(&'a str),
 }
 
 /// Condition of this broker, which it reports to the other nodes.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+pub use dunlin_api::access::RuleRecord;
 use dunlin_auth::{AclRule, HashingPool, ManagedAccess, RuleAccess, RuleClients, UserGeneration};
 use serde::{Deserialize, Serialize};
 
@@ -42,60 +43,43 @@ pub struct Head {
     pub last_rule: u32,
 }
 
-/// Rule as it is stored, and as the API accepts and returns it.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
-pub struct RuleRecord {
-    /// `user`, `anonymous` or `all`.
-    pub clients: String,
-    /// User name, if `clients` is `user`.
-    #[serde(default)]
-    pub user: Option<String>,
-    /// `read`, `write`, `readwrite` or `deny`.
-    pub access: String,
-    pub topic: String,
-}
-
-impl RuleRecord {
-    /// Converts the record into a rule.
-    ///
-    /// # Errors
-    /// A field is invalid. The error starts with its name.
-    pub fn parse(&self) -> Result<AclRule, String> {
-        let clients = match (self.clients.as_str(), &self.user) {
-            ("user", Some(name)) => RuleClients::User(name.clone()),
-            ("anonymous", None) => RuleClients::Anonymous,
-            ("all", None) => RuleClients::All,
-            ("user", None) => return Err("user: required if clients is \"user\"".into()),
-            ("anonymous" | "all", Some(_)) => {
-                return Err("user: only allowed if clients is \"user\"".into());
-            }
-            _ => return Err("clients: must be user, anonymous or all".into()),
-        };
-        let access = RuleAccess::from_word(&self.access);
-        let rule = AclRule {
-            clients,
-            access: access.ok_or("access: must be read, write, readwrite or deny")?,
-            topic: self.topic.clone(),
-        };
-        rule.check().map_err(|error| format!("topic: {error}"))?;
-        Ok(rule)
-    }
-}
-
-impl From<AclRule> for RuleRecord {
-    fn from(rule: AclRule) -> Self {
-        let (clients, user) = match rule.clients {
-            RuleClients::All => ("all", None),
-            RuleClients::Anonymous => ("anonymous", None),
-            RuleClients::User(name) => ("user", Some(name)),
-        };
-        RuleRecord {
-            clients: clients.into(),
-            user,
-            access: rule.access.as_str().into(),
-            topic: rule.topic,
+/// Converts a stored rule, or one from the API, into the form that access policies use.
+///
+/// # Errors
+/// A field is invalid. The error starts with its name.
+pub fn parse_rule(record: &RuleRecord) -> Result<AclRule, String> {
+    let clients = match (record.clients.as_str(), &record.user) {
+        ("user", Some(name)) => RuleClients::User(name.clone()),
+        ("anonymous", None) => RuleClients::Anonymous,
+        ("all", None) => RuleClients::All,
+        ("user", None) => return Err("user: required if clients is \"user\"".into()),
+        ("anonymous" | "all", Some(_)) => {
+            return Err("user: only allowed if clients is \"user\"".into());
         }
+        _ => return Err("clients: must be user, anonymous or all".into()),
+    };
+    let access = RuleAccess::from_word(&record.access);
+    let rule = AclRule {
+        clients,
+        access: access.ok_or("access: must be read, write, readwrite or deny")?,
+        topic: record.topic.clone(),
+    };
+    rule.check().map_err(|error| format!("topic: {error}"))?;
+    Ok(rule)
+}
+
+/// Returns a rule in the form in which it is stored, and which the API uses.
+pub fn rule_record(rule: AclRule) -> RuleRecord {
+    let (clients, user) = match rule.clients {
+        RuleClients::All => ("all", None),
+        RuleClients::Anonymous => ("anonymous", None),
+        RuleClients::User(name) => ("user", Some(name)),
+    };
+    RuleRecord {
+        clients: clients.into(),
+        user,
+        access: rule.access.as_str().into(),
+        topic: rule.topic,
     }
 }
 
@@ -107,7 +91,7 @@ impl Document {
     pub fn compile(&self, revision: u64, pool: &Arc<HashingPool>) -> Result<ManagedAccess, String> {
         let mut rules = Vec::new();
         for (id, record) in &self.rules {
-            let rule = record.parse();
+            let rule = parse_rule(record);
             rules.push((*id, rule.map_err(|error| format!("rule {id}: {error}"))?));
         }
         let rules = rules.iter().map(|(id, rule)| (*id, rule));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::document::{Document, RuleRecord};
+use super::document::{Document, RuleRecord, parse_rule};
 
 /// Maximum number of managed users. Each change rewrites the file with all of them.
 const MAX_USERS: usize = 10_000;
@@ -155,7 +155,7 @@ fn check_rule(rule: &RuleRecord) -> Result<(), String> {
     if topic.len() > MAX_TOPIC_BYTES {
         return Err(format!("topic: must have at most {MAX_TOPIC_BYTES} bytes"));
     }
-    rule.parse()?;
+    parse_rule(rule)?;
     if let Some(user) = &rule.user {
         check_name(user).map_err(|problem| format!("user: {problem}"))?;
     }

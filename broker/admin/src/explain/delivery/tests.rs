@@ -2,7 +2,6 @@ use dunlin_codec::Qos;
 use dunlin_router::{NodeDelivery, PlannedGroup, PlannedSession, QueueState};
 
 use super::*;
-use crate::explain::recipients::ClientQueue;
 
 fn client(client_id: &str, queued_messages: usize, queue_full: bool) -> ClientQueue {
     ClientQueue {
@@ -34,7 +33,7 @@ fn node(store_id: u16, state: NodeDeliveryState) -> NodeDelivery {
 /// Returns the result and the text of each step.
 fn explained(plan: &RoutingPlan, nodes: &[Recipients]) -> Vec<String> {
     let steps = steps(plan, nodes, |store_id| format!("node-{store_id}"));
-    let line = |step: &Step| match (step.passed, step.is_warning) {
+    let line = |step: &Step| match (step.passed, step.warning == Some(true)) {
         (false, _) => format!("stop: {}", step.text),
         (true, true) => format!("warn: {}", step.text),
         (true, false) => format!("ok: {}", step.text),

@@ -78,12 +78,12 @@ fn the_file_format_is_stable() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("bans.json");
     let entries = bans();
-    let entries = entries.iter().map(|(who, ban)| BanRecord::new(who, ban));
+    let entries = entries.iter().map(|(who, ban)| to_record(who, ban));
     write(&path, &entries.collect::<Vec<_>>()).expect("it is written");
     assert_eq!(fs::read_to_string(&path).expect("a file"), FILE);
 
     let read = read(&path).expect("it is read").into_iter();
-    let read: Vec<_> = read.filter_map(BanRecord::into_ban).collect();
+    let read: Vec<_> = read.filter_map(from_record).collect();
     assert_eq!(format!("{read:?}"), format!("{:?}", bans()));
 }
 
@@ -95,9 +95,6 @@ fn records_of_earlier_and_later_releases_are_read() {
         {"kind":"galaxy","value":"x","until_at":null,"reason":"","by":null,"since_at":1,"more":2}]"#;
     fs::write(&path, text).expect("it is written");
     let read = read(&path).expect("it is read").into_iter();
-    let read: Vec<_> = read
-        .filter_map(BanRecord::into_ban)
-        .map(|(who, _)| who)
-        .collect();
+    let read: Vec<_> = read.filter_map(from_record).map(|(who, _)| who).collect();
     assert_eq!(read, [BanTarget::Client("pump".into())]);
 }

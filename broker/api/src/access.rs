@@ -1,0 +1,194 @@
+//! Users and access rules.
+
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+// Passwords are read as any value, because the error for a value of the wrong type would quote it. These types have no
+// `Debug`, so that passwords cannot end up in the log.
+
+/// User to create.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewUser {
+    /// User name.
+    #[schemars(length(min = 1, max = 256))]
+    pub name: String,
+    /// Password in plain text.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(default, schema_with = "password")]
+    pub password: Option<Value>,
+    /// Hash as in a password file, instead of `password`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(default, schema_with = "password_hash")]
+    pub password_hash: Option<Value>,
+}
+
+/// New password of a user.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewPassword {
+    /// Password in plain text.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(default, schema_with = "password")]
+    pub password: Option<Value>,
+    /// Hash as in a password file, instead of `password`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(default, schema_with = "password_hash")]
+    pub password_hash: Option<Value>,
+}
+
+/// Managed access rule.
+// The broker also stores rules in this format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RuleRecord {
+    /// Clients to which the rule applies.
+    #[schemars(extend("enum" = ["user", "anonymous", "all"]))]
+    pub clients: String,
+    /// User name, if `clients` is `user`.
+    #[serde(default)]
+    #[schemars(length(min = 1, max = 256))]
+    pub user: Option<String>,
+    /// What the clients may do.
+    #[schemars(extend("enum" = ["read", "write", "readwrite", "deny"]))]
+    pub access: String,
+    /// Topic filter.
+    #[schemars(length(min = 1, max = 1024))]
+    pub topic: String,
+}
+
+responses! {
+    /// State of the managed users and rules, and the effects that the next change would have.
+    pub struct Access {
+        /// Number of changes so far.
+        pub version: u64,
+        /// Number of managed users.
+        pub users: usize,
+        /// Number of managed rules.
+        pub rules: usize,
+        /// Listeners that accept managed users.
+        pub user_listeners: Vec<String>,
+        /// Listeners that apply managed rules.
+        pub rule_listeners: Vec<String>,
+        /// Reason why users cannot be created.
+        pub cannot_create_users: Option<String>,
+        /// Reason why rules cannot be created.
+        pub cannot_create_rules: Option<String>,
+        /// What the next user would change for other clients and for operators.
+        pub first_user_effects: Vec<String>,
+        /// What the next rule would change for topics that it doesn't match.
+        pub first_rule_effect: Option<String>,
+        /// What the deletion of the only rule would change.
+        pub last_rule_effect: Option<String>,
+    }
+
+    /// Position of a page in the list of users or rules.
+    pub struct AccessPage {
+        /// Version of the managed users and rules.
+        pub version: u64,
+        /// Number of matching entries on all pages.
+        pub total: usize,
+        /// Value of `after` for the next page; null on the last page.
+        pub next: Option<String>,
+    }
+
+    /// Page of users.
+    pub struct Users {
+        /// Users, sorted by name.
+        pub users: Vec<User>,
+        #[serde(flatten)]
+        pub page: AccessPage,
+    }
+
+    /// Managed user, or user of a password file.
+    pub struct User {
+        /// User name.
+        pub name: String,
+        /// Whether the API can change the user.
+        pub managed: bool,
+        /// Password file that contains the user.
+        pub file: Option<String>,
+        /// Password file whose user of the same name takes precedence over this managed one.
+        pub overridden_by: Option<String>,
+    }
+
+    /// Page of access rules.
+    pub struct Rules {
+        /// Managed rules, followed by those of ACL files.
+        pub rules: Vec<Rule>,
+        #[serde(flatten)]
+        pub page: AccessPage,
+    }
+
+    /// Managed rule, or rule of an ACL file.
+    pub struct Rule {
+        /// ID of a managed rule.
+        pub id: Option<u32>,
+        /// Whether the API can delete the rule.
+        pub managed: bool,
+        /// ACL file that contains the rule.
+        pub file: Option<String>,
+        /// Line of the rule in `file`.
+        pub line: Option<u32>,
+        /// Clients to which the rule applies: `user`, `anonymous` or `all`.
+        pub clients: String,
+        /// User name, if `clients` is `user`.
+        pub user: Option<String>,
+        /// `read`, `write`, `readwrite` or `deny`.
+        pub access: String,
+        /// Topic filter.
+        pub topic: String,
+    }
+
+    /// Result of a change of users or rules.
+    pub struct AccessChanged {
+        /// Version of the managed users and rules after the change.
+        pub version: u64,
+        /// Nodes on which the change is not yet in effect.
+        pub missing: Vec<String>,
+    }
+
+    /// Result of creating a user.
+    pub struct UserCreated {
+        #[serde(flatten)]
+        pub change: AccessChanged,
+        /// What the user changes for other clients and for operators.
+        pub effects: Vec<String>,
+    } optional {
+        /// Notes about rules that exist already for this name.
+        pub warnings: Option<Vec<String>>,
+        /// Token that the API requires from now on, if the request needed none.
+        pub admin_token: Option<String>,
+    }
+
+    /// Result of deleting a user.
+    pub struct UserDeleted {
+        #[serde(flatten)]
+        pub change: AccessChanged,
+        /// IDs of the managed rules that were deleted with the user.
+        pub deleted_rules: Vec<u32>,
+    } optional {
+        /// Notes about rules that remain or were added.
+        pub warnings: Option<Vec<String>>,
+    }
+
+    /// Result of creating a rule.
+    pub struct RuleCreated {
+        #[serde(flatten)]
+        pub change: AccessChanged,
+        /// ID of the new rule.
+        pub id: u32,
+    } optional {
+        /// Notes about the rule, such as that its user doesn't exist.
+        pub warnings: Option<Vec<String>>,
+    }
+}
+
+fn password(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({ "type": "string", "minLength": 1, "maxLength": 1024, "writeOnly": true })
+}
+
+fn password_hash(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({ "type": "string", "maxLength": 512, "writeOnly": true })
+}

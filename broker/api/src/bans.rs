@@ -1,0 +1,73 @@
+//! Bans of clients, users and addresses.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Pattern of a client ID, `@` and an IPv4 address.
+const DEVICE: &str = r"^.+@((25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])\.){3}(25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])$";
+
+/// Ban to set.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(extend("allOf" = [
+    { "if": { "properties": { "kind": { "const": "address" } } }, "then": { "properties": { "value": { "format": "ipv4" } } } },
+    { "if": { "properties": { "kind": { "const": "device" } } }, "then": { "properties": { "value": { "pattern": DEVICE } } } }
+]))]
+pub struct Request {
+    /// What to ban. A device is a client ID from one address.
+    #[schemars(extend("enum" = ["client", "user", "address", "device"]))]
+    pub kind: String,
+    /// Client ID, user name, IP address, or `CLIENT@ADDRESS` for a device.
+    #[schemars(length(min = 1))]
+    pub value: String,
+    /// Duration of the ban. Without it, the ban lasts until an operator lifts it.
+    #[serde(default)]
+    #[schemars(range(max = u32::MAX))]
+    pub seconds: Option<u32>,
+    /// Reason for the list of bans.
+    #[serde(default)]
+    pub reason: Option<String>,
+}
+
+/// Ban of a client ID, a user name, an address or a device.
+// This is also the format of `bans.json`, in which a missing field is an error.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Ban {
+    /// `client`, `user`, `address` or `device`.
+    pub kind: String,
+    /// Client ID, user name, IP address, or `CLIENT@ADDRESS` for a device.
+    pub value: String,
+    /// End of the ban in milliseconds since 1970; null for a permanent ban.
+    pub until_at: Option<u64>,
+    /// Reason for the ban.
+    pub reason: String,
+    /// Operator who set the ban; null for an automatic ban.
+    pub by: Option<String>,
+    /// Time of the last change of the ban, in milliseconds since 1970.
+    #[serde(default)]
+    pub since_at: u64,
+}
+
+responses! {
+    /// Bans of all nodes.
+    pub struct Bans {
+        /// Bans, each target once.
+        pub bans: Vec<Ban>,
+        /// Nodes that didn't reply.
+        pub missing: Vec<String>,
+    }
+
+    /// Ban that was set.
+    pub struct BanSet {
+        #[serde(flatten)]
+        pub ban: Ban,
+        /// Nodes that didn't reply. They fetch the ban later.
+        pub missing: Vec<String>,
+    }
+
+    /// Result of lifting a ban.
+    pub struct Told {
+        /// Nodes that didn't reply. They fetch the change later.
+        pub missing: Vec<String>,
+    }
+}

@@ -1,0 +1,110 @@
+//! Bridges, webhooks and connectors.
+
+responses! {
+    /// Bridges, webhooks and connectors of all nodes.
+    pub struct Bridges {
+        /// Bridges, webhooks and connectors that are running.
+        pub bridges: Vec<Bridge>,
+        /// Nodes that didn't reply.
+        pub missing: Vec<String>,
+    }
+
+    /// Bridge, webhook or connector. Nodes of earlier releases leave out the optional fields.
+    pub struct Bridge {
+        /// Name in the configuration.
+        pub name: String,
+        /// Node that runs it.
+        pub node: String,
+        /// Address of the remote system.
+        pub address: String,
+        /// Topics that it forwards.
+        pub topics: Vec<String>,
+        /// Whether the remote system is reachable.
+        pub connected: bool,
+        /// Last error, which may be over.
+        pub last_error: Option<String>,
+        /// Topic of the last skipped message.
+        pub last_skipped_topic: Option<String>,
+        /// Reason why the last skipped message was skipped.
+        pub last_skipped_reason: Option<String>,
+        /// Topic on which skipped messages are published.
+        pub dead_letter_topic: Option<String>,
+        /// Fallbacks that are in use because the remote broker lacks a feature.
+        pub fallbacks: Vec<String>,
+        /// Number of reconnections.
+        pub reconnects: u64,
+        /// Number of messages that were sent but not yet acknowledged.
+        pub in_flight: u64,
+        /// Messages to the remote system.
+        pub out: Traffic,
+        /// Messages from the remote system.
+        pub r#in: Traffic,
+    } optional {
+        /// `bridge`, `webhook` or `connector`.
+        pub kind: Option<String>,
+        /// `working`, `failing`, `connecting`, or `idle` before the first request of a webhook has ended.
+        pub state: Option<String>,
+        /// Number of messages that wait for the remote system, including those in flight.
+        pub queued_messages: Option<u64>,
+        /// Maximum number of messages in the queue.
+        pub queue_limit: Option<u64>,
+        /// Size of the messages in the queue.
+        pub queued_bytes: Option<u64>,
+        /// Maximum for `queued_bytes`; null if there is none.
+        pub queue_limit_bytes: Option<Option<u64>>,
+        /// Limit that the queue reaches first: `messages` or `bytes`.
+        pub queue_limited_by: Option<String>,
+        /// Whether the queue drops new messages.
+        pub queue_full: Option<bool>,
+        /// Number of messages that didn't fit into the queue.
+        pub queue_dropped: Option<u64>,
+        /// Number of messages that were dropped in either direction, including `queue_dropped`.
+        pub dropped: Option<u64>,
+        /// Time of the last delivery in milliseconds since 1970; null if there was none.
+        pub last_success_at: Option<Option<u64>>,
+        /// Failed message for which the others wait.
+        pub blocking_message: Option<Option<BlockingMessage>>,
+    }
+
+    /// Counters for one direction of a bridge.
+    pub struct Traffic {
+        /// Number of forwarded messages.
+        pub messages: u64,
+        /// Size of the forwarded messages.
+        pub bytes: u64,
+        /// Number of dropped messages.
+        pub dropped: u64,
+        /// Number of messages that were skipped because they can't be delivered.
+        pub skipped: u64,
+        /// Number of messages that were published on the dead letter topic.
+        pub dead_letters: u64,
+        /// Number of messages that were filtered out.
+        pub filtered: u64,
+    }
+
+    /// Message that a remote system doesn't accept.
+    pub struct BlockingMessage {
+        /// Topic of the message.
+        pub topic: String,
+        /// ID of the message, if it has one.
+        pub id: Option<String>,
+        /// Time at which the broker accepted the message, in milliseconds since 1970.
+        pub accepted_at: Option<u64>,
+        /// Number of messages that have failed together, of which this is the first.
+        pub messages: usize,
+        /// Error of the remote system.
+        pub reason: String,
+    }
+
+    /// Result of skipping a message.
+    pub struct Skipped {
+        /// Name of the bridge, webhook or connector.
+        pub name: String,
+        /// Whether the search for the blocking message continues. The log names the message when it is skipped.
+        pub searching: bool,
+        /// Message that was skipped.
+        pub skipped: Option<BlockingMessage>,
+        /// Topic on which the message is published; null if it is dropped.
+        pub dead_letter_topic: Option<String>,
+    }
+}

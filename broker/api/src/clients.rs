@@ -1,0 +1,218 @@
+//! Clients with their sessions and subscriptions.
+
+responses! {
+    /// Page of clients.
+    pub struct Clients {
+        /// Clients in the requested order.
+        pub clients: Vec<Client>,
+        /// Number of matching clients on all pages.
+        pub total: usize,
+        /// Number of the clients in `total` that are connected.
+        pub connected: usize,
+        /// Field by which the clients are sorted.
+        pub sort: String,
+        /// `asc` or `desc`.
+        pub order: String,
+        /// Value of `after` for the next page; null on the last page.
+        pub next: Option<String>,
+        /// Nodes whose clients are not included.
+        pub missing: Vec<String>,
+        /// Nodes in `missing` whose release cannot sort clients.
+        pub cannot_sort: Vec<String>,
+    }
+
+    /// Connected or offline client. Nodes of version 0.1 leave out the optional fields.
+    pub struct Client {
+        /// Client ID.
+        pub client_id: String,
+        /// Node that has the session.
+        pub node: String,
+        /// `connected`, or `away` if the client is offline.
+        pub state: String,
+        /// Whether `state` is `connected`.
+        pub connected: bool,
+        /// Time since which the client is in this state, in milliseconds since 1970; 0 if it is unknown.
+        pub since_at: u64,
+        /// User name.
+        pub user: Option<String>,
+        /// IP address and port of the last connection.
+        pub address: Option<String>,
+        /// Listener of the last connection.
+        pub listener: Option<String>,
+        /// MQTT version: `3.1`, `3.1.1` or `5`.
+        pub version: Option<String>,
+        /// Number of queued messages.
+        pub queued_messages: usize,
+        /// Size of the queued messages.
+        pub queued_bytes: usize,
+        /// Whether the session outlasts the connection.
+        pub persistent: bool,
+        /// Number of subscriptions.
+        pub subscription_count: usize,
+    } optional {
+        /// Messages per second from the client.
+        pub received_per_second: Option<f64>,
+        /// Bytes per second from the client.
+        pub received_bytes_per_second: Option<f64>,
+        /// Messages per second to the client.
+        pub sent_per_second: Option<f64>,
+        /// Bytes per second to the client.
+        pub sent_bytes_per_second: Option<f64>,
+        /// Whether a bridge, webhook or connector reaches its remote system; null for other clients.
+        pub remote_connected: Option<Option<bool>>,
+    }
+
+    /// Client with its connection and queue. Nodes of earlier releases leave out the optional fields.
+    pub struct ClientSession {
+        #[serde(flatten)]
+        pub client: Client,
+        /// Keep Alive of the connection.
+        pub keep_alive_seconds: Option<u16>,
+        /// Session Expiry Interval; null if the session never expires or the client is offline.
+        pub session_expiry_seconds: Option<u32>,
+        /// Number of messages that the client hasn't acknowledged yet.
+        pub inflight: Option<usize>,
+        /// Maximum for `inflight`.
+        pub inflight_limit: Option<u16>,
+        /// Maximum number of queued messages; null if there is none.
+        pub queue_limit: Option<u64>,
+        /// Number of messages from the client on this connection.
+        pub received: Option<u64>,
+        /// Number of messages to the client on this connection.
+        pub sent: Option<u64>,
+        /// Will message of the connection.
+        pub will: Option<Will>,
+        /// Recent ends of the client's connections.
+        pub disconnects: Vec<Disconnect>,
+    } optional {
+        /// Maximum size of the queued messages; null if there is none.
+        pub queue_limit_bytes: Option<Option<u64>>,
+        /// Whether the queue is full, or was full a moment ago.
+        pub queue_full: Option<bool>,
+        /// Number of messages that didn't fit into the queue.
+        pub queue_dropped: Option<u64>,
+        /// Time at which the queue last dropped a message, in milliseconds since 1970.
+        pub queue_dropped_at: Option<Option<u64>>,
+    }
+
+    /// Client with its connection, queue and subscriptions.
+    pub struct ClientDetails {
+        #[serde(flatten)]
+        pub session: ClientSession,
+        /// Topic filters as the client has subscribed to them.
+        pub subscriptions: Vec<String>,
+        /// Subscriptions with their options.
+        pub subscription_details: Vec<SubscriptionDetails>,
+    }
+
+    /// Details of a client as nodes send them to each other, and as brokers of version 0.1 send them to everyone.
+    pub struct NodeClientDetails {
+        #[serde(flatten)]
+        pub session: ClientSession,
+        /// Subscriptions with their options.
+        pub subscriptions: Vec<SubscriptionDetails>,
+    }
+
+    /// Subscription of one client.
+    pub struct SubscriptionDetails {
+        /// Topic filter, without `$share/` and the group.
+        pub filter: String,
+        /// Group of a shared subscription.
+        pub shared: Option<String>,
+        /// Maximum QoS.
+        pub qos: u8,
+        /// Option No Local.
+        pub no_local: bool,
+        /// Option Retain As Published.
+        pub retain_as_published: bool,
+    }
+
+    /// Will message.
+    pub struct Will {
+        /// Topic of the message.
+        pub topic: String,
+        /// Will Delay Interval.
+        pub delay_seconds: u64,
+    }
+
+    /// End of a connection.
+    pub struct Disconnect {
+        /// Reason why the connection ended.
+        pub cause: String,
+        /// Time in milliseconds since 1970.
+        pub at: u64,
+    }
+
+    /// Page of the subscriptions of all clients.
+    pub struct Subscriptions {
+        /// Subscriptions, sorted by filter and client ID.
+        pub subscriptions: Vec<Subscription>,
+        /// Value of `after` for the next page; null on the last page.
+        pub next: Option<String>,
+        /// Nodes that didn't reply.
+        pub missing: Vec<String>,
+    }
+
+    /// Subscription with its client.
+    pub struct Subscription {
+        /// Topic filter as the client has subscribed to it.
+        pub filter: String,
+        /// Client ID.
+        pub client_id: String,
+        /// Node that has the session.
+        pub node: String,
+        /// Maximum QoS; null if the subscription has just ended.
+        pub qos: Option<u8>,
+    }
+}
+
+impl Client {
+    /// Derives `connected` from `state`, because nodes of earlier releases don't send it.
+    #[must_use]
+    pub fn completed(self) -> Self {
+        let connected = self.state == "connected";
+        Client { connected, ..self }
+    }
+}
+
+impl From<NodeClientDetails> for ClientDetails {
+    fn from(mut details: NodeClientDetails) -> Self {
+        details.session.client = details.session.client.completed();
+        let as_subscribed = |details: &SubscriptionDetails| match &details.shared {
+            Some(group) => format!("$share/{group}/{}", details.filter),
+            None => details.filter.clone(),
+        };
+        ClientDetails {
+            session: details.session,
+            subscriptions: details.subscriptions.iter().map(as_subscribed).collect(),
+            subscription_details: details.subscriptions,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// API clients get all public fields, even if a node of version 0.1 described the client.
+    #[test]
+    fn descriptions_from_old_nodes_get_the_public_fields() {
+        let details = json!([
+            { "filter": "x/#", "shared": null, "qos": 1, "no_local": true, "retain_as_published": false },
+            { "filter": "y", "shared": "g", "qos": 0, "no_local": false, "retain_as_published": true },
+        ]);
+        for (state, connected) in [("connected", true), ("away", false)] {
+            let given = json!({ "client_id": "a", "state": state, "subscriptions": details });
+            let given: NodeClientDetails = serde_json::from_value(given).expect("details");
+            let public = json!(ClientDetails::from(given));
+            assert_eq!(public["client_id"], "a");
+            assert_eq!(public["state"], state);
+            assert_eq!(public["connected"], connected);
+            assert_eq!(public["subscriptions"], json!(["x/#", "$share/g/y"]));
+            assert_eq!(public["subscription_details"], details);
+            assert_eq!(public.get("remote_connected"), None);
+        }
+    }
+}

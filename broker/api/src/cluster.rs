@@ -1,0 +1,208 @@
+//! The cluster and its nodes.
+
+responses! {
+    /// Nodes of the cluster, or the single broker.
+    pub struct Nodes {
+        /// Nodes sorted by name, including those that didn't reply.
+        pub nodes: Vec<Node>,
+        /// State of the metadata log; null without a cluster.
+        pub cluster: Option<Log>,
+        /// Nodes that didn't reply.
+        pub missing: Vec<String>,
+    }
+
+    /// Node with its load. The figures are null if it didn't reply.
+    pub struct Node {
+        /// Name of the node.
+        pub name: String,
+        /// ID of the node; null without a cluster.
+        pub id: Option<String>,
+        /// Whether this node has answered the request.
+        pub this: bool,
+        /// `ready`, `starting`, `draining`, `short` of memory or disk space, or `away`.
+        pub state: String,
+        /// `leader`, `voter`, `learner`, or `alone` without a cluster.
+        pub role: String,
+        /// Value of `cluster.zone`; null without a cluster.
+        pub zone: Option<String>,
+        /// Release of the node.
+        pub version: Option<String>,
+        /// Time since the start of the node.
+        pub uptime_seconds: Option<u64>,
+        /// CPU usage of the process.
+        pub cpu_percent: Option<f64>,
+        /// Resident memory of the process.
+        pub memory_bytes: Option<u64>,
+        /// Memory that the node may use.
+        pub memory_limit_bytes: Option<u64>,
+        /// Number of connected clients.
+        pub clients: Option<usize>,
+        /// Number of sessions.
+        pub sessions: Option<usize>,
+        /// Number of subscriptions.
+        pub subscriptions: Option<u64>,
+        /// Number of retained messages.
+        pub retained: Option<usize>,
+        /// Number of messages in the queues of clients and bridges.
+        pub queued_messages: Option<usize>,
+        /// Index of the last entry of the metadata log that the node has applied.
+        pub applied: Option<u64>,
+        /// Round-trip times to the other nodes.
+        pub round_trips: Vec<RoundTrip>,
+        /// Messages that are queued for the other nodes.
+        pub waiting_for: Vec<NodeQueue>,
+        /// Reason why there is no link to the node.
+        pub error: Option<String>,
+    } optional {
+        /// Commit from which the node was built.
+        pub commit: Option<Option<String>>,
+        /// Node that has the replica of this node's sessions.
+        pub copy: Option<Option<String>>,
+        /// `ready`, `unready`, `starting`, `unreachable` or `down`.
+        pub status: Option<String>,
+        /// Reason why the node is not ready.
+        pub unready_reason: Option<Option<String>>,
+        /// Whether this is a process that serves the sessions of a failed node.
+        pub failover_instance: Option<bool>,
+    }
+
+    /// Round-trip time to another node.
+    pub struct RoundTrip {
+        /// Name of the other node.
+        pub node: String,
+        /// Round-trip time.
+        pub seconds: f64,
+    }
+
+    /// Queue for another node.
+    pub struct NodeQueue {
+        /// Name of the other node.
+        pub node: String,
+        /// Number of queued messages.
+        pub messages: usize,
+        /// Size of the queued messages.
+        pub bytes: usize,
+    }
+
+    /// State of the metadata log.
+    pub struct Log {
+        /// Name of the leader; null if there is none.
+        pub leader: Option<String>,
+        /// Raft term.
+        pub term: u64,
+        /// Index of the last applied entry.
+        pub index: u64,
+        /// Number of voters.
+        pub voters: usize,
+    }
+
+    /// Result of moving clients to other nodes.
+    pub struct Shed {
+        /// Number of clients that the node is going to disconnect.
+        pub clients: usize,
+    }
+
+    /// State of the cluster as one node sees it.
+    pub struct Cluster {
+        /// Raft term.
+        pub term: u64,
+        /// Index of the last applied entry of the metadata log.
+        pub index: u64,
+        /// Number of voters.
+        pub voters: usize,
+        /// Members of the cluster.
+        pub nodes: Vec<Member>,
+        /// Descriptions of the current problems.
+        pub troubles: Vec<String>,
+        /// Current problems.
+        pub problems: Vec<ClusterProblem>,
+        /// Session stores that no running node serves.
+        pub unavailable_stores: Vec<UnavailableStore>,
+        /// Session stores of removed nodes that another node takes over but doesn't serve yet.
+        pub moving: Vec<MovingStore>,
+        /// Whether all nodes run on one machine.
+        pub on_one_host: bool,
+        /// Version of the formats that all nodes understand.
+        pub cluster_version: u16,
+        /// End of the trust in the previous certificate authority, in seconds since 1970.
+        pub overlap_ends_at: Option<u64>,
+    }
+
+    /// Member of the cluster.
+    pub struct Member {
+        /// ID of the node.
+        pub id: String,
+        /// Name of the node.
+        pub name: String,
+        /// Value of `cluster.zone`.
+        pub zone: String,
+        /// Release of the node; null before the first link to it.
+        pub version: Option<String>,
+        /// Commit from which the node was built.
+        pub commit: Option<String>,
+        /// Addresses at which other nodes reach the node.
+        pub addresses: Vec<String>,
+        /// `ready`, `unready`, `starting`, `unreachable` or `down`.
+        pub status: String,
+        /// Reason why the node is not ready.
+        pub unready_reason: Option<String>,
+        /// `voter` or `learner`.
+        pub role: String,
+        /// Whether the node is the leader.
+        pub leader: bool,
+        /// Whether this is a process that serves the sessions of a failed node.
+        pub failover_instance: bool,
+        /// Whether this node has answered the request.
+        pub this: bool,
+        /// Index of the last entry of the metadata log that the node has applied.
+        pub applied: Option<u64>,
+        /// Number of persistent sessions.
+        pub sessions: Option<usize>,
+        /// Number of topic filters for which the node gets messages.
+        pub filters: Option<usize>,
+        /// Node that has the replica of this node's sessions.
+        pub copy: Option<String>,
+        /// Round-trip time to the node in microseconds.
+        pub round_trip_us: Option<u64>,
+        /// Reason why there is no link to the node.
+        pub error: Option<String>,
+    }
+
+    /// Problem of the cluster.
+    pub struct ClusterProblem {
+        /// Category, such as `clock` or `voters`.
+        pub kind: String,
+        /// Affected node or file.
+        pub subject: String,
+        /// Short description.
+        pub title: String,
+        /// Cause and remedy.
+        pub text: String,
+    }
+
+    /// Session store that no running node serves.
+    pub struct UnavailableStore {
+        /// ID of the store.
+        pub store: u16,
+        /// Node that owns the store.
+        pub owner: String,
+        /// Node that has the replica.
+        pub replica: Option<String>,
+        /// Number of persistent sessions.
+        pub sessions: usize,
+    }
+
+    /// Session store that moves to another node.
+    pub struct MovingStore {
+        /// Node that takes the store over.
+        pub to: String,
+        /// Number of persistent sessions.
+        pub sessions: Option<usize>,
+    }
+
+    /// Join token.
+    pub struct Token {
+        /// Value for `cluster.token`.
+        pub token: String,
+    }
+}

@@ -1,0 +1,110 @@
+//! Explanations of whether a message would be delivered.
+
+responses! {
+    /// Checks that a message would pass on its way from publisher to subscriber.
+    pub struct Explanation {
+        /// Whether the message passes all steps.
+        pub arrives: bool,
+        /// Index of the first step that the message doesn't pass.
+        pub stops_at: Option<usize>,
+        /// Checks in the order in which the broker makes them.
+        pub steps: Vec<Step>,
+    } optional {
+        /// Whether the client has no session, so that its names were assumed.
+        pub assumed: Option<bool>,
+        /// Name of a node. No release sends this field.
+        pub node: Option<String>,
+        /// Nodes that didn't reply.
+        pub missing: Option<Vec<String>>,
+    }
+
+    /// Result of one check.
+    pub struct Step {
+        /// Name of the check, such as `Permission`.
+        pub title: String,
+        /// Explanation of the result.
+        pub text: String,
+        /// Whether the message passes.
+        pub passed: bool,
+        /// Lines around the access rule that decided, if it is in a file.
+        pub excerpt: Option<Excerpt>,
+    } optional {
+        /// Whether the message passes, but some subscribers get it late or not at all.
+        pub warning: Option<bool>,
+    }
+
+    /// Lines of a file with access rules.
+    pub struct Excerpt {
+        /// Path of the file.
+        pub file: String,
+        /// Number of the first line in `lines`.
+        pub from: usize,
+        /// Number of the line with the rule.
+        pub line: usize,
+        /// Text of the lines.
+        pub lines: Vec<String>,
+    }
+
+    /// Subscribers on one node that have a matching subscription which is not shared.
+    pub struct Recipients {
+        /// Name of the node, which another node notes here after it has asked.
+        #[serde(skip)]
+        pub node: Option<String>,
+        /// Some of the clients: those with full or dropping queues, then offline ones, then those with the longest queues.
+        pub clients: Vec<ClientQueue>,
+        /// Number of clients, including those that aren't listed.
+        pub total_clients: usize,
+        /// Number of clients whose queue is full.
+        pub full_queues: usize,
+        /// Bridges, webhooks and connectors that get the message.
+        pub bridges: Vec<BridgeDelivery>,
+        /// Client IDs of subscribers that may not read the topic.
+        pub denied: Vec<String>,
+    }
+
+    /// Client that gets a message, with the state of its queue.
+    pub struct ClientQueue {
+        /// Client ID.
+        pub client_id: String,
+        /// Whether the client is connected.
+        pub connected: bool,
+        /// Whether the queue has no room.
+        pub queue_full: bool,
+        /// Whether the queue has dropped messages in the last seconds.
+        pub queue_dropping: bool,
+        /// Number of queued messages.
+        pub queued_messages: usize,
+    }
+
+    /// Bridge, webhook or connector that gets a message.
+    pub struct BridgeDelivery {
+        /// Kind and name, such as `bridge cloud`.
+        pub name: String,
+        /// Short reason why the message isn't forwarded now, such as `not connected`.
+        pub obstacle: Option<String>,
+        /// Sentences about what happens to the message.
+        pub text: String,
+    }
+}
+
+impl Step {
+    /// Creates a step without a warning.
+    pub fn new(title: &str, passed: bool, text: impl Into<String>) -> Self {
+        Step {
+            title: title.into(),
+            text: text.into(),
+            passed,
+            warning: Some(false),
+            excerpt: None,
+        }
+    }
+
+    /// Creates a step at which some subscribers get the message late or not at all. The message passes if it
+    /// `reaches_others`.
+    pub fn obstacle(title: &str, reaches_others: bool, text: impl Into<String>) -> Self {
+        Step {
+            warning: Some(reaches_others),
+            ..Step::new(title, reaches_others, text)
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! Statistics of the last 24 hours, and alarms.
+
+responses! {
+    /// Statistics of all nodes, with one value per step. A value is null if nothing was measured.
+    pub struct History {
+        /// Time range, such as `1h`.
+        pub range: String,
+        /// Start of the first step, in milliseconds since 1970.
+        pub from_at: u64,
+        /// Duration of a step.
+        pub step_seconds: u64,
+        /// Received messages per second.
+        pub r#in: Vec<Option<f64>>,
+        /// Sent messages per second.
+        pub out: Vec<Option<f64>>,
+        /// Mean number of connected clients.
+        pub clients: Vec<Option<f64>>,
+        /// Median delivery time of the slowest node.
+        pub p50_ms: Vec<Option<f64>>,
+        /// Highest 99th percentile of the delivery time.
+        pub p99_ms: Vec<Option<f64>>,
+        /// Periods in which nodes were unreachable, oldest first.
+        pub outages: Vec<Outage>,
+        /// Nodes whose data is not up to date.
+        pub missing: Vec<String>,
+    }
+
+    /// Period in which a node was unreachable.
+    #[derive(Eq, PartialOrd, Ord)]
+    pub struct Outage {
+        /// Start in milliseconds since 1970.
+        pub from_at: u64,
+        /// Name of the node.
+        pub node: String,
+        /// End in milliseconds since 1970; null while the outage lasts.
+        pub until_at: Option<u64>,
+    }
+
+    /// Alarms of all nodes.
+    pub struct Alarms {
+        /// Active alarms, followed by cleared ones, newest first.
+        pub alarms: Vec<Alarm>,
+        /// Number of matching alarms, including those beyond `limit`.
+        pub total: usize,
+        /// Nodes whose data is not up to date.
+        pub missing: Vec<String>,
+    }
+
+    /// Problem with the times at which it began and ended.
+    pub struct Alarm {
+        #[serde(flatten)]
+        pub summary: AlarmSummary,
+        /// Cause and effect of the problem, and a remedy.
+        pub text: String,
+        /// Dashboard page with details, followed by the selected item.
+        pub page: Vec<String>,
+    }
+
+    /// Part of an alarm that is also published below `$SYS/broker/alarms/`.
+    pub struct AlarmSummary {
+        /// Category, such as `disk_full`.
+        pub kind: String,
+        /// Name of the affected node, client, bridge or other item; empty if there is none.
+        pub subject: String,
+        /// Short description.
+        pub title: String,
+        /// Nodes that have reported the alarm.
+        pub nodes: Vec<String>,
+        /// Start in milliseconds since 1970.
+        pub raised_at: u64,
+        /// End in milliseconds since 1970; null while the alarm is active.
+        pub cleared_at: Option<u64>,
+    }
+}

@@ -1,0 +1,167 @@
+//! Messages: publishing, retained messages, dropped messages and traces.
+
+use std::collections::BTreeSet;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Pattern of Base64 with padding, whose unused bits are zero.
+const BASE64: &str =
+    "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/][AQgw]==|[A-Za-z0-9+/]{2}[AEIMQUYcgkosw048]=)?$";
+
+/// Message to publish.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(extend("not" = {
+    "required": ["payload", "payload_base64"],
+    "properties": { "payload": { "type": "string" }, "payload_base64": { "type": "string" } }
+}))]
+pub struct Publish {
+    /// Topic name that doesn't start with `$`.
+    #[schemars(pattern(r"^[^$+#\u0000][^+#\u0000]*$"))]
+    pub topic: String,
+    /// Payload as text.
+    #[serde(default)]
+    pub payload: Option<String>,
+    /// Payload in Base64, instead of `payload`.
+    #[serde(default)]
+    #[schemars(pattern(BASE64))]
+    pub payload_base64: Option<String>,
+    /// QoS of the message; default 0.
+    #[serde(default)]
+    #[schemars(range(max = 2), extend("enum" = [0, 1, 2]))]
+    pub qos: u8,
+    /// Whether the message is retained; default false.
+    #[serde(default)]
+    pub retain: bool,
+}
+
+/// Event of `GET trace`, with its name and data.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(tag = "event", content = "data", rename_all = "lowercase")]
+pub enum TraceEvent {
+    /// A packet was received or sent.
+    Packet(Box<Packet>),
+    /// Packets were left out, because the stream is read too slowly.
+    Missed {
+        /// Number of packets.
+        packets: u64,
+    },
+}
+
+responses! {
+    /// Payload of a message, or its start.
+    pub struct Payload {} optional {
+        /// Payload, if it is UTF-8.
+        pub payload: Option<String>,
+        /// Payload in Base64, if it is not UTF-8.
+        pub payload_base64: Option<String>,
+    }
+
+    /// Result of publishing a message.
+    pub struct Published {
+        /// Number of matching subscribers.
+        pub matched: usize,
+        /// Number of subscribers whose queue was full.
+        pub dropped: usize,
+        /// MQTT 5 reason code that a client would get.
+        pub reason_code: u8,
+    } optional {
+        /// Reason why the broker had no room for the message.
+        pub reason: Option<String>,
+    }
+
+    /// Page of retained messages.
+    pub struct RetainedMessages {
+        /// Messages, sorted by topic.
+        pub retained: Vec<RetainedSummary>,
+        /// Value of `after` for the next page; null on the last page.
+        pub next: Option<String>,
+    }
+
+    /// Retained message without its payload.
+    pub struct RetainedSummary {
+        /// Topic of the message.
+        pub topic: String,
+        /// Size of the payload.
+        pub bytes: usize,
+        /// QoS of the message.
+        pub qos: u8,
+        /// Expiry in milliseconds since 1970; null if the message doesn't expire.
+        pub expires_at: Option<u64>,
+    }
+
+    /// Retained message with its payload.
+    pub struct RetainedMessage {
+        #[serde(flatten)]
+        pub summary: RetainedSummary,
+        #[serde(flatten)]
+        pub content: Payload,
+        /// Property Content Type.
+        pub content_type: Option<String>,
+    }
+
+    /// Recently refused clients and refused or dropped messages.
+    pub struct Drops {
+        /// Matching entries, latest first.
+        pub drops: Vec<Incident>,
+        /// Values of `reason` in all entries, including those that don't match.
+        pub reasons: BTreeSet<String>,
+        /// Number of occurrences that are not listed because the list of a node was full.
+        pub omitted: u64,
+        /// Nodes whose entries are not included.
+        pub missing: Vec<String>,
+    } optional {
+        /// Number of matching entries, including those beyond `limit`.
+        pub total: Option<u64>,
+    }
+
+    /// Refused client, or refused or dropped message.
+    pub struct Incident {
+        /// Time of the latest occurrence, in milliseconds since 1970.
+        pub at: u64,
+        /// Client ID.
+        pub client_id: Option<String>,
+        /// User name.
+        pub user: Option<String>,
+        /// IP address of the client.
+        pub address: Option<String>,
+        /// Topic of the message.
+        pub topic: Option<String>,
+        /// What has happened, such as `Client refused`.
+        pub reason: String,
+        /// Why it has happened.
+        pub text: String,
+        /// Number of occurrences.
+        pub count: u64,
+    } optional {
+        /// Listener of the client.
+        pub listener: Option<Option<String>>,
+        /// Node on which it has happened.
+        pub node: Option<String>,
+    }
+
+    /// Traced packet.
+    pub struct Packet {
+        /// Time in milliseconds since 1970.
+        pub at: u64,
+        /// Client ID.
+        pub client_id: String,
+        /// `in` from the client, or `out` to the client.
+        pub direction: String,
+        /// Type of the packet, such as `PUBLISH`.
+        pub packet: String,
+        /// Packet Identifier.
+        pub packet_id: Option<u16>,
+        /// Topic of a message.
+        pub topic: Option<String>,
+        /// QoS of a message.
+        pub qos: Option<u8>,
+        /// Size in bytes.
+        pub bytes: usize,
+        /// Further details, such as a reason code.
+        pub note: Option<String>,
+        #[serde(flatten)]
+        pub content: Payload,
+    }
+}

@@ -1,0 +1,137 @@
+//! Configuration, listeners, plugins and metrics.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Map, Value};
+
+responses! {
+    /// Configuration of a node.
+    pub struct Configuration {
+        /// Name of the node.
+        pub node: String,
+        /// Path of the configuration file.
+        pub file: Option<String>,
+        /// Command-line options that select this configuration.
+        pub options: String,
+        /// Command that starts a broker with this configuration.
+        pub start: String,
+        /// Settings in effect.
+        pub settings: Vec<Setting>,
+        /// Errors that the next reload would report.
+        pub error: Option<String>,
+    }
+
+    /// Setting in effect.
+    pub struct Setting {
+        /// Configuration key.
+        pub key: String,
+        /// Value in effect.
+        pub value: String,
+        /// Source of the value, such as a file or an environment variable.
+        pub origin: String,
+        /// Description of the key.
+        pub meaning: String,
+        /// Changed value that is not yet in effect.
+        pub next: Option<String>,
+        /// When a change takes effect: `at once` or `at the next start`.
+        pub when: String,
+    }
+
+    /// Result of reloading the configuration on all nodes.
+    pub struct Reloaded {
+        /// Changes that are in effect, such as `limits.connections: 10 -> 20`.
+        pub changed: BTreeSet<String>,
+        /// Changes that take effect after a restart.
+        pub changes_at_restart: BTreeSet<String>,
+        /// Changes of each node.
+        pub nodes: Vec<NodeReloaded>,
+        /// Nodes that didn't reply.
+        pub missing: Vec<String>,
+    }
+
+    /// Result of reloading the configuration on one node.
+    pub struct NodeReloaded {
+        /// Name of the node.
+        pub node: String,
+        /// Changes that are in effect.
+        pub changed: Vec<String>,
+        /// Changes that take effect after a restart.
+        pub changes_at_restart: Vec<String>,
+    }
+
+    /// MQTT listeners of all nodes.
+    pub struct Listeners {
+        /// Open listeners.
+        pub listeners: Vec<Listener>,
+        /// Nodes that didn't reply.
+        pub missing: Vec<String>,
+    }
+
+    /// Open MQTT listener.
+    pub struct Listener {
+        /// Name of the listener.
+        pub name: String,
+        /// Node that has the listener.
+        pub node: String,
+        /// Address on which it listens.
+        pub address: String,
+        /// Protocol, as in the configuration.
+        pub protocol: String,
+        /// Whether connections are encrypted.
+        pub tls: bool,
+        /// URL path for WebSocket connections.
+        pub path: Option<String>,
+        /// Number of open connections.
+        pub connections: u32,
+    }
+
+    /// Plugins of all nodes.
+    pub struct Plugins {
+        /// Loaded plugins.
+        pub plugins: Vec<Plugin>,
+        /// Nodes that didn't reply.
+        pub missing: Vec<String>,
+    }
+
+    /// Loaded plugin.
+    pub struct Plugin {
+        /// Name in the configuration.
+        pub name: String,
+        /// Node that has loaded the plugin.
+        pub node: String,
+        /// `auth`, `acl`, `filter`, `bridge` or `connector`.
+        pub class: String,
+        /// Version from the plugin's manifest.
+        pub version: String,
+        /// SHA-256 of the plugin's file, in hexadecimal.
+        pub sha256: String,
+        /// State of the circuit breaker: `closed` in normal operation, `open` after repeated faults, or `half-open`.
+        pub breaker: String,
+        /// Number of calls.
+        pub calls: u64,
+        /// Number of failed calls, by cause.
+        pub faults: BTreeMap<String, u64>,
+        /// Total duration of all calls.
+        pub busy_seconds: f64,
+        /// Number of WebAssembly instances.
+        pub instances: u64,
+        /// Memory of all instances.
+        pub memory_bytes: u64,
+        /// Metrics that the plugin defines, by name.
+        pub values: Map<String, Value>,
+    }
+
+    /// Metrics of one node, named as in `/metrics` without the prefix `dunlin_`.
+    pub struct Stats {
+        /// Release of the node.
+        pub version: String,
+        /// Commit from which the node was built.
+        pub commit: Option<String>,
+        /// Whether `/readyz` succeeds.
+        pub ready: bool,
+        /// Gauges by name.
+        pub gauges: Map<String, Value>,
+        /// Counters by name.
+        pub counters: Map<String, Value>,
+    }
+}

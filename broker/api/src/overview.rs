@@ -1,0 +1,169 @@
+//! State of the whole broker, and its live updates.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::messages::Incident;
+
+/// Event of `GET events`, with its name and data.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(tag = "event", content = "data", rename_all = "lowercase")]
+pub enum BrokerEvent {
+    /// State of the broker, at the start of the stream and every five seconds.
+    Overview(Box<Summary>),
+    /// Statistics of the last second.
+    Figures(Sample),
+    /// A client was refused, or a message was refused or dropped.
+    Drop(Box<Incident>),
+}
+
+responses! {
+    /// State of the broker, with the statistics of the last five minutes.
+    pub struct Overview {
+        #[serde(flatten)]
+        pub summary: Summary,
+        /// Statistics of the last five minutes.
+        pub figures: Figures,
+    }
+
+    /// State of the broker. Nodes of version 0.1 leave out the optional fields.
+    pub struct Summary {
+        /// Release of the node that has answered.
+        pub version: String,
+        /// Time since the start of the node that has answered.
+        pub uptime_seconds: u64,
+        /// Nodes that have replied.
+        pub nodes: Vec<NodeClients>,
+        /// Problems that require an operator.
+        pub attention: Vec<Problem>,
+        /// Number of sessions.
+        pub sessions: usize,
+        /// Number of subscriptions.
+        pub subscriptions: u64,
+        /// Number of retained messages, including `retained_system`.
+        pub retained: usize,
+        /// Number of messages in the queues of clients and bridges.
+        pub queued_messages: usize,
+        /// Number of messages dropped since midnight (UTC) or since the start.
+        pub dropped_today: u64,
+        /// Resident memory of all nodes.
+        pub memory_bytes: Option<u64>,
+        /// Nodes that didn't reply.
+        pub missing: Vec<String>,
+    } optional {
+        /// Commit from which the node that has answered was built.
+        pub commit: Option<Option<String>>,
+        /// Number of retained messages below `$SYS`.
+        pub retained_system: Option<usize>,
+        /// Clients that publish the most messages, and the one that publishes the most bytes.
+        pub busiest_clients: Option<Vec<BusyClient>>,
+        /// Members of the cluster, without failover instances.
+        pub members: Option<Vec<MemberStatus>>,
+    }
+
+    /// Node with its number of clients.
+    pub struct NodeClients {
+        /// Name of the node.
+        pub name: String,
+        /// Number of connected clients.
+        pub clients: usize,
+    }
+
+    /// Member of the cluster with its status.
+    pub struct MemberStatus {
+        /// Name of the node.
+        pub name: String,
+        /// `ready`, `unready`, `starting`, `unreachable` or `down`.
+        pub status: String,
+    }
+
+    /// Client that publishes much.
+    pub struct BusyClient {
+        /// Client ID.
+        pub client_id: String,
+        /// Node that has the session.
+        pub node: String,
+        /// Messages per second from the client.
+        pub received_per_second: f64,
+        /// Bytes per second from the client.
+        pub received_bytes_per_second: f64,
+    }
+
+    /// Problem that requires an operator. Its kind and subject identify it, while its title and text may change.
+    pub struct Problem {
+        /// Short description.
+        pub title: String,
+        /// Cause and effect of the problem, and a remedy.
+        pub text: String,
+        /// Dashboard page with details, followed by the selected item.
+        pub page: Vec<String>,
+        /// Label of the link to `page`.
+        pub action: String,
+    } optional {
+        /// Category, such as `disk_full`.
+        pub kind: Option<String>,
+        /// Name of the affected node, client, bridge or other item; empty if there is none.
+        pub subject: Option<String>,
+    }
+
+    /// Statistics with one value per second, oldest first.
+    pub struct Figures {
+        /// Time of the first value in milliseconds since 1970; null if there is none yet.
+        pub from: Option<u64>,
+        /// Received messages per second.
+        pub r#in: Vec<f64>,
+        /// Sent messages per second.
+        pub out: Vec<f64>,
+        /// Number of connected clients.
+        pub clients: Vec<u64>,
+        /// Median delivery time of the slowest node; null if no delivery was measured.
+        pub p50_ms: Vec<Option<f64>>,
+        /// 99th percentile of the delivery time of the slowest node.
+        pub p99_ms: Vec<Option<f64>>,
+    }
+
+    /// Statistics of one second.
+    #[derive(Copy)]
+    pub struct Sample {
+        /// Time in milliseconds since 1970.
+        pub at: u64,
+        /// Received messages per second.
+        pub r#in: f64,
+        /// Sent messages per second.
+        pub out: f64,
+        /// Number of connected clients.
+        pub clients: u64,
+        /// Median delivery time of the slowest node; null if no delivery was measured.
+        pub p50_ms: Option<f64>,
+        /// 99th percentile of the delivery time of the slowest node.
+        pub p99_ms: Option<f64>,
+    }
+}
+
+impl Problem {
+    /// Creates a problem that links to a page of the dashboard.
+    pub fn new(
+        kind: &str,
+        subject: &str,
+        title: impl Into<String>,
+        text: impl Into<String>,
+        page: &[&str],
+    ) -> Self {
+        let action = match page {
+            ["clients", _] => "View client",
+            ["clients"] => "View clients",
+            ["refused", ..] => "View refusals",
+            ["cluster"] => "View cluster",
+            ["bridges"] => "View bridges and plugins",
+            _ => "View settings",
+        };
+        Problem {
+            kind: Some(kind.into()),
+            subject: Some(subject.into()),
+            title: title.into(),
+            text: text.into(),
+            page: page.iter().map(|part| (*part).to_owned()).collect(),
+            action: action.into(),
+        }
+    }
+}

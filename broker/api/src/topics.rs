@@ -1,0 +1,106 @@
+//! Topics with their rates and recent values.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::messages::Payload;
+
+/// Event of `GET topics`, with its name and data.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(tag = "event", content = "data", rename_all = "lowercase")]
+pub enum TopicEvent {
+    /// Latest messages of the topics that have new ones.
+    Topics(Vec<LiveTopic>),
+}
+
+responses! {
+    /// Page of topics, or of one level of the topic tree.
+    pub struct Topics {
+        /// Entries in the requested order.
+        pub topics: Vec<Topic>,
+        /// Number of entries on all pages.
+        pub total: usize,
+        /// Number of topics on all pages, including those below the entries.
+        pub total_topics: usize,
+        /// Value of `after` for the next page; null on the last page.
+        pub next: Option<String>,
+        /// Whether `admin.topic_history_bytes` allows rates and recent values.
+        pub history_enabled: bool,
+        /// Whether topics were forgotten because of `admin.topic_history_bytes`.
+        pub history_full: bool,
+        /// Nodes whose rates and recent values are not included.
+        pub missing: Vec<String>,
+    }
+
+    /// Topic, or entry of the topic tree together with the topics below it.
+    pub struct Topic {
+        /// Name of the entry.
+        pub topic: String,
+        /// Whether the name is a topic itself.
+        pub is_topic: bool,
+        /// Number of topics below the entry.
+        pub subtopics: usize,
+        /// Estimated message rate.
+        pub messages_per_second: f64,
+        /// Estimated byte rate.
+        pub bytes_per_second: f64,
+        /// Whether the topic has a retained message.
+        pub retained: bool,
+        /// Latest or retained message.
+        pub value: Option<TopicValue>,
+    }
+
+    /// Recent messages of a topic.
+    pub struct TopicValues {
+        /// Name of the topic.
+        pub topic: String,
+        /// Estimated message rate.
+        pub messages_per_second: f64,
+        /// Estimated byte rate.
+        pub bytes_per_second: f64,
+        /// Recent messages, newest first.
+        pub values: Vec<TopicValue>,
+        /// Retained message.
+        pub retained: Option<TopicValue>,
+        /// Whether `admin.topic_history_bytes` allows rates and recent values.
+        pub history_enabled: bool,
+        /// Nodes whose rates and recent values are not included.
+        pub missing: Vec<String>,
+    }
+
+    /// Message with the start of its payload. The time, client and node of a retained message are unknown.
+    pub struct TopicValue {
+        /// Time in milliseconds since 1970.
+        pub at: Option<u64>,
+        /// Client ID of the publisher.
+        pub client_id: Option<String>,
+        /// Node that has received the message.
+        pub node: Option<String>,
+        /// Size of the whole payload.
+        pub bytes: usize,
+        /// QoS of the message.
+        pub qos: u8,
+        /// RETAIN flag of the message.
+        pub retain: bool,
+        #[serde(flatten)]
+        pub content: Payload,
+    }
+
+    /// Latest message of a topic, with the start of its payload.
+    pub struct LiveTopic {
+        /// Name of the topic.
+        pub topic: String,
+        /// Size of the whole payload.
+        pub bytes: usize,
+        /// QoS of the message.
+        pub qos: u8,
+        /// RETAIN flag of the message.
+        pub retained: bool,
+        /// Time in milliseconds since 1970.
+        pub at: u64,
+        /// Number of messages on the topic since the start of the stream.
+        pub count: u64,
+        #[serde(flatten)]
+        pub content: Payload,
+    }
+}
