@@ -37,6 +37,7 @@ fn release_builds_packages_and_a_working_image() {
         "dunlin.service",
         "dunlin.socket",
         "dunlin.1.gz",
+        "broker/docs/concepts/guarantees.md",
         "acl-pattern.wasm",
     ] {
         assert!(contents.contains(file), "{contents}");

@@ -76,8 +76,8 @@ fn play(mut nodes: [Daemon; 3], fault: Fault) {
         rounds.len(),
         Figures(&rounds)
     );
-    // The order of messages is not checked here, because overloaded machines may violate it (see cluster/README.md).
-    // The cluster simulator checks it.
+    // The order of messages is not checked here, because of the known bug in broker/docs/concepts/guarantees.md.
+    // The cluster simulator checks it, but without failover instances.
     let broken = (sum.lost, sum.duplicated, sum.closed);
     assert_eq!(broken, (0, 0, 0), "{sum:?}");
     // Other nodes must not wait for [`LEASE`], after which the node counts as failed, before they acknowledge messages.

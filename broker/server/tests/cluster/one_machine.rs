@@ -35,15 +35,12 @@ fn nodes_that_start_at_the_same_time_find_each_other_again() {
 
 /// Runs in its own network, because the commands use the default ports.
 #[test]
-fn the_cluster_of_the_readme_answers_without_its_first_node() {
+fn the_cluster_of_the_manual_answers_without_its_first_node() {
     run_isolated(
-        "one_machine::the_cluster_of_the_readme_answers_without_its_first_node",
+        "one_machine::the_cluster_of_the_manual_answers_without_its_first_node",
         || {
             run("ip link set lo up");
-            let (_, section) = include_str!("../../../../README.md")
-                .split_once("## Run a cluster")
-                .expect("a section");
-            let commands = section
+            let commands = include_str!("../../../docs/start/cluster.md")
                 .split("```")
                 .nth(1)
                 .and_then(|block| block.strip_prefix("sh"));

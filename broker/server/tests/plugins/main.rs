@@ -2,8 +2,8 @@
 
 mod hostile;
 mod refusals;
-mod sdk_readme;
 mod tool;
+mod tutorial;
 
 use std::path::PathBuf;
 use std::process::Command;

@@ -25,7 +25,7 @@ fn start(path: &str, batch: usize, keys: &str) -> (TcpListener, Daemon) {
 
 /// Returns the keys of a webhook in the guide, without its URL and batch settings.
 fn example(name: &str) -> String {
-    let guide = include_str!("../../../README.md");
+    let guide = include_str!("../../../../docs/guides/webhooks.md");
     let start = guide.find(&format!("[[webhooks]]\nname = \"{name}\""));
     let lines = guide[start.expect("an example")..].lines().skip(1);
     let lines = lines.take_while(|line| !line.is_empty() && *line != "```");

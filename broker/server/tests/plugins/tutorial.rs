@@ -1,5 +1,5 @@
-//! Runs the commands of the plugin tutorial in `sdk/README.md`: from an empty directory to a plugin that protects a
-//! running broker.
+//! Runs the commands of the plugin tutorial in the manual: from an empty directory to a plugin that protects a running
+//! broker.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use std::process::{Command, Output};
 
 use dunlin_testkit::{binary, free_port};
 
-const README: &str = include_str!("../../../../sdk/README.md");
+const PAGE: &str = include_str!("../../../docs/guides/write-a-plugin.md");
 
 /// Returns the path of a Rust toolchain for WebAssembly: the value of `WASM_RUST`, or else the one that `.ci/setup`
 /// installs on systems whose Rust lacks this target.
@@ -51,7 +51,7 @@ fn succeeds(script: &str, directory: &Path) -> String {
 
 /// Returns the commands of the tutorial in the section whose heading starts with this text.
 fn step(heading: &str) -> String {
-    let section = README.split(&format!("\n### {heading}")).nth(1);
+    let section = PAGE.split(&format!("\n### {heading}")).nth(1);
     let section = section.unwrap_or_else(|| panic!("no step {heading}"));
     let section = section.split("\n#").next().unwrap_or_default();
     let blocks = section.split("```sh\n").skip(1);
