@@ -1,4 +1,4 @@
-# Common values come first, the others below the line. README.md explains them.
+# Common values come first, the others below the line. The manual explains them: operate/kubernetes.md.
 
 replicas: 3 # number of nodes: 1, or at least 3 to tolerate the failure of a node
 resources:

@@ -18,7 +18,8 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.pod }} is full"
           description: >-
-            The node rejects messages above QoS 0 until there is space. See README.md of the chart on how to grow disks.
+            The node rejects messages above QoS 0 until there is space. See "Enlarge disks" in the manual
+            (operate/kubernetes-changes.md).
       - alert: DunlinMemoryFull
         expr: dunlin_short_of_memory{$pods} == 1
         for: 2m

@@ -41,7 +41,7 @@
 {{- with $claim }}
 {{- $size := .spec.resources.requests.storage }}
 {{- if ne (include "dunlin.bytes" $size) (include "dunlin.bytes" $.Values.storage.size) }}
-{{- fail (printf "storage.size: Kubernetes cannot change the disks of a StatefulSet from %v to %v; keep %v, or follow \"Enlarge disks\" in UPGRADING.md" $size $.Values.storage.size $size) }}
+{{- fail (printf "storage.size: Kubernetes cannot change the disks of a StatefulSet from %v to %v; keep %v, or follow \"Enlarge disks\" in the manual (operate/kubernetes-changes.md)" $size $.Values.storage.size $size) }}
 {{- end }}
 {{- $class := .spec.storageClassName | default "" }}
 {{- if ne $class ($.Values.storage.class | default "") }}

@@ -224,7 +224,7 @@ class InfluxDb(LineProtocol):
 class VictoriaMetrics(LineProtocol):
     name = "victoria-metrics"
     caveat = (
-        "VictoriaMetrics answers before it has stored the data, and stores retries again (plugins/influx/README.md)."
+        "VictoriaMetrics answers before it has stored the data, and stores retries again (see the manual)."
     )
 
     def export(self, pattern: str) -> list[Any]:

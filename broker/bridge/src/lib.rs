@@ -18,7 +18,7 @@
 //! ```
 //!
 //! The program calls [`SystemSettings::prepare`] and [`RemoteSystem::run`], and never needs to know the kind of a remote
-//! system. `README.md` describes how to add a kind.
+//! system. `broker/docs/internals/remote-systems.md` describes how to add a kind.
 //!
 //! The feature `webhooks` adds `WebhookSettings`. This crate doesn't support WebSocket or enhanced authentication, and
 //! stores nothing itself.

@@ -48,7 +48,7 @@ pub(crate) fn link(
         Some([0, b'a', b's', b'm', 1, 0, 0, 0]) => {
             return Err(
                 "the file is a core module, not a component; convert it with \
-                        `wasm-tools component new`, see sdk/README.md"
+                        `wasm-tools component new`, see reference/sdk.md in the manual"
                     .into(),
             );
         }

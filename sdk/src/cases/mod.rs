@@ -147,7 +147,7 @@ pub fn bridge<P: Bridge>(config: &str, cases: &str) {
 ///
 /// Each test case calls `check` and `open`, and then `deliver`, or `poll` and `commit`. It never
 /// uses the network. `tcp` has one array for each connection, with the server's reply to each write.
-/// The SDK's README describes all fields.
+/// `reference/connector-tests.md` in Dunlin's manual describes all fields.
 ///
 /// # Panics
 /// If a test case fails, or if the configuration or a test case is invalid.

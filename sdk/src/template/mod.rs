@@ -1,6 +1,6 @@
 //! Templates that build topics, keys, URLs, headers and JSON from a message.
 //!
-//! `TEMPLATES.md` in the SDK's directory of the Dunlin repository describes the language.
+//! `reference/templates.md` in Dunlin's manual describes the language.
 //!
 //! ```
 //! use dunlin_sdk::{

@@ -16,7 +16,7 @@ section! {
     pub struct LimitsConfig {
         /// Maximum number of open connections on all listeners. `"auto"` allows one per 4 KiB of
         /// `memory`, but no more than the limit of open files (`ulimit -n`) permits. An idle client
-        /// needs about 3 KiB, or 30 KiB with TLS; the limit on `memory` always applies, too.
+        /// needs less than that, but more with TLS; the limit on `memory` always applies, too.
         pub connections: Option<Auto<u32>> = Some(Auto(None)); 1..=4_294_967_295,
         /// Maximum number of open connections from one IP address. Use it if each client connects
         /// from its own address, not through a proxy or load balancer. Public IPv6 addresses are

@@ -59,7 +59,7 @@ fn class(exports: &[&str]) -> Result<PluginClass, String> {
             return Err(
                 "not a Dunlin plugin: exports none of the interfaces auth, acl, filter, bridge and \
                  connector of dunlin:plugin@0.1.0; in Rust, export the plugin with a macro such as \
-                 dunlin_sdk::acl!(MyPlugin), see sdk/README.md"
+                 dunlin_sdk::acl!(MyPlugin), see guides/write-a-plugin.md in the manual"
                     .into(),
             );
         }
@@ -92,7 +92,7 @@ fn import(class: PluginClass, name: &str) -> Result<&str, String> {
         )),
         _ if name.starts_with("wasi:") => Err(format!(
             "imports {name}, but WASI is not available to plugins; build for \
-             wasm32-unknown-unknown or stub out WASI, see sdk/README.md"
+             wasm32-unknown-unknown or stub out WASI, see reference/sdk.md in the manual"
         )),
         _ => Err(format!(
             "imports {name}, which the world {} of dunlin:plugin@{SUPPORTED_PREFIX}x doesn't define",
