@@ -223,10 +223,26 @@ pub enum Shell {
 }
 
 /// Commands for the configuration file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Subcommand)]
+#[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
 pub enum ConfigCommand {
-    /// Print all keys with their values, defaults and descriptions as a Markdown table
-    Reference,
+    /// Print configuration keys with their values, defaults and descriptions
+    Reference {
+        /// Show only keys that have all these words in their name, or at the start of a word in their description
+        #[arg(value_name = "WORD")]
+        words: Vec<String>,
+        /// Output format [default: text, or markdown if there is no WORD and the output is not a terminal]
+        #[arg(long)]
+        format: Option<ReferenceFormat>,
+    },
+}
+
+/// Output format of the configuration reference.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum ReferenceFormat {
+    /// One paragraph per key, wrapped to the width of the terminal
+    Text,
+    /// One table with a row per key
+    Markdown,
 }
 
 /// Commands for plugins.

@@ -1,13 +1,12 @@
 //! Selects the implementation of a command.
 
 use dunlin_client::Failure;
-use dunlin_config::{Config, ConfigRequest, reference};
-use dunlin_subsystems::process::machine;
+use dunlin_config::ConfigRequest;
 
 use crate::arguments::{Command, ConfigCommand, hide_token};
 use crate::commands::{
-    bridges, check, cluster, describe_limits, drops, history, import, live, operator, passwd,
-    plugin, print, store, top, topics,
+    bridges, check, cluster, drops, history, import, live, operator, passwd, plugin, reference,
+    store, top, topics,
 };
 use crate::help;
 
@@ -61,11 +60,8 @@ pub fn run(
         Command::Acl { command } => operator::access::acl(&command),
         Command::Plugin { command } => plugin(&command),
         Command::Config {
-            command: ConfigCommand::Reference,
-        } => {
-            let limits = describe_limits(&Config::default(), &machine::detect());
-            print(&format!("{}\n{limits}", reference::markdown()))
-        }
+            command: ConfigCommand::Reference { words, format },
+        } => reference(&words, format),
     };
     Ok(done?)
 }

@@ -1,7 +1,7 @@
 //! Configuration reference, generated from the declarations of the configuration types.
 
 use crate::Config;
-use crate::restart::needs_restart;
+pub use crate::restart::needs_restart;
 pub use crate::schema::key_reference::KeyReference;
 use crate::schema::setting::Setting;
 
@@ -12,14 +12,11 @@ pub fn rows() -> Vec<KeyReference> {
     rows
 }
 
-/// Formats the configuration reference as a Markdown table.
-pub fn markdown() -> String {
+/// Formats the documentation of keys as a Markdown table.
+pub fn markdown(rows: &[KeyReference]) -> String {
     let mut out =
         String::from("| Key | Value | Default | Reload | Meaning |\n|---|---|---|---|---|\n");
-    for row in rows() {
-        let bounds = row
-            .bounds
-            .map_or_else(String::new, |bounds| format!(", {bounds}"));
+    for row in rows {
         let default = match row.default.as_str() {
             "" => String::new(),
             default => format!("`{default}`"),
@@ -30,7 +27,7 @@ pub fn markdown() -> String {
             "live"
         };
         let key = format!("`{}`", row.key);
-        let cells = [key, row.kind + &bounds, default, reload.into(), row.meaning];
+        let cells: [&str; 5] = [&key, &row.values(), &default, reload, &row.meaning];
         let cells = cells.map(|cell| cell.replace('|', "\\|"));
         out.push_str(&format!("| {} |\n", cells.join(" | ")));
     }

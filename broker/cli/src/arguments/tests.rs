@@ -102,7 +102,10 @@ fn other_commands() {
     assert_eq!(
         parse(&["config", "reference"]),
         Ok(Command::Config {
-            command: ConfigCommand::Reference
+            command: ConfigCommand::Reference {
+                words: Vec::new(),
+                format: None
+            }
         })
     );
     let command = StoreCommand::Dump {

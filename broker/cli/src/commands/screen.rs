@@ -1,4 +1,4 @@
-//! Full-screen output of live commands, such as `dunlin top`: pages that fit the terminal, and the key `q` to quit.
+//! Output that fits the terminal: wrapped text, and the pages of live commands such as `dunlin top`, which `q` quits.
 
 use std::io::{self, IsTerminal, Read};
 use std::sync::Arc;
@@ -59,11 +59,7 @@ impl Screen {
     pub fn show(&self, page: &str) -> Result<(), String> {
         // The shell resets the input settings when the command is suspended.
         self.disable_line_input();
-        let size = tcgetwinsize(io::stdout()).ok();
-        let size = size.filter(|size| size.ws_col > 0 && size.ws_row > 0);
-        let (columns, lines) = size.map_or(DEFAULT_SIZE, |size| {
-            (size.ws_col.into(), size.ws_row.into())
-        });
+        let (columns, lines) = terminal_size();
         // The lock keeps the process from ending in the middle of a page.
         let original = self.original.lock();
         let footer = match *original {
@@ -127,6 +123,32 @@ impl Drop for Screen {
     fn drop(&mut self) {
         restore(self.original.lock().take());
     }
+}
+
+/// Returns the columns and lines of the terminal at standard output, or [`DEFAULT_SIZE`] if there is none.
+pub fn terminal_size() -> (usize, usize) {
+    match tcgetwinsize(io::stdout()) {
+        Ok(size) if size.ws_col > 0 && size.ws_row > 0 => (size.ws_col.into(), size.ws_row.into()),
+        _ => DEFAULT_SIZE,
+    }
+}
+
+/// Breaks a text into lines of at most `columns` characters, and starts all but the first with `indent` spaces.
+pub fn wrap(text: &str, columns: usize, indent: usize) -> String {
+    let (mut wrapped, mut column) = (String::new(), 0);
+    for word in text.split(' ') {
+        let width = word.chars().count();
+        if column > 0 && column + 1 + width > columns {
+            wrapped += &format!("\n{:indent$}", "");
+            column = indent;
+        } else if column > 0 {
+            wrapped.push(' ');
+            column += 1;
+        }
+        wrapped += word;
+        column += width;
+    }
+    wrapped
 }
 
 fn quit(original: &Mutex<Option<Termios>>, status: i32) -> ! {

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::api_client::ApiClient;
 use super::live::follow;
 use super::output::{cell, node_state_cell, rate_cell, unmeasured_delay};
-use super::screen::Screen;
+use super::screen::{Screen, wrap};
 use super::table::{format_table, shorten};
 use crate::arguments::ApiOptions;
 
@@ -135,28 +135,14 @@ fn problems(overview: &Value) -> String {
     let lines = entries(problems).map(|problem| {
         let title = shorten(cell(&problem["title"]), PAGE_WIDTH - "! :".len());
         let text = format!("! {title}: {}", cell(&problem["text"]));
-        let text = if wraps { wrap(&text) } else { text };
+        let text = if wraps {
+            wrap(&text, PAGE_WIDTH, 2)
+        } else {
+            text
+        };
         text + "\n"
     });
     lines.collect()
-}
-
-/// Breaks a text into lines of [`PAGE_WIDTH`] columns, and indents all but the first.
-fn wrap(text: &str) -> String {
-    let (mut wrapped, mut column) = (String::new(), 0);
-    for word in text.split(' ') {
-        let width = word.chars().count();
-        if column > 0 && column + 1 + width > PAGE_WIDTH {
-            wrapped += "\n  ";
-            column = 2;
-        } else if column > 0 {
-            wrapped.push(' ');
-            column += 1;
-        }
-        wrapped += word;
-        column += width;
-    }
-    wrapped
 }
 
 fn client_id(client: &Value) -> String {

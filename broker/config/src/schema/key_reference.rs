@@ -16,6 +16,14 @@ pub struct KeyReference {
 }
 
 impl KeyReference {
+    /// Describes the accepted values with their range, such as "a number, from 1 to 65535".
+    pub fn values(&self) -> String {
+        match &self.bounds {
+            Some(bounds) => format!("{}, {bounds}", self.kind),
+            None => self.kind.clone(),
+        }
+    }
+
     pub(crate) fn child(&self, key: &str, doc: &str, bounds: Option<String>) -> KeyReference {
         let key = match self.key.as_str() {
             "" => key.to_owned(),

@@ -35,11 +35,11 @@ section! {
         /// so `"auto"` allows 1,000 per CPU core. Lower it to leave more CPU time to connected
         /// clients.
         pub handshakes_per_second: Option<Auto<u32>> = Some(Auto(None)); 1..=4_294_967_295,
-        /// Maximum number of PUBLISH packets per second accepted from one client. Further packets
-        /// wait. Use it so that a faulty client cannot exhaust the CPU.
+        /// Rate limit: maximum number of PUBLISH packets per second accepted from one client. Further
+        /// packets wait. Use it so that a faulty client cannot exhaust the CPU.
         pub messages_per_second: Option<u32> = None; 1..=4_294_967_295,
-        /// Maximum number of bytes per second accepted from one client. Further packets wait.
-        /// Use it with `messages_per_second` if clients send large messages.
+        /// Rate limit: maximum number of bytes per second accepted from one client. Further packets
+        /// wait. Use it with `messages_per_second` if clients send large messages.
         pub bytes_per_second: Option<ByteSize> = None; 1024..=u64::MAX,
         /// Maximum size of an MQTT packet. Clients that send larger packets are disconnected.
         /// Before authentication the maximum is 512 KiB. Raise it for large payloads, but consider

@@ -1,6 +1,7 @@
 //! Settings of listeners and sessions, and file permissions, tested with running processes.
 
 mod files;
+mod reference;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};

@@ -74,7 +74,7 @@ fn reference_describes_all_keys() {
             row.key
         );
     }
-    let lines = reference::markdown();
+    let lines = reference::markdown(&reference::rows());
     let expected = "| `limits.topic_levels` | a number, from 1 to 65535 | `128` | live | ";
     assert!(lines.contains(expected), "{lines}");
 }
