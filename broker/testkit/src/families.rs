@@ -1,13 +1,13 @@
-//! Compares the metrics of a broker with the tables in broker/metrics/README.md.
+//! Compares the metrics of a broker with the tables in broker/docs/reference/metrics.md.
 
 use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// Returns the rows of the table below this heading in the README of the metrics.
+/// Returns the rows of the table below this heading in the reference of the metrics.
 pub fn table(heading: &str) -> Vec<String> {
-    let readme = include_str!("../../metrics/README.md");
-    let (_, section) = readme
+    let page = include_str!("../../docs/reference/metrics.md");
+    let (_, section) = page
         .split_once(&format!("\n## {heading}\n"))
         .expect("a heading");
     let lines = section.lines().take_while(|line| !line.starts_with("## "));
@@ -15,7 +15,7 @@ pub fn table(heading: &str) -> Vec<String> {
     rows.map(str::to_owned).collect()
 }
 
-/// Generates the rows of the README's table from a response of `/metrics`: name, type, labels and meaning of each
+/// Generates the rows of the reference's table from a response of `/metrics`: name, type, labels and meaning of each
 /// metric.
 pub fn rows(scraped: &str) -> Vec<String> {
     let lines: Vec<_> = scraped.lines().collect();

@@ -1,5 +1,5 @@
 //! `/metrics` in Prometheus' text format. The counters of all workers are summed at each scrape.
-//! `broker/metrics/README.md` lists all metrics.
+//! `broker/docs/generate` lists all metrics in the manual, with their help texts.
 
 use dunlin_subsystems::version;
 use dunlin_text::prometheus::{labelled_metric, metric_family};

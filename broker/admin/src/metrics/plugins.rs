@@ -121,12 +121,12 @@ mod tests {
             );
         }
         assert!(!text.contains("plugin_value"), "{text}");
-        let table = include_str!("../../../metrics/README.md");
+        let table = include_str!("../../../docs/reference/metrics.md");
         for family in families {
             let row = format!("| `{}` |", family.name());
             assert!(
                 table.contains(&row),
-                "{row} is missing in broker/metrics/README.md"
+                "{row} is missing: run broker/docs/generate"
             );
         }
     }

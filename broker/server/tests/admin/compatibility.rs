@@ -17,7 +17,7 @@ use super::json;
 /// Time limit to receive all `$SYS` topics, which the broker in this test publishes every second.
 const TOPICS_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Reads the names of the metrics from the tables in their README, which another test compares with the broker.
+/// Reads the names of the metrics from the tables in their reference, which another test compares with the broker.
 #[test]
 fn metrics_are_compatible() {
     let sections = [

@@ -24,7 +24,7 @@ fn broker_with_all_metrics() -> Daemon {
 }
 
 #[test]
-fn the_readme_lists_all_metrics_and_promtool_accepts_them() {
+fn the_reference_lists_all_metrics_and_promtool_accepts_them() {
     let daemon = broker_with_all_metrics();
     daemon.client("one").publish("a", b"x", Qos::AtLeastOnce);
     let (_, scraped) = daemon.http("GET", "/metrics", "");

@@ -1,0 +1,69 @@
+"""Reference of the metrics, from responses of `/metrics`.
+
+Tests of the broker read the tables below the headings, and compare them with their own brokers and with earlier releases.
+"""
+
+import re
+
+from .markdown import table
+from .pages import Chapter, Reference
+
+INTRODUCTION = """\
+Dunlin exports metrics for Prometheus at `/metrics` on `admin.address`. In a cluster, each node reports only its own metrics.
+
+- Metric labels name listeners, nodes, bridges and plugins, but never clients, users or topics.
+- Histogram buckets are 50 µs, 100 µs, 200 µs and so on, up to 26 s.
+
+## A token for Prometheus
+
+If MQTT clients have to log in, Prometheus needs a token for `/metrics`. A token with the role `metrics` can read `/metrics`
+and nothing else:
+
+```toml
+# dunlin.toml
+[[admin.tokens]]
+name = "prometheus"
+token = "16 random characters or more"
+role = "metrics"
+```
+
+```yaml
+# prometheus.yml
+scrape_configs:
+  - job_name: dunlin
+    authorization: { credentials: "16 random characters or more" }
+    static_configs: [{ targets: ["127.0.0.1:9883"] }]
+```
+"""
+
+# Title and introduction by prefix. A metric belongs to the longest prefix of its name.
+GROUPS = {
+    "": (
+        "On every node",
+        "The metrics `dunlin_store_...` exist only with a store on disk, and `dunlin_certificate_...` only with a TLS listener.",
+    ),
+    "dunlin_bridge_": (
+        "Bridges and webhooks",
+        "Connectors have these metrics and those of [plugins](#plugins), with their name in the labels `bridge` and `plugin`.",
+    ),
+    "dunlin_plugin_": ("Plugins", "`dunlin_plugin_value` appears when a plugin first sets one of its own metrics."),
+    "dunlin_cluster_": ("In a cluster", "The label `node` is the name of another node."),
+}
+FAMILY = re.compile(r"^# HELP (\S+) (.*)\n# TYPE \1 (\w+)\n(.*)", re.MULTILINE)
+
+
+def reference(scrapes: list[str]) -> Reference:
+    rows: dict[str, dict[str, list[str]]] = {prefix: {} for prefix in GROUPS}
+    for name, meaning, kind, sample in FAMILY.findall("".join(scrapes)):
+        labels = [label for label in re.findall(r'[{,](\w+)="', sample) if label != "le"]
+        prefix = max((prefix for prefix in GROUPS if name.startswith(prefix)), key=len)
+        # A metric about all plugins together exists without any plugin, too.
+        if prefix == "dunlin_plugin_" and "plugin" not in labels:
+            prefix = ""
+        rows[prefix][name] = [f"`{name}`", kind, ", ".join(f"`{label}`" for label in labels), meaning]
+    chapters = []
+    for prefix, (title, introduction) in GROUPS.items():
+        # The short tables keep the order of the broker, which has related metrics next to each other.
+        ordered = rows[prefix].values() if prefix else sorted(rows[prefix].values())
+        chapters.append(Chapter(title, [introduction, "", *table(["Metric", "Type", "Labels", "Meaning"], ordered)]))
+    return Reference("metrics", "Metrics", INTRODUCTION.split("\n"), chapters)
