@@ -1,0 +1,158 @@
+# Publishes packages, image, chart and manual for a tag; see broker/docs/internals/releasing.md.
+# This workflow is checked with actionlint, but has never run on a forge.
+name: Release
+
+on:
+  push:
+    tags: ["v[0-9]+.[0-9]+.[0-9]+"]
+
+permissions:
+  contents: read
+
+defaults:
+  run:
+    # Unlike the default shell, this one fails if any command of a pipe does.
+    shell: bash
+
+jobs:
+  version:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - name: Compare the tag with Cargo.toml and the changelog
+        run: |
+          version=${GITHUB_REF_NAME#v}
+          grep -Fx "version = \"$version\"" Cargo.toml || { echo "::error::Cargo.toml has another version than $version"; exit 1; }
+          grep -Fx "## $version" CHANGELOG.md || { echo "::error::CHANGELOG.md doesn't list $version as released"; exit 1; }
+
+  ci:
+    needs: version
+    uses: ./.github/workflows/ci.yml
+
+  advisories:
+    needs: version
+    uses: ./.github/workflows/advisories.yml
+
+  packages:
+    needs: version
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    container: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/prepare
+      - name: Install cross compilers and emulators
+        run: |
+          apt-get update
+          apt-get install --yes --no-install-recommends python3 qemu-user-static \
+            gcc-aarch64-linux-gnu libc6-dev-arm64-cross gcc-arm-linux-gnueabihf libc6-dev-armhf-cross
+          rustup target add aarch64-unknown-linux-gnu armv7-unknown-linux-gnueabihf
+      - run: .github/release/make dist
+      - uses: actions/upload-artifact@v4
+        with:
+          name: packages
+          path: dist
+          if-no-files-found: error
+
+  files:
+    needs: [ci, advisories, packages]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    permissions:
+      contents: write
+    env:
+      REGISTRY: ${{ vars.IMAGE_REGISTRY }}
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v4
+        with:
+          name: packages
+          path: dist
+      - uses: actions/download-artifact@v4
+        with:
+          name: manual
+          path: manual
+      - name: Pack the chart and the manual
+        run: |
+          version=${GITHUB_REF_NAME#v}
+          if [ -n "$REGISTRY" ]; then
+            sed -i "s|^  repository: dunlin$|  repository: $REGISTRY/dunlin|" helm/values.yaml
+            grep -F "$REGISTRY/dunlin" helm/values.yaml
+          fi
+          helm package helm --destination dist
+          tar -czf "dist/dunlin-$version-manual.tar.gz" manual
+          cd dist
+          sha256sum "./dunlin-$version.tgz" "./dunlin-$version-manual.tar.gz" >>SHA256SUMS
+      - uses: actions/upload-artifact@v4
+        with:
+          name: chart
+          path: dist/*.tgz
+          if-no-files-found: error
+      - name: Create the release
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: |
+          changelog=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/CHANGELOG.md
+          gh release create "$GITHUB_REF_NAME" dist/* --verify-tag --title "Dunlin ${GITHUB_REF_NAME#v}" \
+            --notes "Read the [changelog]($changelog) before you upgrade."
+
+  registry:
+    needs: files
+    if: vars.IMAGE_REGISTRY != ''
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    permissions: {}
+    env:
+      REGISTRY: ${{ vars.IMAGE_REGISTRY }}
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: packages
+      - uses: actions/download-artifact@v4
+        with:
+          name: chart
+      - name: Log in
+        env:
+          USERNAME: ${{ vars.REGISTRY_USERNAME }}
+          PASSWORD: ${{ secrets.REGISTRY_PASSWORD }}
+        run: |
+          docker login "${REGISTRY%%/*}" --username "$USERNAME" --password-stdin <<<"$PASSWORD"
+          helm registry login "${REGISTRY%%/*}" --username "$USERNAME" --password-stdin <<<"$PASSWORD"
+      - name: Push the image and the chart
+        run: |
+          version=${GITHUB_REF_NAME#v}
+          image=$REGISTRY/dunlin:$version
+          for architecture in amd64 arm64 armv7; do
+            skopeo copy "oci-archive:dunlin-$version-image-$architecture.tar" "docker://$image-$architecture"
+          done
+          docker buildx imagetools create --tag "$image" "$image"-{amd64,arm64,armv7}
+          helm push "dunlin-$version.tgz" "oci://$REGISTRY/charts"
+
+  site:
+    needs: files
+    if: vars.PUBLISH_MANUAL == 'true'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    permissions:
+      pages: write
+      id-token: write
+    environment:
+      name: github-pages
+      url: ${{ steps.deploy.outputs.page_url }}
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: manual
+          path: manual
+      - uses: actions/upload-pages-artifact@v3
+        with:
+          path: manual
+      - uses: actions/deploy-pages@v4
+        id: deploy
