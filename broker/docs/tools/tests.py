@@ -4,7 +4,7 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from . import check, markdown, pages, preprocessor
+from . import check, http_api, markdown, pages, preprocessor
 from .json_schema import Schemas
 
 
@@ -69,6 +69,14 @@ class Generator(unittest.TestCase):
             ("`tree`", "[Tree](#tree-object)", ""),
         ]
         self.assertEqual(list(Schemas({"components": {"schemas": named}}).fields(ref("Root"))), expected)
+
+    def test_each_event_of_a_stream_is_described(self):
+        data = {"type": "object", "properties": {"packets": {"type": "integer"}}, "required": ["packets"]}
+        event = {"description": "A gap.", "properties": {"event": {"const": "missed"}, "data": data}}
+        schemas = Schemas({"components": {"schemas": {"Event": {"oneOf": [event]}}}})
+        lines = http_api.body(schemas, "Response", {"text/event-stream": {"schema": {"$ref": "#/components/schemas/Event"}}})
+        self.assertIn("Event `missed`: object. A gap.", lines)
+        self.assertIn("| `packets` | integer |", lines)
 
 
 class Book(unittest.TestCase):
