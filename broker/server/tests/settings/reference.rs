@@ -2,12 +2,13 @@
 
 use std::process::{Command, Output};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_dunlin");
+use dunlin_testkit::binary;
+
 const TABLE: &str = "| Key | Value | Default | Reload | Meaning |\n";
 const LIMITS: &str = "\nValues of \"auto\" limits on this machine:\n";
 
 fn run(arguments: &[&str]) -> Output {
-    let mut command = Command::new(BINARY);
+    let mut command = Command::new(binary());
     command.args(["config", "reference"]).args(arguments);
     command.output().expect("start process")
 }
@@ -35,7 +36,7 @@ fn a_pipe_gets_the_table_unless_there_is_a_word_or_a_format() {
 #[test]
 fn a_terminal_gets_text_of_its_width() {
     // `script` runs a command in a terminal of its own.
-    let command = format!("stty cols 60 rows 24; '{BINARY}' config reference");
+    let command = format!("stty cols 60 rows 24; '{}' config reference", binary());
     let mut script = Command::new("script");
     script.args(["-qec", &command, "/dev/null"]);
     let text = printed(script.output().expect("`script` of util-linux"));
