@@ -4,7 +4,7 @@ import re
 from pathlib import Path
 
 from .brokers import run
-from .markdown import escape, table
+from .markdown import escape
 from .pages import Chapter, Reference, Section
 
 INTRODUCTION = """\
@@ -26,26 +26,22 @@ EXAMPLES = re.compile(r'(?<=a duration), such as .*? or "7d"|(?<=a size), such a
 
 
 def reference(binary: Path) -> Reference:
-    tables: dict[str, list[list[str]]] = {}
+    chapters: dict[str, Chapter] = {}
     # The lines after the table depend on the machine.
     for line in re.findall(r"^\| (`.*) \|$", run(binary, "config", "reference"), re.MULTILINE):
         key, values, default, reload, meaning = (cell.replace("\\|", "|") for cell in line.split(" | "))
-        restart = " **Needs a restart.**" if reload == "restart" else ""
-        values = re.sub(r'"[^"]*"', r"`\g<0>`", EXAMPLES.sub("", values))
-        tables.setdefault(key.strip("`").rpartition(".")[0], []).append([key, values, default, escape(meaning) + restart])
-    chapters: dict[str, Chapter] = {}
-    for path, rows in tables.items():
-        name = re.split(r"[.\[]", path)[0]
-        chapter = chapters.setdefault(name, Chapter(TITLES.get(name, name.capitalize())))
-        lines = table(["Key", "Value", "Default", "Meaning"], rows)
-        if "." in path:
-            chapter.sections.append(Section(f"`{path}`", lines))
-        else:
-            chapter.lines += [f"Keys of {header(path)}.", "", *lines]
+        facts = ["**Value:** " + re.sub(r'"[^"]*"', r"`\g<0>`", EXAMPLES.sub("", values)) + "."]
+        facts += [f"**Default:** {default}."] if default else []
+        facts += ["**Needs a restart.**"] if reload == "restart" else []
+        table = key.strip("`").split(".")[0] if "." in key else ""
+        name = table.removesuffix("[]")
+        chapter = chapters.setdefault(name, Chapter(TITLES.get(name, name.capitalize()), [f"Keys of {header(table)}.", ""]))
+        # A backslash at the end of a line is a line break.
+        chapter.sections.append(Section(key, [escape(meaning) + "\\", " ".join(facts), ""]))
     return Reference("configuration", "Configuration reference", INTRODUCTION.split("\n"), list(chapters.values()))
 
 
-def header(path: str) -> str:
-    if path.endswith("[]"):
-        return f"each `[[{path.removesuffix('[]')}]]`"
-    return f"`[{path}]`" if path else "the top level, before the first table"
+def header(table: str) -> str:
+    if table.endswith("[]"):
+        return f"each `[[{table.removesuffix('[]')}]]`"
+    return f"`[{table}]`" if table else "the top level, before the first table"
