@@ -54,7 +54,8 @@ mod principal;
 mod request;
 mod rules;
 
-pub use access::{AccessPolicy, AllowAnonymous, AuthExchange, AuthOutcome, CertificateUsername};
+pub use access::authentication::{AuthExchange, AuthOutcome};
+pub use access::{AccessPolicy, AllowAnonymous, CertificateUsername};
 pub use acl::{AclFile, AclRule, RuleAccess, RuleClients};
 pub use authenticate::{Authenticator, AuthenticatorOutcome, BoxFuture, Denial, Grant};
 pub use authorize::{AccessResponse, Authorizer, Explanation, Validity};

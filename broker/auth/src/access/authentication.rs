@@ -1,0 +1,199 @@
+//! Decides whether an access policy lets a client connect.
+
+use std::{any::Any, sync::Arc};
+
+use bytes::Bytes;
+use tracing::debug;
+
+use super::{AccessPolicy, AllowAnonymous, CertificateUsername};
+use crate::{
+    Authenticator, AuthenticatorOutcome, Certificate, ConnectRequest, Denial, Grant, Login,
+    PeerIdentity,
+};
+
+/// Maximum length of a refused user name that is logged although an authenticator may accept tokens as user names. JSON
+/// Web Tokens are longer.
+const MAX_PLAIN_USERNAME_BYTES: usize = 64;
+
+/// Result of authenticating a client with an [`AccessPolicy`].
+pub enum AuthOutcome {
+    /// The client is accepted.
+    Granted(Grant),
+    /// The client is refused. The text has details for operators, such as "unknown user" or "refused by plugin jwt".
+    Denied(Denial, Option<String>),
+    /// The client must send more authentication data.
+    Continue(AuthExchange),
+}
+
+/// Enhanced authentication in progress (MQTT 5, 4.12).
+///
+/// Continues with the authenticator that started it, even after a configuration reload. The authenticator limits the
+/// number of rounds, and the caller limits the duration.
+pub struct AuthExchange {
+    /// Authentication data to send to the client in an AUTH packet with reason code 0x18.
+    pub data: Bytes,
+    state: Box<dyn Any + Send>,
+    authenticator: Arc<dyn Authenticator>,
+}
+
+impl AccessPolicy {
+    /// Decides whether a client may connect, and with which user name.
+    pub async fn authenticate(&self, request: &ConnectRequest) -> AuthOutcome {
+        if let Some(part) = self.certificate_username {
+            return certificate_outcome(part, request.peer.certificate.as_ref());
+        }
+        for authenticator in &self.authenticators {
+            match authenticator.authenticate(request).await {
+                AuthenticatorOutcome::Next => {}
+                AuthenticatorOutcome::Denied(Denial::BadCredentials)
+                    if self.has_user_of(request) =>
+                {
+                    let cause = match request.password {
+                        Some(_) => "wrong password",
+                        None => "no password",
+                    };
+                    return AuthOutcome::Denied(Denial::BadCredentials, Some(cause.into()));
+                }
+                outcome => return AuthOutcome::from_authenticator(outcome, authenticator, request),
+            }
+        }
+        match self.authenticate_anonymous(request) {
+            Ok(grant) => AuthOutcome::Granted(grant),
+            Err(denial) => {
+                let is_unknown = denial == Denial::BadCredentials && self.has_passwords();
+                let cause = match (is_unknown, self.auth_plugins()) {
+                    (true, Some(names)) => Some(format!("unknown user, not accepted by {names}")),
+                    (true, None) => Some("unknown user".into()),
+                    (false, names) => names.map(|names| format!("not accepted by {names}")),
+                };
+                AuthOutcome::Denied(denial, cause)
+            }
+        }
+    }
+
+    /// Returns which clients may connect without authentication.
+    pub fn anonymous(&self) -> AllowAnonymous {
+        self.anonymous
+    }
+
+    /// Returns whether clients can authenticate, with a certificate, a password or a plugin.
+    pub fn supports_login(&self) -> bool {
+        let mut authenticators = self.authenticators.iter();
+        self.certificate_username.is_some() || authenticators.any(|one| one.has_users())
+    }
+
+    /// Returns whether the user name of a refused client may appear in logs. Plugins may accept a token as user name, so
+    /// with plugins the name is only logged if it is short and the client has sent other credentials.
+    pub fn may_log_username(&self, username: &str, has_credentials: bool) -> bool {
+        let mut authenticators = self.authenticators.iter();
+        has_credentials && username.len() <= MAX_PLAIN_USERNAME_BYTES
+            || authenticators.all(|authenticator| authenticator.may_log_usernames())
+    }
+
+    /// Returns whether the password file or a managed user decides about a request.
+    fn has_user_of(&self, request: &ConnectRequest) -> bool {
+        let user = request.username.as_deref();
+        request.authentication.is_none() && user.is_some_and(|it| self.has_user(it))
+    }
+
+    /// Applies [`AllowAnonymous`] to a client that no authenticator has accepted or refused.
+    fn authenticate_anonymous(&self, request: &ConnectRequest) -> Result<Grant, Denial> {
+        if request.authentication.is_some() {
+            return Err(Denial::BadMethod);
+        }
+        if request.username.is_some() && !self.authenticators.is_empty() {
+            return Err(Denial::BadCredentials);
+        }
+        if self.anonymous.admits(&request.peer) {
+            return Ok(Grant {
+                login: Login::Anonymous,
+                ..Grant::for_user(request.username.clone())
+            });
+        }
+        let local_only = self.anonymous == AllowAnonymous::LoopbackOnly;
+        Err(if local_only && request.peer.is_forwarded {
+            Denial::ForwardedByProxy
+        } else if local_only && request.peer.is_cross_origin_page {
+            Denial::CrossOriginPage
+        } else {
+            Denial::AnonymousDenied
+        })
+    }
+}
+
+impl AllowAnonymous {
+    fn admits(self, peer: &PeerIdentity) -> bool {
+        match self {
+            Self::Yes => true,
+            Self::No => false,
+            Self::LoopbackOnly => peer.is_local,
+        }
+    }
+}
+
+impl AuthExchange {
+    /// Passes the client's response to the authenticator that has requested it.
+    pub async fn resume(self, request: &ConnectRequest, data: Bytes) -> AuthOutcome {
+        let outcome = self.authenticator.resume(request, self.state, data).await;
+        AuthOutcome::from_authenticator(outcome, &self.authenticator, request)
+    }
+}
+
+impl AuthOutcome {
+    fn from_authenticator(
+        outcome: AuthenticatorOutcome,
+        authenticator: &Arc<dyn Authenticator>,
+        request: &ConnectRequest,
+    ) -> Self {
+        let plugin = || {
+            authenticator
+                .plugin_name()
+                .map(|name| format!("refused by plugin {name}"))
+        };
+        match outcome {
+            AuthenticatorOutcome::Granted(mut grant) => {
+                let is_password =
+                    request.authentication.is_none() && grant.username == request.username;
+                grant.login = match grant.login {
+                    Login::Unknown if is_password => Login::ExternalPassword,
+                    Login::Unknown => Login::ExternalToken,
+                    login => login,
+                };
+                Self::Granted(grant)
+            }
+            AuthenticatorOutcome::Denied(denial) => Self::Denied(denial, plugin()),
+            AuthenticatorOutcome::Continue { data, state } => Self::Continue(AuthExchange {
+                data,
+                state,
+                authenticator: Arc::clone(authenticator),
+            }),
+            // An authenticator returned `Next` in the middle of an enhanced authentication, which no other
+            // authenticator can continue.
+            AuthenticatorOutcome::Next => Self::Denied(Denial::BadMethod, plugin()),
+        }
+    }
+}
+
+fn certificate_outcome(
+    part: CertificateUsername,
+    certificate: Option<&Certificate>,
+) -> AuthOutcome {
+    let name = certificate.and_then(|certificate| match part {
+        CertificateUsername::CommonName => certificate.common_name.as_deref(),
+        CertificateUsername::Subject => Some(certificate.subject.as_str()),
+    });
+    match name {
+        // Ignores an empty name, and one with U+0000, which a user name can't contain [MQTT-1.5.4-2].
+        Some(name) if !name.is_empty() && !name.contains('\0') => AuthOutcome::Granted(Grant {
+            login: Login::Certificate,
+            ..Grant::for_user(Some(name.to_owned()))
+        }),
+        _ => {
+            debug!(
+                ?part,
+                "refusing a client, because its certificate is missing or has no valid user name in this part"
+            );
+            AuthOutcome::Denied(Denial::BadCredentials, None)
+        }
+    }
+}

@@ -1,0 +1,290 @@
+//! Applies a configuration to the listeners.
+//!
+//! Startup and each reload have two steps, so that a failure changes nothing. [`Listeners::stage`] checks all files and
+//! binds the new sockets whose ports are free. [`Listeners::apply`] replaces the running listeners. If a new listener
+//! needs the port of an old one, call [`Listeners::release_ports`] in between.
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use dunlin_auth::AccessPolicy;
+use dunlin_config::{Config, ListenerConfig};
+use dunlin_connection::{ListenerContext, WillRules};
+use dunlin_net::{ListenAddress, ListenerSettings};
+use tokio::task::JoinHandle;
+
+use super::Listeners;
+use super::acceptor::AcceptLimits;
+use super::open_listener::OpenListener;
+use super::running::{BoundListener, RunningListener, SocketPlan};
+use super::session_terms::SessionTerms;
+use super::staged::{StagedListener, StagedListeners, match_listeners};
+use crate::plugins::Plugins;
+use crate::wiring::{self, AccessFiles, AccessPaths};
+
+impl Listeners {
+    /// Reads the password and ACL files of a new configuration on another thread.
+    pub fn read_files(
+        &self,
+        config: &Config,
+    ) -> impl Future<Output = Result<AccessFiles, String>> + use<> {
+        // A running listener that the configuration removes stays as a closed one.
+        let closed: Vec<_> = self
+            .running
+            .iter()
+            .chain(&self.closed)
+            .map(|it| &it.listener)
+            .collect();
+        self.files.clone().reload(AccessPaths::new(config, &closed))
+    }
+
+    /// Checks the listeners of a new configuration, and binds new sockets unless a running listener uses their port.
+    /// Reads certificates again, even if the configuration is unchanged. The running listeners are not affected. At
+    /// startup, also starts to give restored sessions their read permissions: see
+    /// [`review_completion`](Listeners::review_completion).
+    ///
+    /// # Errors
+    /// A file is invalid, or a socket cannot be bound.
+    pub fn stage(
+        &self,
+        config: &Config,
+        plugins: &Plugins,
+        files: &AccessFiles,
+    ) -> Result<StagedListeners, String> {
+        let before: Vec<_> = self.running.iter().map(|one| &one.listener).collect();
+        let kept = match_listeners(&before, &config.listeners);
+        let ends = |index: &usize| !kept.contains(&Some(*index));
+        let ending: Vec<_> = (0..before.len()).filter(ends).collect();
+        let stage = |(listener, kept): (&ListenerConfig, &Option<usize>)| {
+            let socket_plans = self.socket_plans(config, plugins, files, listener)?;
+            if let Some(index) = *kept {
+                return Ok(StagedListener::Keep(index, listener.clone(), socket_plans));
+            }
+            let is_taken = |index: &usize| self.running[*index].has_port_of(listener);
+            if ending.iter().any(is_taken) {
+                return Ok(StagedListener::Deferred(listener.clone(), socket_plans));
+            }
+            BoundListener::bind(listener, socket_plans, &self.shared.inherited)
+                .map(StagedListener::Bound)
+        };
+        let next = config.listeners.iter().zip(&kept).map(stage);
+        let staged = StagedListeners {
+            next: next.collect::<Result<_, String>>()?,
+            limits: AcceptLimits::from_config(config),
+        };
+        if self.generation == 0 {
+            self.review.request(SessionTerms {
+                listeners: Some(staged.contexts()),
+                ..SessionTerms::default()
+            });
+        }
+        Ok(staged)
+    }
+
+    /// Closes the running listeners whose ports the new configuration in `staged` needs for other listeners. Wait for
+    /// the returned tasks, then call [`apply`](Listeners::apply).
+    pub fn release_ports(&mut self, staged: &StagedListeners) -> Vec<JoinHandle<()>> {
+        let must_close = |index: &usize| staged.must_release_port(*index, &self.running[*index]);
+        let close: Vec<_> = (0..self.running.len()).filter(must_close).collect();
+        let close = close.into_iter();
+        close
+            .flat_map(|index| self.running[index].release_port())
+            .collect()
+    }
+
+    /// Replaces the running listeners by those of a new configuration. If a reload has changed users or access rules,
+    /// starts to apply them to all sessions: see [`review_completion`](Listeners::review_completion).
+    ///
+    /// # Errors
+    /// A listener could not be bound to a released port. The previous listeners are then reopened, if possible.
+    pub fn apply(
+        &mut self,
+        config: &Config,
+        staged: StagedListeners,
+        plugins: Plugins,
+        files: AccessFiles,
+    ) -> Result<(), String> {
+        let contexts = staged.contexts();
+        self.closed.retain(|closed| closed.connections() > 0);
+        let needs_review = self.generation > 0 && !self.keeps_access(&staged);
+        let opened = self.replace_running(staged)?;
+        (self.plugins, self.files) = (plugins, files);
+        self.update_closed(config);
+        self.shared.router.set_will_access(Arc::new(WillRules {
+            listeners: contexts.clone(),
+            is_clustered: self.shared.router.cluster().is_some(),
+            admissions: self.shared.admissions.clone(),
+        }));
+        if needs_review {
+            self.review.request(SessionTerms {
+                listeners: Some(contexts),
+                policies: self.connection_policies(),
+            });
+        }
+        self.withhold_unauthorized();
+        opened.iter().for_each(OpenListener::log);
+        let is_used =
+            |address: &ListenAddress| self.running.iter().any(|it| it.has_address(address));
+        self.shared.inherited.warn_unused(is_used);
+        Ok(())
+    }
+
+    /// Applies the access rules and limits of a new configuration to connections whose listener was closed. Keeps the
+    /// old ones if the new rules are invalid or contain fewer checks.
+    fn update_closed(&mut self, config: &Config) {
+        self.closed.retain(|closed| closed.connections() > 0);
+        for closed in &mut self.closed {
+            let listener = &closed.listener;
+            let (plugins, logins) = (&self.plugins, &self.logins);
+            let access = wiring::load_access_policy(
+                config,
+                listener,
+                plugins,
+                &self.files,
+                logins,
+                self.generation,
+            );
+            let access = access.map(|access| access.with_managed(&self.managed.managed));
+            let before = closed.access();
+            // The new configuration may have fewer rules and plugins for the closed listener. Its clients must not get
+            // more rights that way, so keep the old rules.
+            let is_less = |access: &AccessPolicy| {
+                before.is_some_and(|before| access.has_fewer_checks_than(&before))
+            };
+            let access = match access {
+                Ok(access) if is_less(&access) => {
+                    Err("the new configuration has fewer rules for them".into())
+                }
+                access => access,
+            };
+            match access {
+                Ok(access) => {
+                    closed.update_rules(access, wiring::connection_limits(config, listener))
+                }
+                Err(error) => tracing::warn!(
+                    listener = listener.label(),
+                    error,
+                    "cannot apply new access rules to clients of a closed listener, keeping the old ones; \
+                     disconnect these clients or fix the configuration"
+                ),
+            }
+        }
+    }
+
+    /// Returns whether a new configuration has the same listeners, users and access rules as the current one.
+    fn keeps_access(&self, staged: &StagedListeners) -> bool {
+        let is_same = |(running, next): (&RunningListener, &Arc<ListenerContext>)| {
+            running.context().is_some_and(|current| {
+                (&current.name, &current.key) == (&next.name, &next.key)
+                    && next.access.load().is_equivalent(&current.access.load())
+            })
+        };
+        let is_kept = |(index, next): (usize, &StagedListener)| matches!(next, StagedListener::Keep(its, ..) if *its == index);
+        self.closed.is_empty()
+            && self.running.len() == staged.next.len()
+            && staged.next.iter().enumerate().all(is_kept)
+            && self.running.iter().zip(&staged.contexts()).all(is_same)
+    }
+
+    /// Replaces the running listeners by those of a new configuration, and returns the listeners that were opened.
+    fn replace_running(
+        &mut self,
+        mut staged: StagedListeners,
+    ) -> Result<Vec<OpenListener>, String> {
+        if let Err(error) = staged.bind_deferred(&self.shared.inherited) {
+            return Err(self.restore_released(&staged, error));
+        }
+        debug_assert!(
+            !staged.is_waiting_for_ports(),
+            "all listeners are bound before they replace the running ones"
+        );
+        let mut opened = Vec::new();
+        let mut before: Vec<_> = self.running.drain(..).map(Some).collect();
+        for next in staged.next {
+            match next {
+                StagedListener::Keep(index, listener, socket_plans) => {
+                    if let Some(mut running) = before[index].take() {
+                        running.reconfigure(&listener, socket_plans);
+                        self.running.push(running);
+                    }
+                }
+                StagedListener::Bound(bound) => {
+                    let running = RunningListener::start(bound, &self.shared);
+                    opened.extend(running.describe());
+                    self.running.push(running);
+                }
+                StagedListener::Deferred(..) => {}
+            }
+        }
+        for mut closed in before.into_iter().flatten() {
+            closed.close();
+            tracing::info!(listener = closed.listener.label(), "listener closed");
+            self.closed.push(closed);
+        }
+        self.shared.set_limits(staged.limits);
+        self.generation += 1;
+        Ok(opened)
+    }
+
+    /// Reopens the listeners that [`release_ports`](Listeners::release_ports) has closed. Returns `error`, extended by
+    /// the reason if a listener can't be reopened.
+    fn restore_released(&mut self, staged: &StagedListeners, mut error: String) -> String {
+        for (index, running) in self.running.iter_mut().enumerate() {
+            if staged.must_release_port(index, running)
+                && let Err(lost) = running.reopen(&self.shared)
+            {
+                error +=
+                    &format!("; cannot reopen the previous listener: {lost}; restart the broker");
+            }
+        }
+        error
+    }
+
+    fn socket_plans(
+        &self,
+        config: &Config,
+        plugins: &Plugins,
+        files: &AccessFiles,
+        listener: &ListenerConfig,
+    ) -> Result<Vec<SocketPlan>, String> {
+        let plan = |settings: ListenerSettings| {
+            let context = self.context(config, plugins, files, listener, &settings)?;
+            Ok((settings, context))
+        };
+        let sockets = wiring::socket_settings(config, listener)?;
+        sockets.into_iter().map(plan).collect()
+    }
+
+    fn context(
+        &self,
+        config: &Config,
+        plugins: &Plugins,
+        files: &AccessFiles,
+        listener: &ListenerConfig,
+        settings: &ListenerSettings,
+    ) -> Result<Arc<ListenerContext>, String> {
+        let transport = wiring::load_transport(listener, settings)?;
+        let (logins, generation) = (&self.logins, self.generation + 1);
+        let access =
+            wiring::load_access_policy(config, listener, plugins, files, logins, generation)?;
+        let access = access.with_managed(&self.managed.managed);
+        let context = Arc::new(ListenerContext {
+            name: listener.label().into(),
+            key: key(config, listener),
+            transport,
+            options: ArcSwap::from_pointee(wiring::server_options(config, listener)),
+            access: ArcSwap::from_pointee(access),
+            limits: ArcSwap::from_pointee(wiring::connection_limits(config, listener)),
+        });
+        self.managed.register(&context);
+        Ok(context)
+    }
+}
+
+fn key(config: &Config, listener: &ListenerConfig) -> Arc<str> {
+    let is_it = |other: &ListenerConfig| std::ptr::eq(other, listener);
+    match listener.name.as_str() {
+        "" => format!("#{}", config.listeners.iter().position(is_it).unwrap_or(0)).into(),
+        name => name.into(),
+    }
+}
