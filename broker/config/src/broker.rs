@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::remote_systems::RemoteSystems;
-use crate::schema::declare::section;
+use crate::schema::declare::{choices, section};
 use crate::schema::scalar::{Scalar, setting_from_scalar};
 use crate::schema::tree::Value;
 use crate::sections::access::AccessConfig;
@@ -12,11 +12,10 @@ use crate::sections::admin::AdminConfig;
 use crate::sections::bans::BansConfig;
 use crate::sections::cluster::ClusterConfig;
 use crate::sections::limits::LimitsConfig;
-use crate::sections::listener::ListenerConfig;
+use crate::sections::listener::{Durability, ListenerConfig};
 use crate::sections::logging::LoggingConfig;
 use crate::sections::opentelemetry::OpenTelemetryConfig;
 use crate::sections::plugin::PluginConfig;
-use crate::sections::storage::{Durability, StoreKind};
 
 section! {
     /// Configuration of the broker. Without a configuration file, Dunlin listens for MQTT on port
@@ -136,5 +135,15 @@ section! {
     pub struct SysConfig {
         /// Interval for publishing the `$SYS` topics; `"0s"` disables them.
         pub interval: Duration = Duration::from_secs(10); 0..=86_400_000,
+    }
+}
+
+choices! {
+    /// Storage location of sessions and retained messages.
+    pub enum StoreKind {
+        /// Files in `data_dir`, which survive restarts.
+        Disk = "disk",
+        /// Memory only. A restart deletes all sessions and messages.
+        Memory = "memory",
     }
 }

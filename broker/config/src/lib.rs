@@ -39,7 +39,7 @@ pub mod schema;
 mod sections;
 mod snapshot;
 
-pub use broker::{Config, SessionsConfig, SysConfig, WorkerCount};
+pub use broker::{Config, SessionsConfig, StoreKind, SysConfig, WorkerCount};
 pub use diff::{ConfigDiff, SettingChange};
 pub use fallback::AcceptedConfig;
 pub use load::{LoadedConfig, load, load_leniently, load_without_file_checks};
@@ -50,11 +50,12 @@ pub use sections::admin::{AdminConfig, AdminRole, AdminToken};
 pub use sections::bans::BansConfig;
 pub use sections::cluster::ClusterConfig;
 pub use sections::limits::{EffectiveLimits, LimitsConfig, MachineResources, MemoryBudget};
-pub use sections::listener::{ListenerConfig, Protocol, ProxyTls, TlsConfig, WebSocketConfig};
+pub use sections::listener::{
+    Durability, ListenerConfig, Protocol, ProxyTls, TlsConfig, WebSocketConfig,
+};
 pub use sections::logging::{LogDestination, LogFormat, LogLevel, LoggingConfig};
 pub use sections::opentelemetry::{OpenTelemetryConfig, OtlpProtocol};
 pub use sections::plugin::{KeySetConfig, OnFailure, PluginConfig, PluginGrants, PluginLimits};
-pub use sections::storage::{Durability, StoreKind};
 pub use snapshot::{ConfigSnapshot, FileCopies};
 
 pub use crate::remote_systems::connector::ConnectorConfig;
@@ -68,5 +69,5 @@ pub use crate::schema::diagnostic::{Diagnostic, InvalidConfig};
 pub use crate::schema::digest::Sha256Digest;
 pub use crate::schema::freeform::FreeformTable;
 pub use crate::schema::quantity::ByteSize;
-pub use crate::schema::secret::Secret;
+pub use crate::schema::tree::Secret;
 pub use crate::schema::versions::{MqttVersion, TlsVersion};

@@ -1,9 +1,8 @@
 //! Converts configurations to TOML.
 
 use crate::Config;
-use crate::schema::secret::MASK;
 use crate::schema::setting::Setting;
-use crate::schema::tree::{Node, Value};
+use crate::schema::tree::{MASK, Node, Value};
 
 /// Formats a configuration as TOML. Keys with default values are omitted, and secrets are masked.
 /// Without secrets, the TOML parses to the same configuration.

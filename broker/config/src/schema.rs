@@ -13,7 +13,7 @@
 //!  checker                                 reports problems that involve several keys
 //!  key_reference  raw_config
 //!  diagnostic  text_file
-//!  tree  secret                            untyped values with the places where they were written
+//!  tree                                    untyped values with the places where they were written
 //! ```
 //!
 //! Each module only uses those below it. Start reading at [`declare`].
@@ -30,7 +30,6 @@ pub mod quantity;
 pub mod raw_config;
 pub mod scalar;
 mod secrecy;
-pub mod secret;
 pub mod setting;
 pub mod text_file;
 pub mod tree;

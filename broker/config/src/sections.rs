@@ -9,4 +9,3 @@ pub mod listener;
 pub mod logging;
 pub mod opentelemetry;
 pub mod plugin;
-pub mod storage;

@@ -6,7 +6,7 @@ use dunlin_config::{ConfigRequest, FileCopies};
 use dunlin_store::Preload;
 use dunlin_subsystems::listeners::InheritedSockets;
 use dunlin_subsystems::logging::{self, LogHandle};
-use dunlin_subsystems::process::open_files;
+use dunlin_subsystems::process::machine;
 use dunlin_subsystems::process::signals::Signals;
 use dunlin_subsystems::process::supervisor::Supervisor;
 use dunlin_subsystems::{cluster, wiring};
@@ -67,7 +67,7 @@ fn run_broker(
 ) -> Result<(), String> {
     let read = FileWatch::new(&initial.loaded);
     let inherited = InheritedSockets::from_env();
-    open_files::raise_limit(wiring::effective_limits(&initial.loaded.config).connections);
+    machine::raise_file_limit(wiring::effective_limits(&initial.loaded.config).connections);
     let runtime = Builder::new_current_thread()
         .enable_all()
         .build_local(LocalOptions::default())

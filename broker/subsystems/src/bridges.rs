@@ -8,7 +8,6 @@ mod replaceable;
 mod running;
 mod session;
 mod starting;
-mod stats;
 
 use std::cell::RefCell;
 use std::convert::Infallible;
@@ -29,10 +28,10 @@ use crate::plugins::Plugins;
 use crate::wiring;
 pub use prepared::{PreparedSystem, prepare};
 use removed::QueuedMessages;
+pub use running::BridgeStats;
 use running::RunningSystem;
 use session::{SystemSession, systems_with_sessions};
 pub use starting::StartingBridges;
-pub use stats::BridgeStats;
 
 /// Interval at which a process checks whether it may end the sessions of remote systems that are no longer configured.
 const ORPHAN_CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -42,7 +42,6 @@ mod port;
 mod problems;
 mod removal;
 mod replication;
-mod restart;
 mod returning;
 mod start;
 mod status;

@@ -4,7 +4,6 @@
 //! Builds without the feature `plugins` use `disabled.rs` instead, which has the same interface.
 
 mod connector;
-mod digest;
 mod loaded;
 mod mapper;
 mod requests;

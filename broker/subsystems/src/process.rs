@@ -3,7 +3,6 @@
 pub mod allocator;
 pub mod instance_channel;
 pub mod machine;
-pub mod open_files;
 pub mod pid_file;
 pub mod signals;
 #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]

@@ -7,9 +7,8 @@ use crate::schema::address::ListenAddress;
 use crate::schema::checker::Checker;
 use crate::sections::access::AnonymousAccess;
 use crate::sections::listener::{
-    ListenerConfig, Protocol, ProxyTls, QuicConfig, TlsConfig, WebSocketConfig,
+    Durability, ListenerConfig, Protocol, ProxyTls, QuicConfig, TlsConfig, WebSocketConfig,
 };
-use crate::sections::storage::Durability;
 
 pub fn check(config: &Config, checker: &mut Checker<'_>) {
     for (index, listener) in config.listeners.iter().enumerate() {

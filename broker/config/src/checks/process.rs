@@ -1,12 +1,11 @@
 //! Checks of the settings for the whole process, the admin address and the cluster.
 
-use crate::broker::Config;
+use crate::broker::{Config, StoreKind};
 use crate::schema::checker::Checker;
-use crate::schema::secret::Secret;
+use crate::schema::tree::Secret;
 use crate::sections::admin::AdminConfig;
 use crate::sections::cluster::ClusterConfig;
 use crate::sections::logging::LogDestination;
-use crate::sections::storage::StoreKind;
 
 /// Minimum length of `cluster.secret` in characters.
 const SECRET_MIN: usize = 32;

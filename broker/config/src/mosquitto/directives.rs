@@ -10,7 +10,6 @@ mod directive;
 mod listener;
 mod logging;
 pub mod persistence;
-mod tls;
 
 pub use directive::{Directive, Treatment};
 

@@ -5,10 +5,9 @@ use std::path::{Path, PathBuf};
 use serde_json::{Map, Number, Value as Json};
 
 use super::secrecy::Secrecy;
-use super::secret::MASK;
 use super::setting::{Reader, Setting};
 use super::text_file::read_secret_file;
-use super::tree::{Node, Value, sorted_by_key};
+use super::tree::{MASK, Node, Value, sorted_by_key};
 
 /// Table with arbitrary keys, such as the settings of a plugin.
 #[derive(Clone, Debug, Default)]

@@ -4,9 +4,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
-use super::secret::Secret;
 use super::setting::Reader;
-use super::tree::{Node, Value};
+use super::tree::{Node, Secret, Value};
 
 /// Setting that is written as a single word, number or boolean.
 pub trait Scalar: Clone {

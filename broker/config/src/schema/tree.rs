@@ -8,8 +8,6 @@ use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::secret::{MASK, Secret};
-
 /// Place where a configuration value was written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
@@ -285,6 +283,31 @@ impl Node {
             }
             (PathStep::Key(_), _) => Err(InsertError::NotATable),
         }
+    }
+}
+
+/// Text that replaces secrets when a configuration is displayed.
+pub const MASK: &str = "(secret)";
+
+/// Secret text. It never appears in logs, errors or the output of `dunlin check`.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Secret(String);
+
+impl Secret {
+    /// Creates a secret from its text.
+    pub fn new(text: impl Into<String>) -> Self {
+        Secret(text.into())
+    }
+
+    /// Returns the secret itself.
+    pub fn reveal(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Secret(..)")
     }
 }
 

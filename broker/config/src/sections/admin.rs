@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use crate::schema::declare::{choices, section};
 use crate::schema::quantity::ByteSize;
-use crate::schema::secret::Secret;
+use crate::schema::tree::Secret;
 
 section! {
     /// Settings for the dashboard, metrics, health checks and HTTP API.

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::schema::declare::section;
-use crate::schema::secret::Secret;
+use crate::schema::tree::Secret;
 
 section! {
     /// Cluster settings. A node belongs to a cluster once it has joined one or `dunlin cluster

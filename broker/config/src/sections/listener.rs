@@ -6,7 +6,6 @@ use std::time::Duration;
 use dunlin_net::AddressRange;
 
 use super::access::AccessOverrides;
-use super::storage::Durability;
 use crate::schema::address::ListenAddress;
 use crate::schema::collection::Override;
 use crate::schema::declare::{choices, section};
@@ -174,5 +173,16 @@ section! {
         /// is trusted to contain the client's address. The header is ignored for other clients.
         /// Clients behind a proxy never count as local for `allow_anonymous`.
         pub proxies: Vec<AddressRange> = Vec::new(),
+    }
+}
+
+choices! {
+    /// Condition under which a message counts as stored.
+    pub enum Durability {
+        /// Data counts as stored after it has been synced to disk.
+        Fsync = "fsync",
+        /// Data counts as stored after it has been written to the operating system, before it is
+        /// synced to disk.
+        Os = "os",
     }
 }

@@ -8,7 +8,7 @@ use crate::schema::declare::{choices, section};
 use crate::schema::digest::Sha256Digest;
 use crate::schema::freeform::FreeformTable;
 use crate::schema::quantity::ByteSize;
-use crate::schema::secret::Secret;
+use crate::schema::tree::Secret;
 
 section! {
     /// A plugin. Authentication plugins run after the password file, ACL plugins in addition to the

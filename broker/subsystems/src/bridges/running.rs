@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use dunlin_auth::ManagedAccess;
-use dunlin_bridge::{RemoteSystem, SkipOutcome, SystemStatus};
+use dunlin_bridge::{RemoteSystem, SkipOutcome, StatusSnapshot, SystemStatus};
 use dunlin_config::Config;
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
@@ -15,13 +15,29 @@ use tokio::time::sleep;
 use super::prepared::{SystemInstance, SystemSpec};
 use super::replaceable::ReplaceableMapper;
 use super::session::SystemSession;
-use super::stats::BridgeStats;
 use crate::cluster::Cluster;
 use crate::internal_connections::{ConnectionTerms, Connector};
 
 /// Interval at which a remote system checks whether this node may run it, while it waits for another node of the
 /// cluster.
 const CLAIM_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Current statistics of a remote system.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BridgeStats {
+    /// Name of the remote system in the configuration.
+    pub name: String,
+    /// Kind of the remote system, such as `webhook`.
+    pub kind: &'static str,
+    /// Address of the remote system, without secrets.
+    pub address: String,
+    /// Topic filters in this broker on which messages are exchanged.
+    pub topics: Vec<String>,
+    /// Topic on which skipped messages are published.
+    pub dead_letter_topic: Option<String>,
+    /// Connections and traffic.
+    pub status: StatusSnapshot,
+}
 
 /// A remote system that was started on this node. Dropping it stops the remote system.
 pub struct RunningSystem {

@@ -10,7 +10,7 @@ use dunlin_router::Router;
 use tokio::time::{sleep, timeout};
 
 use super::instances::Instances;
-use super::restart::restart;
+use super::removal::restart;
 
 /// Interval at which the state of other nodes is checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);

@@ -1,12 +1,12 @@
 //! Removal of this node from its cluster.
 
+use std::os::unix::process::CommandExt;
+use std::process::Command;
 use std::time::Duration;
 
 use dunlin_config::LoadedConfig;
 use dunlin_node::{Node, is_other_instance, retire};
 use tokio::time::sleep;
-
-use super::restart::restart;
 
 /// Interval at which a node checks whether it was removed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -39,4 +39,13 @@ pub fn rejoin(loaded: &LoadedConfig) -> Result<(), String> {
     retire(data).map_err(|error| format!("data_dir: {error}"))?;
     restart();
     Ok(())
+}
+
+/// Replaces this process with a new instance of the same program.
+pub fn restart() {
+    let error = Command::new("/proc/self/exe")
+        .args(std::env::args_os().skip(1))
+        .exec();
+    tracing::error!(%error, "cannot restart this process, exiting");
+    std::process::exit(1);
 }

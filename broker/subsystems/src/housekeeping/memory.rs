@@ -8,7 +8,7 @@ use dunlin_config::Config;
 use dunlin_router::{Dispatch, MemoryBudget, MemoryPressure, Router};
 use tokio::time::Instant;
 
-use super::interval::every;
+use super::sessions::every;
 use crate::process::allocator;
 use crate::process::usage::{budgeted_memory_bytes, resident_memory_bytes};
 use crate::wiring;

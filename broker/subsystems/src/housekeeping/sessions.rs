@@ -7,9 +7,7 @@ use std::time::Duration;
 
 use dunlin_router::{Dispatch, Router};
 use tokio::task::yield_now;
-use tokio::time::sleep;
-
-use super::interval::every;
+use tokio::time::{Interval, MissedTickBehavior, interval, sleep};
 
 /// Interval at which session expiry and delayed wills are processed.
 const SESSION_INTERVAL: Duration = Duration::from_millis(100);
@@ -46,4 +44,12 @@ pub async fn expire_retained(router: Arc<Router>) {
         tick.tick().await;
         from = router.sweep_retained(router.now(), from);
     }
+}
+
+/// Returns a timer that ticks at once and then after each `period`. If a tick is late, the following ones are delayed,
+/// too.
+pub(super) fn every(period: Duration) -> Interval {
+    let mut tick = interval(period);
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    tick
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use dunlin_router::Router;
 use dunlin_time::Clock;
 
-use super::interval::every;
+use super::sessions::every;
 use crate::storage::Storage;
 
 /// Interval at which free disk space is checked.

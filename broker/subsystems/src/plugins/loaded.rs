@@ -1,7 +1,8 @@
 //! The loaded plugins.
 
 use std::cell::{Cell, OnceCell, RefCell};
-use std::path::PathBuf;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -14,10 +15,10 @@ use dunlin_plugins::{
     PluginSettings,
 };
 use dunlin_router::{Dispatch, Router};
+use sha2::{Digest, Sha256};
 use tokio::task::spawn_local;
 
 use super::connector::PluginConnector;
-use super::digest::{file_digest, hex};
 use super::mapper::PluginMapper;
 use super::requests::{PluginRequests, execute_requests, request_channel};
 use super::settings::{connector_settings, plugin_settings};
@@ -358,4 +359,15 @@ fn code_cache(config: &Config, is_failover: bool) -> Option<PathBuf> {
     let data_dir = config.data_dir.ancestors().nth(levels_up)?;
     let has_data_dir = config.store == StoreKind::Disk && config.data_dir.is_dir();
     has_data_dir.then(|| data_dir.join("plugins"))
+}
+
+/// Returns the digest of a file, or `None` if the file can't be read.
+fn file_digest(path: &Path) -> Option<[u8; 32]> {
+    let bytes = fs::read(path).ok()?;
+    Some(Sha256::digest(bytes).into())
+}
+
+/// Formats a digest in hexadecimal.
+pub fn hex(digest: &[u8]) -> String {
+    digest.iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -10,7 +10,7 @@ use dunlin_plugins::{
     replay,
 };
 
-use super::digest::hex;
+use super::loaded::hex;
 use super::settings::{connector_settings, plugin_settings};
 
 /// Takes the place of the broker while a plugin is tested, and ignores the plugin's requests.

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use dunlin_config::MachineResources;
-use rustix::process::{Resource, getrlimit};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Detects how much memory and how many open files and cores the broker may use. Lower limits of the process's control
 /// group apply.
@@ -69,6 +69,31 @@ pub fn proc_bytes(file: &str, key: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(key))?;
     let number: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
     Some(number * 1024)
+}
+
+/// Number of files reserved for listeners, logs, the store and admin requests.
+const RESERVED_FILES: u64 = 256;
+
+/// Raises the soft limit of open files to the hard limit. Warns if the hard limit is too low for `limits.connections`.
+pub fn raise_file_limit(connections: Option<u32>) {
+    let limit = getrlimit(Resource::Nofile);
+    let wanted = Rlimit {
+        current: limit.maximum,
+        maximum: limit.maximum,
+    };
+    if let Err(error) = setrlimit(Resource::Nofile, wanted) {
+        tracing::warn!(%error, "cannot raise the limit of open files, which limits the number of connections");
+    }
+    let (Some(files), Some(connections)) = (getrlimit(Resource::Nofile).current, connections)
+    else {
+        return;
+    };
+    if files < u64::from(connections) + RESERVED_FILES {
+        tracing::warn!(
+            "limits.connections is {connections} and the broker needs {RESERVED_FILES} more files, but the process can open only \
+             {files} files; raise LimitNOFILE or ulimit -n, or lower limits.connections"
+        );
+    }
 }
 
 #[cfg(test)]

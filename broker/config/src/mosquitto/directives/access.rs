@@ -8,7 +8,7 @@ use Scope::{Global, Listener, Security};
 use Treatment::{Handler, Key, Refused};
 
 use super::directive::{Directive, Treatment, row};
-use super::tls::PSK_UNSUPPORTED;
+use super::listener::PSK_UNSUPPORTED;
 use crate::mosquitto::arguments::{ArgumentKind, parse_bool};
 use crate::mosquitto::lines::Line;
 use crate::mosquitto::translation::{BuiltInPlugin, Scope, Translation};

@@ -5,7 +5,7 @@ use Scope::{Bridge, Global};
 use Treatment::{Handler, Ignored, Key, Refused};
 
 use super::directive::{Directive, Treatment, row};
-use super::tls::{CIPHERS_IGNORED, TLS_VERSIONS};
+use super::listener::{CIPHERS_IGNORED, TLS_VERSIONS};
 use crate::mosquitto::arguments::{ArgumentKind, Word, parse_bool, parse_integer};
 use crate::mosquitto::lines::{Line, words};
 use crate::mosquitto::translation::bridge::{BridgeDraft, valid_name};

@@ -9,7 +9,7 @@ use dunlin_topic::TopicName;
 use crate::schema::collection::Override;
 use crate::schema::declare::{choices, section};
 use crate::schema::quantity::ByteSize;
-use crate::schema::secret::Secret;
+use crate::schema::tree::Secret;
 use crate::schema::versions::{MqttVersion, TlsVersion};
 
 section! {

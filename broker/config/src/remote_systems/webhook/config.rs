@@ -7,7 +7,7 @@ use crate::schema::collection::Auto;
 use crate::schema::declare::{choices, section};
 use crate::schema::freeform::FreeformTable;
 use crate::schema::quantity::ByteSize;
-use crate::schema::secret::MASK;
+use crate::schema::tree::MASK;
 
 choices! {
     /// Structure of the body of a webhook request.
