@@ -15,6 +15,7 @@ use self::line::{Directive, parse_line};
 pub use self::rule::{AclRule, RuleAccess, RuleClients};
 use self::subscriptions::{SubscribeRule, SubscribeRules};
 pub(crate) use self::table::{RuleTable, RuleTableBuilder};
+use crate::rules::InvalidFilter;
 use crate::{
     AccessRequest, AccessResponse, Action, Authorizer, Coverage, Decision, Explanation, FileError,
     Principal, RequestedSubscription,
@@ -105,18 +106,19 @@ impl AclFile {
         let mut user: Option<&str> = None;
         for (number, line) in meaningful_lines(text) {
             let at = |problem| FileError::at_line(file, number, problem);
+            let invalid = |error: InvalidFilter| at(error.to_string());
             match parse_line(line).map_err(at)? {
                 Directive::User(name) => user = Some(name),
                 Directive::Topic(access, topic) => {
-                    let rule = Rule::topic(access, topic).map_err(at)?;
+                    let rule = Rule::topic(access, topic).map_err(invalid)?;
                     table.add_own(user, rule.with_line(number));
                 }
                 Directive::Pattern(access, topic) => {
-                    let rule = Rule::pattern(access, topic).map_err(at)?;
+                    let rule = Rule::pattern(access, topic).map_err(invalid)?;
                     table.add_pattern(rule.with_line(number));
                 }
                 Directive::TopicPattern(access, topic) => {
-                    let rule = Rule::pattern(access, topic).map_err(at)?;
+                    let rule = Rule::pattern(access, topic).map_err(invalid)?;
                     table.add_own(user, rule.with_line(number));
                 }
                 Directive::Subscribe(word, filter) => {

@@ -1,7 +1,7 @@
 //! Cache of recent access decisions of one connection.
 
 use dunlin_time::Monotonic;
-use dunlin_topic::{TopicFilter, TopicName};
+use dunlin_topic::{TopicFilterBuf, TopicName};
 
 use crate::{AccessPolicy, AccessRequest, AccessResponse, Action, Decision, Principal, Validity};
 
@@ -36,7 +36,7 @@ struct Entry {
     /// Topic name for which the decision was last used. Comparing it is cheaper than matching `scope`.
     topic: String,
     /// Topic filter for which the decision is valid, if it isn't limited to one topic.
-    scope: Option<Box<str>>,
+    scope: Option<TopicFilterBuf>,
     action: Action,
     allowed: bool,
     /// Time at which the decision expires, or `None` if it is valid until the epoch of the policy changes.
@@ -154,14 +154,14 @@ impl DecisionCache {
             Validity::Once => return,
             Validity::UntilEpoch => (None, None),
             Validity::For { duration, scope } => {
-                let includes_topic = scope.as_deref().is_some_and(|scope| {
-                    TopicFilter::new(scope).is_ok_and(|scope| scope.matches(request.topic))
-                });
-                (Some(now + duration), scope.filter(|_| includes_topic))
+                let scope = scope
+                    .filter(|scope| scope.len() <= MAX_TOPIC_BYTES)
+                    .and_then(|scope| TopicFilterBuf::new(scope).ok())
+                    .filter(|scope| scope.as_filter().matches(request.topic));
+                (Some(now + duration), scope)
             }
         };
         let topic = request.topic.as_str();
-        let scope = scope.filter(|scope| scope.len() <= MAX_TOPIC_BYTES);
         if topic.len() > MAX_TOPIC_BYTES && scope.is_none() {
             return;
         }
@@ -192,8 +192,7 @@ impl Entry {
         let Some(scope) = &self.scope else {
             return false;
         };
-        self.is_valid(action, now)
-            && TopicFilter::new(scope).is_ok_and(|scope| scope.matches(topic))
+        self.is_valid(action, now) && scope.as_filter().matches(topic)
     }
 
     fn is_valid(&self, action: Action, now: Monotonic) -> bool {

@@ -73,12 +73,13 @@ pub(crate) fn read_text(file: &Path, max_bytes: u64) -> Result<String, FileError
     let decoded =
         decoded.ok_or_else(|| FileError::new(file, "not a text file; save it as UTF-8"))?;
     if let Some(line) = decoded.latin_1_line {
-        let warning = FileError::at_line(file, line, DecodedText::LATIN_1_WARNING);
-        tracing::warn!("{warning}");
+        let problem = FileError::at_line(file, line, DecodedText::LATIN_1_WARNING);
+        tracing::warn!(%problem, "a password or ACL file has the wrong encoding, using it anyway");
     }
     // Such a line is often valid but means something else: `topic deny a` with a no-break space denies nothing.
     if let Some((line, problem)) = find_invisible(&decoded.text) {
-        tracing::warn!("{}", FileError::at_line(file, line, problem));
+        let problem = FileError::at_line(file, line, problem);
+        tracing::warn!(%problem, "a line of a password or ACL file may not mean what it shows");
     }
     Ok(decoded.text)
 }

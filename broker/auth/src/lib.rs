@@ -66,11 +66,11 @@ pub use file::FileError;
 pub use filter::{FilterOutcome, PublishFilter, PublishedMessage, Replacement};
 pub use invisible::{describe_invisible, find_invisible, is_invisible};
 pub use login::{Login, LoginStatus, UserGeneration};
-pub use managed::ManagedAccess;
+pub use managed::{ManagedAccess, ManagedError};
 pub use password::{
-    HashError, HashingBacklog, HashingPool, PasswordAuthenticator, PasswordFile,
+    HashError, HashingBacklog, HashingPool, InvalidHash, PasswordAuthenticator, PasswordFile,
     PasswordFileChange, PasswordHash, delete_user, hash_password, set_password,
 };
 pub use principal::{Principal, PrincipalDetails};
 pub use request::{AccessRequest, Action, Coverage, Decision, RequestedSubscription};
-pub use rules::{GrantedRules, Permission};
+pub use rules::{GrantedRules, InvalidFilter, Permission};

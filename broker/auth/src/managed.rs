@@ -4,9 +4,20 @@ use std::sync::Arc;
 
 use crate::acl::{RuleTable, RuleTableBuilder};
 use crate::{
-    AclFile, AclRule, HashingPool, PasswordAuthenticator, PasswordFile, PasswordHash, RuleClients,
-    UserGeneration,
+    AclFile, AclRule, HashError, HashingPool, InvalidFilter, InvalidHash, PasswordAuthenticator,
+    PasswordFile, PasswordHash, RuleClients, UserGeneration,
 };
+
+/// Reason why managed users or rules cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum ManagedError {
+    #[error("user {0:?}: {1}")]
+    User(String, InvalidHash),
+    #[error("rule {0}: {1}")]
+    Rule(u32, InvalidFilter),
+    #[error(transparent)]
+    Hash(#[from] HashError),
+}
 
 /// Managed users and rules, which [`AccessPolicy::with_managed`](crate::AccessPolicy::with_managed) adds to those of
 /// the configured files. Cheap to clone.
@@ -35,13 +46,13 @@ impl ManagedAccess {
         self,
         users: impl Iterator<Item = (&'a str, &'a str, UserGeneration)>,
         pool: Arc<HashingPool>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ManagedError> {
         let parse = |(name, hash, generation)| match PasswordHash::parse(hash) {
             Ok(hash) => Ok((name, hash, generation)),
-            Err(problem) => Err(format!("user {name:?}: {problem}")),
+            Err(problem) => Err(ManagedError::User(String::from(name), problem)),
         };
         let users = PasswordFile::from_hashes(users.map(parse).collect::<Result<_, _>>()?);
-        let users = PasswordAuthenticator::new(users, pool).map_err(|error| error.to_string())?;
+        let users = PasswordAuthenticator::new(users, pool)?;
         Ok(Self {
             users: Some(Arc::new(users.into_managed())),
             ..self
@@ -55,11 +66,11 @@ impl ManagedAccess {
     pub fn with_rules<'a>(
         self,
         rules: impl Iterator<Item = (u32, &'a AclRule)>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ManagedError> {
         let mut table = RuleTableBuilder::default();
         for (id, rule) in rules {
             let compiled = rule.compile();
-            let compiled = compiled.map_err(|problem| format!("rule {id}: {problem}"))?;
+            let compiled = compiled.map_err(|problem| ManagedError::Rule(id, problem))?;
             let compiled = compiled.into_managed().with_line(id as usize);
             match &rule.clients {
                 RuleClients::All => table.add_pattern(compiled),

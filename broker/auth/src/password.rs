@@ -13,5 +13,5 @@ pub use authenticator::PasswordAuthenticator;
 pub(crate) use combined::CombinedPasswords;
 pub use edit::{PasswordFileChange, delete_user, set_password};
 pub use file::PasswordFile;
-pub use hash::{HashError, PasswordHash, hash_password};
+pub use hash::{HashError, InvalidHash, PasswordHash, hash_password};
 pub use pool::{HashingBacklog, HashingPool};

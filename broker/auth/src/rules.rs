@@ -10,5 +10,6 @@ mod trie;
 
 pub use granted::{GrantedRules, Permission};
 pub(crate) use kind::RuleKind;
+pub use rule::InvalidFilter;
 pub(crate) use rule::{AccessMode, Rule};
 pub(crate) use rule_set::{RuleSet, coverage, decision, matching_rule};

@@ -17,6 +17,7 @@ mod task;
 
 use std::sync::Arc;
 
+use crate::error::SettingsError;
 use crate::system::RemoteSystem;
 use crate::system::kind::{Kind, SystemId};
 use crate::system::mapper::Mapper;
@@ -35,7 +36,7 @@ pub fn batch_system(
     settings: &BatchSettings,
     protocol: impl BatchProtocol,
     map: Arc<dyn Mapper>,
-) -> Result<RemoteSystem, String> {
+) -> Result<RemoteSystem, SettingsError> {
     settings.check()?;
     let topics = Topics::new(&settings.rules())?;
     let (id, settings) = (SystemId::new(kind, &settings.name), settings.clone());

@@ -24,6 +24,7 @@ mod thread;
 use std::any::Any;
 use std::sync::Arc;
 
+use crate::error::SettingsError;
 use crate::kind;
 use crate::system::kind::{Kind, SystemId};
 use crate::system::mapper::Mapper;
@@ -46,7 +47,7 @@ impl SystemSettings for ConnectorSettings {
         topics
     }
 
-    fn prepare(&self, map: Arc<dyn Mapper>) -> Result<RemoteSystem, String> {
+    fn prepare(&self, map: Arc<dyn Mapper>) -> Result<RemoteSystem, SettingsError> {
         let settings = self.batches.clone();
         let incoming_rules = self.incoming_rules()?;
         // A connector needs topics in only one of the two directions.
@@ -82,10 +83,12 @@ impl ConnectorSettings {
     /// # Errors
     /// The connector receives messages and has a shared subscription. No Local is forbidden for those [MQTT-3.8.3-4],
     /// so it would get its own messages back.
-    fn incoming_rules(&self) -> Result<Vec<TopicRule>, String> {
+    fn incoming_rules(&self) -> Result<Vec<TopicRule>, SettingsError> {
         let mut topics = self.local_topics().into_iter();
         if !self.incoming_topics.is_empty() && topics.any(|(it, _)| it.starts_with("$share/")) {
-            return Err("a connector with incoming_topics cannot use shared subscriptions".into());
+            return Err(SettingsError::Invalid(
+                "a connector with incoming_topics cannot use shared subscriptions",
+            ));
         }
         let rule = |filter: &String| TopicRule {
             pattern: filter.clone(),

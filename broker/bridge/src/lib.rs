@@ -31,6 +31,7 @@ mod backoff;
 mod batches;
 mod client;
 mod connector;
+mod error;
 mod mqtt;
 mod session;
 mod system;
@@ -49,6 +50,7 @@ pub use connector::plugin::{
 pub use connector::settings::{ConnectorSettings, PluginSlot};
 pub use dunlin_codec::{PropertiesBuf, Qos, Version};
 pub use dunlin_net::client::TlsSettings;
+pub use error::{MessageError, SettingsError};
 pub use mqtt::settings::{BridgeSettings, StartMode};
 pub use session::dead_letters::check_dead_letter_topic;
 pub use system::blocking::{BlockingMessage, SkipOutcome};

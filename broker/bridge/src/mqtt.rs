@@ -36,6 +36,7 @@ mod task;
 
 use std::sync::Arc;
 
+use crate::error::SettingsError;
 use crate::kind;
 use crate::system::kind::{Kind, SystemId};
 use crate::system::mapper::Mapper;
@@ -59,7 +60,7 @@ impl SystemSettings for BridgeSettings {
             .collect()
     }
 
-    fn prepare(&self, map: Arc<dyn Mapper>) -> Result<RemoteSystem, String> {
+    fn prepare(&self, map: Arc<dyn Mapper>) -> Result<RemoteSystem, SettingsError> {
         self.check()?;
         let topics = Topics::new(&self.topics)?;
         let dialer = Dialer::new(self)?;

@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use dunlin_time::Clock;
 
+use crate::error::SettingsError;
 use crate::topics::Direction;
 use kind::SystemId;
 use life_cycle::{Context, GaveUp, Task};
@@ -37,7 +38,7 @@ pub trait SystemSettings: AnySettings + Send + Sync {
     ///
     /// # Errors
     /// The settings or files are invalid. The error message contains neither the name of the remote system nor secrets.
-    fn prepare(&self, map: Arc<dyn Mapper>) -> Result<RemoteSystem, String>;
+    fn prepare(&self, map: Arc<dyn Mapper>) -> Result<RemoteSystem, SettingsError>;
 
     /// Passes the parts of equal settings that can change without a restart to the running remote system that was
     /// created from `self`.

@@ -5,6 +5,8 @@ use std::borrow::Cow;
 use dunlin_codec::Qos;
 use dunlin_topic::{Subscription, TopicError, TopicFilter, TopicName};
 
+use crate::error::SettingsError;
+
 /// Rule for the topics to forward. Mosquitto: `topic pattern direction qos local_prefix remote_prefix`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicRule {
@@ -103,7 +105,7 @@ impl Topics {
     ///
     /// # Errors
     /// A topic filter is invalid, or a rule without a pattern doesn't have both prefixes, which Mosquitto rejects, too.
-    pub fn new(rules: &[TopicRule]) -> Result<Self, String> {
+    pub fn new(rules: &[TopicRule]) -> Result<Self, SettingsError> {
         let rules = rules.iter().map(Rule::new);
         Ok(Topics {
             rules: rules.collect::<Result<_, _>>()?,
@@ -198,10 +200,12 @@ impl BrokerSide {
 }
 
 impl Rule {
-    fn new(rule: &TopicRule) -> Result<Self, String> {
+    fn new(rule: &TopicRule) -> Result<Self, SettingsError> {
         let (local, remote) = (&rule.local_prefix, &rule.remote_prefix);
         if rule.pattern.is_empty() && (local.is_empty() || remote.is_empty()) {
-            return Err("a topic without a pattern needs a local and a remote prefix".into());
+            return Err(SettingsError::Invalid(
+                "a topic without a pattern needs a local and a remote prefix",
+            ));
         }
         Ok(Rule {
             direction: rule.direction,
@@ -229,9 +233,9 @@ impl Rule {
 }
 
 impl RuleSide {
-    fn new(prefix: &str, pattern: &str) -> Result<Self, String> {
+    fn new(prefix: &str, pattern: &str) -> Result<Self, SettingsError> {
         let subscription = [prefix, pattern].concat();
-        let wrong = |error: TopicError| format!("topic {subscription:?}: {error}");
+        let wrong = |error: TopicError| SettingsError::Topic(subscription.clone(), error);
         let filter = Subscription::new(&subscription).map_err(wrong)?.filter;
         let filter_at = subscription.len() - filter.as_str().len();
         Ok(RuleSide {

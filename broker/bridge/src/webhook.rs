@@ -37,6 +37,7 @@ mod templates;
 use std::sync::Arc;
 
 use crate::batches::batch_system;
+use crate::error::SettingsError;
 use crate::kind;
 use crate::system::kind::{Kind, SystemId};
 use crate::system::mapper::Mapper;
@@ -56,7 +57,8 @@ impl SystemSettings for WebhookSettings {
         self.batches.local_topics()
     }
 
-    fn prepare(&self, map: Arc<dyn Mapper>) -> Result<RemoteSystem, String> {
-        batch_system(KIND, &self.batches, HttpSender::new(self)?, map)
+    fn prepare(&self, map: Arc<dyn Mapper>) -> Result<RemoteSystem, SettingsError> {
+        let sender = HttpSender::new(self).map_err(SettingsError::Request)?;
+        batch_system(KIND, &self.batches, sender, map)
     }
 }

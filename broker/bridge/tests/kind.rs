@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use dunlin_bridge::{
     BatchProtocol, BatchSettings, BridgeSettings, Direction, IdentityMapper, Kind, LocalBroker,
-    Mapper, Outcome, PendingOutcome, Qos, RemoteSystem, RestartDelay, SystemId, SystemSettings,
-    TransitMessage, batch_system, kind,
+    Mapper, Outcome, PendingOutcome, Qos, RemoteSystem, RestartDelay, SettingsError, SystemId,
+    SystemSettings, TransitMessage, batch_system, kind,
 };
 use dunlin_codec::{Decoded, Packet, Version, decode};
 use parking_lot::Mutex;
@@ -41,7 +41,7 @@ impl SystemSettings for ShelfSettings {
         self.batches.local_topics()
     }
 
-    fn prepare(&self, map: Arc<dyn Mapper>) -> Result<RemoteSystem, String> {
+    fn prepare(&self, map: Arc<dyn Mapper>) -> Result<RemoteSystem, SettingsError> {
         let shelf = Shelf {
             payloads: self.payloads.clone(),
             was_busy: false,

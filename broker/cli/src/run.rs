@@ -14,9 +14,9 @@ use crate::help;
 ///
 /// # Errors
 /// The command failed. The error contains the message for the user and the exit code.
-pub fn run(
+pub fn run<E: std::error::Error>(
     command: Command,
-    serve: impl FnOnce(ConfigRequest) -> Result<(), String>,
+    serve: impl FnOnce(ConfigRequest) -> Result<(), E>,
 ) -> Result<(), Failure> {
     let done = match command {
         Command::Pub(options) => return options.run(),
@@ -49,7 +49,7 @@ pub fn run(
         Command::Man => help::manual(),
         Command::Serve(options) => {
             hide_token();
-            serve(options.into_request(std::env::vars_os()))
+            serve(options.into_request(std::env::vars_os())).map_err(|error| error.to_string())
         }
         Command::Check(options) => check(options),
         Command::Passwd(options) => passwd(&options),

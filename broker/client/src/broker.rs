@@ -145,7 +145,7 @@ impl Broker {
             } => (host, *port, *from, tls, websocket),
         };
         let stream = client::connect_tcp(host, port, from, time_limit).await;
-        let stream = stream.map_err(|error| self.unreachable(&error))?;
+        let stream = stream.map_err(|error| self.unreachable(&error.to_string()))?;
         let stream: Box<dyn ReadWrite> = match tls {
             Some(config) => {
                 let secured = client::connect_tls(stream, host, config).await;
@@ -267,14 +267,19 @@ fn transport(args: &ConnectOptions, url: Option<Url>) -> Result<Transport, Strin
             host,
             port: port.unwrap_or(DEFAULT_QUIC_PORT),
             from: args.bind,
-            config: QuicConfig::new(&*client::tls_config(&settings)?, keep_alive)?,
+            config: client::tls_config(&settings)
+                .and_then(|tls| QuicConfig::new(&tls, keep_alive))
+                .map_err(|error| error.to_string())?,
         });
     }
     Ok(Transport::Tcp {
         host,
         port: port.unwrap_or(default_port),
         from: args.bind,
-        tls: has_tls.then(|| client::tls_config(&settings)).transpose()?,
+        tls: has_tls
+            .then(|| client::tls_config(&settings))
+            .transpose()
+            .map_err(|error| error.to_string())?,
         websocket,
     })
 }

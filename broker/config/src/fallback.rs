@@ -38,17 +38,17 @@ impl AcceptedConfig {
     ///
     /// # Errors
     /// There is no copy, or it cannot be read. The error names the file.
-    pub fn find(request: &ConfigRequest) -> Result<Self, String> {
+    pub fn find(request: &ConfigRequest) -> Result<Self, FallbackError> {
         Self::read(load_leniently(request).0.data_dir.join(FILE_NAME))
     }
 
-    fn read(path: PathBuf) -> Result<Self, String> {
+    fn read(path: PathBuf) -> Result<Self, FallbackError> {
         let bytes = fs::read(&path).map_err(|error| match error.kind() {
-            io::ErrorKind::NotFound => format!("{} does not exist", path.display()),
-            _ => format!("cannot read {}: {error}", path.display()),
+            io::ErrorKind::NotFound => FallbackError::Missing(path.clone()),
+            _ => FallbackError::Read(path.clone(), error),
         })?;
         let Some(snapshot) = bytes.strip_prefix(FORMAT) else {
-            return Err(format!("{} has an unknown format", path.display()));
+            return Err(FallbackError::Format(path));
         };
         let snapshot = ConfigSnapshot(snapshot.to_vec());
         Ok(AcceptedConfig { path, snapshot })
@@ -84,10 +84,23 @@ impl AcceptedConfig {
         &self,
         request: &ConfigRequest,
         copies: &mut FileCopies,
-    ) -> Result<LoadedConfig, String> {
+    ) -> Result<LoadedConfig, FallbackError> {
         let loaded = copies.load_with(&self.snapshot, request, &self.path);
-        loaded.map_err(|error| format!("cannot use {}: {error}", self.path.display()))
+        loaded.map_err(|error| FallbackError::Invalid(self.path.clone(), error))
     }
+}
+
+/// Reason why there is no accepted configuration to fall back to.
+#[derive(Debug, thiserror::Error)]
+pub enum FallbackError {
+    #[error("{0} does not exist")]
+    Missing(PathBuf),
+    #[error("cannot read {0}: {1}")]
+    Read(PathBuf, io::Error),
+    #[error("{0} has an unknown format")]
+    Format(PathBuf),
+    #[error("cannot use {0}: {1}")]
+    Invalid(PathBuf, io::Error),
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ use crate::schema::tree::{Node, Origin, Value};
 /// The file cannot be read, is longer than 1 MiB, or is not valid TOML.
 pub fn read(path: &Path, warnings: &mut Vec<Diagnostic>) -> Result<Node, Diagnostic> {
     let file: Arc<Path> = path.into();
-    let decoded = read_decoded(path).map_err(|text| file_error(&file, text))?;
+    let decoded = read_decoded(path).map_err(|error| file_error(&file, error.to_string()))?;
     warnings.extend(encoding_warnings(&file, &decoded));
     let text = decoded.text;
     parse(&file, &text).map_err(|error| {
@@ -52,10 +52,10 @@ pub(super) fn read_despite_errors(path: &Path) -> Option<Node> {
 ///
 /// # Errors
 /// The file cannot be read, or is invalid. Only the first error is returned.
-pub fn read_plugin<T: Setting>(path: &Path) -> Result<T, String> {
+pub fn read_plugin<T: Setting>(path: &Path) -> Result<T, Diagnostic> {
     let describe = |mut error: Diagnostic| {
         name_invisible_characters(std::slice::from_mut(&mut error));
-        error.to_string()
+        error
     };
     let node = read(path, &mut Vec::new()).map_err(describe)?;
     let mut reader = Reader::default();
@@ -63,7 +63,7 @@ pub fn read_plugin<T: Setting>(path: &Path) -> Result<T, String> {
     match (plugin, reader.errors.first()) {
         (Some(plugin), None) => Ok(plugin),
         (_, Some(error)) => Err(describe(error.clone())),
-        (None, None) => Err(format!("{}: is not a table", path.display())),
+        (None, None) => Err(file_error(&path.into(), "is not a table".into())),
     }
 }
 

@@ -41,7 +41,7 @@ mod snapshot;
 
 pub use broker::{Config, SessionsConfig, StoreKind, SysConfig, WorkerCount};
 pub use diff::{ConfigDiff, SettingChange};
-pub use fallback::AcceptedConfig;
+pub use fallback::{AcceptedConfig, FallbackError};
 pub use load::{LoadedConfig, load, load_leniently, load_without_file_checks};
 pub use referenced::referenced_files;
 pub use request::{ConfigRequest, ConfigSource, INSTALLED_CONFIG};

@@ -21,5 +21,6 @@ pub mod webhook;
 
 pub use registry::RemoteSystems;
 pub use system_config::{
-    ConnectorPlugins, DEFAULT_QUEUED_MESSAGES, SessionLimits, SystemConfig, label, local_client_id,
+    ConnectorPlugins, DEFAULT_QUEUED_MESSAGES, SessionLimits, SystemConfig, SystemError, label,
+    local_client_id,
 };

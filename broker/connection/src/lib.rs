@@ -65,7 +65,9 @@ pub use listener::{
 pub use rate::RateLimit;
 pub use read_access::listeners::apply_read_permissions;
 pub use read_access::session_principal;
-pub use session_locator::{PreAuthenticated, SessionLocation, SessionLocator, SessionRequest};
+pub use session_locator::{
+    LocateError, PreAuthenticated, SessionLocation, SessionLocator, SessionRequest,
+};
 pub use spans::{Span, SpanBuffer, SpanOperation, TraceParent};
 pub use will_rules::WillRules;
 pub use worker::samples::{SampleBatch, TopicSample};

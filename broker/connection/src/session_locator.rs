@@ -1,5 +1,7 @@
 //! Search for the cluster node that has a client's session.
 
+use std::error::Error;
+use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -17,7 +19,7 @@ pub trait SessionLocator: Send + Sync + 'static {
     fn locate<'a>(
         &'a self,
         request: SessionRequest<'a>,
-    ) -> Pin<Box<dyn Future<Output = Result<SessionLocation, String>> + 'a>>;
+    ) -> Pin<Box<dyn Future<Output = Result<SessionLocation, LocateError>> + 'a>>;
 }
 
 /// Client that another node has authenticated and relays to this one.
@@ -95,6 +97,26 @@ pub enum SessionLocation {
     Local(Option<Box<dyn Send>>),
     /// Another node, which is connected to this one through the contained stream.
     Remote(Box<dyn ByteStream>),
+}
+
+/// Reason why a client's session is not available.
+#[derive(Debug, thiserror::Error)]
+pub enum LocateError {
+    #[error("waiting for the cluster")]
+    Starting,
+    #[error("the managed users and rules of this node are outdated")]
+    OutdatedAccess,
+    /// The cluster cannot tell or decide which node has the session.
+    #[error(transparent)]
+    Placement(Box<dyn Error + Send + Sync>),
+    #[error("cannot reach node {0}, which has the client's session: {1}")]
+    Unreachable(String, io::Error),
+    #[error("the node with the client's session does not respond")]
+    NoResponse,
+    #[error("the client's session has moved to another node: try again")]
+    Moved,
+    #[error("the client's session was not available within limits.connect_timeout")]
+    TimedOut,
 }
 
 #[cfg(test)]

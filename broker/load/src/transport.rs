@@ -53,7 +53,8 @@ impl Tls {
     /// Loads the files in `settings`. Disables session resumption, so that each client performs a full handshake like a
     /// separate device, instead of resuming the session of another client.
     pub fn new(settings: &TlsSettings, server_name: String) -> Result<Tls, Error> {
-        let config = client::tls_config(settings).map_err(Error::Refused)?;
+        let config =
+            client::tls_config(settings).map_err(|error| Error::Refused(error.to_string()))?;
         let mut config = Arc::unwrap_or_clone(config);
         config.resumption = Resumption::disabled();
         Ok(Tls {
@@ -73,7 +74,8 @@ impl Transport {
     /// Creates a QUIC transport with these TLS settings.
     pub fn quic(tls: Tls) -> Result<Transport, Error> {
         Ok(Transport::Quic {
-            config: QuicConfig::new(&tls.config, Duration::ZERO).map_err(Error::Refused)?,
+            config: QuicConfig::new(&tls.config, Duration::ZERO)
+                .map_err(|error| Error::Refused(error.to_string()))?,
             server_name: tls.server_name,
         })
     }
@@ -107,7 +109,7 @@ impl Transport {
             } => {
                 let stream =
                     client::connect_quic(&host, port, &server_name, source, &config, time_limit);
-                return stream.await.map_err(|e| io::Error::other(e.to_string()));
+                return stream.await.map_err(io::Error::other);
             }
         };
         let socket = client::connect_tcp(&host, port, source, time_limit).await;

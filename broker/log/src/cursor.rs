@@ -88,7 +88,9 @@ mod tests {
         Log::open_after(disk, options, cursor, &mut collect(read), &mut |_| ())
     }
 
-    fn collect(read: &mut Vec<u8>) -> impl FnMut(u64, &[u8]) -> Result<(), String> {
+    fn collect(
+        read: &mut Vec<u8>,
+    ) -> impl FnMut(u64, &[u8]) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         |_, record| {
             read.push(record[0]);
             Ok(())

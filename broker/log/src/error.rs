@@ -42,7 +42,7 @@ pub enum OpenError {
         /// Offset in the file of the batch that contains the record, in bytes.
         offset: u64,
         /// Reason for which the caller rejected the record.
-        reason: String,
+        reason: Box<dyn std::error::Error + Send + Sync>,
     },
     /// [`Options::segment_bytes`](crate::Options) exceeds [`MAX_SEGMENT_BYTES`](crate::MAX_SEGMENT_BYTES).
     SegmentBytes(u64),

@@ -8,6 +8,7 @@
 //! was synced, the data is damaged.
 
 use std::collections::BTreeMap;
+use std::error::Error;
 
 use crate::disk::{Disk, DiskFile};
 use crate::error::OpenError;
@@ -57,7 +58,7 @@ pub struct TornWrite {
 }
 
 /// Callback that receives the segment number and content of each record. An error stops reading.
-pub type ReplayFn<'a> = &'a mut dyn FnMut(u64, &[u8]) -> Result<(), String>;
+pub type ReplayFn<'a> = &'a mut dyn FnMut(u64, &[u8]) -> Result<(), Box<dyn Error + Send + Sync>>;
 
 /// Reads a log without modifying it. Passes every record to `replay`, like [`Log::open`](crate::Log::open).
 ///

@@ -5,6 +5,7 @@
 //! reads and writes.
 
 mod buffered_stream;
+mod error;
 mod failure;
 mod quic;
 mod trust;
@@ -19,11 +20,13 @@ use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
 
 pub use buffered_stream::{BufferedStream, ReadWrite};
+pub use error::{ConnectError, TlsConfigError};
 pub use failure::TlsFailure;
 pub use quic::{DEFAULT_QUIC_PORT, QuicConfig, QuicFailure};
 pub use rustls::ClientConfig;
 pub use trust::{TlsSettings, load_ca_certificates, tls_config};
 
+pub use crate::websocket::WebSocketError;
 use crate::websocket::{WebSocket, request_upgrade};
 
 /// Connects to the first address of `host` that accepts the connection. Binds to the local address `local_address` if
@@ -37,7 +40,7 @@ pub async fn connect_tcp(
     port: u16,
     local_address: Option<IpAddr>,
     time_limit: Duration,
-) -> Result<TcpStream, String> {
+) -> Result<TcpStream, ConnectError> {
     let connect = |address| connect_tcp_to(address, local_address);
     connect_to_host(host, port, time_limit, connect).await
 }
@@ -59,7 +62,7 @@ pub async fn connect_quic(
 ) -> Result<Box<dyn ReadWrite>, QuicFailure> {
     let connect = |address| config.connect(address, server_name, local_address);
     let response = connect_to_host(host, port, time_limit, connect).await;
-    response.map_err(QuicFailure::Unreachable)?
+    response.map_err(|error| QuicFailure::Unreachable(error.to_string()))?
 }
 
 async fn connect_to_host<T, F: Future<Output = std::io::Result<T>>>(
@@ -67,10 +70,10 @@ async fn connect_to_host<T, F: Future<Output = std::io::Result<T>>>(
     port: u16,
     time_limit: Duration,
     connect: impl Fn(SocketAddr) -> F,
-) -> Result<T, String> {
+) -> Result<T, ConnectError> {
     let start = Instant::now();
     let found = lookup_host((host, port)).await;
-    let found = found.map_err(|error| format!("cannot resolve {host}: {error}"))?;
+    let found = found.map_err(|error| ConnectError::Resolve(host.into(), error))?;
     let addresses: Vec<_> = found.collect();
     let remaining = time_limit.saturating_sub(start.elapsed());
     connect_to_first(host, &addresses, remaining, connect).await
@@ -81,16 +84,16 @@ async fn connect_to_first<T, F: Future<Output = std::io::Result<T>>>(
     addresses: &[SocketAddr],
     time_limit: Duration,
     connect: impl Fn(SocketAddr) -> F,
-) -> Result<T, String> {
+) -> Result<T, ConnectError> {
     let start = Instant::now();
-    let mut failure = format!("{host} has no usable address");
+    let mut failure = ConnectError::NoAddress(host.into());
     for (tried, address) in addresses.iter().enumerate() {
         let untried = u32::try_from(addresses.len() - tried).unwrap_or(u32::MAX);
         let share = time_limit.saturating_sub(start.elapsed()) / untried;
         failure = match timeout(share, connect(*address)).await {
             Ok(Ok(stream)) => return Ok(stream),
-            Ok(Err(error)) => format!("cannot connect to {address}: {error}"),
-            Err(_) => format!("cannot connect to {address}: connection timed out"),
+            Ok(Err(error)) => ConnectError::Connect(*address, error),
+            Err(_) => ConnectError::TimedOut(*address),
         };
     }
     Err(failure)
@@ -138,7 +141,7 @@ pub async fn connect_websocket(
     mut stream: Box<dyn ReadWrite>,
     authority: &str,
     path: &str,
-) -> Result<Box<dyn ReadWrite>, String> {
+) -> Result<Box<dyn ReadWrite>, WebSocketError> {
     let received = request_upgrade(&mut stream, authority, path).await?;
     Ok(Box::new(WebSocket::client(stream, received)))
 }
@@ -158,9 +161,9 @@ mod tests {
         };
         let limit = Duration::from_millis(100);
         let both = connect_to_first("far", &addresses, limit, connect).await;
-        assert_eq!(both, Ok(2));
+        assert_eq!(both.ok(), Some(2));
         let first = connect_to_first("far", &addresses[..1], limit, connect).await;
         let error = "cannot connect to 127.0.0.1:1: connection timed out";
-        assert_eq!(first, Err(error.into()));
+        assert_eq!(first.unwrap_err().to_string(), error);
     }
 }

@@ -288,15 +288,15 @@ struct File<'a> {
 
 impl File<'_> {
     /// Reads all PEM sections of type `T` in the file, such as certificates. Fails if there are none.
-    fn objects<T: PemObject>(&self, kind: &str) -> Result<Vec<T>, SettingsError> {
+    fn objects<T: PemObject>(&self, kind: &'static str) -> Result<Vec<T>, SettingsError> {
         pem::read_sections(self.path, kind).map_err(|problem| self.error(problem))
     }
 
-    fn error(&self, problem: String) -> SettingsError {
+    fn error(&self, problem: impl ToString) -> SettingsError {
         SettingsError {
             key: self.key,
             file: Some(self.path.to_owned()),
-            problem,
+            problem: problem.to_string(),
         }
     }
 }

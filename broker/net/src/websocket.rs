@@ -10,6 +10,7 @@ pub(crate) mod frames;
 mod stream;
 mod upgrade;
 
+pub use client_upgrade::WebSocketError;
 pub(crate) use client_upgrade::request_upgrade;
 pub(crate) use stream::WebSocket;
 pub(crate) use upgrade::upgrade;

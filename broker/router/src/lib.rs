@@ -80,6 +80,7 @@ pub use queues::dropped::report_expired;
 pub use queues::overflow::WaitLevel;
 pub use restore::RestoredSession;
 pub use retained::limits::RetainedLimit;
+pub use retained::merge::MergedRetained;
 pub use retained::scan::{RETAINED_TOPICS_PER_STEP, ScanOutcome};
 pub use retained::withholding::WithholdCheck;
 pub use router::Router;

@@ -3,7 +3,7 @@
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 
-use dunlin_connection::{SessionLocation, SessionLocator, SessionRequest};
+use dunlin_connection::{LocateError, SessionLocation, SessionLocator, SessionRequest};
 use dunlin_subsystems::managed_access::store::AccessBarrier;
 
 /// Searches for sessions only after the node has started.
@@ -33,16 +33,16 @@ impl SessionLocator for ClientGate {
     fn locate<'a>(
         &'a self,
         request: SessionRequest<'a>,
-    ) -> Pin<Box<dyn Future<Output = Result<SessionLocation, String>> + 'a>> {
+    ) -> Pin<Box<dyn Future<Output = Result<SessionLocation, LocateError>> + 'a>> {
         Box::pin(async move {
-            let barrier = self.barrier.get().ok_or("waiting for the cluster")?;
+            let barrier = self.barrier.get().ok_or(LocateError::Starting)?;
             // A node that was cut off learns of missed changes when it becomes ready, which `locate` may wait for.
             // Connections check their user again after this call.
             let location = self.locator.locate(request).await?;
             if barrier.wait().await {
                 Ok(location)
             } else {
-                Err("the managed users and rules of this node are outdated".into())
+                Err(LocateError::OutdatedAccess)
             }
         })
     }

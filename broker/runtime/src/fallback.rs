@@ -4,6 +4,8 @@ use dunlin_config::{AcceptedConfig, ConfigRequest, FileCopies, LoadedConfig};
 use dunlin_subsystems::referenced_files::check_referenced_files;
 use tokio::task::spawn_blocking;
 
+use crate::error::Error;
+
 /// Configuration with which a broker starts.
 pub struct InitialConfig {
     pub loaded: LoadedConfig,
@@ -19,8 +21,8 @@ impl InitialConfig {
     ///
     /// # Errors
     /// The configuration is invalid, and there is no replacement.
-    pub fn load(request: &ConfigRequest, copies: &mut FileCopies) -> Result<Self, String> {
-        let loaded = dunlin_config::load(request).map_err(|invalid| invalid.to_string());
+    pub fn load(request: &ConfigRequest, copies: &mut FileCopies) -> Result<Self, Error> {
+        let loaded = dunlin_config::load(request).map_err(Error::Config);
         if !request.allows_fallback {
             return loaded.map(InitialConfig::from);
         }
@@ -38,14 +40,13 @@ impl InitialConfig {
         });
         current.or_else(|errors| {
             let fallback = saved.and_then(|saved| Ok((saved.load(request, copies)?, saved)));
-            let (loaded, saved) = fallback.map_err(|cause| {
-                let errors = errors.trim_end();
-                format!("{errors}\n--fallback-config has no accepted configuration to use instead: {cause}")
-            })?;
+            let rejection = Some(errors.to_string());
+            let (loaded, saved) =
+                fallback.map_err(|cause| Error::NoFallback(errors.into(), cause))?;
             Ok(InitialConfig {
                 loaded,
                 accepted: Some(saved),
-                rejection: Some(errors),
+                rejection,
             })
         })
     }

@@ -2,6 +2,7 @@
 
 mod broker;
 mod client_gate;
+mod error;
 mod fallback;
 mod file_watch;
 mod main_loop;
@@ -11,4 +12,5 @@ mod serve;
 mod shutdown;
 mod start;
 
+pub use error::Error;
 pub use serve::run;

@@ -8,6 +8,7 @@ use dunlin_subsystems::process::signals::{SignalRequest, Signals};
 use tokio::task::spawn_local;
 
 use crate::broker::Broker;
+use crate::error::Error;
 use crate::file_watch::{FileWatch, until_valid};
 use crate::parent::Parent;
 use crate::reload::reload;
@@ -34,7 +35,7 @@ pub async fn run(
     read: &FileWatch,
     signals: &mut Signals,
     mut parent: Option<&mut Parent>,
-) -> Result<(), String> {
+) -> Result<(), Error> {
     spawn_housekeeping(&broker);
     let mut watch = FileWatch::new(&broker.loaded).with_baseline(read);
     let mut is_invalid = broker.admin.config.is_fallback();
@@ -46,8 +47,8 @@ pub async fn run(
                 // another reload.
                 let mut before = FileWatch::new(&broker.loaded);
                 let wanted = match &mut parent {
-                    Some(parent) => parent.config().map_err(|error| error.to_string()),
-                    None => dunlin_config::load(request).map_err(|invalid| invalid.to_string()),
+                    Some(parent) => parent.config().map_err(Error::ParentConfig),
+                    None => dunlin_config::load(request).map_err(Error::Config),
                 };
                 let was_valid = wanted.is_ok();
                 if let Ok(wanted) = &wanted {
@@ -75,7 +76,7 @@ pub async fn run(
             Event::Removed(error) => {
                 shut_down(broker, signals).await;
                 // The removal of a failover instance is its regular end.
-                return parent.map_or(Err(error.into()), |_| Ok(()));
+                return parent.map_or(Err(Error::Removed(error)), |_| Ok(()));
             }
         }
     }

@@ -17,6 +17,8 @@ use rustix::process::{Signal, getpid, kill_process, set_parent_process_death_sig
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
+use crate::error::Error;
+
 /// The node that has started this failover instance.
 pub struct Parent {
     pub start: InstanceStart,
@@ -85,7 +87,7 @@ impl Parent {
     ///
     /// # Errors
     /// The replica cannot be read, or the parent node has exited.
-    pub fn stand_by(&mut self) -> Result<Preload, String> {
+    pub fn stand_by(&mut self) -> Result<Preload, Error> {
         if !self.start.is_standby {
             return Ok(Preload::default());
         }

@@ -8,6 +8,7 @@ use dunlin_subsystems::managed_access::leftovers;
 use tokio::task::spawn_local;
 
 use crate::broker::{Broker, READY_STATUS};
+use crate::error::Error;
 use crate::fallback;
 
 /// Applies a new configuration, and sends the result to the requester, if there is one. If the configuration is invalid
@@ -17,7 +18,7 @@ use crate::fallback;
 /// shutdown needn't wait. The result is sent and logged once they have.
 pub async fn reload(
     broker: &mut Broker,
-    wanted: Result<LoadedConfig, String>,
+    wanted: Result<LoadedConfig, Error>,
     reply: Option<ReloadRequest>,
 ) -> bool {
     broker.supervisor.notify_reloading();
@@ -31,6 +32,7 @@ pub async fn reload(
         .ok()
         .and_then(|wanted| capture_for_fallback(broker, wanted));
     let outcome = apply(wanted, &broker.loaded, &broker.admin).await;
+    let outcome = outcome.map_err(|error| error.to_string());
     if let Some(accepted) = accepted.filter(|_| outcome.is_ok()) {
         fallback::save(accepted).await;
     }
@@ -101,18 +103,14 @@ fn capture_for_fallback(broker: &Broker, wanted: &LoadedConfig) -> Option<Accept
 }
 
 async fn apply(
-    new_configuration: Result<LoadedConfig, String>,
+    new_configuration: Result<LoadedConfig, Error>,
     current: &LoadedConfig,
     admin: &Admin,
-) -> Result<(LoadedConfig, Reloaded), String> {
+) -> Result<(LoadedConfig, Reloaded), Error> {
     let (listeners, bridges) = (&admin.listeners, &admin.bridges);
     let loaded = new_configuration?;
     if loaded.is_blank() && !current.is_blank() {
-        return Err(format!(
-            "{} is empty, probably because saving it failed; the default settings could grant access to more \
-             clients; restart the broker if you want them",
-            loaded.files[0].display()
-        ));
+        return Err(Error::BlankConfig(loaded.files[0].clone()));
     }
     let changes = Config::diff(&current.config, &loaded.config);
     let config = &loaded.config;

@@ -12,6 +12,7 @@ use dunlin_subsystems::process::supervisor::Supervisor;
 use dunlin_subsystems::{cluster, wiring};
 use tokio::runtime::{Builder, LocalOptions};
 
+use crate::error::Error;
 use crate::fallback::InitialConfig;
 use crate::file_watch::FileWatch;
 use crate::parent::Parent;
@@ -20,7 +21,7 @@ use crate::parent::Parent;
 ///
 /// # Errors
 /// The configuration is invalid, or the system refused a resource. The error message names the cause and the fix.
-pub fn run(request: ConfigRequest) -> Result<(), String> {
+pub fn run(request: ConfigRequest) -> Result<(), Error> {
     if request.is_failover {
         return run_failover_instance(&request);
     }
@@ -30,7 +31,7 @@ pub fn run(request: ConfigRequest) -> Result<(), String> {
     if cluster::is_copier() {
         let outcome = cluster::run_copier(initial.loaded);
         log.flush();
-        return outcome.map_err(|error| format!("cannot copy sessions back: {error}"));
+        return outcome.map_err(|error| cluster::ClusterError::CopyBack(error).into());
     }
     initial.log_problems();
     let outcome = run_broker(&request, initial, &log, None, Preload::default());
@@ -39,8 +40,8 @@ pub fn run(request: ConfigRequest) -> Result<(), String> {
 }
 
 /// Runs a process that serves the sessions of another node, with the configuration of the node that has started it.
-fn run_failover_instance(request: &ConfigRequest) -> Result<(), String> {
-    let failed = |error| format!("cannot start a failover instance: {error}");
+fn run_failover_instance(request: &ConfigRequest) -> Result<(), Error> {
+    let failed = Error::FailoverStart;
     let (mut parent, reader) = Parent::connect(request).map_err(failed)?;
     let logging = parent.config().map_err(failed)?.config.logging;
     let log = logging::start(&logging, Some(&parent.start.name))?;
@@ -51,8 +52,11 @@ fn run_failover_instance(request: &ConfigRequest) -> Result<(), String> {
     });
     // The error is logged instead of returned, so that its line has the name of the instance.
     let outcome = outcome.map_err(|error| {
-        tracing::error!(error, "cannot serve the sessions of another node, exiting");
-        String::new()
+        tracing::error!(
+            error = error.to_string(),
+            "cannot serve the sessions of another node, exiting"
+        );
+        Error::FailoverEnded
     });
     log.flush();
     outcome
@@ -64,17 +68,16 @@ fn run_broker(
     log: &LogHandle,
     mut parent: Option<Parent>,
     preload: Preload,
-) -> Result<(), String> {
+) -> Result<(), Error> {
     let read = FileWatch::new(&initial.loaded);
     let inherited = InheritedSockets::from_env();
     machine::raise_file_limit(wiring::effective_limits(&initial.loaded.config).connections);
     let runtime = Builder::new_current_thread()
         .enable_all()
         .build_local(LocalOptions::default())
-        .map_err(|error| format!("cannot start: {error}"))?;
+        .map_err(Error::Runtime)?;
     runtime.block_on(async {
-        let mut signals =
-            Signals::new().map_err(|error| format!("cannot install signal handlers: {error}"))?;
+        let mut signals = Signals::new().map_err(Error::Signals)?;
         let supervisor = Rc::new(Supervisor::from_env());
         let started = crate::start::start(
             request,

@@ -23,7 +23,7 @@ use dunlin_subsystems::cluster::{self, Cluster, Failover};
 use dunlin_subsystems::housekeeping::system_topics::SystemTopics;
 use dunlin_subsystems::internal_connections::ConnectorFactory;
 use dunlin_subsystems::listeners::{
-    AcceptLimits, AcceptorState, HandshakeLimiter, InheritedSockets, Listeners,
+    AcceptError, AcceptLimits, AcceptorState, HandshakeLimiter, InheritedSockets, Listeners,
 };
 use dunlin_subsystems::logging::LogHandle;
 use dunlin_subsystems::managed_access::store::AccessStore;
@@ -44,6 +44,7 @@ use tokio::time::timeout;
 
 use crate::broker::{Broker, READY_STATUS};
 use crate::client_gate::ClientGate;
+use crate::error::Error;
 use crate::fallback::{self, InitialConfig};
 
 /// Maximum number of reload requests from the API that are queued.
@@ -85,7 +86,7 @@ pub async fn start(
     supervisor: Rc<Supervisor>,
     inherited: InheritedSockets,
     preload: Preload,
-) -> Result<Broker, String> {
+) -> Result<Broker, Error> {
     let InitialConfig {
         loaded,
         accepted,
@@ -167,7 +168,7 @@ pub async fn start(
         review().wait().await;
         // Bridges must be subscribed before clients can publish, or they would miss messages.
         starting.wait_until_subscribed().await;
-        Ok::<_, String>(())
+        Ok::<_, Error>(())
     });
     let mut is_ready = timeout(CLUSTER_WAIT, &mut ready)
         .await
@@ -254,7 +255,7 @@ async fn start_core(
     loaded: &LoadedConfig,
     startup: &Startup,
     preload: Preload,
-) -> Result<Core, String> {
+) -> Result<Core, Error> {
     let collector = Collector::from_config(&loaded.config.opentelemetry)?;
     let metrics = Arc::new(Registry::default());
     startup.set_stage(StartupStage::ReadingStore);
@@ -265,14 +266,15 @@ async fn start_core(
         duration: recovery_time,
     } = restore(loaded, &metrics, startup.progress(), preload).await?;
     warn_unused_store(loaded, &router);
-    let cannot_write = |error| format!("cannot start the threads that write to data_dir: {error}");
-    let mut store_threads = storage.start_writer().map_err(cannot_write)?;
+    let mut store_threads = storage.start_writer().map_err(Error::StoreThreads)?;
     startup.set_stage(StartupStage::Connecting);
     let cluster = Cluster::start(loaded, &router, clock, storage.format()).await?;
     startup.set_cluster(&cluster, &router);
     startup.set_stage(StartupStage::Configuring);
     cluster.start_replication(&storage, loaded)?;
-    store_threads.start_compaction().map_err(cannot_write)?;
+    store_threads
+        .start_compaction()
+        .map_err(Error::StoreThreads)?;
     let traces = Arc::default();
     let gate = cluster.sessions().map(ClientGate::new);
     let locator = gate.clone().map(|gate| gate as Arc<dyn SessionLocator>);
@@ -296,7 +298,7 @@ async fn start_core(
         samples,
     )
     .await
-    .map_err(|error| format!("cannot start the workers: {error}"))?;
+    .map_err(Error::Workers)?;
     let dispatch = Rc::new(RefCell::new(router.dispatch(None, counters.clone())));
     Ok(Core {
         storage,
@@ -321,7 +323,7 @@ fn open_managed_access(
     cluster: &Cluster,
     listeners: &Rc<RefCell<Listeners>>,
     bridges: &Rc<RefCell<Bridges>>,
-) -> Result<Rc<AccessStore>, String> {
+) -> Result<Rc<AccessStore>, Error> {
     let store = AccessStore::open(loaded, cluster, listeners.borrow().hashing_pool())?;
     let (listeners, bridges) = (Rc::downgrade(listeners), Rc::downgrade(bridges));
     store.observe(move |managed, have_rules_changed| {
@@ -351,7 +353,7 @@ fn accept_from_nodes(
     listeners: Rc<RefCell<Listeners>>,
     startup: Rc<Startup>,
     failover: Option<Rc<Failover>>,
-) -> impl Fn(Box<dyn ByteStream>, PreAuthenticated) -> Result<(), String> + 'static {
+) -> impl Fn(Box<dyn ByteStream>, PreAuthenticated) -> Result<(), AcceptError> + 'static {
     move |stream, client| {
         if dunlin_admin::is_api_request(&client) {
             spawn_local(dunlin_admin::serve_node(stream, client, startup.clone()));
@@ -370,7 +372,7 @@ fn accept_from_nodes(
 async fn open_admin(
     loaded: &LoadedConfig,
     startup: Rc<Startup>,
-) -> Result<Option<SocketAddr>, String> {
+) -> Result<Option<SocketAddr>, Error> {
     let Some(address) = loaded.config.admin.address else {
         return Ok(None);
     };
@@ -385,9 +387,7 @@ async fn open_admin(
             tracing::info!(url = %format_args!("http://{address}/"), "dashboard, metrics and API");
             Ok(Some(address))
         }
-        Err(error) if is_configured => Err(format!(
-            "admin.address: cannot listen on {address}: {error}; choose another address, or set it to \"off\""
-        )),
+        Err(error) if is_configured => Err(Error::AdminAddress(address, error)),
         Err(error) => {
             tracing::warn!(
                 %address,

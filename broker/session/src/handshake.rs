@@ -361,10 +361,10 @@ fn check_client_id(connect: &Connect<'_>, options: &ServerOptions) -> Result<(),
 }
 
 fn keep_alive(connect: &Connect<'_>, options: &ServerOptions) -> Result<u16, Failure> {
-    let maximum = options.maximum_keep_alive;
-    if maximum == 0 || (1..=maximum).contains(&connect.keep_alive) {
+    let is_exceeded = |maximum: &u16| !(1..=*maximum).contains(&connect.keep_alive);
+    let Some(maximum) = options.maximum_keep_alive.filter(is_exceeded) else {
         return Ok(connect.keep_alive);
-    }
+    };
     if connect.version.has_properties() {
         return Ok(maximum);
     }

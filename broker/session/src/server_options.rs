@@ -1,3 +1,5 @@
+//! Options that the server side of a connection negotiates with and enforces.
+
 use dunlin_codec::{Qos, Version};
 use dunlin_topic::{MAX_TOPIC_BYTES, MountPoint, TopicName};
 
@@ -28,9 +30,9 @@ pub struct ServerOptions {
     pub retain_available: bool,
     /// Whether clients may use shared subscriptions.
     pub shared_subscriptions: bool,
-    /// Maximum Keep Alive in seconds, 0 for no maximum. An MQTT 5 client that requests a longer one or none gets this
-    /// value.
-    pub maximum_keep_alive: u16,
+    /// Maximum Keep Alive in seconds, at least 1. An MQTT 5 client that requests a longer one or none gets this value.
+    /// `None` also allows clients without a Keep Alive, which `u16::MAX` does not.
+    pub maximum_keep_alive: Option<u16>,
     /// Whether to refuse MQTT 3 clients whose Keep Alive exceeds the maximum or is 0. Otherwise, the Keep Alive that
     /// they request applies, because the server can't change it in MQTT 3.
     pub enforce_keep_alive: bool,
@@ -72,7 +74,7 @@ impl Default for ServerOptions {
             maximum_qos: Qos::ExactlyOnce,
             retain_available: true,
             shared_subscriptions: true,
-            maximum_keep_alive: 0,
+            maximum_keep_alive: None,
             enforce_keep_alive: false,
             maximum_session_expiry: u32::MAX,
             maximum_topic_levels: 128,

@@ -90,7 +90,7 @@ impl DiskStore {
             &cursor,
             &mut |segment, record| {
                 let read = state.read(record, segment, &mut scratch);
-                read.map_err(|error| error.to_string())
+                Ok(read?)
             },
             progress,
         )?;

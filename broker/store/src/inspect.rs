@@ -48,7 +48,7 @@ pub fn inspect(
         storage,
         &mut |segment, record| {
             let read = state.read(record, segment, &mut scratch);
-            read.map_err(|error| error.to_string())
+            Ok(read?)
         },
         progress,
     )?;

@@ -28,7 +28,7 @@ impl Preload {
         let mut scratch = Vec::new();
         self.cursor.advance(disk, &mut |segment, record| {
             let read = self.state.read(record, segment, &mut scratch);
-            read.map_err(|error| error.to_string())
+            Ok(read?)
         })
     }
 }

@@ -26,7 +26,7 @@ use crate::cluster::Cluster;
 use crate::internal_connections::{ConnectionTerms, ConnectorFactory};
 use crate::plugins::Plugins;
 use crate::wiring;
-pub use prepared::{PreparedSystem, prepare};
+pub use prepared::{BridgeError, PreparedSystem, prepare};
 use removed::QueuedMessages;
 pub use running::BridgeStats;
 use running::RunningSystem;

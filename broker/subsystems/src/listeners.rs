@@ -25,7 +25,7 @@ use dunlin_net::{AcceptedConnection, QuicPort};
 
 use crate::plugins::Plugins;
 use crate::wiring::{self, AccessFiles, LoginState};
-pub use acceptor::{AcceptLimits, AcceptorState, HandshakeLimiter};
+pub use acceptor::{AcceptError, AcceptLimits, AcceptorState, HandshakeLimiter};
 pub use inherited::InheritedSockets;
 use logins::AnonymousNotice;
 use managed::ManagedPolicies;
@@ -192,16 +192,12 @@ impl Listeners {
         &self,
         accepted: AcceptedConnection,
         pre_authenticated: PreAuthenticated,
-    ) -> Result<(), String> {
+    ) -> Result<(), AcceptError> {
         let key = &pre_authenticated.listener;
         let mut running = self.running.iter();
         let running = running
             .find(|running| running.has_key(key))
-            .ok_or_else(|| {
-                format!(
-                    "no listener {key} on this node; configure the same [[listeners]] entries on all nodes"
-                )
-            })?;
+            .ok_or_else(|| AcceptError::NoListener(key.clone()))?;
         running.accept_forwarded(accepted, pre_authenticated, &self.shared)
     }
 

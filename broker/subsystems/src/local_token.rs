@@ -51,7 +51,7 @@ impl LocalToken {
     ///
     /// # Errors
     /// The system has no random bytes.
-    pub fn publish(address: SocketAddr, data_dir: Option<&Path>) -> Result<Self, String> {
+    pub fn publish(address: SocketAddr, data_dir: Option<&Path>) -> Result<Self, TokenError> {
         LocalToken::publish_in(runtime_directory(), address, data_dir)
     }
 
@@ -59,7 +59,7 @@ impl LocalToken {
         runtime: io::Result<PathBuf>,
         address: SocketAddr,
         data_dir: Option<&Path>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, TokenError> {
         let mut copy = runtime.and_then(|directory| lock_unused_file(&directory, address));
         let kept = data_dir.map(|directory| directory.join(TOKEN_FILE));
         let earlier = match (&kept, &mut copy) {
@@ -92,7 +92,7 @@ impl LocalToken {
         }
         Ok(LocalToken {
             // Can't fail: every text is a valid secret.
-            token: Secret::from_text(&token).ok_or("no admin token")?,
+            token: Secret::from_text(&token).ok_or(TokenError::Invalid)?,
             _files: files,
         })
     }
@@ -234,10 +234,9 @@ fn read(file: &mut File) -> Option<String> {
     is_complete.then(|| token.to_owned())
 }
 
-fn random_token() -> Result<String, String> {
+fn random_token() -> Result<String, TokenError> {
     let mut bytes = [0; TOKEN_CHARS / 2];
-    getrandom::fill(&mut bytes)
-        .map_err(|error| format!("cannot create an admin token: no random bytes: {error}"))?;
+    getrandom::fill(&mut bytes).map_err(TokenError::Random)?;
     let mut token = String::new();
     for byte in bytes {
         // Writing to a `String` can't fail.
@@ -294,6 +293,15 @@ fn searched_directories() -> Vec<PathBuf> {
         }
     }
     directories
+}
+
+/// Reason why the broker has no token of its own.
+#[derive(Debug, thiserror::Error)]
+pub enum TokenError {
+    #[error("cannot create an admin token: no random bytes: {0}")]
+    Random(getrandom::Error),
+    #[error("no admin token")]
+    Invalid,
 }
 
 #[cfg(test)]

@@ -20,6 +20,15 @@ use tracing::{Event, Level, Metadata, Subscriber};
 use format::LineFormat;
 use writer::LogWriter;
 
+/// Reason why the log cannot be written.
+#[derive(Debug, thiserror::Error)]
+pub enum LogError {
+    #[error("logging.destination: cannot open {0}: {1}")]
+    Open(PathBuf, io::Error),
+    #[error("cannot start the log writer: {0}")]
+    Thread(io::Error),
+}
+
 /// Maximum time to write the last log lines when the process exits.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -96,7 +105,7 @@ impl Subscriber for LogSubscriber {
 ///
 /// # Errors
 /// The log file cannot be opened, or the thread that writes the log cannot be started.
-pub fn start(logging: &LoggingConfig, instance: Option<&str>) -> Result<LogHandle, String> {
+pub fn start(logging: &LoggingConfig, instance: Option<&str>) -> Result<LogHandle, LogError> {
     let reopen = Arc::new(AtomicBool::new(false));
     let lines = lines(&logging.destination, &reopen)?;
     let format = LineFormat {
@@ -144,7 +153,7 @@ fn filter(level: LogLevel) -> LevelFilter {
 fn lines(
     destination: &LogDestination,
     reopen: &Arc<AtomicBool>,
-) -> Result<Option<LogWriter>, String> {
+) -> Result<Option<LogWriter>, LogError> {
     let lines = match destination {
         LogDestination::Stderr => LogWriter::start(io::stderr()),
         LogDestination::Stdout => LogWriter::start(io::stdout()),
@@ -155,24 +164,17 @@ fn lines(
             reopen: reopen.clone(),
         }),
     };
-    lines
-        .map(Some)
-        .map_err(|error| format!("cannot start the log writer: {error}"))
+    lines.map(Some).map_err(LogError::Thread)
 }
 
-fn open(path: &Path) -> Result<File, String> {
+fn open(path: &Path) -> Result<File, LogError> {
     let directory = path.parent().map_or(Ok(()), std::fs::create_dir_all);
     // The log contains client IDs and topics, so only the file's owner and its group may read it. Log collectors can
     // join the group.
     let mut options = OpenOptions::new();
     options.create(true).append(true).mode(0o640);
     let file = directory.and_then(|()| options.open(path));
-    file.map_err(|error| {
-        format!(
-            "logging.destination: cannot open {}: {error}",
-            path.display()
-        )
-    })
+    file.map_err(|error| LogError::Open(path.into(), error))
 }
 
 /// A log file that can be reopened after log rotation.
@@ -188,7 +190,7 @@ impl io::Write for LogFile {
             match open(&self.path) {
                 Ok(file) => self.file = file,
                 Err(error) => tracing::warn!(
-                    error,
+                    error = error.to_string(),
                     "cannot reopen the log file, still writing to the old one"
                 ),
             }

@@ -13,6 +13,7 @@
 
 pub mod document;
 pub mod edit;
+pub mod error;
 pub mod file;
 pub mod leftovers;
 pub mod store;

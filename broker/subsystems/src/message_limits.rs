@@ -7,6 +7,26 @@ use dunlin_config::Config;
 use dunlin_connection::{CONTROL_TOPIC_REFUSAL, PublishRefusal, is_control_topic};
 use dunlin_topic::{TopicError, TopicName};
 
+/// Reason why a message may not be published.
+#[derive(Debug, thiserror::Error)]
+pub enum LimitError {
+    #[error("{part} has {bytes} bytes, but limits.{key} allows {limit}")]
+    Size {
+        part: &'static str,
+        bytes: u64,
+        key: &'static str,
+        limit: u64,
+    },
+    #[error("topic: {CONTROL_TOPIC_REFUSAL}")]
+    ControlTopic,
+    #[error("topic: names that start with $ are reserved for the broker")]
+    SystemTopic,
+    #[error("topic: exceeds limits.topic_levels")]
+    TopicLevels,
+    #[error("topic: {0}")]
+    Topic(TopicError),
+}
+
 /// Limits that the configuration sets for the messages of clients.
 #[derive(Clone, Copy, Debug)]
 pub struct MessageLimits {
@@ -37,26 +57,26 @@ impl MessageLimits {
         topic: &'t str,
         payload: &[u8],
         qos: Qos,
-    ) -> Result<TopicName<'t>, String> {
-        let exceeds = |part: &str, bytes: u64, key: &str, limit: u64| {
+    ) -> Result<TopicName<'t>, LimitError> {
+        let exceeds = |part, bytes: u64, key, limit: u64| {
             if bytes <= limit {
                 return Ok(());
             }
-            Err(format!(
-                "{part} has {bytes} bytes, but limits.{key} allows {limit}"
-            ))
+            Err(LimitError::Size {
+                part,
+                bytes,
+                key,
+                limit,
+            })
         };
         let (topic_bytes, limit) = (topic.len() as u64, self.topic_bytes as u64);
         exceeds("topic:", topic_bytes, "topic_length", limit)?;
         let name = match TopicName::new_bounded(topic, self.topic_levels) {
-            Ok(_) if is_control_topic(topic) => Err(CONTROL_TOPIC_REFUSAL.into()),
-            Ok(name) if name.is_system() => {
-                Err("names that start with $ are reserved for the broker".into())
-            }
-            Err(TopicError::TooDeep) => Err("exceeds limits.topic_levels".into()),
-            other => other.map_err(|error| error.to_string()),
-        };
-        let name = name.map_err(|why: String| format!("topic: {why}"))?;
+            Ok(_) if is_control_topic(topic) => Err(LimitError::ControlTopic),
+            Ok(name) if name.is_system() => Err(LimitError::SystemTopic),
+            Err(TopicError::TooDeep) => Err(LimitError::TopicLevels),
+            other => other.map_err(LimitError::Topic),
+        }?;
         let bytes = payload.len() as u64;
         exceeds("payload:", bytes, "payload_size", self.payload_bytes)?;
         let publish = Publish {

@@ -4,6 +4,7 @@
 //! Builds without the feature `plugins` use `disabled.rs` instead, which has the same interface.
 
 mod connector;
+mod error;
 mod loaded;
 mod mapper;
 mod requests;
@@ -11,5 +12,6 @@ mod settings;
 mod stats;
 pub mod tool;
 
+pub use error::PluginError;
 pub use loaded::Plugins;
 pub use stats::PluginStats;

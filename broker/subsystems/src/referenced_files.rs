@@ -3,17 +3,30 @@
 use dunlin_auth::AccessPolicy;
 use dunlin_config::Config;
 
-use crate::bridges;
-use crate::plugins::Plugins;
-use crate::telemetry::Collector;
-use crate::wiring::{AccessFiles, check_listeners};
+use crate::bridges::{self, BridgeError};
+use crate::plugins::{PluginError, Plugins};
+use crate::telemetry::{Collector, TelemetryError};
+use crate::wiring::{AccessFiles, ListenerError, check_listeners};
+
+/// Subsystem that cannot be set up with a configuration, with the reason.
+#[derive(Debug, thiserror::Error)]
+pub enum SetupError {
+    #[error(transparent)]
+    Plugin(#[from] PluginError),
+    #[error(transparent)]
+    Listener(#[from] ListenerError),
+    #[error(transparent)]
+    Bridge(#[from] BridgeError),
+    #[error(transparent)]
+    Telemetry(#[from] TelemetryError),
+}
 
 /// Loads the plugins, certificates, users and access rules of a configuration, to find their errors. Returns the plugins
 /// and the access policy of each listener.
 ///
 /// # Errors
 /// A file is invalid or cannot be read.
-pub fn check_referenced_files(config: &Config) -> Result<(Plugins, Vec<AccessPolicy>), String> {
+pub fn check_referenced_files(config: &Config) -> Result<(Plugins, Vec<AccessPolicy>), SetupError> {
     let plugins = Plugins::check(config)?;
     let files = AccessFiles::read(config);
     let policies = check_listeners(config, &plugins, &files)?;

@@ -1,5 +1,6 @@
 //! The store for sessions and retained messages, and its threads.
 
+pub mod error;
 pub mod restore;
 pub mod standby;
 pub mod version;
@@ -18,6 +19,8 @@ use dunlin_router::Router;
 use dunlin_router::ports::{NoStore, Store};
 use dunlin_store::{DiskStore, Preload};
 use dunlin_time::{Clock, ClockReading};
+
+use self::error::StorageError;
 
 /// Size in bytes of the files (segments) that make up the store's log. Disk space is reclaimed in whole segments.
 const SEGMENT_BYTES: u64 = 16 * 1024 * 1024;
@@ -64,14 +67,12 @@ impl Storage {
         config: &Config,
         progress: &RestoreProgress,
         preload: Preload,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, StorageError> {
         if config.store == dunlin_config::StoreKind::Memory {
             return Ok(Storage::Memory);
         }
         let path = &config.data_dir;
-        let directory = Directory::open(path).map_err(|error| {
-            format!("{error}. Or set data_dir, or disable persistence with store = \"memory\"")
-        })?;
+        let directory = Directory::open(path).map_err(StorageError::Directory)?;
         let options = Options {
             durability: match config.durability {
                 dunlin_config::Durability::Fsync => Durability::Fsync,
@@ -90,10 +91,8 @@ impl Storage {
                 tracing::info!(percent, records = read.records, "loading data_dir");
             }
         });
-        let disk = disk.map_err(|error| {
-            let why = version::explain(&error, path);
-            format!("data_dir {}: {why}", path.display())
-        })?;
+        let disk =
+            disk.map_err(|error| StorageError::Open(path.clone(), version::explain(&error, path)))?;
         version::record(path);
         if let Some(torn) = &disk.recovery_report().torn_write {
             tracing::warn!(

@@ -7,6 +7,7 @@
 //! The OpenTelemetry SDK isn't used: workers already create the spans, and its exporters would add a second HTTP client.
 
 mod collector;
+mod error;
 mod otlp;
 mod protobuf;
 
@@ -22,6 +23,7 @@ use tokio::time::{Instant, sleep};
 
 pub use collector::Collector;
 use collector::{ExportError, Rejected};
+pub use error::TelemetryError;
 pub use otlp::Resource;
 
 /// Time for which spans are collected before they are sent.

@@ -172,6 +172,23 @@ fn check_wildcards(filter: &str) -> Result<(), TopicError> {
     Ok(())
 }
 
+/// Owned [`TopicFilter`], which is not validated again when it is used.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TopicFilterBuf(Box<str>);
+
+impl TopicFilterBuf {
+    /// Validates a filter like [`TopicFilter::new`].
+    pub fn new(filter: Box<str>) -> Result<Self, TopicError> {
+        TopicFilter::new(&filter)?;
+        Ok(Self(filter))
+    }
+
+    /// Borrows the filter.
+    pub fn as_filter(&self) -> TopicFilter<'_> {
+        TopicFilter(&self.0)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -21,7 +21,7 @@ mod name_tree;
 mod subscription;
 mod sync;
 
-pub use filter::TopicFilter;
+pub use filter::{TopicFilter, TopicFilterBuf};
 pub use index::{
     CacheLimits, Inserted, ListLimit, MatchCache, Matches, Page, Removed, SubscriptionIndex, Target,
 };

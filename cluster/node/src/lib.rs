@@ -76,7 +76,7 @@ pub use clients::requests::ClaimError;
 pub use control::event_loop::Metadata;
 pub use control::service::ReadyError;
 pub use dunlin_meta::{AccessDocument, Command, MemberStatus, NodeId, Refusal, StoreId, Versions};
-pub use dunlin_peer::{JoinToken, exit_notice};
+pub use dunlin_peer::{JoinToken, TokenError, exit_notice};
 pub use frames::control::NodeCondition;
 pub use joining::authority::{AuthorityError, NodeCredentials};
 pub use joining::bootstrap::join_or_bootstrap;

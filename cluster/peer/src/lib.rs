@@ -68,8 +68,8 @@ pub use identity::token::{JoinToken, TokenError};
 pub use identity::trust::TrustBundle;
 pub use quic::QuicTransport;
 pub use registration::{
-    Applicant, CertificateIssuer, CertificateRequest, CertificateResponse, RegistrationError, join,
-    renew,
+    Applicant, CertificateIssuer, CertificateRequest, CertificateResponse, IssueError,
+    RegistrationError, join, renew,
 };
 pub use resolver::order_for_connecting;
 pub use transport::{

@@ -15,4 +15,6 @@ pub(crate) mod server;
 mod tests;
 
 pub use client::{RegistrationError, join, renew};
-pub use issuer::{Applicant, CertificateIssuer, CertificateRequest, CertificateResponse};
+pub use issuer::{
+    Applicant, CertificateIssuer, CertificateRequest, CertificateResponse, IssueError,
+};

@@ -516,7 +516,7 @@ fn serve_other_nodes(
                         spawn_local(replicas.clone().receive(stream));
                         return Ok(());
                     }
-                    _ if server.is_stopping.get() => return Err("the listener is closed".into()),
+                    _ if server.is_stopping.get() => return Err("the listener is closed"),
                     _ => server.connection(stream, Some(Box::new(pre_authenticated))),
                 };
                 spawn_local(serve(server.worker.clone(), connection));

@@ -1,9 +1,10 @@
-//! Error of [`Host::load`](crate::Host::load).
+//! Errors of the host and of its plugins.
 
-use std::{error::Error, fmt};
+use std::{error::Error, io, sync::Arc};
 
 /// Reason why a plugin cannot be loaded. Plugins that are already loaded are not affected.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("plugin {plugin}: {message}")]
 pub struct LoadError {
     /// Plugin name in the configuration.
     pub(crate) plugin: String,
@@ -18,10 +19,54 @@ impl LoadError {
     }
 }
 
-impl fmt::Display for LoadError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "plugin {}: {}", self.plugin, self.message)
-    }
+/// Reason why the host cannot start.
+#[derive(Debug, thiserror::Error)]
+pub enum HostError {
+    /// Wasmtime cannot be initialized, with its explanation.
+    #[error("cannot initialize WebAssembly: {0}; increase the address space limit (ulimit -v)")]
+    Engine(String),
+    /// The directory for compiled plugins is unusable. The message contains its path.
+    #[error("{0}")]
+    CodeCache(String),
+    #[error("cannot start a thread for plugins: {0}")]
+    Thread(io::Error),
 }
 
-impl Error for LoadError {}
+/// Reason why a bridge plugin or a connector has not accepted a call.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CallError {
+    #[error("plugin {0}: the message is too large for the plugin's memory; increase limits.memory")]
+    TooLargeToMap(Arc<str>),
+    /// Name of a bridge plugin, and the error that it returned or its fault.
+    #[error("plugin {0}: {1}")]
+    Map(Arc<str>, String),
+    #[error(
+        "the message needs {bytes} bytes, but the connector's memory allows {max_bytes}; increase limits.memory"
+    )]
+    TooLargeToDeliver { bytes: usize, max_bytes: usize },
+    #[error("`check` failed: {0}")]
+    CheckFault(String),
+    /// A connector does not support a direction with its configuration, and says why.
+    #[error("{0}")]
+    Unsupported(String),
+}
+
+/// Reason why the broker drops a message from a plugin.
+#[derive(Debug, thiserror::Error)]
+pub enum PublishError {
+    /// The message violates a limit of the broker.
+    #[error(transparent)]
+    Invalid(Box<dyn Error + Send + Sync>),
+    #[error("the broker is busy")]
+    Busy,
+}
+
+/// Reason why a test case cannot be run.
+#[derive(Debug, thiserror::Error)]
+pub enum CaseError {
+    /// Number of an invalid line, and the finding of the parser.
+    #[error("line {0}: invalid test case: {1}")]
+    Line(usize, String),
+    #[error("not a test case for the world {0}")]
+    WrongWorld(&'static str),
+}

@@ -6,7 +6,7 @@ pub(crate) mod load;
 use std::{path::PathBuf, sync::Arc, thread};
 
 use crate::{
-    Broker, LoadError, Plugin, PluginSettings,
+    Broker, HostError, LoadError, Plugin, PluginSettings,
     component::cache::CodeCache,
     host::load::Runtime,
     instance::{engine::new_engine, hashing::HashingSemaphore, ticker::Ticker},
@@ -34,14 +34,13 @@ impl Host {
     /// # Errors
     /// If the code cache cannot be used, or the system doesn't grant enough address space or a
     /// thread.
-    pub fn new(settings: HostSettings) -> Result<Self, String> {
+    pub fn new(settings: HostSettings) -> Result<Self, HostError> {
         let engine = new_engine()?;
         let cache = match &settings.code_cache {
-            Some(directory) => Some(CodeCache::open(directory)?),
+            Some(directory) => Some(CodeCache::open(directory).map_err(HostError::CodeCache)?),
             None => None,
         };
-        let ticker = Ticker::start(&engine)
-            .map_err(|error| format!("cannot start a thread for plugins: {error}"))?;
+        let ticker = Ticker::start(&engine).map_err(HostError::Thread)?;
         let cpus = thread::available_parallelism().map_or(1, usize::from);
         Ok(Host(Arc::new(Runtime {
             ticker: Arc::new(ticker),

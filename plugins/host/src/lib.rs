@@ -58,7 +58,7 @@ pub use cases::{Case, CaseResult, parse_cases, replay};
 pub use class::PluginClass;
 pub use component::manifest::{GrantName, Manifest};
 pub use dunlin_plugin_services::{Cancellation, KeySetSettings, KeySource, MetricValue, TlsFiles};
-pub use error::LoadError;
+pub use error::{CallError, CaseError, HostError, LoadError, PublishError};
 pub use fault::FaultKind;
 pub use host::inspect::{Inspection, inspect};
 pub use host::{Host, HostSettings};

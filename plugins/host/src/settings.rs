@@ -120,21 +120,26 @@ pub struct Limits {
     pub answer_bytes: usize,
 }
 
-const MEMORY_BYTES_RANGE: (usize, usize) = (64 << 10, 256 << 20);
-const DEADLINE_RANGE: (Duration, Duration) = (Duration::from_millis(1), Duration::from_secs(60));
-const INSTANCES_RANGE: (usize, usize) = (1, 128);
-const ANSWER_BYTES_RANGE: (usize, usize) = (4 << 10, 16 << 20);
-
 impl Limits {
+    /// Minimum and maximum of [`memory_bytes`](Self::memory_bytes).
+    pub const MEMORY_BYTES_RANGE: (usize, usize) = (64 << 10, 256 << 20);
+    /// Minimum and maximum of [`deadline`](Self::deadline).
+    pub const DEADLINE_RANGE: (Duration, Duration) =
+        (Duration::from_millis(1), Duration::from_secs(60));
+    /// Minimum and maximum of [`instances`](Self::instances).
+    pub const INSTANCES_RANGE: (usize, usize) = (1, 128);
+    const ANSWER_BYTES_RANGE: (usize, usize) = (4 << 10, 16 << 20);
+
     /// Returns the default limits of a plugin class.
     pub fn for_class(class: PluginClass) -> Self {
         // One worker runs per CPU, and all of them may call the plugin at the same time.
         let cpus = || thread::available_parallelism().map_or(1, usize::from);
         let (deadline, instances) = match class {
             PluginClass::Auth => (Duration::from_secs(5), 16),
-            PluginClass::Acl | PluginClass::Filter => {
-                (Duration::from_millis(1), cpus().clamp(4, 128))
-            }
+            PluginClass::Acl | PluginClass::Filter => (
+                Duration::from_millis(1),
+                cpus().clamp(4, Self::INSTANCES_RANGE.1),
+            ),
             PluginClass::Bridge => (Duration::from_millis(50), 1),
             PluginClass::Connector => (Duration::from_secs(60), 2),
         };
@@ -154,28 +159,31 @@ impl Limits {
     ///
     /// # Errors
     /// If a limit is out of range.
-    pub fn from_settings(class: PluginClass, settings: &LimitSettings) -> Result<Self, String> {
+    pub(crate) fn from_settings(
+        class: PluginClass,
+        settings: &LimitSettings,
+    ) -> Result<Self, String> {
         let default = Limits::for_class(class);
         Ok(Limits {
             memory_bytes: check_range(
                 "memory",
                 settings.memory_bytes.unwrap_or(default.memory_bytes),
-                MEMORY_BYTES_RANGE,
+                Self::MEMORY_BYTES_RANGE,
             )?,
             deadline: check_range(
                 "deadline",
                 settings.deadline.unwrap_or(default.deadline),
-                DEADLINE_RANGE,
+                Self::DEADLINE_RANGE,
             )?,
             instances: check_range(
                 "instances",
                 settings.instances.unwrap_or(default.instances),
-                INSTANCES_RANGE,
+                Self::INSTANCES_RANGE,
             )?,
             answer_bytes: check_range(
                 "answer_bytes",
                 settings.answer_bytes.unwrap_or(default.answer_bytes),
-                ANSWER_BYTES_RANGE,
+                Self::ANSWER_BYTES_RANGE,
             )?,
         })
     }

@@ -24,6 +24,7 @@ use std::time::Instant;
 use ureq::Agent;
 use ureq::unversioned::transport::{Connector, TcpConnector};
 
+use crate::error::SettingsError;
 use crate::net::cancellation::Cancellation;
 use crate::net::lookup::{Lookup, system_lookup};
 use crate::net::tls::{ClientTls, TrustedRoots};
@@ -60,7 +61,7 @@ pub struct HttpClient {
 
 impl HttpClient {
     /// Creates a client for at most 256 origins. It trusts the root certificates of the system.
-    pub fn new(origins: &[String]) -> Result<Self, String> {
+    pub fn new(origins: &[String]) -> Result<Self, SettingsError> {
         let grants = AllowedOrigins::parse(origins)?;
         let uses_https = grants
             .origins()
@@ -75,9 +76,9 @@ impl HttpClient {
     }
 
     /// Trusts the certificates in a PEM text in addition to those of the system.
-    pub fn with_root(self, pem: &str) -> Result<Self, String> {
+    pub fn with_root(self, pem: &str) -> Result<Self, SettingsError> {
         let mut trust = self.trust;
-        trust.add(pem)?;
+        trust.add(pem).map_err(SettingsError::Root)?;
         Self::with_parts(self.sender.grants, trust, self.lookup.0)
     }
 
@@ -91,7 +92,7 @@ impl HttpClient {
         grants: Arc<AllowedOrigins>,
         trust: TrustedRoots,
         lookup: Lookup,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, SettingsError> {
         let connector = TcpConnector::default().chain(TlsConnector(ClientTls::new(&trust)?));
         let resolver = CheckedResolver::new(
             Arc::clone(&grants),

@@ -27,6 +27,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Instant;
 
+use crate::error::SettingsError;
 use crate::http::{HttpClient, origin_of};
 use algorithm::{Algorithm, KeyType};
 use fetch::{FetchTiming, RemoteKeys};
@@ -65,12 +66,15 @@ impl KeySets {
     /// Creates the key sets, reads key files and starts fetching keys from URLs in the background.
     ///
     /// Returns an error with the name of the key set if its settings are invalid.
-    pub fn new(settings: &[KeySetSettings]) -> Result<Self, String> {
+    pub fn new(settings: &[KeySetSettings]) -> Result<Self, SettingsError> {
         Self::with_roots(settings, &[])
     }
 
     /// Like [`new`](Self::new), but also trusts the root certificates in these PEM texts.
-    pub fn with_roots(settings: &[KeySetSettings], roots: &[String]) -> Result<Self, String> {
+    pub fn with_roots(
+        settings: &[KeySetSettings],
+        roots: &[String],
+    ) -> Result<Self, SettingsError> {
         Self::with_timing(settings, roots, FetchTiming::default())
     }
 
@@ -78,13 +82,13 @@ impl KeySets {
         settings: &[KeySetSettings],
         roots: &[String],
         timing: FetchTiming,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, SettingsError> {
         if settings.len() > MAX_SETS {
-            return Err(format!("too many key sets: {}", settings.len()));
+            return Err(SettingsError::TooManyKeySets(settings.len()));
         }
         let mut sets = HashMap::with_capacity(settings.len());
         for set_settings in settings {
-            let with_name = |error: String| format!("key set {:?}: {error}", set_settings.name);
+            let with_name = |error: String| SettingsError::KeySet(set_settings.name.clone(), error);
             let set = KeySet::new(set_settings, roots, timing).map_err(with_name)?;
             if sets.insert(set_settings.name.clone(), set).is_some() {
                 return Err(with_name("duplicate name".to_owned()));
@@ -229,10 +233,13 @@ fn remote_keys(url: &str, roots: &[String], timing: FetchTiming) -> Result<Remot
             "key set URL without TLS: an attacker who changes the response can forge tokens"
         );
     }
-    let mut http = HttpClient::new(&[format!("private:{origin}")])?;
-    for root in roots {
-        http = http.with_root(root)?;
-    }
+    let http = HttpClient::new(&[format!("private:{origin}")])
+        .and_then(|http| {
+            roots
+                .iter()
+                .try_fold(http, |http, root| http.with_root(root))
+        })
+        .map_err(|error| error.to_string())?;
     RemoteKeys::start(http, url.to_owned(), timing)
 }
 

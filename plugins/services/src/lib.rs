@@ -62,6 +62,7 @@
 //! allowed. For TCP, start at `tcp.rs`. For tokens, start at `keys.rs`, then `keys/token.rs`.
 #![forbid(unsafe_code)]
 
+mod error;
 mod http;
 mod keys;
 mod metrics;
@@ -71,6 +72,7 @@ mod tcp;
 #[cfg(test)]
 mod test_server;
 
+pub use error::SettingsError;
 pub use http::{ConnectorHttpClient, HttpClient, HttpError, Request, Response};
 pub use keys::{KeySetSettings, KeySets, KeySource, TokenError};
 pub use metrics::{MetricValue, PluginMetrics};

@@ -15,6 +15,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Instant;
 
+use crate::error::SettingsError;
 use crate::net::cancellation::Cancellation;
 use crate::net::error::TcpError;
 use crate::net::host::Host;
@@ -46,7 +47,7 @@ impl TcpGrants {
     ///
     /// # Errors
     /// If a pattern is invalid. The error names the pattern and the fix.
-    pub fn new(patterns: &[String]) -> Result<Self, String> {
+    pub fn new(patterns: &[String]) -> Result<Self, SettingsError> {
         Ok(Self {
             patterns: Patterns::parse(patterns)?,
             names: NameResolver::new(system_lookup()),

@@ -204,7 +204,7 @@ async fn new_hash(password: Option<Value>, given: Option<Value>) -> Answer<Strin
                 // The advice after the semicolon is about password files.
                 Err(problem) => format!(
                     "password_hash: {}",
-                    problem.split(';').next().unwrap_or_default()
+                    problem.to_string().split(';').next().unwrap_or_default()
                 ),
             }
         }

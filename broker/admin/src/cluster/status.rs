@@ -57,7 +57,7 @@ pub fn routes() -> Vec<Route> {
 fn command(path: &'static str, about: &'static str, of: fn(&Call) -> ClusterCommand<'_>) -> Route {
     let execute = async move |call: &Call| match call.admin.cluster.command(of(call)).await {
         Ok(()) => Ok(Nothing {}),
-        Err(error) => Err(reply::conflict(&error)),
+        Err(error) => Err(reply::conflict(&error.to_string())),
     };
     Route::post(path, about, execute).with_role(AdminRole::Admin)
 }
@@ -101,6 +101,6 @@ async fn token(call: &Call) -> Answer<Token> {
     let nodes = call.count("nodes").map_or(1, |nodes| nodes as u16);
     match call.admin.cluster.create_token(nodes).await {
         Ok(token) => Ok(Token { token }),
-        Err(error) => Err(reply::conflict(&error)),
+        Err(error) => Err(reply::conflict(&error.to_string())),
     }
 }

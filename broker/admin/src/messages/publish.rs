@@ -35,7 +35,7 @@ async fn publish(call: &Call, request: Publish) -> Answer<Published> {
     };
     let limits = MessageLimits::new(&call.admin.config.running().current.config);
     let topic = limits.check(&request.topic, &payload, qos);
-    let topic = topic.map_err(|error| reply::bad_request(&error))?;
+    let topic = topic.map_err(|error| reply::bad_request(&error.to_string()))?;
     if call.admin.router.is_storage_low()
         && let Some(cause) = refusal_on_full_disk(qos, request.retain)
     {

@@ -1,6 +1,6 @@
 //! ACL rules as operators write and read them.
 
-use crate::rules::{AccessMode, Rule, RuleKind};
+use crate::rules::{AccessMode, InvalidFilter, Rule, RuleKind};
 
 /// Rule of an ACL file, or a managed rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,11 +66,11 @@ impl AclRule {
     ///
     /// # Errors
     /// Returns the problem of the filter.
-    pub fn check(&self) -> Result<(), String> {
+    pub fn check(&self) -> Result<(), InvalidFilter> {
         self.compile().map(drop)
     }
 
-    pub(crate) fn compile(&self) -> Result<Rule, String> {
+    pub(crate) fn compile(&self) -> Result<Rule, InvalidFilter> {
         let access = match self.access {
             RuleAccess::Read => AccessMode::READ,
             RuleAccess::Write => AccessMode::WRITE,

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use dunlin_topic::TopicFilter;
 
 use crate::file::quote;
-use crate::rules::{AccessMode, Rule};
+use crate::rules::{AccessMode, InvalidFilter, Rule};
 use crate::{Coverage, Principal, RequestedSubscription};
 
 /// `subscribe` lines of each user, in the order in which they were written.
@@ -37,16 +37,21 @@ enum Subscriptions {
 impl SubscribeRule {
     /// Parses `subscribe WORD FILTER`.
     pub fn parse(word: &str, filter: &str, line: usize) -> Result<Self, String> {
+        let invalid = |error: InvalidFilter| error.to_string();
         let subscriptions = match (word, filter) {
             ("deny-wildcards", "") => Subscriptions::WithWildcards,
             ("deny-wildcards", _) => return Err("`deny-wildcards` takes no topic filter".into()),
             ("allow" | "deny" | "allow-exact" | "deny-exact", "") => {
                 return Err(format!("the topic filter is missing after `{word}`"));
             }
-            ("allow", _) => Subscriptions::Within(Rule::pattern(AccessMode::READ, filter)?),
-            ("deny", _) => Subscriptions::Within(Rule::pattern(AccessMode::DENY, filter)?),
+            ("allow", _) => {
+                Subscriptions::Within(Rule::pattern(AccessMode::READ, filter).map_err(invalid)?)
+            }
+            ("deny", _) => {
+                Subscriptions::Within(Rule::pattern(AccessMode::DENY, filter).map_err(invalid)?)
+            }
             ("allow-exact" | "deny-exact", _) => {
-                Rule::topic(AccessMode::READ, filter)?;
+                Rule::topic(AccessMode::READ, filter).map_err(invalid)?;
                 Subscriptions::Exact(filter.into())
             }
             _ => {

@@ -280,7 +280,10 @@ impl Candidate<'_> {
 fn parse_line(line: &str) -> Result<(&str, PasswordHash), String> {
     match line.split_once(':') {
         Some(("", _)) => Err("the user name before the colon is missing".into()),
-        Some((user, hash)) => Ok((user, PasswordHash::parse(hash)?)),
+        Some((user, hash)) => Ok((
+            user,
+            PasswordHash::parse(hash).map_err(|error| error.to_string())?,
+        )),
         None => Err("not a line of the form user:hash; add users with `dunlin passwd`".into()),
     }
 }

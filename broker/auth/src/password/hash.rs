@@ -104,6 +104,20 @@ impl fmt::Display for HashError {
 
 impl std::error::Error for HashError {}
 
+/// Reason why a text is not a usable password hash. Contains no part of the text, which may be a password.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidHash {
+    /// The text has none of the supported formats.
+    #[error("{0}; {RESET_HINT}")]
+    Format(&'static str),
+    /// A cost parameter is malformed or out of range.
+    #[error("{0}; {RESET_HINT}")]
+    Cost(String),
+    /// The salt or the digest is malformed.
+    #[error("{0}; {RESET_HINT}")]
+    Encoding(String),
+}
+
 /// Hashes a password for a password file, using argon2id and a random salt.
 ///
 /// Takes tens of milliseconds and 19 MiB of memory.
@@ -132,7 +146,7 @@ impl PasswordHash {
     ///
     /// # Errors
     /// Returns the problem and its solution, without the hash.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, InvalidHash> {
         let fields: Vec<&str> = text.splitn(7, '$').collect();
         let (scheme, salt, digest) = match *fields {
             ["", "6", salt, digest] => (Scheme::Sha512, salt, digest),
@@ -155,7 +169,7 @@ impl PasswordHash {
         Ok(hash)
     }
 
-    fn parse_bcrypt(cost: &str, text: &str) -> Result<Self, String> {
+    fn parse_bcrypt(cost: &str, text: &str) -> Result<Self, InvalidHash> {
         let cost = parse_bounded("bcrypt cost", cost, MAX_BCRYPT_COST)?;
         let decode = |text: &str| BASE64_OF_BCRYPT.decode(text).ok().map(Box::<[u8]>::from);
         let parts = text.split_at_checked((BCRYPT_SALT_BYTES * 8).div_ceil(6));
@@ -170,7 +184,9 @@ impl PasswordHash {
             .filter(|hash| {
                 (hash.salt.len(), hash.digest.len()) == (BCRYPT_SALT_BYTES, BCRYPT_DIGEST_BYTES)
             })
-            .ok_or_else(|| format!("the text after the cost is not a bcrypt hash; {RESET_HINT}"))
+            .ok_or_else(|| {
+                InvalidHash::Encoding("the text after the cost is not a bcrypt hash".into())
+            })
     }
 
     /// Creates a hash that no known password matches, with the parameters of new hashes.
@@ -227,7 +243,7 @@ impl PasswordHash {
         [&self.salt, &self.digest]
     }
 
-    fn check_lengths(&self) -> Result<(), String> {
+    fn check_lengths(&self) -> Result<(), InvalidHash> {
         let digest_fits = match self.scheme {
             Scheme::Argon2id(_) => ARGON2_DIGEST_BYTES.contains(&self.digest.len()),
             Scheme::Sha512 | Scheme::Pbkdf2 { .. } => self.digest.len() == SHA512_BYTES,
@@ -235,8 +251,8 @@ impl PasswordHash {
             Scheme::Bcrypt { .. } => true,
         };
         if !SALT_BYTES.contains(&self.salt.len()) || !digest_fits {
-            return Err(format!(
-                "salt or digest is too short or too long; {RESET_HINT}"
+            return Err(InvalidHash::Encoding(
+                "salt or digest is too short or too long".into(),
             ));
         }
         Ok(())
@@ -245,18 +261,18 @@ impl PasswordHash {
 
 impl Argon2Cost {
     /// Parses `m=<KiB>,t=<passes>,p=<lanes>`. libargon2 requires this order.
-    fn parse(text: &str) -> Result<Self, String> {
+    fn parse(text: &str) -> Result<Self, InvalidHash> {
         let fields: Vec<&str> = text.splitn(4, ',').collect();
         let [memory, passes, lanes] = *fields else {
-            return Err(format!(
-                "argon2id parameters are not m=..,t=..,p=..; {RESET_HINT}"
+            return Err(InvalidHash::Cost(
+                "argon2id parameters are not m=..,t=..,p=..".into(),
             ));
         };
         let number = |name: &str, field: &str, max| match field.strip_prefix(name) {
             Some(digits) => parse_bounded(&format!("argon2id {name}"), digits, max),
-            None => Err(format!(
-                "argon2id parameter {name} is missing; {RESET_HINT}"
-            )),
+            None => Err(InvalidHash::Cost(format!(
+                "argon2id parameter {name} is missing"
+            ))),
         };
         let cost = Self {
             memory_kib: number("m=", memory, MAX_ARGON2_MEMORY_KIB)?,
@@ -264,12 +280,14 @@ impl Argon2Cost {
             lanes: number("p=", lanes, MAX_ARGON2_LANES)?,
         };
         if u64::from(cost.memory_kib) * u64::from(cost.passes) > MAX_ARGON2_WORK_KIB {
-            return Err(format!(
-                "argon2id m times t is greater than {MAX_ARGON2_WORK_KIB}; {RESET_HINT}"
-            ));
+            return Err(InvalidHash::Cost(format!(
+                "argon2id m times t is greater than {MAX_ARGON2_WORK_KIB}"
+            )));
         }
         if cost.memory_kib < 8 * cost.lanes {
-            return Err(format!("argon2id m is less than 8 times p; {RESET_HINT}"));
+            return Err(InvalidHash::Cost(
+                "argon2id m is less than 8 times p".into(),
+            ));
         }
         Ok(cost)
     }
@@ -288,43 +306,39 @@ impl Argon2Cost {
 
 const RESET_HINT: &str = "set a new password with `dunlin passwd`";
 
-fn unknown_format(fields: &[&str]) -> String {
-    match *fields {
-        [""] => format!("the hash is missing; {RESET_HINT}"),
-        ["", "argon2i" | "argon2d", ..] => {
-            format!("argon2i and argon2d are not supported, only argon2id; {RESET_HINT}")
-        }
+fn unknown_format(fields: &[&str]) -> InvalidHash {
+    InvalidHash::Format(match *fields {
+        [""] => "the hash is missing",
+        ["", "argon2i" | "argon2d", ..] => "argon2i and argon2d are not supported, only argon2id",
         ["", "argon2id", version, ..] if version != "v=19" => {
-            format!("only argon2id version 19 (v=19) is supported; {RESET_HINT}")
+            "only argon2id version 19 (v=19) is supported"
         }
         ["", "6" | "7" | "argon2id" | "2a" | "2b" | "2y", ..] => {
-            format!("the hash has missing or extra fields; {RESET_HINT}")
+            "the hash has missing or extra fields"
         }
-        ["", ..] => {
-            format!("the hash does not begin with $argon2id$, $7$, $6$ or $2b$; {RESET_HINT}")
-        }
-        _ => format!("the password is not hashed; {RESET_HINT}"),
-    }
+        ["", ..] => "the hash does not begin with $argon2id$, $7$, $6$ or $2b$",
+        _ => "the password is not hashed",
+    })
 }
 
 /// Parses a decimal number from 1 to `max`.
-fn parse_bounded(what: &str, digits: &str, max: u32) -> Result<u32, String> {
+fn parse_bounded(what: &str, digits: &str, max: u32) -> Result<u32, InvalidHash> {
     let is_decimal = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
     is_decimal
         .then(|| digits.parse().ok())
         .flatten()
         .filter(|number| (1..=max).contains(number))
-        .ok_or_else(|| format!("{what} is not a number from 1 to {max}; {RESET_HINT}"))
+        .ok_or_else(|| InvalidHash::Cost(format!("{what} is not a number from 1 to {max}")))
 }
 
-fn decode(what: &str, text: &str) -> Result<Box<[u8]>, String> {
+fn decode(what: &str, text: &str) -> Result<Box<[u8]>, InvalidHash> {
     const MAX_ENCODED_BYTES: usize = 128;
     if text.len() > MAX_ENCODED_BYTES {
-        return Err(format!("the {what} is too long; {RESET_HINT}"));
+        return Err(InvalidHash::Encoding(format!("the {what} is too long")));
     }
     match BASE64.decode(text) {
         Ok(bytes) => Ok(bytes.into()),
-        Err(_) => Err(format!("the {what} is not base64; {RESET_HINT}")),
+        Err(_) => Err(InvalidHash::Encoding(format!("the {what} is not base64"))),
     }
 }
 

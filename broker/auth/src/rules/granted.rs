@@ -5,7 +5,7 @@ use std::sync::Arc;
 use dunlin_topic::TopicFilter;
 
 use super::kind::RuleKind;
-use super::rule::{AccessMode, Rule};
+use super::rule::{AccessMode, InvalidFilter, Rule};
 use super::rule_set::{RuleSet, coverage, decision, matching_rule};
 use crate::client_names::ClientNames;
 use crate::{AccessRequest, Coverage, Decision};
@@ -41,7 +41,9 @@ impl GrantedRules {
     ///
     /// # Errors
     /// Returns an error for the first invalid topic filter.
-    pub fn new<'f>(rules: impl IntoIterator<Item = (Permission, &'f str)>) -> Result<Self, String> {
+    pub fn new<'f>(
+        rules: impl IntoIterator<Item = (Permission, &'f str)>,
+    ) -> Result<Self, InvalidFilter> {
         let (mut granted, mut originals) = (Vec::new(), Vec::new());
         for (number, (permission, filter)) in (1..).zip(rules) {
             let access = match permission {

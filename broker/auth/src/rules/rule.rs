@@ -2,12 +2,20 @@
 
 use std::borrow::Cow;
 
-use dunlin_topic::{TopicFilter, TopicName};
+use dunlin_topic::{TopicError, TopicFilter, TopicName};
 use tracing::debug;
 
 use super::kind::RuleKind;
 use crate::client_names::ClientNames;
 use crate::{Coverage, file::quote};
+
+/// Error for a rule whose topic is not a topic filter.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{} is not a topic filter: {error}", quote(.filter))]
+pub struct InvalidFilter {
+    filter: String,
+    error: TopicError,
+}
 
 /// Access that a rule gives to matching topics, or denies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,12 +86,12 @@ enum Resolved<'a> {
 
 impl Rule {
     /// Creates a rule from a `topic` line, in which `%c` and `%u` are literal text.
-    pub(crate) fn topic(access: AccessMode, filter: &str) -> Result<Self, String> {
+    pub(crate) fn topic(access: AccessMode, filter: &str) -> Result<Self, InvalidFilter> {
         Self::new(access, filter, |level| Part::Text(level.into()))
     }
 
     /// Creates a rule from a `pattern` or `topic-pattern` line, in which `%c` and `%u` are placeholders.
-    pub(crate) fn pattern(access: AccessMode, filter: &str) -> Result<Self, String> {
+    pub(crate) fn pattern(access: AccessMode, filter: &str) -> Result<Self, InvalidFilter> {
         Self::new(access, filter, |level| match level {
             "%c" => Part::ClientId,
             "%u" => Part::Username,
@@ -92,9 +100,15 @@ impl Rule {
         })
     }
 
-    fn new(access: AccessMode, filter: &str, part: impl Fn(&str) -> Part) -> Result<Self, String> {
-        TopicFilter::new(filter)
-            .map_err(|error| format!("{} is not a topic filter: {error}", quote(filter)))?;
+    fn new(
+        access: AccessMode,
+        filter: &str,
+        part: impl Fn(&str) -> Part,
+    ) -> Result<Self, InvalidFilter> {
+        TopicFilter::new(filter).map_err(|error| InvalidFilter {
+            filter: filter.into(),
+            error,
+        })?;
         let mut parts = Vec::new();
         for level in filter.split('/') {
             let part = match level {

@@ -10,6 +10,7 @@ use dunlin_session::client::Options;
 use crate::backoff::RestartDelay;
 use crate::client::capabilities::Capabilities;
 use crate::client::handshake::Handshake;
+use crate::error::SettingsError;
 use crate::session::dead_letters::check_dead_letter_topic;
 use crate::session::local::CONNECT_TIMEOUT;
 use crate::system::kind::SystemId;
@@ -97,9 +98,9 @@ impl BatchSettings {
     ///
     /// # Errors
     /// A setting is missing or out of range.
-    pub(crate) fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), SettingsError> {
         if let Some(topic) = &self.dead_letter_topic {
-            check_dead_letter_topic(topic).map_err(|text| format!("dead_letter_topic {text}"))?;
+            check_dead_letter_topic(topic).map_err(SettingsError::DeadLetterTopic)?;
         }
         let checks = [
             (self.name.is_empty(), "has no name"),
@@ -121,7 +122,7 @@ impl BatchSettings {
             ),
         ];
         match checks.iter().find(|(is_wrong, _)| *is_wrong) {
-            Some((_, what)) => Err((*what).into()),
+            Some((_, what)) => Err(SettingsError::Invalid(what)),
             None => Ok(()),
         }
     }
@@ -176,7 +177,7 @@ mod tests {
             topics: vec![("#".into(), Qos::AtLeastOnce)],
             ..BatchSettings::default()
         };
-        assert_eq!(minimal.check(), Ok(()));
+        minimal.check().expect("valid");
         type Change = fn(&mut BatchSettings);
         let cases: [(Change, &str); 5] = [
             (|s| s.name.clear(), "has no name"),
@@ -194,7 +195,7 @@ mod tests {
         for (change, expected) in cases {
             let mut settings = minimal.clone();
             change(&mut settings);
-            assert_eq!(settings.check(), Err(expected.into()));
+            assert_eq!(settings.check().expect_err(expected).to_string(), expected);
         }
     }
 }

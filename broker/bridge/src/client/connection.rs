@@ -7,7 +7,7 @@ use dunlin_codec::{
     decode, encode, encode_ack,
 };
 use dunlin_net::client::BufferedStream;
-use dunlin_session::client::Event;
+use dunlin_session::client::{Event, Options};
 use dunlin_session::{Client, timestamp};
 use dunlin_time::Now;
 
@@ -25,23 +25,47 @@ pub(crate) struct Connection {
     pub retain: bool,
     pub version: Version,
     /// Maximum size in bytes of packets from the broker.
-    pub maximum_packet_size: u32,
+    maximum_packet_size: u32,
     /// Subscriptions that were requested on this connection.
     pub subscriptions: PendingSubscriptions,
     /// Number of PUBCOMP packets that must arrive before a message with QoS 1 or 2 can be published. See
     /// [`Connection::release_packet_ids`].
-    pub pending_releases: u32,
+    pending_releases: u32,
     /// Number of PINGREQ packets that were sent.
-    pub pings_sent: u64,
+    pings_sent: u64,
     /// Number of PINGRESP packets that were received.
-    pub pings_answered: u64,
+    pings_answered: u64,
     /// Whether the broker has sent a PUBREC or PUBCOMP, which shows that it supports QoS 2.
-    pub has_answered_qos_2: bool,
+    has_answered_qos_2: bool,
     /// Packet ID of the message from [`Connection::publish_control`], until the broker has answered it.
-    pub unanswered_control: Option<PacketId>,
+    unanswered_control: Option<PacketId>,
 }
 
 impl Connection {
+    /// Continues a connection after its CONNACK. `maximum_qos` and `retain` are what the broker supports.
+    pub fn new(
+        wire: BufferedStream,
+        client: Client,
+        options: &Options,
+        maximum_qos: Qos,
+        retain: bool,
+    ) -> Self {
+        Connection {
+            wire,
+            client,
+            maximum_qos,
+            retain,
+            version: options.version,
+            maximum_packet_size: options.maximum_packet_size.get(),
+            subscriptions: PendingSubscriptions::default(),
+            pending_releases: 0,
+            pings_sent: 0,
+            pings_answered: 0,
+            has_answered_qos_2: false,
+            unanswered_control: None,
+        }
+    }
+
     /// Processes all completely received packets. Passes messages and acknowledgements to `handle_event`.
     ///
     /// # Errors
@@ -112,6 +136,21 @@ impl Connection {
         let sent = encode(&publish, self.version, &mut self.wire.output);
         debug_assert!(sent.is_ok(), "the message was sent before");
         self.unanswered_control = packet_id;
+    }
+
+    /// Counts a PINGREQ that [`client`](Self::client) has sent to keep the connection alive.
+    pub fn count_ping(&mut self) {
+        self.pings_sent += 1;
+    }
+
+    /// Whether the broker has shown that it supports QoS 2.
+    pub fn has_answered_qos_2(&self) -> bool {
+        self.has_answered_qos_2
+    }
+
+    /// Whether the broker has answered the last message from [`Connection::publish_control`].
+    pub fn has_answered_control(&self) -> bool {
+        self.unanswered_control.is_none()
     }
 
     /// Whether the broker has answered the PINGREQ with this number.

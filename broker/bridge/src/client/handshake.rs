@@ -16,7 +16,6 @@ use tokio::time::{Instant, timeout_at};
 use super::capabilities::Capabilities;
 use super::connection::Connection;
 use super::error::{ConnectionError, ConnectionFailure};
-use super::subscriptions::PendingSubscriptions;
 
 /// Result of a successful MQTT handshake (CONNECT and CONNACK).
 pub(crate) struct Established {
@@ -209,20 +208,9 @@ impl Accepted {
     fn connection(self, wire: BufferedStream, handshake: &Handshake) -> Established {
         let options = &handshake.options;
         let unsure = !options.version.has_session_present() && !options.clean_start;
-        let mut connection = Connection {
-            wire,
-            client: self.client,
-            maximum_qos: self.maximum_qos.min(handshake.capabilities.maximum_qos),
-            retain: self.retain && handshake.capabilities.retain,
-            version: options.version,
-            maximum_packet_size: options.maximum_packet_size.get(),
-            subscriptions: PendingSubscriptions::default(),
-            pending_releases: 0,
-            pings_sent: 0,
-            pings_answered: 0,
-            has_answered_qos_2: false,
-            unanswered_control: None,
-        };
+        let maximum_qos = self.maximum_qos.min(handshake.capabilities.maximum_qos);
+        let retain = self.retain && handshake.capabilities.retain;
+        let mut connection = Connection::new(wire, self.client, options, maximum_qos, retain);
         let resumed = self.session_present || unsure;
         if handshake.release_packet_ids && resumed && connection.maximum_qos == Qos::ExactlyOnce {
             connection.release_packet_ids();

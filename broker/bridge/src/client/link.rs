@@ -193,7 +193,8 @@ impl Link {
         let output = &mut connection.wire.output;
         let before = output.len();
         match connection.client.timeout(now, output) {
-            Ok(()) => connection.pings_sent += u64::from(output.len() > before),
+            Ok(()) if output.len() > before => connection.count_ping(),
+            Ok(()) => {}
             Err(failure) => self.failure = Some(ConnectionError::KeepAliveTimeout(failure)),
         }
     }

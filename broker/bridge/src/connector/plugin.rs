@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::error::MessageError;
 use crate::system::mapper::TransitMessage;
 
 /// One version of a connector's plugin, with its configuration.
@@ -15,7 +16,7 @@ pub trait ConnectorPlugin: Send + Sync {
     ///
     /// # Errors
     /// The message doesn't fit into an instance, and is skipped.
-    fn message_bytes(&self, message: &TransitMessage) -> Result<usize, String>;
+    fn message_bytes(&self, message: &TransitMessage) -> Result<usize, MessageError>;
 
     /// Returns the maximum sum of [`ConnectorPlugin::message_bytes`] in a delivery of several messages.
     fn max_delivery_bytes(&self) -> usize;

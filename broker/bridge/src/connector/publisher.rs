@@ -151,7 +151,8 @@ impl Publisher {
         if self.topics.rename(BrokerSide::Remote, topic).is_none() {
             return Err("its topic matches none of the incoming_topics".into());
         }
-        self.context.broker.check_publish(message)
+        let checked = self.context.broker.check_publish(message);
+        checked.map_err(|error| error.to_string())
     }
 
     fn publish_waiting(&mut self, now: Now, local: &mut Connection) {

@@ -132,7 +132,7 @@ impl Sender {
             }
             Err(reason) => {
                 let intake = &mut source.intake;
-                intake.skip_message(now.monotonic, message.into(), &reason);
+                intake.skip_message(now.monotonic, message.into(), &reason.to_string());
                 false
             }
         });

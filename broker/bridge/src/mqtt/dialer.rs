@@ -4,12 +4,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_net::client::{self, ReadWrite};
+use dunlin_net::client::{self, ConnectError, ReadWrite};
 use rustls::ClientConfig;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::settings::BridgeSettings;
+use crate::error::SettingsError;
 
 /// Opens connections to the remote broker.
 pub(crate) struct Dialer {
@@ -31,7 +32,7 @@ impl Dialer {
     ///
     /// # Errors
     /// An address is invalid, or TLS files cannot be used.
-    pub fn new(settings: &BridgeSettings) -> Result<Self, String> {
+    pub fn new(settings: &BridgeSettings) -> Result<Self, SettingsError> {
         let port = if settings.tls.is_some() { 8883 } else { 1883 };
         let addresses = settings.addresses.iter();
         let tls = settings.tls.as_ref().map(client::tls_config).transpose()?;
@@ -65,11 +66,13 @@ impl Dialer {
     /// # Errors
     /// The connection failed. The error is a text for display.
     pub async fn dial(&self, index: usize) -> Result<Box<dyn ReadWrite>, String> {
-        let stream = self.tcp(index).await?;
+        let stream = self.tcp(index).await.map_err(|error| error.to_string())?;
         match &self.tls {
             None => Ok(Box::new(stream)),
             Some(config) => {
-                Ok(client::connect_tls(stream, &self.addresses[index].host, config).await?)
+                let secured =
+                    client::connect_tls(stream, &self.addresses[index].host, config).await;
+                secured.map_err(|error| error.to_string())
             }
         }
     }
@@ -79,7 +82,7 @@ impl Dialer {
         matches!(timeout(self.timeout, self.tcp(index)).await, Ok(Ok(_)))
     }
 
-    async fn tcp(&self, index: usize) -> Result<TcpStream, String> {
+    async fn tcp(&self, index: usize) -> Result<TcpStream, ConnectError> {
         let Address { host, port } = &self.addresses[index];
         client::connect_tcp(host, *port, self.bind, self.timeout).await
     }
@@ -87,10 +90,10 @@ impl Dialer {
 
 impl Address {
     /// Parses `host`, `host:port`, `[v6]` or `[v6]:port`. Like in Mosquitto, the port follows the last colon.
-    fn parse(text: &str, default_port: u16) -> Result<Self, String> {
+    fn parse(text: &str, default_port: u16) -> Result<Self, SettingsError> {
         // Other programs accept a user name and password before an @, so the text may contain them. Don't log them.
         let shown = text.rsplit_once('@').map_or(text, |(_, host)| host);
-        let wrong = || format!("address {shown:?} is not host:port");
+        let wrong = || SettingsError::Address(shown.into());
         let (host, port) = match text.rsplit_once(':') {
             Some((host, port)) if !text.ends_with(']') => {
                 (host, port.parse().map_err(|_| wrong())?)

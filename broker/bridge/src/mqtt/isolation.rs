@@ -308,7 +308,7 @@ impl Isolation {
         to: &mut Connection,
     ) -> bool {
         if matches!(self.step, Step::Controlling) {
-            let is_answered = to.unanswered_control.is_none();
+            let is_answered = to.has_answered_control();
             if is_answered {
                 self.skip_limit.on_accepted();
             }

@@ -5,6 +5,7 @@ use std::os::unix::net::UnixStream;
 use std::pin::Pin;
 
 use super::mapper::TransitMessage;
+use crate::error::MessageError;
 
 /// Future that completes when changes in the store of the local broker are durable.
 pub type PendingCommit = Pin<Box<dyn Future<Output = ()>>>;
@@ -49,7 +50,7 @@ pub trait LocalBroker: Send + Sync {
     ///
     /// # Errors
     /// The broker can never accept the message.
-    fn check_publish(&self, _message: &TransitMessage) -> Result<(), String> {
+    fn check_publish(&self, _message: &TransitMessage) -> Result<(), MessageError> {
         Ok(())
     }
 }

@@ -157,7 +157,8 @@ fn read_response(
 }
 
 fn tls_config(settings: &WebhookSettings) -> Result<TlsConfig, String> {
-    let authorities = load_ca_certificates(&settings.authorities)?;
+    let authorities =
+        load_ca_certificates(&settings.authorities).map_err(|error| error.to_string())?;
     let certificates: Vec<_> = authorities
         .iter()
         .map(|authority| Certificate::from_der(authority).to_owned())

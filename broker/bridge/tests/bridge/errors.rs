@@ -150,7 +150,7 @@ fn tls_with_client_certificates_and_its_errors() {
     };
     let settings = with("localhost", absent);
     let wrong = settings.prepare(std::sync::Arc::new(IdentityMapper));
-    let wrong = wrong.err().expect("no file");
+    let wrong = wrong.err().expect("no file").to_string();
     assert!(wrong.starts_with("tls key"), "{wrong}");
     assert!(wrong.contains("absent.key"), "{wrong}");
 }

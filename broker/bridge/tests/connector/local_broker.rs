@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Sender;
 use std::thread;
 
-use dunlin_bridge::{LocalBroker, PendingCommit, TransitMessage};
+use dunlin_bridge::{LocalBroker, MessageError, PendingCommit, TransitMessage};
 use dunlin_codec::{Decoded, Packet, PacketId, Version, decode};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -85,9 +85,9 @@ impl LocalBroker for FakeBroker {
         Box::pin(async move { drop(commits.wait_for(|completes| *completes).await) })
     }
 
-    fn check_publish(&self, message: &TransitMessage) -> Result<(), String> {
+    fn check_publish(&self, message: &TransitMessage) -> Result<(), MessageError> {
         match &message.payload[..] {
-            b"huge" => Err("too large".into()),
+            b"huge" => Err(MessageError::TooLarge("too large".into())),
             _ => Ok(()),
         }
     }

@@ -6,8 +6,8 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
 use dunlin_bridge::{
-    CallError, ConnectorPlugin, Delivery, Instance, InstanceFactory, MessageOutcome, PollLimits,
-    PolledMessage, Role, TransitMessage,
+    CallError, ConnectorPlugin, Delivery, Instance, InstanceFactory, MessageError, MessageOutcome,
+    PollLimits, PolledMessage, Role, TransitMessage,
 };
 
 /// Maximum payload size of a message, and of a delivery.
@@ -74,9 +74,9 @@ impl ConnectorPlugin for FakePlugin {
         "fake".into()
     }
 
-    fn message_bytes(&self, message: &TransitMessage) -> Result<usize, String> {
+    fn message_bytes(&self, message: &TransitMessage) -> Result<usize, MessageError> {
         let bytes = Some(message.payload.len()).filter(|bytes| *bytes <= MAX_BYTES);
-        bytes.ok_or("too large".into())
+        bytes.ok_or(MessageError::TooLarge("too large".into()))
     }
 
     fn max_delivery_bytes(&self) -> usize {

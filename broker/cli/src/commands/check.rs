@@ -49,8 +49,9 @@ pub fn check(options: ServeOptions) -> Result<(), String> {
         ));
     }
     let loaded = dunlin_config::load(&request).map_err(|invalid| invalid.to_string())?;
-    let (plugins, rules) = check_referenced_files(&loaded.config)?;
-    let managed = managed_access::file::check(&loaded.config)?;
+    let (plugins, rules) =
+        check_referenced_files(&loaded.config).map_err(|error| error.to_string())?;
+    let managed = managed_access::file::check(&loaded.config).map_err(|error| error.to_string())?;
     let rules: Vec<_> = rules.iter().map(|it| it.with_managed(&managed)).collect();
     let findings = Findings {
         plugins: plugins.describe(),

@@ -29,7 +29,7 @@ pub fn cluster(command: ClusterCommand) -> Result<(), String> {
         } => {
             let (config, start) = config_of_stopped_broker(options)?;
             become_owner(&config.data_dir)?;
-            init(&config, &start, token_options.nodes)?
+            init(&config, &start, token_options.nodes).map_err(|error| error.to_string())?
         }
         ClusterCommand::Recover {
             yes,
@@ -38,7 +38,7 @@ pub fn cluster(command: ClusterCommand) -> Result<(), String> {
         } => {
             let (config, start) = config_of_stopped_broker(options)?;
             become_owner(&config.data_dir)?;
-            recover(&config, &start, yes, token_options.nodes)?
+            recover(&config, &start, yes, token_options.nodes).map_err(|error| error.to_string())?
         }
         ClusterCommand::Status(api) => {
             let status = ApiClient::despite_invalid_config(&api)?.get("cluster")?;

@@ -29,12 +29,15 @@ pub fn plugin(command: &PluginCommand) -> Result<(), String> {
             );
             Ok(())
         }
-        PluginCommand::Check { file } => plugins::tool::check(file),
+        PluginCommand::Check { file } => {
+            plugins::tool::check(file).map_err(|error| error.to_string())
+        }
         PluginCommand::Test {
             file,
             cases,
             config,
             settings,
-        } => plugins::tool::test(file, cases, config.as_deref(), settings.as_deref()),
+        } => plugins::tool::test(file, cases, config.as_deref(), settings.as_deref())
+            .map_err(|error| error.to_string()),
     }
 }

@@ -10,6 +10,19 @@ use std::collections::BTreeMap;
 /// First bytes of every `mosquitto.db`.
 pub const MAGIC: &[u8; 15] = b"\x00\xb5\x00mosquitto db";
 
+/// Reason why a mosquitto.db cannot be read. The message continues a sentence that begins with the file's name.
+#[derive(Debug, thiserror::Error)]
+pub enum DatabaseError {
+    #[error("is not a mosquitto.db")]
+    Format,
+    #[error(
+        "has the unsupported version {0}; start and stop Mosquitto 2.0 with it to convert it to version 6"
+    )]
+    Version(u32),
+    #[error("is damaged or truncated at byte {0}; use a backup")]
+    Damaged(usize),
+}
+
 /// Contents of a `mosquitto.db`.
 #[derive(Debug, Default)]
 pub struct Database<'a> {
@@ -86,16 +99,12 @@ pub enum DeliveryState {
 ///
 /// # Errors
 /// The file is damaged or has an unsupported version. The error suggests a fix.
-pub fn read(file: &[u8]) -> Result<Database<'_>, String> {
-    let header = file.strip_prefix(MAGIC).ok_or("is not a mosquitto.db")?;
+pub fn read(file: &[u8]) -> Result<Database<'_>, DatabaseError> {
+    let header = file.strip_prefix(MAGIC).ok_or(DatabaseError::Format)?;
     let mut rest = ByteReader(header);
     let version = rest.skip(4).and_then(|()| rest.u32());
     if !matches!(version, Some(5 | 6)) {
-        return Err(format!(
-            "has the unsupported version {}; start and stop Mosquitto 2.0 with it to convert it to \
-             version 6",
-            version.unwrap_or_default()
-        ));
+        return Err(DatabaseError::Version(version.unwrap_or_default()));
     }
     let mut database = Database::default();
     while !rest.0.is_empty() {
@@ -104,7 +113,7 @@ pub fn read(file: &[u8]) -> Result<Database<'_>, String> {
         let read = chunk(&mut rest)
             .and_then(|(kind, length)| Some((kind, ByteReader(rest.take(length)?))))
             .and_then(|(kind, body)| database.add(kind, body, version == Some(6)));
-        read.ok_or_else(|| format!("is damaged or truncated at byte {at}; use a backup"))?;
+        read.ok_or(DatabaseError::Damaged(at))?;
     }
     Ok(database)
 }

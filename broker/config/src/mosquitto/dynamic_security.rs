@@ -14,6 +14,18 @@ use std::path::Path;
 use dunlin_auth::{PasswordFile, PasswordHash};
 
 use self::document::{Client, Document};
+use crate::schema::text_file::describe_json_error;
+
+/// Reason why a dynamic-security.json cannot be translated. The message does not contain the file's name.
+#[derive(Debug, thiserror::Error)]
+pub enum TranslateError {
+    #[error("is not valid JSON, which allows no comments or trailing commas: {0}")]
+    Syntax(String),
+    #[error("is not a dynamic-security.json of Mosquitto: {0}")]
+    Structure(serde_json::Error),
+    #[error("has no \"clients\"; is it the dynamic-security.json of Mosquitto?")]
+    NoClients,
+}
 
 /// Password and ACL file that replace a `dynamic-security.json`.
 #[derive(Debug, Default)]
@@ -33,17 +45,16 @@ pub struct AccessFiles {
 ///
 /// # Errors
 /// The text does not have the format of Mosquitto's dynamic security plugin.
-pub fn translate(text: &str) -> Result<AccessFiles, String> {
+pub fn translate(text: &str) -> Result<AccessFiles, TranslateError> {
     let document: Document = serde_json::from_str(text).map_err(|error| {
         if error.is_data() {
-            format!("is not a dynamic-security.json of Mosquitto: {error}")
+            TranslateError::Structure(error)
         } else {
-            let error = crate::schema::text_file::describe_json_error(text, &error);
-            format!("is not valid JSON, which allows no comments or trailing commas: {error}")
+            TranslateError::Syntax(describe_json_error(text, &error))
         }
     })?;
     if document.clients.is_empty() && document.anonymous_group.is_none() {
-        return Err("has no \"clients\"; is it the dynamic-security.json of Mosquitto?".into());
+        return Err(TranslateError::NoClients);
     }
     let mut files = AccessFiles {
         has_anonymous_group: document.anonymous_group.is_some(),

@@ -118,7 +118,7 @@ pub struct Contents {
 impl Contents {
     fn read(&mut self, path: &Path) -> Result<Vec<Line>, String> {
         self.files.push(path.to_owned());
-        let decoded = text_file::read_decoded(path)?;
+        let decoded = text_file::read_decoded(path).map_err(|error| error.to_string())?;
         let file = path.into();
         self.warnings
             .extend(text_file::encoding_warnings(&file, &decoded));

@@ -11,7 +11,7 @@ use dunlin_bridge::{
 use dunlin_codec::MAX_PACKET_SIZE;
 
 use super::system_config::{
-    ConnectorPlugins, SessionLimits, SystemConfig, inflight_bytes, local_client_id,
+    ConnectorPlugins, SessionLimits, SystemConfig, SystemError, inflight_bytes, local_client_id,
 };
 use crate::schema::checker::Checker;
 
@@ -73,7 +73,10 @@ impl SystemConfig for ConnectorConfig {
         self.config = self.config.masked();
     }
 
-    fn settings(&self, plugins: &dyn ConnectorPlugins) -> Result<Box<dyn SystemSettings>, String> {
+    fn settings(
+        &self,
+        plugins: &dyn ConnectorPlugins,
+    ) -> Result<Box<dyn SystemSettings>, SystemError> {
         Ok(Box::new(ConnectorSettings {
             batches: self.batch_settings(),
             incoming_topics: self.incoming_topics.clone(),

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use dunlin_bridge::SystemSettings;
 
-use super::system_config::{ConnectorPlugins, SystemConfig};
+use super::system_config::{ConnectorPlugins, SystemConfig, SystemError};
 use crate::schema::checker::Checker;
 
 pub use config::{BridgeConfig, BridgeDirection, BridgeStart, BridgeTls, BridgeTopic};
@@ -51,7 +51,7 @@ impl SystemConfig for BridgeConfig {
         checks::check(self, path, checker);
     }
 
-    fn settings(&self, _: &dyn ConnectorPlugins) -> Result<Box<dyn SystemSettings>, String> {
+    fn settings(&self, _: &dyn ConnectorPlugins) -> Result<Box<dyn SystemSettings>, SystemError> {
         Ok(Box::new(settings::bridge_settings(self)?))
     }
 }

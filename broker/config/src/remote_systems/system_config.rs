@@ -6,6 +6,7 @@ use std::sync::Arc;
 use dunlin_bridge::{ConnectorPlugin, SystemSettings};
 
 use crate::schema::checker::Checker;
+use crate::schema::text_file::SecretError;
 
 /// Default length of the queue of a connector or webhook.
 pub const DEFAULT_QUEUED_MESSAGES: u32 = 2_000_000;
@@ -51,7 +52,10 @@ pub trait SystemConfig {
     ///
     /// # Errors
     /// A referenced file or environment variable cannot be read, or the kind is not part of this build.
-    fn settings(&self, plugins: &dyn ConnectorPlugins) -> Result<Box<dyn SystemSettings>, String>;
+    fn settings(
+        &self,
+        plugins: &dyn ConnectorPlugins,
+    ) -> Result<Box<dyn SystemSettings>, SystemError>;
 }
 
 /// The loaded plugins of connectors.
@@ -60,7 +64,7 @@ pub trait ConnectorPlugins {
     ///
     /// # Errors
     /// The plugin is not loaded.
-    fn connector(&self, name: &str) -> Result<Arc<dyn ConnectorPlugin>, String>;
+    fn connector(&self, name: &str) -> Result<Arc<dyn ConnectorPlugin>, SystemError>;
 }
 
 /// Limits of a remote system's session in this broker that replace those of ordinary clients.
@@ -94,4 +98,24 @@ pub fn label(name: &str) -> String {
 /// use it.
 pub fn local_client_id(name: &str) -> String {
     format!("{}{name}", dunlin_connection::BRIDGE_CLIENT_ID_PREFIX)
+}
+
+/// Reason why the section of a remote system cannot be converted into its settings.
+#[derive(Debug, thiserror::Error)]
+pub enum SystemError {
+    #[error(transparent)]
+    Secret(#[from] SecretError),
+    #[error("headers: expected a table of names and values")]
+    HeadersNotTable,
+    #[error("headers.{0}: needs text, or a table with from_file or from_env")]
+    Header(String),
+    #[error(
+        "header_templates.{0}: needs text; use the key `headers` for secrets from files or the environment"
+    )]
+    HeaderTemplate(String),
+    #[error("its plugin is not loaded")]
+    PluginNotLoaded,
+    /// Name of a part that this build lacks.
+    #[error("this dunlin was built without {0}; use one built with the default features")]
+    NotBuilt(&'static str),
 }

@@ -9,7 +9,9 @@ use std::path::PathBuf;
 use dunlin_bridge::SystemSettings;
 
 use super::foreign_placeholders;
-use super::system_config::{ConnectorPlugins, SessionLimits, SystemConfig, inflight_bytes};
+use super::system_config::{
+    ConnectorPlugins, SessionLimits, SystemConfig, SystemError, inflight_bytes,
+};
 use crate::schema::checker::Checker;
 
 pub use config::WebhookConfig;
@@ -84,14 +86,12 @@ impl SystemConfig for WebhookConfig {
     }
 
     #[cfg(feature = "webhooks")]
-    fn settings(&self, _: &dyn ConnectorPlugins) -> Result<Box<dyn SystemSettings>, String> {
+    fn settings(&self, _: &dyn ConnectorPlugins) -> Result<Box<dyn SystemSettings>, SystemError> {
         Ok(Box::new(settings::webhook_settings(self)?))
     }
 
     #[cfg(not(feature = "webhooks"))]
-    fn settings(&self, _: &dyn ConnectorPlugins) -> Result<Box<dyn SystemSettings>, String> {
-        let text =
-            "this dunlin was built without webhooks; use one built with the default features";
-        Err(text.into())
+    fn settings(&self, _: &dyn ConnectorPlugins) -> Result<Box<dyn SystemSettings>, SystemError> {
+        Err(SystemError::NotBuilt("webhooks"))
     }
 }

@@ -68,6 +68,8 @@ pub fn closest_match<'a>(written: &str, candidates: &[&'a str]) -> Option<&'a st
     (best > 0.8).then_some(name)
 }
 
+impl std::error::Error for Diagnostic {}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,7 +6,7 @@ use serde_json::{Map, Number, Value as Json};
 
 use super::secrecy::Secrecy;
 use super::setting::{Reader, Setting};
-use super::text_file::read_secret_file;
+use super::text_file::{SecretError, read_secret_file};
 use super::tree::{MASK, Node, Value, sorted_by_key};
 
 /// Table with arbitrary keys, such as the settings of a plugin.
@@ -48,7 +48,7 @@ impl FreeformTable {
     ///
     /// # Errors
     /// A file or environment variable cannot be read.
-    pub fn resolve(&self, key: &str) -> Result<Json, String> {
+    pub fn resolve(&self, key: &str) -> Result<Json, SecretError> {
         table(&self.0, key)
     }
 
@@ -118,21 +118,21 @@ fn masked(entries: &[(String, Node)], secrecy: Secrecy<'_>) -> Vec<(String, Node
 /// their table.
 const REFERENCE_KEYS: [&str; 2] = ["from_file", "from_env"];
 
-fn table(entries: &[(String, Node)], path: &str) -> Result<Json, String> {
+fn table(entries: &[(String, Node)], path: &str) -> Result<Json, SecretError> {
     if let [(key, node)] = entries
         && let Value::Text(source) = &node.value
     {
         let secret = match key.as_str() {
             "from_file" => Some(read_secret_file(Path::new(source))),
-            "from_env" => Some(std::env::var(source).map_err(|error| {
-                format!("environment variable {source}: {error}; set it, or correct its name")
-            })),
+            "from_env" => Some(
+                std::env::var(source).map_err(|error| SecretError::Variable(source.clone(), error)),
+            ),
             _ => None,
         };
         if let Some(secret) = secret {
             return secret
                 .map(Json::String)
-                .map_err(|error| format!("{path}: {error}"));
+                .map_err(|error| SecretError::Key(path.into(), error.into()));
         }
     }
     let entries = entries.iter().map(|(key, node)| {
@@ -142,7 +142,7 @@ fn table(entries: &[(String, Node)], path: &str) -> Result<Json, String> {
     entries.collect::<Result<Map<_, _>, _>>().map(Json::Object)
 }
 
-fn json(value: &Value, path: &str) -> Result<Json, String> {
+fn json(value: &Value, path: &str) -> Result<Json, SecretError> {
     Ok(match value {
         Value::Text(text) => Json::String(text.clone()),
         Value::Raw(text) => serde_json::from_str(text).unwrap_or(Json::String(text.clone())),

@@ -1,9 +1,10 @@
 //! Reads files that belong to the configuration.
 
 use std::collections::HashMap;
+use std::env::VarError;
 use std::fs;
 use std::io::{self, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use dunlin_auth::{DecodedText, describe_invisible, find_invisible};
@@ -14,21 +15,44 @@ use super::tree::Origin;
 /// Maximum size of a configuration file in bytes.
 pub const FILE_BYTES_MAX: u64 = 1 << 20;
 
+/// Reason why a text file cannot be read. The message does not contain the file's name.
+#[derive(Debug, thiserror::Error)]
+pub enum ReadError {
+    #[error("{}", describe_read_error(.0))]
+    Io(#[from] io::Error),
+    #[error("is not UTF-8 text; is it a configuration file?")]
+    NotText,
+    #[error("is longer than {FILE_BYTES_MAX} bytes; is it a configuration file?")]
+    TooLong,
+}
+
+/// Reason why a secret that the configuration refers to is not available.
+#[derive(Debug, thiserror::Error)]
+pub enum SecretError {
+    #[error("{0}: {1}")]
+    File(PathBuf, ReadError),
+    #[error("environment variable {0}: {1}; set it, or correct its name")]
+    Variable(String, VarError),
+    /// The reference is the value of this key in a table.
+    #[error("{0}: {1}")]
+    Key(String, Box<SecretError>),
+}
+
 /// Reads the text of a configuration file, in any form that [`DecodedText::decode`] accepts.
 ///
 /// # Errors
 /// The file cannot be read, is longer than [`FILE_BYTES_MAX`], or is not text. The error has one
 /// line.
-pub fn read_decoded(path: &Path) -> Result<DecodedText, String> {
+pub fn read_decoded(path: &Path) -> Result<DecodedText, ReadError> {
     let decoded = DecodedText::decode(&read_bytes(path)?);
-    decoded.ok_or_else(|| describe_read_error(&io::ErrorKind::InvalidData.into()))
+    decoded.ok_or(ReadError::NotText)
 }
 
 /// Like [`read_decoded`], but returns only the text.
 ///
 /// # Errors
 /// See [`read_decoded`].
-pub fn read_text(path: &Path) -> Result<String, String> {
+pub fn read_text(path: &Path) -> Result<String, ReadError> {
     read_decoded(path).map(|decoded| decoded.text)
 }
 
@@ -80,16 +104,13 @@ pub fn describe_json_error(text: &str, error: &serde_json::Error) -> String {
     }
 }
 
-fn read_bytes(path: &Path) -> Result<Vec<u8>, String> {
+fn read_bytes(path: &Path) -> Result<Vec<u8>, ReadError> {
     let mut bytes = Vec::new();
-    let file = fs::File::open(path).map_err(|error| describe_read_error(&error))?;
-    match file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes) {
-        Ok(length) if length as u64 > FILE_BYTES_MAX => Err(format!(
-            "is longer than {FILE_BYTES_MAX} bytes; is it a configuration file?"
-        )),
-        Ok(_) => Ok(bytes),
-        Err(error) => Err(describe_read_error(&error)),
+    let file = fs::File::open(path)?;
+    if file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX {
+        return Err(ReadError::TooLong);
     }
+    Ok(bytes)
 }
 
 /// Describes why a file cannot be read. For common errors, also suggests a fix.
@@ -102,7 +123,7 @@ pub fn describe_read_error(error: &io::Error) -> String {
             "permission denied; change the owner or mode of the file".into()
         }
         io::ErrorKind::IsADirectory => "is a directory, not a file".into(),
-        io::ErrorKind::InvalidData => "is not UTF-8 text; is it a configuration file?".into(),
+        io::ErrorKind::InvalidData => ReadError::NotText.to_string(),
         _ => format!("cannot be read: {error}"),
     }
 }
@@ -112,10 +133,10 @@ pub fn describe_read_error(error: &io::Error) -> String {
 ///
 /// # Errors
 /// The file cannot be read. The error suggests a fix.
-pub fn read_secret_file(path: &Path) -> Result<String, String> {
-    let invalid = |_| describe_read_error(&io::ErrorKind::InvalidData.into());
+pub fn read_secret_file(path: &Path) -> Result<String, SecretError> {
+    let invalid = |_| ReadError::NotText;
     let text = read_bytes(path).and_then(|bytes| String::from_utf8(bytes).map_err(invalid));
-    let text = text.map_err(|error| format!("{}: {error}", path.display()))?;
+    let text = text.map_err(|error| SecretError::File(path.into(), error))?;
     // Editors on Windows add a byte order mark.
     let text = text.trim_start_matches('\u{FEFF}');
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())

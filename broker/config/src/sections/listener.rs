@@ -37,9 +37,9 @@ section! {
         /// Whether connections must start with a PROXY protocol header (v1 or v2). Enable it only
         /// behind a load balancer that sends the header: otherwise clients could claim any address.
         pub proxy_protocol: bool = false,
-        /// Required TLS state of the client in the PROXY protocol header, if the proxy terminates
-        /// TLS. The header is trusted: with `certificate`, anybody who can bypass the proxy can
-        /// impersonate any user.
+        /// Whether clients must have used TLS, or also a client certificate, to reach a proxy that
+        /// terminates TLS. The proxy reports this in the PROXY protocol header, which is trusted:
+        /// with `certificate`, anybody who can bypass the proxy can impersonate any user.
         pub proxy_tls: ProxyTls = ProxyTls::Any,
         /// Prefix added to all topics of this listener's clients, and removed from the topics they
         /// receive. It should end with `/`. Use it to separate tenants. Client IDs are shared:
@@ -109,7 +109,7 @@ choices! {
 }
 
 choices! {
-    /// Required TLS state of clients behind a proxy.
+    /// Clients that a listener accepts behind a proxy that terminates TLS.
     pub enum ProxyTls {
         /// Accepts clients with or without TLS.
         Any = "any",

@@ -90,9 +90,9 @@ section! {
         /// Maximum duration of a call to the plugin. `"inherit"` is 1 ms for ACLs and filters, 50
         /// ms for bridges and 5 s for authentication. Calls with large messages get more time.
         pub deadline: Override<Duration> = Override(None); 1..=60_000,
-        /// Maximum number of plugin instances. Each handles one call at a time. `"inherit"` is one
-        /// per CPU core, but at least 4, for ACLs and filters, 1 for bridges and 16 for
-        /// authentication.
+        /// Maximum number of plugin instances. Each handles one call at a time. `"inherit"` depends
+        /// on the plugin's class. ACLs and filters get one per CPU core, but at least 4. Bridges get 1.
+        /// Authentication gets 16.
         pub instances: Override<u32> = Override(None); 1..=128,
     }
 }

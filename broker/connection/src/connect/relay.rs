@@ -20,7 +20,9 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::connect::connecting::{ConnectingClient, Refusal};
 use crate::output::socket::close;
-use crate::session_locator::{PreAuthenticated, SessionLocation, SessionLocator, SessionRequest};
+use crate::session_locator::{
+    LocateError, PreAuthenticated, SessionLocation, SessionLocator, SessionRequest,
+};
 use crate::worker::Worker;
 use migration::{CheckedStream, RelayedClient};
 
@@ -88,8 +90,7 @@ impl ConnectingClient {
         let margin = REFUSAL_MARGIN.min(deadline.saturating_duration_since(connect_at) / 4);
         let reached = timeout_at(deadline - margin, reach(&*sessions, request, to_relay));
         let reached = Box::pin(self.unless_abandoned(connect_at, reached)).await?;
-        let too_late = "the client's session was not available within limits.connect_timeout";
-        let mut reached = reached.unwrap_or_else(|_| Err(too_late.into()));
+        let mut reached = reached.unwrap_or(Err(LocateError::TimedOut));
         if let Ok(ReachedSession::Remote(relay)) = &mut reached {
             relay.movable = (self.peer.protocol == Protocol::Quic).then(|| RelayedClient {
                 client_id: negotiated.client_id.to_string(),
@@ -97,8 +98,8 @@ impl ConnectingClient {
                 version: negotiated.version,
             });
         }
-        reached.map_err(|message| {
-            let failure = Failure::new(ReasonCode::ServerUnavailable, message);
+        reached.map_err(|error| {
+            let failure = Failure::new(ReasonCode::ServerUnavailable, error.to_string());
             Refusal::new(negotiated, failure)
         })
     }
@@ -159,15 +160,14 @@ async fn reach(
     sessions: &dyn SessionLocator,
     request: SessionRequest<'_>,
     connect_packet: Option<&[u8]>,
-) -> Result<ReachedSession, String> {
+) -> Result<ReachedSession, LocateError> {
     let mut pause = MIN_RETRY_INTERVAL;
     loop {
         let mut remote = match sessions.locate(request).await? {
             SessionLocation::Local(claim) => return Ok(ReachedSession::Local(claim)),
             SessionLocation::Remote(remote) => remote,
         };
-        let moved = "the client's session has moved to another node: try again";
-        let connect_packet = connect_packet.ok_or(moved)?;
+        let connect_packet = connect_packet.ok_or(LocateError::Moved)?;
         let mut response = Vec::new();
         let exchange = async {
             remote.write_all(connect_packet).await?;
@@ -184,7 +184,7 @@ async fn reach(
             }
             // A node that is stopping closes the stream before other nodes know that it is down.
             Ok(_) => drop(remote),
-            Err(_) => return Err("the node with the client's session does not respond".into()),
+            Err(_) => return Err(LocateError::NoResponse),
         }
         sleep(pause).await;
         pause = MAX_RETRY_INTERVAL.min(pause * 2);

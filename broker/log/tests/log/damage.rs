@@ -156,7 +156,7 @@ fn rejected_records_are_reported_with_their_location() {
     let mut replay = |_, _: &[u8]| {
         seen += 1;
         if seen == 4 {
-            Err("record of kind 77".to_owned())
+            Err("record of kind 77".into())
         } else {
             Ok(())
         }

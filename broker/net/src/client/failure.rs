@@ -91,8 +91,4 @@ impl fmt::Display for TlsFailure {
     }
 }
 
-impl From<TlsFailure> for String {
-    fn from(failure: TlsFailure) -> Self {
-        failure.to_string()
-    }
-}
+impl std::error::Error for TlsFailure {}

@@ -18,6 +18,7 @@ use socket::{ClientSocket, wait_for_refusal};
 use stream::QuicStream;
 
 use super::buffered_stream::ReadWrite;
+use super::error::TlsConfigError;
 
 /// Customary UDP port of MQTT over QUIC.
 pub const DEFAULT_QUIC_PORT: u16 = 14567;
@@ -43,16 +44,16 @@ impl QuicConfig {
     ///
     /// # Errors
     /// `tls` lacks the cipher suite that QUIC requires, or `keep_alive` is too long for QUIC.
-    pub fn new(tls: &ClientConfig, keep_alive: Duration) -> Result<QuicConfig, String> {
+    pub fn new(tls: &ClientConfig, keep_alive: Duration) -> Result<QuicConfig, TlsConfigError> {
         let mut tls = tls.clone();
         if tls.alpn_protocols.is_empty() {
             tls.alpn_protocols.push(b"mqtt".to_vec());
         }
-        let tls = QuicClientConfig::try_from(tls).map_err(|error| format!("quic: {error}"))?;
+        let tls = QuicClientConfig::try_from(tls).map_err(TlsConfigError::QuicCipherSuite)?;
         // The idle timeout must not end a connection that the MQTT keep-alive interval still allows.
         let idle_timeout =
             IdleTimeout::try_from(keep_alive.saturating_mul(2).max(MIN_IDLE_TIMEOUT))
-                .map_err(|_| "quic: the keep-alive interval is too long")?;
+                .map_err(|_| TlsConfigError::QuicKeepAlive)?;
         let mut transport = TransportConfig::default();
         transport
             .max_concurrent_bidi_streams(0_u8.into())

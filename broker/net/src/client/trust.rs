@@ -11,6 +11,7 @@ use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
 
+use super::error::TlsConfigError;
 use crate::pem;
 
 /// TLS settings of an outgoing connection.
@@ -36,7 +37,7 @@ pub struct TlsSettings {
 /// # Errors
 /// A file is unreadable or invalid, there are no CA certificates, or the client certificate and its key don't match or
 /// are not both configured.
-pub fn tls_config(settings: &TlsSettings) -> Result<Arc<ClientConfig>, String> {
+pub fn tls_config(settings: &TlsSettings) -> Result<Arc<ClientConfig>, TlsConfigError> {
     let provider = Arc::new(ring::default_provider());
     let versions: &[_] = if settings.only_tls13 {
         &[&rustls::version::TLS13]
@@ -46,7 +47,7 @@ pub fn tls_config(settings: &TlsSettings) -> Result<Arc<ClientConfig>, String> {
     let roots = Arc::new(roots(&settings.authorities)?);
     let verifier = WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(&provider))
         .build()
-        .map_err(|error| format!("tls: cannot use the CA certificates: {error}"))?;
+        .map_err(TlsConfigError::Verifier)?;
     let verifier: Arc<dyn ServerCertVerifier> = if settings.insecure {
         Arc::new(IgnoreName(verifier))
     } else {
@@ -54,7 +55,7 @@ pub fn tls_config(settings: &TlsSettings) -> Result<Arc<ClientConfig>, String> {
     };
     let builder = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(versions)
-        .map_err(|error| format!("tls: cannot select the TLS versions: {error}"))?
+        .map_err(TlsConfigError::Versions)?
         // rustls considers any custom verifier dangerous. This one always checks the certificate chain.
         .dangerous()
         .with_custom_certificate_verifier(verifier);
@@ -63,25 +64,25 @@ pub fn tls_config(settings: &TlsSettings) -> Result<Arc<ClientConfig>, String> {
         (Some(certificate), Some(key)) => {
             let chain = certificates(certificate)?;
             let private = pem::read_private_key(key)
-                .map_err(|problem| format!("tls key {}: {problem}", key.display()))?;
+                .map_err(|problem| TlsConfigError::KeyFile(key.clone(), problem))?;
             builder
                 .with_client_auth_cert(chain, private)
                 .map_err(|error| match error {
-                    Error::InconsistentKeys(_) => {
-                        let (certificate, key) = (certificate.display(), key.display());
-                        format!("tls: {key} is not the key of {certificate}")
-                    }
-                    error => format!("tls certificate {}: {error}", certificate.display()),
+                    Error::InconsistentKeys(_) => TlsConfigError::KeyMismatch {
+                        key: key.clone(),
+                        certificate: certificate.clone(),
+                    },
+                    error => TlsConfigError::Certificate(certificate.clone(), error),
                 })?
         }
-        _ => return Err("tls: certificate and key must be configured together".into()),
+        _ => return Err(TlsConfigError::IncompleteIdentity),
     };
     let names = settings.alpn.iter();
     config.alpn_protocols = names.map(|name| name.clone().into_bytes()).collect();
     Ok(Arc::new(config))
 }
 
-fn roots(paths: &[PathBuf]) -> Result<RootCertStore, String> {
+fn roots(paths: &[PathBuf]) -> Result<RootCertStore, TlsConfigError> {
     let mut store = RootCertStore::empty();
     // The system's CAs may include unsupported certificates, which are skipped. `load_ca_certificates` has already
     // checked that configured CA certificates are supported.
@@ -95,27 +96,25 @@ fn roots(paths: &[PathBuf]) -> Result<RootCertStore, String> {
 /// # Errors
 /// A file is unreadable or invalid, or doesn't contain a CA certificate. Without `paths`: the system has no readable CA
 /// certificates.
-pub fn load_ca_certificates(paths: &[PathBuf]) -> Result<Vec<CertificateDer<'static>>, String> {
+pub fn load_ca_certificates(
+    paths: &[PathBuf],
+) -> Result<Vec<CertificateDer<'static>>, TlsConfigError> {
     if paths.is_empty() {
         let found = rustls_native_certs::load_native_certs();
-        return match (found.certs.is_empty(), found.errors.first()) {
+        return match (found.certs.is_empty(), found.errors.into_iter().next()) {
             (false, _) => Ok(found.certs),
-            (true, Some(error)) => Err(format!(
-                "tls: cannot load the CA certificates of the system: {error}"
-            )),
-            (true, None) => Err("tls: the system has no CA certificates; configure some".into()),
+            (true, Some(error)) => Err(TlsConfigError::SystemAuthorities(error)),
+            (true, None) => Err(TlsConfigError::NoSystemAuthorities),
         };
     }
     let mut all = Vec::new();
     for path in paths {
         let files = pem::certificate_files(path);
-        for file in
-            files.map_err(|problem| format!("tls CA certificate {}: {problem}", path.display()))?
-        {
+        for file in files.map_err(|problem| TlsConfigError::AuthorityFile(path.clone(), problem))? {
             for certificate in certificates(&file)? {
                 RootCertStore::empty()
                     .add(certificate.clone())
-                    .map_err(|error| format!("tls CA certificate {}: {error}", file.display()))?;
+                    .map_err(|error| TlsConfigError::Authority(file.clone(), error))?;
                 all.push(certificate);
             }
         }
@@ -123,9 +122,9 @@ pub fn load_ca_certificates(paths: &[PathBuf]) -> Result<Vec<CertificateDer<'sta
     Ok(all)
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsConfigError> {
     pem::read_sections(path, "certificate")
-        .map_err(|problem| format!("tls certificate {}: {problem}", path.display()))
+        .map_err(|problem| TlsConfigError::CertificateFile(path.into(), problem))
 }
 
 /// Accepts server certificates that were issued for other host names. rustls verifies the name last, so if only this

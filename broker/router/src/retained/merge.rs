@@ -11,6 +11,14 @@ use super::store::Retained;
 use super::values::{is_retained_durably, order_key};
 use crate::ports::Urgency;
 
+/// Differences between the retained messages of this node and a page from another node.
+pub struct MergedRetained {
+    /// Messages of the other node that were new to this node.
+    pub newer: Vec<Message>,
+    /// Messages of this node that are missing or outdated on the other node.
+    pub missing: Vec<Message>,
+}
+
 impl Retained {
     /// Returns a page of retained messages with about `bytes` in total. The page starts after the topic `after`, or at
     /// the first topic if `after` is empty. It is empty if there are no more messages. A message without payload is a
@@ -31,9 +39,8 @@ impl Retained {
 
     /// Merges a page of another node's retained messages into those of this node. `remote` contains all messages that
     /// the other node has after the topic `after`, up to the last one in the page. If the page is empty, the other node
-    /// has no more messages. Returns the messages that were new to this node, and the messages that are missing or
-    /// outdated on the other node.
-    pub fn merge(&self, after: &str, remote: &[Message]) -> [Vec<Message>; 2] {
+    /// has no more messages.
+    pub fn merge(&self, after: &str, remote: &[Message]) -> MergedRetained {
         let newer = self.apply(remote);
         let last = remote
             .last()
@@ -47,7 +54,8 @@ impl Retained {
         };
         let retained = self.lock();
         let local = retained.between(topic_name(after), last);
-        [newer, local.filter(is_newer).cloned().collect()]
+        let missing = local.filter(is_newer).cloned().collect();
+        MergedRetained { newer, missing }
     }
 
     /// Replaces retained messages of this node with newer ones, which usually come from another node, and returns those

@@ -11,6 +11,7 @@ use dunlin_topic::{Cursor, ScanPage, TopicFilter, TopicName};
 use super::Router;
 use crate::ports::{Commit, Durability, Urgency};
 use crate::retained::limits::RetainedLimit;
+use crate::retained::merge::MergedRetained;
 use crate::retained::values::NAMES_PER_STEP;
 use crate::retained::withholding::WithholdCheck;
 
@@ -166,11 +167,9 @@ impl Router {
         self.retained.page_after(after, bytes)
     }
 
-    /// Merges a page of another node's retained messages into those of this node. `remote` contains all messages that
-    /// the other node has after the topic `after`, up to the last one in the page. If the page is empty, the other node
-    /// has no more messages. Returns the messages that were new to this node, and the messages that are missing or
-    /// outdated on the other node.
-    pub fn merge_retained(&self, after: &str, remote: &[Message]) -> [Vec<Message>; 2] {
+    /// Merges another node's [page](Self::retained_after) of retained messages, which starts after the topic `after`,
+    /// into those of this node.
+    pub fn merge_retained(&self, after: &str, remote: &[Message]) -> MergedRetained {
         self.retained.merge(after, remote)
     }
 

@@ -6,13 +6,35 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use dunlin_auth::{AccessPolicy, AllowAnonymous};
-use dunlin_bridge::{RemoteSystem, SystemSettings};
+use dunlin_bridge::{RemoteSystem, SettingsError, SystemSettings};
 use dunlin_config::Config;
-use dunlin_config::remote_systems::{SessionLimits, SystemConfig};
+use dunlin_config::remote_systems::{SessionLimits, SystemConfig, SystemError};
 
 use super::replaceable::ReplaceableMapper;
-use crate::plugins::Plugins;
-use crate::wiring::AccessFiles;
+use crate::plugins::{PluginError, Plugins};
+use crate::wiring::{AccessFiles, ListenerError};
+
+/// Reason why a remote system cannot be started with a configuration.
+#[derive(Debug, thiserror::Error)]
+#[error("{kind} {name}: {cause}")]
+pub struct BridgeError {
+    kind: &'static str,
+    name: String,
+    cause: Box<Cause>,
+}
+
+/// Step at which the preparation of a remote system has failed.
+#[derive(Debug, thiserror::Error)]
+enum Cause {
+    #[error(transparent)]
+    Section(#[from] SystemError),
+    #[error(transparent)]
+    Mapper(#[from] PluginError),
+    #[error(transparent)]
+    Settings(#[from] SettingsError),
+    #[error(transparent)]
+    Access(#[from] ListenerError),
+}
 
 /// Settings and files from which a remote system was created. A reload of the configuration compares them to detect
 /// changes.
@@ -78,11 +100,15 @@ pub fn prepare(
     plugins: &Plugins,
     files: &AccessFiles,
     generation: u32,
-) -> Result<Vec<PreparedSystem>, String> {
+) -> Result<Vec<PreparedSystem>, BridgeError> {
     let systems = config.remote_systems.iter();
     let prepared = systems.map(|(_, system)| {
         let prepared = PreparedSystem::new(system, config, plugins, files, generation);
-        prepared.map_err(|error| format!("{} {}: {error}", system.kind(), system.name()))
+        prepared.map_err(|cause| BridgeError {
+            kind: system.kind(),
+            name: system.name().into(),
+            cause: cause.into(),
+        })
     });
     prepared.collect()
 }
@@ -94,7 +120,7 @@ impl PreparedSystem {
         plugins: &Plugins,
         files: &AccessFiles,
         generation: u32,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, Cause> {
         let settings = system.settings(plugins)?;
         let map = system
             .map()
@@ -136,7 +162,7 @@ fn access(
     files: &AccessFiles,
     user: Option<&String>,
     generation: u32,
-) -> Result<AccessPolicy, String> {
+) -> Result<AccessPolicy, ListenerError> {
     let access = AccessPolicy::new(AllowAnonymous::Yes).with_generation(generation);
     if user.is_none() {
         return Ok(access);

@@ -5,7 +5,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_bridge::{LocalBroker, PendingCommit, TransitMessage};
+use dunlin_bridge::{LocalBroker, MessageError, PendingCommit, TransitMessage};
 use dunlin_codec::{Connect, Disconnect, Packet, Qos, Version, encode};
 use dunlin_config::remote_systems::local_client_id;
 use dunlin_connection::BRIDGE_CLIENT_ID_PREFIX;
@@ -131,16 +131,16 @@ impl LocalBroker for SystemSession {
         Box::pin(async move { router.commit_now(recorded).await })
     }
 
-    fn check_publish(&self, message: &TransitMessage) -> Result<(), String> {
+    fn check_publish(&self, message: &TransitMessage) -> Result<(), MessageError> {
         let options = self.connector.options();
         if message.payload.len() > options.maximum_payload_bytes {
-            return Err("its payload exceeds limits.payload_size".into());
+            return Err(MessageError::PayloadSize);
         }
         // The broker would close the connection because of an invalid topic or response topic.
         let check = |topic| options.check_message(Qos::AtMostOnce, false, topic);
-        check(&message.topic).map_err(|limit| limit.to_string())?;
+        check(&message.topic).map_err(MessageError::Topic)?;
         if let Some(topic) = message.properties.as_properties().response_topic() {
-            check(topic).map_err(|limit| format!("response topic: {limit}"))?;
+            check(topic).map_err(MessageError::ResponseTopic)?;
         }
         Ok(())
     }

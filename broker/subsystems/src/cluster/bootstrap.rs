@@ -3,6 +3,7 @@
 use dunlin_config::Config;
 use dunlin_node::JoinToken;
 
+use super::error::CommandError;
 use super::identity::directory;
 use crate::process::machine;
 
@@ -12,9 +13,8 @@ use crate::process::machine;
 ///
 /// # Errors
 /// The data directory already belongs to a cluster, or cannot be written.
-pub fn init(config: &Config, start: &str, nodes: u16) -> Result<String, String> {
-    let token =
-        dunlin_node::bootstrap(&directory(config), nodes).map_err(|error| error.to_string())?;
+pub fn init(config: &Config, start: &str, nodes: u16) -> Result<String, CommandError> {
+    let token = dunlin_node::bootstrap(&directory(config), nodes)?;
     Ok(instructions(config, start, &token, nodes))
 }
 
@@ -28,9 +28,9 @@ pub fn recover(
     start: &str,
     is_confirmed: bool,
     nodes: u16,
-) -> Result<String, String> {
+) -> Result<String, CommandError> {
     let directory = directory(config);
-    let others = dunlin_node::other_members(&directory).map_err(|error| error.to_string())?;
+    let others = dunlin_node::other_members(&directory)?;
     let names: Vec<_> = others.into_iter().map(|node| node.name).collect();
     if !is_confirmed {
         return Ok(format!(
@@ -39,7 +39,7 @@ pub fn recover(
             names.join(", ")
         ));
     }
-    let token = dunlin_node::recover(&directory, nodes).map_err(|error| error.to_string())?;
+    let token = dunlin_node::recover(&directory, nodes)?;
     Ok(format!(
         "{}\nOther surviving nodes can join in the same way and keep their sessions: stop them, and delete the \
          directory `cluster` in their data directories first.\n",

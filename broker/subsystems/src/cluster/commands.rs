@@ -5,6 +5,7 @@ use std::time::Duration;
 use dunlin_config::schema::scalar::Scalar;
 use dunlin_node::{Command, Node, NodeId};
 
+use super::error::CommandError;
 use super::view::ClusterCommand;
 
 /// Minimum time during which nodes trust both the old and the new certificate authority. Every running node gets a
@@ -15,7 +16,7 @@ const MIN_OVERLAP: Duration = Duration::from_secs(30);
 ///
 /// # Errors
 /// The command is invalid, or the cluster rejects it.
-pub async fn execute(node: &Node, command: ClusterCommand<'_>) -> Result<(), String> {
+pub async fn execute(node: &Node, command: ClusterCommand<'_>) -> Result<(), CommandError> {
     let command = match command {
         ClusterCommand::TransferLeader => {
             node.transfer_leadership();
@@ -23,37 +24,30 @@ pub async fn execute(node: &Node, command: ClusterCommand<'_>) -> Result<(), Str
         }
         ClusterCommand::RotateAuthority { overlap } => {
             let overlap = Duration::from_text(overlap).filter(|it| *it >= MIN_OVERLAP);
-            let overlap =
-                overlap.ok_or("the overlap must be a duration of at least 30s, such as 7d")?;
-            let replaced = node.replace_authority(overlap).await;
-            return replaced.map_err(|error| error.to_string());
+            let overlap = overlap.ok_or(CommandError::Overlap)?;
+            return Ok(node.replace_authority(overlap).await?);
         }
         ClusterCommand::SetVoters(count) => Command::Voters { count },
         ClusterCommand::Remove(member) => {
             let removed = find_member(node, member).await?;
-            let view = node.view().await.ok_or("the broker is stopping")?;
+            let view = node.view().await.ok_or(CommandError::Stopping)?;
             if view.voters == [removed] && view.state.members().count() > 1 {
-                return Err(format!("{member} is the only voter"));
+                return Err(CommandError::OnlyVoter(member.into()));
             }
             Command::Remove { node: removed }
         }
     };
-    let outcome = node.propose(command).await;
-    outcome.map_err(|error| error.to_string())
+    Ok(node.propose(command).await?)
 }
 
 /// Finds a member of the cluster by its name or ID.
-async fn find_member(node: &Node, text: &str) -> Result<NodeId, String> {
-    let view = node.view().await.ok_or("the broker is stopping")?;
+async fn find_member(node: &Node, text: &str) -> Result<NodeId, CommandError> {
+    let view = node.view().await.ok_or(CommandError::Stopping)?;
     let members = view.state.members().map(|member| &member.node);
     let members = members.filter(|node| node.name == text || node.id.to_string() == text);
     match members.collect::<Vec<_>>()[..] {
         [node] => Ok(node.id),
-        [] => Err(format!(
-            "no node is named {text}; see `dunlin cluster status`"
-        )),
-        _ => Err(format!(
-            "several nodes are named {text}; use an ID from `dunlin cluster status --json`"
-        )),
+        [] => Err(CommandError::UnknownNode(text.into())),
+        _ => Err(CommandError::AmbiguousNode(text.into())),
     }
 }

@@ -4,6 +4,7 @@
 //! store, whereas the loaded sessions must stay in the memory of the process that is going to serve them.
 
 use std::cell::Cell;
+use std::error::Error;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
@@ -88,7 +89,7 @@ pub fn run(mut loaded: LoadedConfig) -> io::Result<()> {
             }
         };
         tokio::select! {
-            result = copy(&loaded, &parent, &loads) => send(&parent, &result.unwrap_or_else(CopierReport::Failed)),
+            result = copy(&loaded, &parent, &loads) => send(&parent, &result.unwrap_or_else(|error| CopierReport::Failed(error.to_string()))),
             () = count_loads => Err(io::ErrorKind::BrokenPipe.into()),
         }
     })
@@ -99,9 +100,9 @@ async fn copy(
     loaded: &LoadedConfig,
     parent: &UnixStream,
     loads: &Cell<u64>,
-) -> Result<CopierReport, String> {
+) -> Result<CopierReport, Box<dyn Error>> {
     let config = &loaded.config;
-    let record = FailoverRecord::load(&directory(config)).map_err(|error| error.to_string())?;
+    let record = FailoverRecord::load(&directory(config))?;
     let record = record.ok_or("this node has no sessions to copy back")?;
     let empty = restore(loaded, &Arc::default(), &Arc::default(), Preload::default()).await?;
     let node = start::start(loaded, &empty.router, empty.clock, FormatVersion::OLDEST).await?;
@@ -118,9 +119,7 @@ async fn copy(
 
 fn accept_replica(node: &Arc<Node>, config: Config) {
     let accept = move |stream, client: PreAuthenticated| match &*client.listener {
-        REPLICATION_LISTENER => {
-            receive_replica(stream, &config, None).map_err(|error| error.to_string())
-        }
+        REPLICATION_LISTENER => receive_replica(stream, &config, None),
         // Other nodes repeat their requests when this node is ready.
         _ => Ok(()),
     };
@@ -134,7 +133,7 @@ async fn wait_for_store(
     record: FailoverRecord,
     parent: &UnixStream,
     loads: &Cell<u64>,
-) -> Result<CopierReport, String> {
+) -> Result<CopierReport, Box<dyn Error>> {
     let data = &config.data_dir;
     let machine = config.cluster.machine.clone().or_else(machine::boot_id);
     let (mut requested_loads, mut truncations_at_load, mut was_loaded) = (0, None, None);
@@ -164,7 +163,7 @@ async fn wait_for_store(
         if !is_unchanged && store.is_some_and(|store| store.follower == Some(node.id())) {
             truncations_at_load = Some(replica_truncations());
             requested_loads += 1;
-            send(parent, &CopierReport::Load).map_err(|error| error.to_string())?;
+            send(parent, &CopierReport::Load)?;
         }
         // The failover instance keeps the sessions while this node reports a reason.
         let is_loaded = is_unchanged && loads.get() == requested_loads;

@@ -3,6 +3,8 @@
 
 #[path = "commit_error.rs"]
 mod commit_error;
+#[path = "error.rs"]
+mod error;
 #[path = "view.rs"]
 mod view;
 
@@ -24,14 +26,14 @@ use dunlin_time::Clock;
 use prometheus::proto::MetricFamily;
 
 use crate::internal_connections::ConnectorFactory;
+use crate::listeners::AcceptError;
 use crate::process::machine;
 use crate::storage::Storage;
 pub use commit_error::CommitError;
+use error::NOT_BUILT;
+pub use error::{ClusterError, CommandError};
 use view::ClusterNodes;
 pub use view::{ClusterCommand, ClusterWait, OwnCondition, leader_metric};
-
-const ABSENT: &str =
-    "this dunlin was built without clusters; use one built with the default features";
 
 /// Maximum number of nodes that one join token admits.
 pub const MAX_TOKEN_NODES: u16 = 100;
@@ -50,11 +52,11 @@ impl Cluster {
         _: &Arc<Router>,
         _: Clock,
         _: FormatVersion,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ClusterError> {
         if loaded.config.cluster.join.is_empty() {
             Ok(Cluster(()))
         } else {
-            Err(format!("cluster.join: {ABSENT}"))
+            Err(ClusterError::NotBuilt)
         }
     }
 
@@ -72,7 +74,7 @@ impl Cluster {
         &self,
         _: &LoadedConfig,
         _: impl Fn(ClusterWait),
-    ) -> Result<(), String> {
+    ) -> Result<(), ClusterError> {
         Ok(())
     }
 
@@ -96,12 +98,16 @@ impl Cluster {
         _: &Rc<RefCell<Dispatch>>,
         _: &ConnectorFactory,
         _: &Config,
-        _: impl Fn(Box<dyn ByteStream>, PreAuthenticated) -> Result<(), String> + 'static,
+        _: impl Fn(Box<dyn ByteStream>, PreAuthenticated) -> Result<(), AcceptError> + 'static,
     ) {
     }
 
     /// Allows the newest store format, because no other node needs to read the store.
-    pub fn start_replication(&self, storage: &Storage, _: &LoadedConfig) -> Result<(), String> {
+    pub fn start_replication(
+        &self,
+        storage: &Storage,
+        _: &LoadedConfig,
+    ) -> Result<(), ClusterError> {
         storage.allow_format(FormatVersion::NEWEST);
         Ok(())
     }
@@ -136,16 +142,16 @@ impl Cluster {
         None
     }
 
-    pub async fn command(&self, _: ClusterCommand<'_>) -> Result<(), String> {
-        Err(ABSENT.into())
+    pub async fn command(&self, _: ClusterCommand<'_>) -> Result<(), CommandError> {
+        Err(CommandError::NotBuilt)
     }
 
     pub async fn wait_until_removed(&self) -> &'static str {
         std::future::pending().await
     }
 
-    pub async fn create_token(&self, _: u16) -> Result<String, String> {
-        Err(ABSENT.into())
+    pub async fn create_token(&self, _: u16) -> Result<String, CommandError> {
+        Err(CommandError::NotBuilt)
     }
 }
 
@@ -175,11 +181,11 @@ impl AccessLog {
     }
 
     pub async fn edit(&self, _: u64, _: BTreeMap<String, String>) -> Result<(), CommitError> {
-        Err(CommitError::Unavailable(ABSENT.into()))
+        Err(CommitError::Unavailable(NOT_BUILT.into()))
     }
 
     pub async fn import(&self, _: u64, _: BTreeMap<String, String>) -> Result<(), CommitError> {
-        Err(CommitError::Unavailable(ABSENT.into()))
+        Err(CommitError::Unavailable(NOT_BUILT.into()))
     }
 }
 
@@ -217,7 +223,7 @@ pub fn is_clustered(_: &Config) -> bool {
 pub async fn prepare_data_dir(
     _: &LoadedConfig,
     _: impl Fn(ClusterWait),
-) -> Result<Option<Preload>, String> {
+) -> Result<Option<Preload>, ClusterError> {
     Ok(None)
 }
 
@@ -274,14 +280,14 @@ impl Cluster {
         _: &Member,
         _: &PreAuthenticated,
     ) -> io::Result<Box<dyn ByteStream>> {
-        Err(io::Error::other(ABSENT))
+        Err(io::Error::other(NOT_BUILT))
     }
 }
 
-pub fn recover(_: &Config, _: &str, _: bool, _: u16) -> Result<String, String> {
-    Err(ABSENT.into())
+pub fn recover(_: &Config, _: &str, _: bool, _: u16) -> Result<String, CommandError> {
+    Err(CommandError::NotBuilt)
 }
 
-pub fn init(_: &Config, _: &str, _: u16) -> Result<String, String> {
-    Err(ABSENT.into())
+pub fn init(_: &Config, _: &str, _: u16) -> Result<String, CommandError> {
+    Err(CommandError::NotBuilt)
 }

@@ -2,6 +2,8 @@
 
 use std::net::{SocketAddr, UdpSocket};
 
+use super::error::ClusterError;
+
 /// Offset between the port of a node and the first port of its failover instances.
 const PORT_OFFSET: u16 = 100;
 /// Number of ports for failover instances.
@@ -13,7 +15,7 @@ const PORT_COUNT: u16 = 16;
 ///
 /// # Errors
 /// All ports of the range are in use.
-pub fn choose(node: SocketAddr, number: u16) -> Result<SocketAddr, String> {
+pub fn choose(node: SocketAddr, number: u16) -> Result<SocketAddr, ClusterError> {
     if node.port() == 0 {
         return Ok(node);
     }
@@ -23,9 +25,7 @@ pub fn choose(node: SocketAddr, number: u16) -> Result<SocketAddr, String> {
     let mut addresses = ports.map(|port| SocketAddr::new(node.ip(), port));
     let free = addresses.find(|address| UdpSocket::bind(address).is_ok());
     let last = first + (PORT_COUNT - 1);
-    free.ok_or_else(|| {
-        format!("cannot listen on any of the UDP ports {first} to {last}; free one of them")
-    })
+    free.ok_or(ClusterError::FailoverPorts { first, last })
 }
 
 #[cfg(test)]

@@ -8,6 +8,8 @@ use dunlin_config::{ClusterConfig, Config, LoadedConfig};
 use dunlin_node::{JoinToken, Settings};
 use tokio::time::sleep;
 
+use super::error::ClusterError;
+
 /// Interval at which a node that cannot join a cluster logs the same error again.
 const REPEAT_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -15,12 +17,12 @@ const REPEAT_LOG_INTERVAL: Duration = Duration::from_secs(60);
 ///
 /// # Errors
 /// The token or the secret of the cluster is missing or invalid.
-pub async fn join(loaded: &LoadedConfig, settings: &Settings) -> Result<(), String> {
+pub async fn join(loaded: &LoadedConfig, settings: &Settings) -> Result<(), ClusterError> {
     let config = &loaded.config;
     let seeds = &config.cluster.join;
     if let Some(secret) = &settings.secret {
         let joined = dunlin_node::join_or_bootstrap(settings, seeds, secret).await;
-        return joined.map_err(|error| format!("cluster.secret: {error}"));
+        return joined.map_err(ClusterError::JoinWithSecret);
     }
     let mut token = token(config)?;
     if let Some(Origin::Argument(_)) = loaded.origins.get("cluster.token") {
@@ -56,24 +58,18 @@ pub fn secret(config: &Config) -> Option<Vec<u8>> {
 }
 
 /// Reads the join token from the configuration or its token file.
-fn token(config: &Config) -> Result<JoinToken, String> {
+fn token(config: &Config) -> Result<JoinToken, ClusterError> {
     let ClusterConfig {
         token, token_file, ..
     } = &config.cluster;
     let (key, text) = match (token, token_file) {
         (Some(token), _) => ("cluster.token", token.reveal().to_owned()),
         (None, Some(file)) => {
-            let text = read_secret_file(file);
-            let key = "cluster.token_file";
-            (key, text.map_err(|error| format!("{key}: {error}"))?)
+            let text = read_secret_file(file).map_err(ClusterError::TokenFile)?;
+            ("cluster.token_file", text)
         }
-        (None, None) => {
-            return Err(
-                "cluster.token or cluster.token_file is required; create a token with `dunlin cluster init` or \
-                 `dunlin cluster token`"
-                    .into(),
-            );
-        }
+        (None, None) => return Err(ClusterError::NoToken),
     };
-    text.parse().map_err(|error| format!("{key}: {error}"))
+    text.parse()
+        .map_err(|error| ClusterError::Token(key, error))
 }

@@ -18,15 +18,15 @@ use dunlin_time::Clock;
 use prometheus::proto::MetricFamily;
 use tokio::task::spawn_local;
 
+use super::error::{ClusterError, CommandError, NODE_REMOVED};
 use super::members::{self, Member};
 use super::view::{ClusterCommand, ClusterNodes, ClusterWait, OwnCondition};
 use super::{
     commands, failback, metrics, nodes, peers, problems, removal, replication, start, status,
 };
 use crate::internal_connections::ConnectorFactory;
+use crate::listeners::AcceptError;
 use crate::storage::Storage;
-
-const NO_CLUSTER: &str = "this broker belongs to no cluster; create one with `dunlin cluster init`";
 
 /// Cluster membership of this broker. `None` if the broker belongs to no cluster.
 #[derive(Clone)]
@@ -43,7 +43,7 @@ impl Cluster {
         router: &Arc<Router>,
         clock: Clock,
         stored: FormatVersion,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ClusterError> {
         start::start(loaded, router, clock, stored)
             .await
             .map(Cluster)
@@ -57,7 +57,7 @@ impl Cluster {
         &self,
         storage: &Storage,
         loaded: &LoadedConfig,
-    ) -> Result<(), String> {
+    ) -> Result<(), ClusterError> {
         let Some(node) = &self.0 else {
             // If the broker belongs to no cluster, no node with an older release needs to read this store.
             storage.allow_format(FormatVersion::NEWEST);
@@ -65,8 +65,7 @@ impl Cluster {
         };
         let config = &loaded.config;
         if let Storage::Disk(disk) = storage {
-            replication::replicate_store(node, disk, config)
-                .map_err(|error| format!("cannot start replication: {error}"))?;
+            replication::replicate_store(node, disk, config).map_err(ClusterError::Replication)?;
         }
         Ok(())
     }
@@ -106,7 +105,7 @@ impl Cluster {
         &self,
         loaded: &LoadedConfig,
         report: impl Fn(ClusterWait),
-    ) -> Result<(), String> {
+    ) -> Result<(), ClusterError> {
         match &self.0 {
             Some(node) => start::wait_until_ready(node, loaded, report).await,
             None => Ok(()),
@@ -119,7 +118,7 @@ impl Cluster {
             Some(node) => removal::wait_until_removed(node).await,
             None => std::future::pending().await,
         }
-        removal::NODE_REMOVED
+        NODE_REMOVED
     }
 
     /// Whether this node should run the bridge or webhook with this client ID. If several nodes have the same bridge
@@ -178,7 +177,7 @@ impl Cluster {
         dispatch: &Rc<RefCell<Dispatch>>,
         connectors: &ConnectorFactory,
         config: &Config,
-        accept: impl Fn(Box<dyn ByteStream>, PreAuthenticated) -> Result<(), String> + 'static,
+        accept: impl Fn(Box<dyn ByteStream>, PreAuthenticated) -> Result<(), AcceptError> + 'static,
     ) {
         if let Some(node) = &self.0 {
             peers::serve(node, router, dispatch, connectors, config, accept);
@@ -290,19 +289,17 @@ impl Cluster {
     ///
     /// # Errors
     /// The broker belongs to no cluster, or this node cannot admit others.
-    pub async fn create_token(&self, nodes: u16) -> Result<String, String> {
-        let node = self.0.as_ref().ok_or(NO_CLUSTER)?;
-        let token = node.new_token(nodes).await;
-        let token = token.map_err(|error| error.to_string())?;
-        Ok(token.to_string())
+    pub async fn create_token(&self, nodes: u16) -> Result<String, CommandError> {
+        let node = self.0.as_ref().ok_or(CommandError::NoCluster)?;
+        Ok(node.new_token(nodes).await?.to_string())
     }
 
     /// Executes an operator's command.
     ///
     /// # Errors
     /// The broker belongs to no cluster, the command is invalid, or the cluster rejects it.
-    pub async fn command(&self, command: ClusterCommand<'_>) -> Result<(), String> {
-        let node = self.0.as_ref().ok_or(NO_CLUSTER)?;
+    pub async fn command(&self, command: ClusterCommand<'_>) -> Result<(), CommandError> {
+        let node = self.0.as_ref().ok_or(CommandError::NoCluster)?;
         commands::execute(node, command).await
     }
 }

@@ -16,6 +16,7 @@ use tokio::task::spawn_local;
 
 use super::{problems, replication};
 use crate::internal_connections::ConnectorFactory;
+use crate::listeners::AcceptError;
 
 /// Serves the messages and replicas that other nodes send. Passes all other connections to `accept`.
 pub fn serve(
@@ -24,7 +25,7 @@ pub fn serve(
     dispatch: &Rc<RefCell<Dispatch>>,
     connectors: &ConnectorFactory,
     config: &Config,
-    accept: impl Fn(Box<dyn ByteStream>, PreAuthenticated) -> Result<(), String> + 'static,
+    accept: impl Fn(Box<dyn ByteStream>, PreAuthenticated) -> Result<(), AcceptError> + 'static,
 ) {
     let nodes = connectors.create_for_nodes(NODE_LISTENER, PEER_RECEIVE_MAXIMUM.get());
     let connector = nodes.clone();
@@ -42,10 +43,10 @@ pub fn serve(
         dispatch,
         move |stream, pre_authenticated| match &*pre_authenticated.listener {
             REPLICATION_LISTENER => replication::receive_replica(stream, &config, own.store_id())
-                .map_err(|error| error.to_string()),
+                .map_err(AcceptError::Io),
             NODE_LISTENER => nodes
                 .accept(AcceptedConnection::from_stream(stream))
-                .map_err(|error| error.to_string()),
+                .map_err(AcceptError::Io),
             _ => accept(stream, pre_authenticated),
         },
     );

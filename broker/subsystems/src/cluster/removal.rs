@@ -8,11 +8,10 @@ use dunlin_config::LoadedConfig;
 use dunlin_node::{Node, is_other_instance, retire};
 use tokio::time::sleep;
 
+use super::error::ClusterError;
+
 /// Interval at which a node checks whether it was removed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Error with which a node exits after its removal from the cluster.
-pub const NODE_REMOVED: &str =
-    "this node was removed from its cluster; with an empty data_dir it can join again";
 
 /// Waits until this node has been removed from the cluster.
 pub async fn wait_until_removed(node: &Node) {
@@ -26,17 +25,17 @@ pub async fn wait_until_removed(node: &Node) {
 ///
 /// # Errors
 /// The node was removed from the cluster. The error message names the fix.
-pub fn rejoin(loaded: &LoadedConfig) -> Result<(), String> {
+pub fn rejoin(loaded: &LoadedConfig) -> Result<(), ClusterError> {
     let (config, data) = (&loaded.config, &loaded.config.data_dir);
     let instance = config.cluster.instance.as_deref();
     let is_other = instance.is_some_and(|instance| is_other_instance(data, instance));
     if !is_other || config.cluster.secret.is_none() || loaded.is_failover {
-        return Err(NODE_REMOVED.into());
+        return Err(ClusterError::Removed);
     }
     tracing::warn!(
         "this node was removed from its cluster and started with another cluster.instance, joining again as a new node"
     );
-    retire(data).map_err(|error| format!("data_dir: {error}"))?;
+    retire(data).map_err(ClusterError::DataDir)?;
     restart();
     Ok(())
 }

@@ -25,6 +25,7 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use super::copier::{COPIER_VARIABLE, CopierReport};
+use super::error::ClusterError;
 use super::identity::directory;
 use super::removal;
 use super::view::ClusterWait;
@@ -44,21 +45,20 @@ const EXIT_TIMEOUT: Duration = Duration::from_millis(200);
 pub async fn prepare_data_dir(
     loaded: &LoadedConfig,
     on_wait: impl Fn(ClusterWait),
-) -> Result<Option<Preload>, String> {
+) -> Result<Option<Preload>, ClusterError> {
     let data = &loaded.config.data_dir;
-    let failed = |error| format!("data_dir {}: {error}", data.display());
+    let failed = |error| ClusterError::Failback(data.clone(), error);
     archive_retired(data).map_err(failed)?;
     complete_failback(data, false).map_err(failed)?;
     let Some(record) = FailoverRecord::load(&directory(&loaded.config)).map_err(failed)? else {
         return Ok(None);
     };
-    let _lock = Directory::open(data).map_err(|error| error.to_string())?;
+    let _lock = Directory::open(data)?;
     tracing::info!("copying sessions back from the node that took them over");
     let copied = copy_back(&replica_directory(data, record.store), on_wait).await;
-    let (report, preload) =
-        copied.map_err(|error| format!("cannot copy sessions back: {error}"))?;
+    let (report, preload) = copied.map_err(ClusterError::CopyBack)?;
     match report {
-        CopierReport::Failed(error) => return Err(error),
+        CopierReport::Failed(error) => return Err(ClusterError::Copier(error)),
         CopierReport::Removed => return removal::rejoin(loaded).map(|()| None),
         CopierReport::Returned { .. } | CopierReport::Load | CopierReport::Waiting(_) => {}
     }
@@ -160,7 +160,7 @@ impl Loader {
             report_once();
             if let (Err(error), false) = (&followed, done.is_closed()) {
                 tracing::warn!(
-                    error,
+                    error = error.to_string(),
                     "cannot load the sessions of this node in advance, clients will wait longer after the failback"
                 );
             }

@@ -11,6 +11,7 @@ use dunlin_router::Router;
 use dunlin_time::Clock;
 use tokio::task::spawn_local;
 
+use super::error::ClusterError;
 use super::identity::{advertised_addresses, directory, node_name};
 use super::join::{join, secret};
 use super::port::{self, ReservedPort};
@@ -36,10 +37,10 @@ pub async fn start(
     router: &Arc<Router>,
     clock: Clock,
     stored: FormatVersion,
-) -> Result<Option<Arc<Node>>, String> {
+) -> Result<Option<Arc<Node>>, ClusterError> {
     let config = &loaded.config;
     let directory = directory(config);
-    let is_member = dunlin_node::is_member(&directory).map_err(|error| error.to_string())?;
+    let is_member = dunlin_node::is_member(&directory).map_err(ClusterError::Membership)?;
     if !is_member && config.cluster.join.is_empty() {
         return Ok(None);
     }
@@ -73,7 +74,7 @@ pub async fn start(
     if !is_member {
         join(loaded, &settings).await?;
         port::remember(&settings.directory, wanted.port(), listen.port())
-            .map_err(|error| format!("data_dir: {error}"))?;
+            .map_err(ClusterError::DataDir)?;
     }
     drop(reserved);
     let mut retries = if is_fixed { 0 } else { PORT_RETRIES };
@@ -82,11 +83,7 @@ pub async fn start(
             Ok(node) => break node,
             // Another node on this machine has taken the port while this one opened its metadata log.
             Err(error) if error.kind() == ErrorKind::AddrInUse && retries > 0 => retries -= 1,
-            Err(error) => {
-                return Err(format!(
-                    "cluster: {error}; see cluster.address and data_dir"
-                ));
-            }
+            Err(error) => return Err(ClusterError::Start(error)),
         }
         settings.listen = ReservedPort::new(wanted).address;
         settings.addresses = advertised_addresses(loaded, settings.listen.port());
@@ -105,19 +102,20 @@ pub async fn wait_until_ready(
     node: &Node,
     loaded: &LoadedConfig,
     report: impl Fn(ClusterWait),
-) -> Result<(), String> {
+) -> Result<(), ClusterError> {
     tokio::select! {
         ready = node.wait_until_ready() => match ready {
             Err(_) if node.is_removed() => return removal::rejoin(loaded),
-            ready => ready.map_err(|error| format!("cluster: {error}"))?,
+            ready => ready.map_err(ClusterError::NotReady)?,
         },
         () = removal::wait_until_removed(node) => return removal::rejoin(loaded),
         never = waiting::report_changes(node, "catching up with the cluster", report) => match never {},
     }
     let config = &loaded.config;
     match &config.cluster.instance {
-        Some(instance) => record_instance(&config.data_dir, instance)
-            .map_err(|error| format!("data_dir: {error}")),
+        Some(instance) => {
+            record_instance(&config.data_dir, instance).map_err(ClusterError::DataDir)
+        }
         None => Ok(()),
     }
 }

@@ -255,6 +255,19 @@ impl HandshakeLimiter {
     }
 }
 
+/// Reason why a stream from another node is not accepted.
+#[derive(Debug, thiserror::Error)]
+pub enum AcceptError {
+    #[error("no listener {0} on this node; configure the same [[listeners]] entries on all nodes")]
+    NoListener(Arc<str>),
+    #[error("the listener is closed")]
+    Closed,
+    #[error("the connection limit is reached")]
+    Full,
+    #[error(transparent)]
+    Io(std::io::Error),
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -8,6 +8,8 @@ use std::os::fd::OwnedFd;
 use dunlin_net::{ListenAddress, Listener as Socket, ListenerSettings};
 use listenfd::ListenFd;
 
+use crate::wiring::ListenerError;
+
 /// Listening sockets passed by the parent process. A listener with the same address uses the inherited socket, also
 /// after a reload.
 #[derive(Default)]
@@ -46,21 +48,17 @@ impl InheritedSockets {
     ///
     /// # Errors
     /// The socket cannot be used or bound. The error message names the fix.
-    pub fn listen(&self, settings: &ListenerSettings) -> Result<Socket, String> {
+    pub fn listen(&self, settings: &ListenerSettings) -> Result<Socket, ListenerError> {
         let mut handed = self.0.iter();
         let handed = handed.find(|(address, _)| is_same(address, &settings.address));
         if let Some((address, socket)) = handed {
-            let opened = Socket::from_socket(address.clone(), socket, settings);
-            return opened.map_err(|error| error.to_string());
+            return Ok(Socket::from_socket(address.clone(), socket, settings)?);
         }
         Socket::bind(settings).map_err(|error| {
             let mut addresses = self.0.iter().map(|(address, _)| address);
             match addresses.find(|address| has_same_port(address, &settings.address)) {
-                Some(has) => format!(
-                    "{error}; systemd's .socket unit uses this port at {has}: configure that \
-                 address here, or change the unit"
-                ),
-                None => error.to_string(),
+                Some(has) => ListenerError::Inherited(error.into(), has.clone()),
+                None => error.into(),
             }
         })
     }

@@ -20,14 +20,14 @@ use super::running::{BoundListener, RunningListener, SocketPlan};
 use super::session_terms::SessionTerms;
 use super::staged::{StagedListener, StagedListeners, match_listeners};
 use crate::plugins::Plugins;
-use crate::wiring::{self, AccessFiles, AccessPaths};
+use crate::wiring::{self, AccessFiles, AccessPaths, ListenerError};
 
 impl Listeners {
     /// Reads the password and ACL files of a new configuration on another thread.
     pub fn read_files(
         &self,
         config: &Config,
-    ) -> impl Future<Output = Result<AccessFiles, String>> + use<> {
+    ) -> impl Future<Output = Result<AccessFiles, ListenerError>> + use<> {
         // A running listener that the configuration removes stays as a closed one.
         let closed: Vec<_> = self
             .running
@@ -50,7 +50,7 @@ impl Listeners {
         config: &Config,
         plugins: &Plugins,
         files: &AccessFiles,
-    ) -> Result<StagedListeners, String> {
+    ) -> Result<StagedListeners, ListenerError> {
         let before: Vec<_> = self.running.iter().map(|one| &one.listener).collect();
         let kept = match_listeners(&before, &config.listeners);
         let ends = |index: &usize| !kept.contains(&Some(*index));
@@ -69,7 +69,7 @@ impl Listeners {
         };
         let next = config.listeners.iter().zip(&kept).map(stage);
         let staged = StagedListeners {
-            next: next.collect::<Result<_, String>>()?,
+            next: next.collect::<Result<_, ListenerError>>()?,
             limits: AcceptLimits::from_config(config),
         };
         if self.generation == 0 {
@@ -103,7 +103,7 @@ impl Listeners {
         staged: StagedListeners,
         plugins: Plugins,
         files: AccessFiles,
-    ) -> Result<(), String> {
+    ) -> Result<(), ListenerError> {
         let contexts = staged.contexts();
         self.closed.retain(|closed| closed.connections() > 0);
         let needs_review = self.generation > 0 && !self.keeps_access(&staged);
@@ -155,7 +155,7 @@ impl Listeners {
                 Ok(access) if is_less(&access) => {
                     Err("the new configuration has fewer rules for them".into())
                 }
-                access => access,
+                access => access.map_err(|error| error.to_string()),
             };
             match access {
                 Ok(access) => {
@@ -190,7 +190,7 @@ impl Listeners {
     fn replace_running(
         &mut self,
         mut staged: StagedListeners,
-    ) -> Result<Vec<OpenListener>, String> {
+    ) -> Result<Vec<OpenListener>, ListenerError> {
         if let Err(error) = staged.bind_deferred(&self.shared.inherited) {
             return Err(self.restore_released(&staged, error));
         }
@@ -228,13 +228,16 @@ impl Listeners {
 
     /// Reopens the listeners that [`release_ports`](Listeners::release_ports) has closed. Returns `error`, extended by
     /// the reason if a listener can't be reopened.
-    fn restore_released(&mut self, staged: &StagedListeners, mut error: String) -> String {
+    fn restore_released(
+        &mut self,
+        staged: &StagedListeners,
+        mut error: ListenerError,
+    ) -> ListenerError {
         for (index, running) in self.running.iter_mut().enumerate() {
             if staged.must_release_port(index, running)
                 && let Err(lost) = running.reopen(&self.shared)
             {
-                error +=
-                    &format!("; cannot reopen the previous listener: {lost}; restart the broker");
+                error = ListenerError::Reopen(error.into(), lost.into());
             }
         }
         error
@@ -246,7 +249,7 @@ impl Listeners {
         plugins: &Plugins,
         files: &AccessFiles,
         listener: &ListenerConfig,
-    ) -> Result<Vec<SocketPlan>, String> {
+    ) -> Result<Vec<SocketPlan>, ListenerError> {
         let plan = |settings: ListenerSettings| {
             let context = self.context(config, plugins, files, listener, &settings)?;
             Ok((settings, context))
@@ -262,7 +265,7 @@ impl Listeners {
         files: &AccessFiles,
         listener: &ListenerConfig,
         settings: &ListenerSettings,
-    ) -> Result<Arc<ListenerContext>, String> {
+    ) -> Result<Arc<ListenerContext>, ListenerError> {
         let transport = wiring::load_transport(listener, settings)?;
         let (logins, generation) = (&self.logins, self.generation + 1);
         let access =

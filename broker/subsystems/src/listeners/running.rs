@@ -16,9 +16,10 @@ use dunlin_net::{
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::acceptor::{Acceptor, AcceptorState};
+use super::acceptor::{AcceptError, Acceptor, AcceptorState};
 use super::inherited::InheritedSockets;
 use super::open_listener::OpenListener;
+use crate::wiring::ListenerError;
 
 /// Maximum time that a reload waits for the connections of a QUIC listener to release its port.
 const QUIC_RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -70,7 +71,7 @@ impl BoundListener {
         listener: &ListenerConfig,
         plans: Vec<SocketPlan>,
         inherited: &InheritedSockets,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ListenerError> {
         let mut sockets = Vec::new();
         let mut refused = None;
         for (mut settings, context) in plans {
@@ -200,7 +201,7 @@ impl RunningListener {
     ///
     /// # Errors
     /// A socket cannot be opened.
-    pub fn reopen(&mut self, shared: &Arc<AcceptorState>) -> Result<(), String> {
+    pub fn reopen(&mut self, shared: &Arc<AcceptorState>) -> Result<(), ListenerError> {
         for index in 0..self.sockets.len() {
             let closed = &self.sockets[index];
             let socket = shared.inherited.listen(&closed.settings)?;
@@ -246,14 +247,14 @@ impl RunningListener {
         accepted: AcceptedConnection,
         pre_authenticated: PreAuthenticated,
         shared: &AcceptorState,
-    ) -> Result<(), String> {
+    ) -> Result<(), AcceptError> {
         let address = pre_authenticated.origin().0.map(|address| address.ip());
-        let socket = self.sockets.first().ok_or("the listener is closed")?;
+        let socket = self.sockets.first().ok_or(AcceptError::Closed)?;
         let admission = shared.admit(&self.connections, address);
         let connection = NewConnection {
             listener: socket.context.load_full(),
             accepted,
-            admission: admission.ok_or("the connection limit is reached")?,
+            admission: admission.ok_or(AcceptError::Full)?,
             pre_authenticated: Some(Box::new(pre_authenticated)),
         };
         let worker = self.connections.connections() as usize;

@@ -8,6 +8,7 @@ use dunlin_connection::ListenerContext;
 use super::acceptor::AcceptLimits;
 use super::inherited::InheritedSockets;
 use super::running::{BoundListener, RunningListener, SocketPlan};
+use crate::wiring::ListenerError;
 
 /// The listeners of a new configuration, checked and ready to be applied, in the order of the configuration.
 pub struct StagedListeners {
@@ -61,7 +62,7 @@ impl StagedListeners {
     ///
     /// # Errors
     /// A listener cannot be bound.
-    pub fn bind_deferred(&mut self, inherited: &InheritedSockets) -> Result<(), String> {
+    pub fn bind_deferred(&mut self, inherited: &InheritedSockets) -> Result<(), ListenerError> {
         // Collect the bound sockets first, so that an error closes all of them.
         let mut bound = Vec::new();
         for (index, next) in self.next.iter().enumerate() {

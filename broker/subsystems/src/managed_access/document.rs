@@ -7,6 +7,8 @@ pub use dunlin_api::access::RuleRecord;
 use dunlin_auth::{AclRule, HashingPool, ManagedAccess, RuleAccess, RuleClients, UserGeneration};
 use serde::{Deserialize, Serialize};
 
+use super::error::{DocumentError, RuleError};
+
 /// Keys of the entries in the metadata log. A user name or rule ID follows the prefixes.
 const HEAD_KEY: &str = "head";
 const USER_PREFIX: &str = "user/";
@@ -47,24 +49,24 @@ pub struct Head {
 ///
 /// # Errors
 /// A field is invalid. The error starts with its name.
-pub fn parse_rule(record: &RuleRecord) -> Result<AclRule, String> {
+pub fn parse_rule(record: &RuleRecord) -> Result<AclRule, RuleError> {
     let clients = match (record.clients.as_str(), &record.user) {
         ("user", Some(name)) => RuleClients::User(name.clone()),
         ("anonymous", None) => RuleClients::Anonymous,
         ("all", None) => RuleClients::All,
-        ("user", None) => return Err("user: required if clients is \"user\"".into()),
+        ("user", None) => return Err(RuleError::MissingUser),
         ("anonymous" | "all", Some(_)) => {
-            return Err("user: only allowed if clients is \"user\"".into());
+            return Err(RuleError::UnexpectedUser);
         }
-        _ => return Err("clients: must be user, anonymous or all".into()),
+        _ => return Err(RuleError::Clients),
     };
     let access = RuleAccess::from_word(&record.access);
     let rule = AclRule {
         clients,
-        access: access.ok_or("access: must be read, write, readwrite or deny")?,
+        access: access.ok_or(RuleError::Access)?,
         topic: record.topic.clone(),
     };
-    rule.check().map_err(|error| format!("topic: {error}"))?;
+    rule.check()?;
     Ok(rule)
 }
 
@@ -88,11 +90,15 @@ impl Document {
     ///
     /// # Errors
     /// A password hash or rule is invalid.
-    pub fn compile(&self, revision: u64, pool: &Arc<HashingPool>) -> Result<ManagedAccess, String> {
+    pub fn compile(
+        &self,
+        revision: u64,
+        pool: &Arc<HashingPool>,
+    ) -> Result<ManagedAccess, DocumentError> {
         let mut rules = Vec::new();
         for (id, record) in &self.rules {
             let rule = parse_rule(record);
-            rules.push((*id, rule.map_err(|error| format!("rule {id}: {error}"))?));
+            rules.push((*id, rule.map_err(|error| DocumentError::Rule(*id, error))?));
         }
         let rules = rules.iter().map(|(id, rule)| (*id, rule));
         let managed = ManagedAccess::new(revision).with_rules(rules)?;
@@ -108,7 +114,7 @@ impl Document {
                 UserGeneration::new(generation),
             )
         });
-        managed.with_users(users, pool.clone())
+        Ok(managed.with_users(users, pool.clone())?)
     }
 
     /// Returns the IDs of the rules for this user.
@@ -146,13 +152,13 @@ impl Document {
     ///
     /// # Errors
     /// An entry is invalid or unknown.
-    pub fn from_entries(version: u64, entries: &Entries) -> Result<Self, String> {
+    pub fn from_entries(version: u64, entries: &Entries) -> Result<Self, DocumentError> {
         let mut document = Document {
             version,
             ..Document::default()
         };
         for (key, value) in entries {
-            let invalid = |error: serde_json::Error| format!("entry {key:?}: {error}");
+            let invalid = |error| DocumentError::Entry(key.clone(), error);
             let rule_id = key.strip_prefix(RULE_PREFIX).and_then(|id| id.parse().ok());
             if let Some(name) = key.strip_prefix(USER_PREFIX) {
                 document.users.insert(name.into(), value.clone());
@@ -165,7 +171,7 @@ impl Document {
             } else if key == HEAD_KEY {
                 document.head = serde_json::from_str(value).map_err(invalid)?;
             } else {
-                return Err(format!("unknown entry {key:?}"));
+                return Err(DocumentError::UnknownEntry(key.clone()));
             }
         }
         Ok(document)
@@ -228,7 +234,7 @@ pub(super) mod tests {
         ];
         let expected = Entries::from(expected.map(|(key, value)| (key.into(), value.into())));
         assert_eq!(example().entries_since(&Document::default()), expected);
-        assert!(Document::from_entries(3, &expected) == Ok(example()));
+        assert!(Document::from_entries(3, &expected).ok() == Some(example()));
     }
 
     #[test]
@@ -238,7 +244,7 @@ pub(super) mod tests {
         let entries = document.entries_since(&Document::default());
         assert_eq!(entries["generation/ada"], "3");
         assert!(to_json(&document).contains(r#""generations":{"ada":3}"#));
-        assert!(Document::from_entries(3, &entries) == Ok(document));
+        assert!(Document::from_entries(3, &entries).ok() == Some(document));
     }
 
     #[test]

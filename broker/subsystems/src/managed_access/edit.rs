@@ -155,7 +155,7 @@ fn check_rule(rule: &RuleRecord) -> Result<(), String> {
     if topic.len() > MAX_TOPIC_BYTES {
         return Err(format!("topic: must have at most {MAX_TOPIC_BYTES} bytes"));
     }
-    parse_rule(rule)?;
+    parse_rule(rule).map_err(|error| error.to_string())?;
     if let Some(user) = &rule.user {
         check_name(user).map_err(|problem| format!("user: {problem}"))?;
     }

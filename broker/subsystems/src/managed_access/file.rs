@@ -10,6 +10,7 @@ use dunlin_config::Config;
 use serde::{Deserialize, Serialize};
 
 use super::document::Document;
+use super::error::AccessError;
 
 /// Version of the file format.
 const FORMAT: u32 = 1;
@@ -58,14 +59,14 @@ pub fn read(path: &Path) -> io::Result<Document> {
 ///
 /// # Errors
 /// The file is invalid.
-pub fn check(config: &Config) -> Result<ManagedAccess, String> {
+pub fn check(config: &Config) -> Result<ManagedAccess, AccessError> {
     let path = path(&config.data_dir);
     let compiled = match read(&path) {
         Ok(document) => document.compile(0, &Arc::default()),
-        Err(error) if error.kind() == ErrorKind::InvalidData => Err(error.to_string()),
+        Err(error) if error.kind() == ErrorKind::InvalidData => Err(error.into()),
         Err(_) => Ok(ManagedAccess::default()),
     };
-    compiled.map_err(|error| format!("{}: {error}", path.display()))
+    compiled.map_err(|error| AccessError::Check(path, error))
 }
 
 /// Replaces the file atomically. Only its owner can read it.

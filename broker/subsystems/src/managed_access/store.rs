@@ -14,6 +14,7 @@ use tokio::task::{spawn_blocking, spawn_local};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::document::Document;
+use super::error::{AccessError, DocumentError};
 use super::file;
 use crate::cluster::{AccessLog, Cluster, CommitError};
 
@@ -75,7 +76,7 @@ impl AccessStore {
         loaded: &LoadedConfig,
         cluster: &Cluster,
         pool: Arc<HashingPool>,
-    ) -> Result<Rc<Self>, String> {
+    ) -> Result<Rc<Self>, AccessError> {
         let (config, log) = (&loaded.config, AccessLog::of(cluster));
         let has_file = (config.store == StoreKind::Disk || log.is_some()) && !loaded.is_failover;
         let store = Rc::new(AccessStore {
@@ -100,8 +101,7 @@ impl AccessStore {
                     Some(_) => "delete it to get them from the cluster",
                     None => "restore it from a backup, or delete it to start without them",
                 };
-                let path = path.display();
-                format!("{path}: cannot read the managed users and rules: {error}; {fix}")
+                AccessError::Load(path.clone(), error, fix)
             })?;
         }
         if let Some(log) = store.log.clone() {
@@ -116,7 +116,7 @@ impl AccessStore {
     ///
     /// # Errors
     /// The users and rules in the metadata log are invalid.
-    pub fn catch_up(self: &Rc<Self>) -> Result<(), String> {
+    pub fn catch_up(self: &Rc<Self>) -> Result<(), AccessError> {
         let Some(log) = self.log.clone() else {
             return Ok(());
         };
@@ -183,9 +183,9 @@ impl AccessStore {
 
     async fn commit(&self, base: &Document, mut next: Document) -> Result<(), CommitError> {
         debug_assert!(self.is_writable() && next.version == base.version + 1);
-        let unavailable = |error: String| CommitError::Unavailable(error);
+
         if next.head.origin.is_empty() {
-            let random = getrandom::u64().map_err(|error| unavailable(error.to_string()))?;
+            let random = getrandom::u64().map_err(unavailable)?;
             next.head.origin = format!("{random:016x}");
         }
         if let Some(log) = &self.log {
@@ -214,14 +214,14 @@ impl AccessStore {
         Ok(())
     }
 
-    fn load(&self, path: &Path) -> Result<(), String> {
-        let document = file::read(path).map_err(|error| error.to_string())?;
+    fn load(&self, path: &Path) -> Result<(), DocumentError> {
+        let document = file::read(path)?;
         let compiled = self.compile(&document)?;
         self.install(Arc::new(document), compiled);
         Ok(())
     }
 
-    fn compile(&self, document: &Document) -> Result<ManagedAccess, String> {
+    fn compile(&self, document: &Document) -> Result<ManagedAccess, DocumentError> {
         self.revision.set(self.revision.get() + 1);
         document.compile(self.revision.get(), &self.pool)
     }
@@ -255,17 +255,16 @@ impl AccessStore {
     }
 
     /// Puts the document of the metadata log into effect. Until the node has caught up, its file may be newer.
-    fn adopt(&self, log: &AccessLog) -> Result<(), String> {
+    fn adopt(&self, log: &AccessLog) -> Result<(), AccessError> {
         let ((version, entries), own) = (log.document(), self.document());
         if version == 0 || (version <= own.version && !self.is_caught_up.get()) {
             return Ok(());
         }
-        let invalid = |error| format!("invalid users or rules in the metadata log: {error}");
-        let logged = Document::from_entries(version, &entries).map_err(invalid)?;
+        let logged = Document::from_entries(version, &entries).map_err(AccessError::Log)?;
         if logged == *own {
             return Ok(());
         }
-        let compiled = self.compile(&logged).map_err(invalid)?;
+        let compiled = self.compile(&logged).map_err(AccessError::Log)?;
         let is_successor = version > own.version && logged.head.origin == own.head.origin;
         let is_import = || logged == Document::clone(&own).without_generations();
         if own.version > 0 && !is_successor && !is_import() {
@@ -284,7 +283,7 @@ impl AccessStore {
         tracing::warn!(
             copy = %copy.display(),
             copy_error = error.map(tracing::field::display),
-            "the cluster has other managed users and rules than this node had, using those of the cluster"
+            "the managed users and rules of this node differ from the cluster's, using the cluster's and renaming access.json to keep a copy"
         );
     }
 
@@ -293,7 +292,7 @@ impl AccessStore {
         while log.changed().await {
             if let Err(error) = self.adopt(&log) {
                 tracing::error!(
-                    error,
+                    error = error.to_string(),
                     "cannot apply managed users and rules, refusing new clients"
                 );
             }
@@ -351,4 +350,8 @@ impl AccessStore {
 async fn wait_for_version(mut applied: watch::Receiver<u64>, version: u64) -> bool {
     let reached = applied.wait_for(|applied| *applied >= version);
     matches!(timeout(APPLY_TIMEOUT, reached).await, Ok(Ok(_)))
+}
+
+fn unavailable(error: impl ToString) -> CommitError {
+    CommitError::Unavailable(error.to_string())
 }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use dunlin_bridge::{
-    CallError, Delivery, Instance, InstanceFactory, MessageOutcome, PollLimits, PolledMessage,
-    Role, TransitMessage,
+    CallError, Delivery, Instance, InstanceFactory, MessageError, MessageOutcome, PollLimits,
+    PolledMessage, Role, TransitMessage,
 };
 use dunlin_plugins::{
     Cancellation, ConnectorBatch, ConnectorDirection, ConnectorError, ConnectorInstance,
@@ -25,9 +25,10 @@ impl dunlin_bridge::ConnectorPlugin for PluginConnector {
         self.address.clone()
     }
 
-    fn message_bytes(&self, transit: &TransitMessage) -> Result<usize, String> {
+    fn message_bytes(&self, transit: &TransitMessage) -> Result<usize, MessageError> {
         let message = message(transit);
-        self.plugin.fits(&message)?;
+        let fits = self.plugin.fits(&message);
+        fits.map_err(|error| MessageError::TooLarge(error.into()))?;
         Ok(ConnectorPlugin::batch_bytes_of(&message))
     }
 

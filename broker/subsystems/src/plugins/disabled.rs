@@ -1,5 +1,7 @@
 //! Replaces the `plugins` module in builds without the feature `plugins`. Configurations with plugins are rejected.
 
+#[path = "error.rs"]
+mod error;
 #[path = "stats.rs"]
 mod stats;
 
@@ -9,24 +11,24 @@ use std::sync::Arc;
 
 use dunlin_auth::AccessPolicy;
 use dunlin_bridge::{ConnectorPlugin, Mapper};
-use dunlin_config::remote_systems::ConnectorPlugins;
+use dunlin_config::remote_systems::{ConnectorPlugins, SystemError};
 use dunlin_config::{Config, ListenerConfig, LoadedConfig};
 use dunlin_router::{Dispatch, Router};
+pub use error::PluginError;
 pub use stats::PluginStats;
 
 /// `dunlin plugin check` and `dunlin plugin test`. Both fail in this build.
 pub mod tool {
     use std::path::Path;
 
-    const ABSENT: &str =
-        "this dunlin was built without plugins; use one built with the default features";
+    use super::error::PluginError;
 
-    pub fn check(_: &Path) -> Result<(), String> {
-        Err(ABSENT.into())
+    pub fn check(_: &Path) -> Result<(), PluginError> {
+        Err(PluginError::NotBuilt)
     }
 
-    pub fn test(_: &Path, _: &Path, _: Option<&Path>, _: Option<&Path>) -> Result<(), String> {
-        Err(ABSENT.into())
+    pub fn test(_: &Path, _: &Path, _: Option<&Path>, _: Option<&Path>) -> Result<(), PluginError> {
+        Err(PluginError::NotBuilt)
     }
 }
 
@@ -34,8 +36,8 @@ pub mod tool {
 pub struct Plugins(());
 
 impl ConnectorPlugins for Plugins {
-    fn connector(&self, _: &str) -> Result<Arc<dyn ConnectorPlugin>, String> {
-        Err("this dunlin was built without plugins; use one built with the default features".into())
+    fn connector(&self, _: &str) -> Result<Arc<dyn ConnectorPlugin>, SystemError> {
+        Err(SystemError::NotBuilt("plugins"))
     }
 }
 
@@ -46,22 +48,23 @@ impl Plugins {
         _: &LoadedConfig,
         _: &Arc<Router>,
         _: &Rc<RefCell<Dispatch>>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, PluginError> {
         Ok(Plugins(()))
     }
 
     /// Fails if the configuration contains a plugin, because this build can't load plugins.
-    pub fn check(config: &Config) -> Result<Self, String> {
+    pub fn check(config: &Config) -> Result<Self, PluginError> {
         Plugins(()).load(config)
     }
 
     /// Fails if the configuration contains a plugin, because this build can't load plugins.
-    pub fn load(&self, config: &Config) -> Result<Self, String> {
+    pub fn load(&self, config: &Config) -> Result<Self, PluginError> {
         match config.plugins.first() {
             None => Ok(Plugins(())),
-            Some(plugin) => Err(format!(
-                "plugin {}: this dunlin was built without plugins; use one built with the default features",
-                plugin.name
+            Some(plugin) => Err(PluginError::Section(
+                "plugin",
+                plugin.name.clone(),
+                Box::new(PluginError::NotBuilt),
             )),
         }
     }
@@ -74,8 +77,8 @@ impl Plugins {
         access
     }
 
-    pub fn bridge_mapper(&self, name: &str, _: &str) -> Result<Arc<dyn Mapper>, String> {
-        Err(format!("map: no plugin is named {name:?}"))
+    pub fn bridge_mapper(&self, name: &str, _: &str) -> Result<Arc<dyn Mapper>, PluginError> {
+        Err(PluginError::UnknownMapper(name.into()))
     }
 
     pub fn mark_for_reload(&self, _: &str) -> bool {

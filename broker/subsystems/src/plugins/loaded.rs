@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use dunlin_auth::AccessPolicy;
 use dunlin_bridge::{ConnectorPlugin, Mapper};
-use dunlin_config::remote_systems::{ConnectorPlugins, SystemConfig};
+use dunlin_config::remote_systems::{ConnectorPlugins, SystemConfig, SystemError};
 use dunlin_config::{Config, ListenerConfig, LoadedConfig, StoreKind};
 use dunlin_plugins::{
     BreakerState, ConnectorDirection, Host, HostSettings, MetricValue, Plugin, PluginClass,
@@ -19,6 +19,7 @@ use sha2::{Digest, Sha256};
 use tokio::task::spawn_local;
 
 use super::connector::PluginConnector;
+use super::error::PluginError;
 use super::mapper::PluginMapper;
 use super::requests::{PluginRequests, execute_requests, request_channel};
 use super::settings::{connector_settings, plugin_settings};
@@ -60,7 +61,7 @@ impl Plugins {
         loaded: &LoadedConfig,
         router: &Arc<Router>,
         dispatch: &Rc<RefCell<Dispatch>>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, PluginError> {
         let (requests, receiver) = request_channel(&loaded.config);
         spawn_local(execute_requests(receiver, router.clone(), dispatch.clone()));
         Ok(Self::empty(
@@ -73,7 +74,7 @@ impl Plugins {
     ///
     /// # Errors
     /// A plugin cannot be loaded.
-    pub fn check(config: &Config) -> Result<Self, String> {
+    pub fn check(config: &Config) -> Result<Self, PluginError> {
         Self::empty(code_cache(config, false), request_channel(config).0).load(config)
     }
 
@@ -94,7 +95,7 @@ impl Plugins {
     ///
     /// # Errors
     /// A plugin cannot be loaded. The current plugins are not affected.
-    pub fn load(&self, config: &Config) -> Result<Self, String> {
+    pub fn load(&self, config: &Config) -> Result<Self, PluginError> {
         let plugins = config.plugins.iter().map(|it| self.load_plugin(it));
         let connectors = config.remote_systems.connectors.iter();
         let connectors = connectors.map(|it| self.load_connector(it));
@@ -112,12 +113,15 @@ impl Plugins {
         self.requests.set_limits(config);
     }
 
-    fn load_plugin(&self, wanted: &dunlin_config::PluginConfig) -> Result<LoadedPlugin, String> {
-        let invalid = |error: &str| format!("plugin {}: {error}", wanted.name);
-        let settings = plugin_settings(wanted).map_err(|error| invalid(&error))?;
+    fn load_plugin(
+        &self,
+        wanted: &dunlin_config::PluginConfig,
+    ) -> Result<LoadedPlugin, PluginError> {
+        let invalid = |error| PluginError::Section("plugin", wanted.name.clone(), Box::new(error));
+        let settings = plugin_settings(wanted).map_err(invalid)?;
         let mut loaded = self.reuse_or_load(&wanted.name, settings)?;
         if let Plugin::Connector(_) = loaded.plugin {
-            return Err(invalid("it is a connector; configure it in [[connectors]]"));
+            return Err(invalid(PluginError::IsConnector));
         }
         loaded.listeners.clone_from(&wanted.listeners);
         Ok(loaded)
@@ -126,16 +130,17 @@ impl Plugins {
     fn load_connector(
         &self,
         wanted: &dunlin_config::ConnectorConfig,
-    ) -> Result<LoadedPlugin, String> {
-        let invalid = |error: &str| format!("connector {}: {error}", wanted.name);
-        let settings = connector_settings(wanted).map_err(|error| invalid(&error))?;
+    ) -> Result<LoadedPlugin, PluginError> {
+        let invalid =
+            |error| PluginError::Section("connector", wanted.name.clone(), Box::new(error));
+        let settings = connector_settings(wanted).map_err(invalid)?;
         let mut loaded = self.reuse_or_load(&wanted.name, settings)?;
         let Plugin::Connector(plugin) = &loaded.plugin else {
-            let (path, class) = (wanted.path.display(), loaded.plugin.status().class);
-            let text = format!(
-                "{path} is no connector, its class is {class}; configure it in [[plugins]]"
-            );
-            return Err(invalid(&text));
+            let class = loaded.plugin.status().class.as_str();
+            return Err(invalid(PluginError::NotConnector(
+                wanted.path.clone(),
+                class,
+            )));
         };
         let directions = [
             ("topics", &wanted.topics, ConnectorDirection::Send),
@@ -147,9 +152,7 @@ impl Plugins {
         ];
         for (key, _, direction) in directions.iter().filter(|it| !it.1.is_empty()) {
             let checked = plugin.check(*direction);
-            checked.map_err(|error| {
-                invalid(&format!("{key} is set, but the plugin reports: {error}"))
-            })?;
+            checked.map_err(|error| invalid(PluginError::Direction(key, error)))?;
         }
         let (address, plugin) = (wanted.address(), plugin.clone());
         loaded
@@ -158,7 +161,11 @@ impl Plugins {
         Ok(loaded)
     }
 
-    fn reuse_or_load(&self, name: &str, settings: PluginSettings) -> Result<LoadedPlugin, String> {
+    fn reuse_or_load(
+        &self,
+        name: &str,
+        settings: PluginSettings,
+    ) -> Result<LoadedPlugin, PluginError> {
         let (digest, tls) = (file_digest(&settings.path), &settings.tls);
         let tls_files = [
             &tls.authorities,
@@ -188,7 +195,7 @@ impl Plugins {
         })
     }
 
-    fn load_new(&self, name: &str, settings: &PluginSettings) -> Result<Plugin, String> {
+    fn load_new(&self, name: &str, settings: &PluginSettings) -> Result<Plugin, PluginError> {
         let host = match self.host.get() {
             Some(host) => host,
             None => {
@@ -196,8 +203,7 @@ impl Plugins {
                 self.host.get_or_init(|| host)
             }
         };
-        let plugin = host.load(name, settings);
-        let plugin = plugin.map_err(|error| error.to_string())?;
+        let plugin = host.load(name, settings)?;
         let status = plugin.status();
         tracing::info!(
             plugin = name,
@@ -250,7 +256,7 @@ impl Plugins {
     ///
     /// # Errors
     /// There is no such plugin, or it is not a bridge plugin.
-    pub fn bridge_mapper(&self, name: &str, bridge: &str) -> Result<Arc<dyn Mapper>, String> {
+    pub fn bridge_mapper(&self, name: &str, bridge: &str) -> Result<Arc<dyn Mapper>, PluginError> {
         let mut loaded = self.loaded.iter();
         match loaded.find(|loaded| loaded.name == name) {
             Some(LoadedPlugin {
@@ -260,8 +266,8 @@ impl Plugins {
                 bridge: bridge.to_owned(),
                 plugin: plugin.clone(),
             })),
-            Some(_) => Err(format!("map: plugin {name} is not a bridge plugin")),
-            None => Err(format!("map: no plugin is named {name:?}")),
+            Some(_) => Err(PluginError::NotMapper(name.into())),
+            None => Err(PluginError::UnknownMapper(name.into())),
         }
     }
 
@@ -310,11 +316,11 @@ impl Plugins {
 }
 
 impl ConnectorPlugins for Plugins {
-    fn connector(&self, name: &str) -> Result<Arc<dyn ConnectorPlugin>, String> {
+    fn connector(&self, name: &str) -> Result<Arc<dyn ConnectorPlugin>, SystemError> {
         let loaded = self.loaded.iter().find(|loaded| loaded.name == name);
         match loaded.and_then(|loaded| loaded.connector.clone()) {
             Some(connector) => Ok(connector),
-            None => Err("its plugin is not loaded".into()),
+            None => Err(SystemError::PluginNotLoaded),
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use dunlin_bridge::{Mapper, MapperError, TransitMessage};
-use dunlin_plugins::{BridgeMessage, BridgeOutput, BridgePlugin, MappedMessage};
+use dunlin_plugins::{BridgeMessage, BridgeOutput, BridgePlugin, CallError, MappedMessage};
 
 /// A plugin that maps the messages of one bridge.
 pub struct PluginMapper {
@@ -24,7 +24,7 @@ impl Mapper for PluginMapper {
 
     fn check(&self, mapped: &TransitMessage) -> Result<(), MapperError> {
         let checked = self.plugin.check_size(&message(mapped));
-        checked.map_err(MapperError)
+        checked.map_err(|error| MapperError(error.to_string()))
     }
 }
 
@@ -32,10 +32,10 @@ impl Mapper for PluginMapper {
 /// batch is unchanged.
 fn map(
     batch: &mut Vec<TransitMessage>,
-    ask: impl FnOnce(&[BridgeMessage<'_>]) -> Result<Vec<BridgeOutput>, String>,
+    ask: impl FnOnce(&[BridgeMessage<'_>]) -> Result<Vec<BridgeOutput>, CallError>,
 ) -> Result<(), MapperError> {
     let shown: Vec<_> = batch.iter().map(message).collect();
-    let answer = ask(&shown).map_err(MapperError)?;
+    let answer = ask(&shown).map_err(|error| MapperError(error.to_string()))?;
     *batch = apply_output(answer, std::mem::take(batch));
     Ok(())
 }

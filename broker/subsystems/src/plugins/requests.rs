@@ -9,7 +9,7 @@ use arc_swap::ArcSwap;
 use dunlin_codec::{Qos, ReasonCode};
 use dunlin_config::Config;
 use dunlin_metrics::{Counter, Incident};
-use dunlin_plugins::Broker;
+use dunlin_plugins::{Broker, PublishError};
 use dunlin_router::{Dispatch, Origin, Publication, Router};
 use dunlin_topic::TopicName;
 use tokio::sync::mpsc;
@@ -57,16 +57,22 @@ impl PluginRequests {
 }
 
 impl Broker for PluginRequests {
-    fn publish(&self, topic: &str, payload: &[u8], qos: Qos, retain: bool) -> Result<(), String> {
-        self.limits.load().check(topic, payload, qos)?;
+    fn publish(
+        &self,
+        topic: &str,
+        payload: &[u8],
+        qos: Qos,
+        retain: bool,
+    ) -> Result<(), PublishError> {
+        let checked = self.limits.load().check(topic, payload, qos);
+        checked.map_err(|error| PublishError::Invalid(error.into()))?;
         let request = PluginRequest::Publish {
             topic: topic.to_owned(),
             payload: payload.to_vec(),
             qos,
             retain,
         };
-        let full = |_| "the broker is busy".to_owned();
-        self.queue.try_send(request).map_err(full)
+        self.queue.try_send(request).map_err(|_| PublishError::Busy)
     }
 
     fn disconnect(&self, client_id: &str) {

@@ -5,11 +5,15 @@ use dunlin_plugins::{
     Grants, KeySetSettings, KeySource, LimitSettings, OnFailure, PluginSettings, TlsFiles,
 };
 
+use super::error::PluginError;
+
 /// Converts the configuration of a plugin into [`PluginSettings`].
 ///
 /// # Errors
 /// A value of the plugin's configuration comes from a file or variable that is missing, or a key set has no source.
-pub fn plugin_settings(wanted: &dunlin_config::PluginConfig) -> Result<PluginSettings, String> {
+pub fn plugin_settings(
+    wanted: &dunlin_config::PluginConfig,
+) -> Result<PluginSettings, PluginError> {
     let limits = &wanted.limits;
     Ok(PluginSettings {
         path: wanted.path.clone(),
@@ -48,7 +52,7 @@ pub fn plugin_settings(wanted: &dunlin_config::PluginConfig) -> Result<PluginSet
 /// A value of the plugin's configuration comes from a file or variable that is missing.
 pub fn connector_settings(
     wanted: &dunlin_config::ConnectorConfig,
-) -> Result<PluginSettings, String> {
+) -> Result<PluginSettings, PluginError> {
     Ok(PluginSettings {
         path: wanted.path.clone(),
         sha256: wanted.sha256.map(|digest| digest.0),
@@ -78,7 +82,7 @@ pub fn connector_settings(
     })
 }
 
-fn key_set(wanted: &dunlin_config::KeySetConfig) -> Result<KeySetSettings, String> {
+fn key_set(wanted: &dunlin_config::KeySetConfig) -> Result<KeySetSettings, PluginError> {
     let secret = |text: &str| KeySource::Secret(text.as_bytes().to_vec());
     let source = if let Some(url) = &wanted.url {
         KeySource::Url(url.clone())
@@ -89,7 +93,7 @@ fn key_set(wanted: &dunlin_config::KeySetConfig) -> Result<KeySetSettings, Strin
     } else if let Some(file) = &wanted.secret_file {
         secret(&read_secret_file(file)?)
     } else {
-        return Err(format!("key set {} has no source", wanted.name));
+        return Err(PluginError::NoKeySource(wanted.name.clone()));
     };
     Ok(KeySetSettings {
         name: wanted.name.clone(),
@@ -98,4 +102,40 @@ fn key_set(wanted: &dunlin_config::KeySetConfig) -> Result<KeySetSettings, Strin
         audiences: wanted.audiences.clone(),
         algorithms: wanted.algorithms.clone(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use dunlin_config::ByteSize;
+    use dunlin_config::reference::rows;
+    use dunlin_plugins::Limits;
+
+    /// The configuration repeats the ranges, because it is also built without the host.
+    #[test]
+    fn configuration_has_the_ranges_of_the_host() {
+        let rows = rows();
+        let bounds = |key: &str| {
+            let row = rows.iter().find(|row| row.key == key).expect(key);
+            row.bounds.clone().expect("a range")
+        };
+        let (min, max) = Limits::INSTANCES_RANGE;
+        assert_eq!(
+            bounds("plugins[].limits.instances"),
+            format!("from {min} to {max}")
+        );
+        for section in ["plugins", "connectors"] {
+            let (min, max) = Limits::MEMORY_BYTES_RANGE;
+            let (min, max) = (ByteSize(min as u64), ByteSize(max as u64));
+            assert_eq!(
+                bounds(&format!("{section}[].limits.memory")),
+                format!("from {min} to {max}")
+            );
+            let (min, max) = Limits::DEADLINE_RANGE;
+            let (min, max) = (min.as_millis(), max.as_secs_f64() / 60.0);
+            assert_eq!(
+                bounds(&format!("{section}[].limits.deadline")),
+                format!("from {min}ms to {max}m")
+            );
+        }
+    }
 }

@@ -6,10 +6,11 @@ use std::sync::Arc;
 
 use dunlin_config::schema::text_file;
 use dunlin_plugins::{
-    Broker, Grants, Host, HostSettings, Plugin, PluginClass, PluginSettings, inspect, parse_cases,
-    replay,
+    Broker, Grants, Host, HostError, HostSettings, Plugin, PluginClass, PluginSettings,
+    PublishError, inspect, parse_cases, replay,
 };
 
+use super::error::PluginError;
 use super::loaded::hex;
 use super::settings::{connector_settings, plugin_settings};
 
@@ -17,14 +18,20 @@ use super::settings::{connector_settings, plugin_settings};
 struct NullBroker;
 
 impl Broker for NullBroker {
-    fn publish(&self, _: &str, _: &[u8], _: dunlin_codec::Qos, _: bool) -> Result<(), String> {
+    fn publish(
+        &self,
+        _: &str,
+        _: &[u8],
+        _: dunlin_codec::Qos,
+        _: bool,
+    ) -> Result<(), PublishError> {
         Ok(())
     }
 
     fn disconnect(&self, _: &str) {}
 }
 
-fn host() -> Result<Host, String> {
+fn host() -> Result<Host, HostError> {
     Host::new(HostSettings {
         code_cache: None,
         broker: Arc::new(NullBroker),
@@ -35,10 +42,10 @@ fn host() -> Result<Host, String> {
 ///
 /// # Errors
 /// The file is not a plugin that this broker can load.
-pub fn check(file: &Path) -> Result<(), String> {
-    let at = |error: String| format!("{}: {error}", file.display());
-    let bytes = fs::read(file).map_err(|error| at(text_file::describe_read_error(&error)))?;
-    let found = inspect(&host()?, &bytes).map_err(|error| at(error.message().to_owned()))?;
+pub fn check(file: &Path) -> Result<(), PluginError> {
+    let at = |error| PluginError::File(file.into(), Box::new(error));
+    let bytes = fs::read(file).map_err(|error| at(PluginError::Read(error.into())))?;
+    let found = inspect(&host()?, &bytes).map_err(|error| at(PluginError::Inspect(error)))?;
     let manifest = &found.manifest;
     let list = |words: Vec<String>| {
         if words.is_empty() {
@@ -67,9 +74,7 @@ pub fn check(file: &Path) -> Result<(), String> {
     let undeclared = list(undeclared.map(granted).collect());
     match undeclared.as_str() {
         "none" => Ok(()),
-        missing => Err(at(format!(
-            "the manifest doesn't declare these grants: {missing}; add them"
-        ))),
+        missing => Err(at(PluginError::UndeclaredGrants(missing.into()))),
     }
 }
 
@@ -82,15 +87,16 @@ pub fn test(
     cases: &Path,
     config: Option<&Path>,
     settings: Option<&Path>,
-) -> Result<(), String> {
+) -> Result<(), PluginError> {
     let plugin = load(file, config, settings)?;
-    let at = |error: String| format!("{}: {error}", cases.display());
+    let at = |error| PluginError::File(cases.into(), Box::new(error));
     let text = fs::read_to_string(cases);
-    let text = text.map_err(|error| at(text_file::describe_read_error(&error)))?;
-    let cases = parse_cases(&text).map_err(at)?;
+    let text = text.map_err(|error| at(PluginError::Read(error.into())))?;
+    let cases = parse_cases(&text).map_err(|error| at(error.into()))?;
     let mut failed = 0;
     for case in &cases {
-        let replayed = replay(&plugin, case).map_err(|error| format!("{}: {error}", case.name))?;
+        let replayed =
+            replay(&plugin, case).map_err(|error| PluginError::Case(case.name.clone(), error))?;
         let verdict = if replayed.passed { "ok    " } else { "FAILED" };
         let result = if replayed.passed {
             format!("  {}", replayed.actual)
@@ -113,16 +119,16 @@ pub fn test(
             println!("{} cases, all as expected", cases.len());
             Ok(())
         }
-        failed => Err(at(format!(
-            "{failed} of {} cases failed; fix the plugin, or update the cases if they describe an earlier version of it",
-            cases.len()
-        ))),
+        failed => Err(at(PluginError::CasesFailed {
+            failed,
+            total: cases.len(),
+        })),
     }
 }
 
 /// Loads a plugin with the settings in the file `table`, or with default settings and all kinds of grants if `table` is
 /// `None`.
-fn load(file: &Path, config: Option<&Path>, table: Option<&Path>) -> Result<Plugin, String> {
+fn load(file: &Path, config: Option<&Path>, table: Option<&Path>) -> Result<Plugin, PluginError> {
     let host = host()?;
     let mut wanted = match table {
         Some(table) if is_connector(&host, file) => {
@@ -143,15 +149,14 @@ fn load(file: &Path, config: Option<&Path>, table: Option<&Path>) -> Result<Plug
     };
     wanted.path = file.to_owned();
     if let Some(config) = config {
-        let at = |error: String| format!("{}: {error}", config.display());
-        let text = text_file::read_text(config).map_err(at)?;
+        let at = |error| PluginError::File(config.into(), Box::new(error));
+        let text = text_file::read_text(config).map_err(|error| at(error.into()))?;
         wanted.config = serde_json::from_str(&text).map_err(|error| {
             let error = text_file::describe_json_error(&text, &error);
-            at(format!("invalid JSON: {error}"))
+            at(PluginError::Json(error))
         })?;
     }
-    let loaded = host.load("test", &wanted);
-    loaded.map_err(|error| error.to_string())
+    Ok(host.load("test", &wanted)?)
 }
 
 /// Returns whether a file contains a connector. Errors are reported when the file is loaded.

@@ -12,6 +12,7 @@ use dunlin_store::Preload;
 use dunlin_time::Clock;
 use tokio::sync::oneshot;
 
+use super::error::StorageError;
 use super::{RestoreProgress, Storage};
 use crate::wiring;
 
@@ -42,7 +43,7 @@ pub async fn restore(
     metrics: &Arc<Registry>,
     progress: &Arc<RestoreProgress>,
     preload: Preload,
-) -> Result<Restored, String> {
+) -> Result<Restored, StorageError> {
     let (config, metrics, progress) = (loaded.config.clone(), metrics.clone(), progress.clone());
     let is_failover = loaded.is_failover;
     let (done, result) = oneshot::channel();
@@ -55,9 +56,8 @@ pub async fn restore(
             // Sending fails if the process is about to exit.
             let _ = done.send(read(&config, metrics, &progress, preload));
         })
-        .map_err(|error| format!("cannot start to read data_dir: {error}"))?;
-    let ended = |_| Err("the thread that reads data_dir has crashed; see the log".into());
-    result.await.unwrap_or_else(ended)
+        .map_err(StorageError::Thread)?;
+    result.await.unwrap_or(Err(StorageError::Crashed))
 }
 
 fn wait_for_replica(config: &Config) {
@@ -72,7 +72,7 @@ fn read(
     metrics: Arc<Registry>,
     progress: &RestoreProgress,
     preload: Preload,
-) -> Result<Restored, String> {
+) -> Result<Restored, StorageError> {
     let start = Instant::now();
     let storage = Storage::open(config, progress, preload)?;
     let clock = storage.clock();

@@ -7,6 +7,8 @@ use std::time::Duration;
 use dunlin_log::Directory;
 use dunlin_store::Preload;
 
+use super::error::StorageError;
+
 /// Interval at which new changes are read from the replica.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(50);
 /// Number of times that reading the replica may fail. It fails if the owner drops a segment that was not read yet.
@@ -21,8 +23,8 @@ pub fn follow(
     replica: &Path,
     take_over: &Receiver<PathBuf>,
     report_loaded: impl FnOnce(),
-) -> Result<(Preload, PathBuf), String> {
-    let directory = Directory::open_unlocked(replica).map_err(|error| error.to_string())?;
+) -> Result<(Preload, PathBuf), StorageError> {
+    let directory = Directory::open_unlocked(replica).map_err(StorageError::ReplicaDirectory)?;
     let (mut preload, mut report_loaded) = (Preload::default(), Some(report_loaded));
     let mut failures = 0;
     loop {
@@ -31,10 +33,7 @@ pub fn follow(
             // The replica has just moved.
             Err(_) if !replica.exists() => {}
             Err(error) if failures == MAX_FAILURES => {
-                return Err(format!(
-                    "cannot read the replica in {}: {error}",
-                    replica.display()
-                ));
+                return Err(StorageError::Replica(replica.into(), error));
             }
             Err(error) => {
                 tracing::debug!(%error, "cannot read the replica any further, loading it again");
@@ -44,7 +43,7 @@ pub fn follow(
         match take_over.recv_timeout(FOLLOW_INTERVAL) {
             Ok(data_dir) => return Ok((preload, data_dir)),
             Err(RecvTimeoutError::Timeout) => {}
-            Err(RecvTimeoutError::Disconnected) => return Err("the parent node has exited".into()),
+            Err(RecvTimeoutError::Disconnected) => return Err(StorageError::ParentExited),
         }
     }
 }

@@ -18,6 +18,7 @@ use serde_json::Value;
 use tokio::task::spawn_local;
 use tokio::time::timeout;
 
+use super::error::TelemetryError;
 use super::protobuf;
 
 /// Time limit for a request, including its connection.
@@ -63,9 +64,9 @@ impl Collector {
     ///
     /// # Errors
     /// The URL or a header is invalid, or a file cannot be used. The error message contains no header values.
-    pub fn from_config(config: &OpenTelemetryConfig) -> Result<Option<Self>, String> {
+    pub fn from_config(config: &OpenTelemetryConfig) -> Result<Option<Self>, TelemetryError> {
         let url = config.traces_url();
-        let Some(url) = url.map_err(|error| format!("opentelemetry.endpoint: {error}"))? else {
+        let Some(url) = url.map_err(TelemetryError::Endpoint)? else {
             return Ok(None);
         };
         let settings = TlsSettings {
@@ -73,9 +74,7 @@ impl Collector {
             ..TlsSettings::default()
         };
         let tls = (url.scheme_str() == Some("https")).then(|| tls_config(&settings));
-        let tls = tls
-            .transpose()
-            .map_err(|error| format!("opentelemetry.authorities: {error}"))?;
+        let tls = tls.transpose()?;
         Ok(Some(Collector {
             url,
             protocol: config.protocol,
@@ -158,7 +157,7 @@ impl Collector {
         let port = self.url.port_u16().unwrap_or(default_port);
         let socket = connect_tcp(host, port, None, REQUEST_TIMEOUT).await?;
         let stream: Box<dyn ReadWrite> = match &self.tls {
-            Some(tls) => connect_tls(socket, host, tls).await.map_err(String::from)?,
+            Some(tls) => connect_tls(socket, host, tls).await?,
             None => Box::new(socket),
         };
         let (requests, connection) = http1::handshake(TokioIo::new(stream)).await?;
@@ -201,10 +200,10 @@ fn retry_after(text: &str, now: SystemTime) -> Option<Duration> {
     Some(delay.min(MAX_RETRY_AFTER))
 }
 
-fn headers(config: &OpenTelemetryConfig) -> Result<HeaderMap, String> {
+fn headers(config: &OpenTelemetryConfig) -> Result<HeaderMap, TelemetryError> {
     let table = config.headers.resolve("opentelemetry.headers")?;
     let header = |(name, value): (&String, &Value)| {
-        let error = |problem| format!("opentelemetry.headers.{name}: {problem}");
+        let error = |problem| TelemetryError::Header(name.clone(), problem);
         let text = value
             .as_str()
             .ok_or_else(|| error("needs text, or a table with from_file or from_env"))?;

@@ -11,6 +11,7 @@ use dunlin_auth::{
 use dunlin_config::{Config, ListenerConfig};
 
 use super::access_files::AccessFiles;
+use super::error::ListenerError;
 use super::sockets::{load_transport, socket_settings};
 use crate::plugins::Plugins;
 
@@ -22,7 +23,7 @@ pub fn check_listeners(
     config: &Config,
     plugins: &Plugins,
     files: &AccessFiles,
-) -> Result<Vec<AccessPolicy>, String> {
+) -> Result<Vec<AccessPolicy>, ListenerError> {
     let logins = LoginState::default();
     let check = |listener: &ListenerConfig| {
         for settings in socket_settings(config, listener)? {
@@ -34,7 +35,7 @@ pub fn check_listeners(
     for checked in config.listeners.iter().map(check) {
         match checked {
             Ok(access) => rules.push(access),
-            Err(error) => errors.push(error),
+            Err(error) => errors.push(error.to_string()),
         }
     }
     // Remove repeated errors, because listeners usually share their password and ACL files.
@@ -42,7 +43,7 @@ pub fn check_listeners(
     if errors.is_empty() {
         Ok(rules)
     } else {
-        Err(errors.join("\n"))
+        Err(ListenerError::Several(errors))
     }
 }
 
@@ -74,7 +75,7 @@ pub fn load_access_policy(
     files: &AccessFiles,
     logins: &LoginState,
     generation: u32,
-) -> Result<AccessPolicy, String> {
+) -> Result<AccessPolicy, ListenerError> {
     let settings = config.access.for_listener(&listener.access);
     // The rule for anonymous clients is replaced below, because its default depends on whether clients can log in.
     let mut access = AccessPolicy::new(AllowAnonymous::No).with_generation(generation);
@@ -113,8 +114,7 @@ pub fn load_access_policy(
         if users.users().next().is_some() {
             with_users.insert(file.clone());
         }
-        let passwords = PasswordAuthenticator::new(users, logins.pool.clone());
-        let passwords = passwords.map_err(|error| error.to_string())?;
+        let passwords = PasswordAuthenticator::new(users, logins.pool.clone())?;
         let passwords = passwords.with_earlier_users(with_users.contains(file));
         access = access.with_password_file(file.clone(), passwords);
     }

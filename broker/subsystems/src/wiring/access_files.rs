@@ -8,6 +8,8 @@ use dunlin_auth::{AclFile, FileError, PasswordFile};
 use dunlin_config::{Config, ListenerConfig};
 use tokio::task::spawn_blocking;
 
+use super::error::ListenerError;
+
 /// Parsed password and ACL files, or their errors, by path. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct AccessFiles {
@@ -48,19 +50,19 @@ impl AccessFiles {
     ///
     /// # Errors
     /// The thread has failed.
-    pub async fn reload(self, paths: AccessPaths) -> Result<Self, String> {
+    pub async fn reload(self, paths: AccessPaths) -> Result<Self, ListenerError> {
         if paths.passwords.is_empty() && paths.rules.is_empty() {
             return Ok(Self::default());
         }
         let files = spawn_blocking(move || self.read_again(paths)).await;
-        files.map_err(|error| format!("cannot read the password and ACL files: {error}"))
+        files.map_err(ListenerError::ReadFiles)
     }
 
     /// Returns the users of a password file.
     ///
     /// # Errors
     /// The file is unreadable or invalid.
-    pub fn passwords(&self, path: &Path) -> Result<Arc<PasswordFile>, String> {
+    pub fn passwords(&self, path: &Path) -> Result<Arc<PasswordFile>, ListenerError> {
         find(&self.passwords, path)
     }
 
@@ -68,7 +70,7 @@ impl AccessFiles {
     ///
     /// # Errors
     /// The file is unreadable or invalid.
-    pub fn rules(&self, path: &Path) -> Result<AclFile, String> {
+    pub fn rules(&self, path: &Path) -> Result<AclFile, ListenerError> {
         find(&self.rules, path)
     }
 
@@ -110,8 +112,8 @@ impl AccessFiles {
 fn find<T: Clone>(
     files: &BTreeMap<PathBuf, Result<T, FileError>>,
     path: &Path,
-) -> Result<T, String> {
+) -> Result<T, ListenerError> {
     let file = files.get(path);
-    let file = file.ok_or_else(|| format!("{}: not part of the configuration", path.display()))?;
-    file.clone().map_err(|error| error.to_string())
+    let file = file.ok_or_else(|| ListenerError::UnknownFile(path.into()))?;
+    Ok(file.clone()?)
 }

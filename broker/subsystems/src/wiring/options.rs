@@ -39,8 +39,8 @@ pub fn server_options(config: &Config, listener: &ListenerConfig) -> ServerOptio
         retain_available: listener.retain_available,
         shared_subscriptions: true,
         maximum_keep_alive: match keep_alive {
-            0 | KEEP_ALIVE_MAX.. => 0,
-            seconds => seconds as u16,
+            0 | KEEP_ALIVE_MAX.. => None,
+            seconds => Some(seconds as u16),
         },
         enforce_keep_alive: limits.enforce_keepalive,
         maximum_session_expiry: config

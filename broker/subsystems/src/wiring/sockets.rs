@@ -6,6 +6,8 @@ use dunlin_net::{
     WebSocketSettings,
 };
 
+use super::error::ListenerError;
+
 /// Returns the socket settings of a listener, one for each address that its host name resolves to.
 ///
 /// # Errors
@@ -13,7 +15,7 @@ use dunlin_net::{
 pub fn socket_settings(
     config: &Config,
     listener: &ListenerConfig,
-) -> Result<Vec<ListenerSettings>, String> {
+) -> Result<Vec<ListenerSettings>, ListenerError> {
     let addresses = match &listener.address {
         dunlin_config::ListenAddress::Unix(path) => vec![ListenAddress::Unix {
             path: path.clone(),
@@ -21,7 +23,7 @@ pub fn socket_settings(
         }],
         address => {
             let found = address.resolve();
-            let found = found.map_err(|error| format!("listener {address}: {error}"))?;
+            let found = found.map_err(|error| ListenerError::Resolve(address.clone(), error))?;
             let kind = if listener.is_quic() {
                 ListenAddress::Udp
             } else {
@@ -59,8 +61,8 @@ pub fn socket_settings(
 pub fn load_transport(
     listener: &ListenerConfig,
     settings: &ListenerSettings,
-) -> Result<Transport, String> {
-    Transport::load(settings).map_err(|error| format!("listener {}: {error}", listener.label()))
+) -> Result<Transport, ListenerError> {
+    Transport::load(settings).map_err(|error| ListenerError::Transport(listener.label(), error))
 }
 
 /// Returns the TLS settings of a listener, if it has any.

@@ -216,12 +216,7 @@ impl Metadata {
                     tracing::warn!(node = %from, %error, "ignoring a cluster control message from another node that cannot be decoded: update the older of the two nodes");
                 }
             }
-            MetadataEvent::Frame(from, _, frame) => {
-                if let Err(error) = self.receive_bulk(from, &frame, now) {
-                    self.member.snapshots.cancel();
-                    tracing::warn!(node = %from, %error, "ignoring a metadata snapshot or retained messages from another node, because they cannot be read");
-                }
-            }
+            MetadataEvent::Frame(from, _, frame) => self.receive_bulk(from, &frame, now),
             MetadataEvent::Connected(node) => {
                 self.reachability.connected(node);
                 self.conditions.connected();

@@ -10,7 +10,7 @@ use dunlin_meta::{
     Versions, wire_struct,
 };
 use dunlin_peer::{
-    Applicant, BoxFuture, CertificateIssuer, CertificateRequest, CertificateResponse,
+    Applicant, BoxFuture, CertificateIssuer, CertificateRequest, CertificateResponse, IssueError,
 };
 
 use crate::joining::authority::NodeCredentials;
@@ -83,12 +83,12 @@ impl AdmissionRegistrar {
 }
 
 impl CertificateIssuer for AdmissionRegistrar {
-    fn issue(&self, request: CertificateRequest) -> BoxFuture<Result<CertificateResponse, String>> {
+    fn issue(
+        &self,
+        request: CertificateRequest,
+    ) -> BoxFuture<Result<CertificateResponse, IssueError>> {
         let registrar = self.clone();
-        Box::pin(async move {
-            let issued = AdmissionRegistrar::issue(&registrar, request).await;
-            issued.map_err(|error| error.to_string())
-        })
+        Box::pin(async move { Ok(AdmissionRegistrar::issue(&registrar, request).await?) })
     }
 }
 

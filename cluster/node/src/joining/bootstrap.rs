@@ -20,7 +20,7 @@ use bytes::Bytes;
 use dunlin_meta::NodeId;
 use dunlin_peer::{
     BoxFuture, CertificateIssuer, CertificateRequest, CertificateResponse, Channel, Identity,
-    LinkHandler, LinkStream, QuicTransport, Transport, derive_authority,
+    IssueError, LinkHandler, LinkStream, QuicTransport, Transport, derive_authority,
 };
 use tokio::time::sleep;
 
@@ -179,9 +179,9 @@ fn missing_seeds(responses: &BTreeMap<&str, SeedResponse>) -> Vec<String> {
 struct NewNode(NodeId);
 
 impl CertificateIssuer for NewNode {
-    fn issue(&self, _: CertificateRequest) -> BoxFuture<Result<CertificateResponse, String>> {
+    fn issue(&self, _: CertificateRequest) -> BoxFuture<Result<CertificateResponse, IssueError>> {
         let response = format!("{NEW_NODE_RESPONSE}{}", self.0);
-        Box::pin(async { Err(response) })
+        Box::pin(async { Err(response.into()) })
     }
 }
 

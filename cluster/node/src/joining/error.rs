@@ -113,3 +113,5 @@ impl fmt::Display for AdmissionError {
         }
     }
 }
+
+impl std::error::Error for AdmissionError {}

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use dunlin_meta::wire::{DecodeError, Reader};
 use dunlin_meta::{ClusterState, Command, Epoch, MemberStatus, NodeId, RetainedState};
 use dunlin_peer::{Channel, SendError, Transport};
-use dunlin_router::Router;
+use dunlin_router::{MergedRetained, Router};
 use dunlin_session::Message;
 
 use crate::frames::control::BulkFrame;
@@ -308,7 +308,10 @@ impl RetainedSync {
             return; // A delayed response. Another node was asked in the meantime.
         }
         self.last_progress = Some(now);
-        let [news, missing] = self.router.merge_retained(after, messages);
+        let MergedRetained {
+            newer: news,
+            missing,
+        } = self.router.merge_retained(after, messages);
         self.offers.extend(missing);
         if !self.copied_nodes.is_empty() {
             // Nodes whose messages were copied earlier may be missing these new messages.

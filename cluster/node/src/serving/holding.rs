@@ -6,7 +6,7 @@
 use std::pin::Pin;
 use std::time::Duration;
 
-use dunlin_connection::{SessionLocation, SessionLocator, SessionRequest};
+use dunlin_connection::{LocateError, SessionLocation, SessionLocator, SessionRequest};
 use tokio::time::{Instant, timeout};
 
 use crate::serving::relay::ClusterSessionLocator;
@@ -25,7 +25,7 @@ impl SessionLocator for HoldingSessionLocator {
     fn locate<'a>(
         &'a self,
         request: SessionRequest<'a>,
-    ) -> Pin<Box<dyn Future<Output = Result<SessionLocation, String>> + 'a>> {
+    ) -> Pin<Box<dyn Future<Output = Result<SessionLocation, LocateError>> + 'a>> {
         // A clean start needs no existing session.
         if request.clean_start && !request.may_be_foreign {
             return self.0.locate(request);

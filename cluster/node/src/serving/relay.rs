@@ -16,7 +16,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_auth::{Certificate, Grant, GrantedRules, Login, Permission};
-use dunlin_connection::{PreAuthenticated, SessionLocation, SessionLocator, SessionRequest};
+use dunlin_connection::{
+    LocateError, PreAuthenticated, SessionLocation, SessionLocator, SessionRequest,
+};
 use dunlin_meta::NodeId;
 use dunlin_peer::LinkStream;
 use serde::{Deserialize, Serialize};
@@ -41,10 +43,13 @@ impl SessionLocator for ClusterSessionLocator {
     fn locate<'a>(
         &'a self,
         request: SessionRequest<'a>,
-    ) -> Pin<Box<dyn Future<Output = Result<SessionLocation, String>> + 'a>> {
+    ) -> Pin<Box<dyn Future<Output = Result<SessionLocation, LocateError>> + 'a>> {
         Box::pin(async move {
             let found = self.0.find_session(request);
-            let node = match found.await.map_err(|error| error.to_string())? {
+            let node = match found
+                .await
+                .map_err(|error| LocateError::Placement(error.into()))?
+            {
                 SessionPlacement::Remote(node) => node,
                 SessionPlacement::Local(claimed) => {
                     let claimed = claimed.map(|it| Box::new(it) as Box<dyn Send>);
@@ -52,9 +57,8 @@ impl SessionLocator for ClusterSessionLocator {
                 }
             };
             let stream = open_client_relay(&self.0, node, request.client).await;
-            let (reader, writer) = split(stream.map_err(|error| {
-                format!("cannot reach node {node}, which has the client's session: {error}")
-            })?);
+            let (reader, writer) =
+                split(stream.map_err(|error| LocateError::Unreachable(node.to_string(), error))?);
             Ok(SessionLocation::Remote(Box::new(join(reader, writer))))
         })
     }
@@ -174,7 +178,7 @@ impl ClientDescription {
                     Some((*permission, filter.as_str()))
                 })
                 .collect();
-            GrantedRules::new(rules.ok_or("unknown permission")?)
+            GrantedRules::new(rules.ok_or("unknown permission")?).map_err(|error| error.to_string())
         });
         let grant = Grant {
             username: self.username,

@@ -1,6 +1,7 @@
 //! Tasks on behalf of other nodes: relayed clients, evictions, wills, and clients with queued messages.
 
 use std::cell::RefCell;
+use std::fmt::Display;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -19,11 +20,11 @@ use crate::serving::wills::publish_wills;
 /// Starts tasks on this thread that serve other nodes while the node is running. `accept` receives
 /// each stream that another node has opened, with the description of its client. A stream can carry
 /// a relayed client, for example. Errors of `accept` are logged.
-pub fn serve_peers(
+pub fn serve_peers<E: Display + 'static>(
     node: &Arc<Node>,
     router: &Arc<Router>,
     dispatch: &Rc<RefCell<Dispatch>>,
-    accept: impl Fn(Box<dyn ByteStream>, PreAuthenticated) -> Result<(), String> + 'static,
+    accept: impl Fn(Box<dyn ByteStream>, PreAuthenticated) -> Result<(), E> + 'static,
 ) {
     spawn_local(accept_relayed_clients(node.clone(), Rc::new(accept)));
     spawn_local(publish_wills(
@@ -41,9 +42,9 @@ pub fn serve_peers(
 
 /// Passes each stream that another node has opened to `accept`, with the description of its client.
 /// Only the first call of this function has an effect.
-pub async fn accept_relayed_clients(
+pub async fn accept_relayed_clients<E: Display + 'static>(
     node: Arc<Node>,
-    accept: Rc<impl Fn(Box<dyn ByteStream>, PreAuthenticated) -> Result<(), String> + 'static>,
+    accept: Rc<impl Fn(Box<dyn ByteStream>, PreAuthenticated) -> Result<(), E> + 'static>,
 ) {
     let Some(mut streams) = node.take_relay_streams() else {
         return;
@@ -53,7 +54,9 @@ pub async fn accept_relayed_clients(
         let (mut stream, accept) = (join(reader, writer), accept.clone());
         spawn_local(async move {
             let client = read_description(&mut stream).await;
-            if let Err(cause) = client.and_then(|client| accept(Box::new(stream), client)) {
+            let accept =
+                |client| accept(Box::new(stream), client).map_err(|error| error.to_string());
+            if let Err(cause) = client.and_then(accept) {
                 tracing::warn!(
                     error = cause,
                     "cannot accept a stream from another node, which carries a relayed client, queued messages, a replica or an API request"

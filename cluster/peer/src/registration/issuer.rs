@@ -1,5 +1,7 @@
 //! Interface to the part of a node that decides about certificate requests.
 
+use std::error::Error;
+
 use bytes::Bytes;
 use dunlin_meta::NodeId;
 use rustls::pki_types::CertificateDer;
@@ -8,11 +10,17 @@ use crate::identity::authority::PublicKey;
 use crate::identity::trust::TrustBundle;
 use crate::transport::BoxFuture;
 
+/// Reason why an issuer refuses a request. Only its message reaches the requesting node.
+pub type IssueError = Box<dyn Error + Send + Sync>;
+
 /// Issues certificates to nodes that request them.
 pub trait CertificateIssuer: Send + Sync + 'static {
     /// Handles a certificate request. Errors are shown to the operator of the requesting node, so they should say what
     /// to do.
-    fn issue(&self, request: CertificateRequest) -> BoxFuture<Result<CertificateResponse, String>>;
+    fn issue(
+        &self,
+        request: CertificateRequest,
+    ) -> BoxFuture<Result<CertificateResponse, IssueError>>;
 }
 
 /// Request for a node certificate.

@@ -98,7 +98,7 @@ pub(crate) async fn serve(
     let request = request.and_then(|request| decode_request(request, member));
     let response = match request {
         Ok(request) => match timeout(limits.issue, issuer.issue(request)).await {
-            Ok(issued) => issued.map_err(ServeError::Refused),
+            Ok(issued) => issued.map_err(|error| ServeError::Refused(error.to_string())),
             Err(_) => Err(ServeError::IssuerTimedOut),
         },
         Err(error) => Err(ServeError::InvalidRequest(error)),

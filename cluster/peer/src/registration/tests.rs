@@ -23,7 +23,7 @@ use crate::registration::server::{ServeError, TimeLimits, serve};
 use crate::registration::{
     CertificateIssuer, CertificateRequest, CertificateResponse, RegistrationError, join,
 };
-use crate::{Authority, BoxFuture, ClusterId, Identity, JoinToken, PublicKey};
+use crate::{Authority, BoxFuture, ClusterId, Identity, IssueError, JoinToken, PublicKey};
 
 /// Time limit of a step that has to succeed, with a large margin for busy machines.
 const LONG: Duration = Duration::from_secs(30);
@@ -119,7 +119,10 @@ enum Issuer {
 }
 
 impl CertificateIssuer for Issuer {
-    fn issue(&self, request: CertificateRequest) -> BoxFuture<Result<CertificateResponse, String>> {
+    fn issue(
+        &self,
+        request: CertificateRequest,
+    ) -> BoxFuture<Result<CertificateResponse, IssueError>> {
         match self {
             Self::Refuses => Box::pin(async { Err("the token has expired".into()) }),
             Self::NeverResponds => Box::pin(pending()),

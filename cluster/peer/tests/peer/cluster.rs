@@ -9,8 +9,8 @@ use std::time::{Duration, Instant, SystemTime};
 use bytes::Bytes;
 use dunlin_peer::{
     Applicant, Authority, BoxFuture, CertificateIssuer, CertificateRequest, CertificateResponse,
-    Channel, ClusterId, Identity, JoinToken, LinkHandler, LinkStream, NodeId, PathHandlers,
-    PeerStatus, QuicTransport, Transport,
+    Channel, ClusterId, Identity, IssueError, JoinToken, LinkHandler, LinkStream, NodeId,
+    PathHandlers, PeerStatus, QuicTransport, Transport,
 };
 
 /// Time limit for each event that a test waits for, with a large margin for busy machines.
@@ -228,7 +228,10 @@ struct TestIssuer {
 }
 
 impl CertificateIssuer for TestIssuer {
-    fn issue(&self, request: CertificateRequest) -> BoxFuture<Result<CertificateResponse, String>> {
+    fn issue(
+        &self,
+        request: CertificateRequest,
+    ) -> BoxFuture<Result<CertificateResponse, IssueError>> {
         if request.details == NO_ANSWER {
             return Box::pin(std::future::pending());
         }

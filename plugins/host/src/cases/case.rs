@@ -11,7 +11,7 @@ use dunlin_sdk::{
 use serde_json::Value;
 
 use crate::{
-    MappedMessage, PollLimits,
+    CaseError, MappedMessage, PollLimits,
     cases::{connector::ConnectorCall, input},
     plugin::bridge::{Direction, MAX_CHUNK_MESSAGES},
 };
@@ -79,10 +79,9 @@ pub(crate) enum CaseInput {
 ///
 /// # Errors
 /// If a line is invalid. The message starts with the line number.
-pub fn parse_cases(text: &str) -> Result<Vec<Case>, String> {
-    let parse_line = |(number, line)| {
-        parse(line, number).map_err(|error| format!("line {number}: invalid test case: {error}"))
-    };
+pub fn parse_cases(text: &str) -> Result<Vec<Case>, CaseError> {
+    let parse_line =
+        |(number, line)| parse(line, number).map_err(|error| CaseError::Line(number, error));
     read::lines(text).map(parse_line).collect()
 }
 
@@ -252,7 +251,9 @@ mod tests {
                 "read",
             ),
         ] {
-            let error = parse_cases(&format!("\n{line}")).expect_err(line);
+            let error = parse_cases(&format!("\n{line}"))
+                .expect_err(line)
+                .to_string();
             assert!(error.starts_with("line 2"), "{error}");
             assert!(error.contains(expected), "{error}");
         }

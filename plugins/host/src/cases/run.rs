@@ -6,7 +6,7 @@ use dunlin_sdk::{Message, Question, cases::compare::matches};
 use serde_json::Value;
 
 use crate::{
-    AclPlugin, AuthPlugin, FilterPlugin, Plugin,
+    AclPlugin, AuthPlugin, CaseError, FilterPlugin, Plugin,
     bindings::exports::dunlin::plugin::auth,
     cases::{
         bridge_batch,
@@ -30,7 +30,7 @@ use crate::{
 ///
 /// # Errors
 /// If the test case is for another plugin class.
-pub fn replay(plugin: &Plugin, case: &Case) -> Result<CaseResult, String> {
+pub fn replay(plugin: &Plugin, case: &Case) -> Result<CaseResult, CaseError> {
     let http = case.http.clone();
     let run = match (plugin, &case.input) {
         (Plugin::Auth(plugin), CaseInput::Authenticate(request, responses)) => {
@@ -49,10 +49,7 @@ pub fn replay(plugin: &Plugin, case: &Case) -> Result<CaseResult, String> {
             connector::replay(plugin, http, call, servers)
         }
         (plugin, _) => {
-            return Err(format!(
-                "not a test case for the world {}",
-                plugin.class().world()
-            ));
+            return Err(CaseError::WrongWorld(plugin.class().world()));
         }
     };
     let actual = match &run.answer {

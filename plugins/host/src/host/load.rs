@@ -187,7 +187,7 @@ fn new_context(
         broker_limit: RateLimiter::new(),
         metrics: PluginMetrics::new(),
         http,
-        key_sets: KeySets::new(key_sets)?,
+        key_sets: KeySets::new(key_sets).map_err(|error| error.to_string())?,
         broker: Arc::clone(&runtime.broker),
         hashing: Arc::clone(&runtime.hashing),
         epoch: AtomicU64::new(0),

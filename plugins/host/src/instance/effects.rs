@@ -2,13 +2,21 @@
 
 use dunlin_codec::Qos;
 
+use crate::error::PublishError;
+
 /// Functions of the broker that a plugin may call if the configuration grants it `broker`.
 pub trait Broker: Send + Sync + 'static {
     /// Publishes a message on behalf of the broker. Must not block.
     ///
     /// # Errors
     /// If the message cannot be published. The text is logged.
-    fn publish(&self, topic: &str, payload: &[u8], qos: Qos, retain: bool) -> Result<(), String>;
+    fn publish(
+        &self,
+        topic: &str,
+        payload: &[u8],
+        qos: Qos,
+        retain: bool,
+    ) -> Result<(), PublishError>;
 
     /// Disconnects a client with reason code 0x98 (administrative action), if its session is on
     /// this node. Must not block.
@@ -85,7 +93,7 @@ impl Effects {
                         tracing::warn!(
                             plugin,
                             topic,
-                            error,
+                            error = error.to_string(),
                             "cannot publish a message from a plugin, dropping it"
                         );
                     }

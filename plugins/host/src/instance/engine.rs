@@ -3,6 +3,7 @@
 use tracing::warn;
 use wasmtime::{Config, Engine, InstanceAllocationStrategy, PoolingAllocationConfig};
 
+use crate::error::HostError;
 use crate::fault::error_chain;
 
 /// Maximum number of component instances of all plugins. Each of them contains several core
@@ -40,7 +41,7 @@ const FULL_RESERVATION: u64 = 4 << 30;
 ///
 /// # Errors
 /// If the system refuses the smaller amount of address space, too.
-pub(crate) fn new_engine() -> Result<Engine, String> {
+pub(crate) fn new_engine() -> Result<Engine, HostError> {
     match Engine::new(&config(FULL_RESERVATION)) {
         Ok(engine) => Ok(engine),
         Err(error) => {
@@ -49,13 +50,8 @@ pub(crate) fn new_engine() -> Result<Engine, String> {
                 "cannot reserve 2 TiB of address space for plugins (see ulimit -v), using slower \
                  bounds checks"
             );
-            Engine::new(&config(MAX_MEMORY_BYTES as u64)).map_err(|error| {
-                format!(
-                    "cannot initialize WebAssembly: {}; increase the address space limit (ulimit \
-                     -v)",
-                    error_chain(&error)
-                )
-            })
+            Engine::new(&config(MAX_MEMORY_BYTES as u64))
+                .map_err(|error| HostError::Engine(error_chain(&error)))
         }
     }
 }

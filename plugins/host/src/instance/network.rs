@@ -34,7 +34,7 @@ impl NetworkGrants {
         let network = NetworkGrants {
             tcp: Arc::new(tcp),
             http_origins: grants.http.clone(),
-            tls: ClientTls::load(tls)?,
+            tls: ClientTls::load(tls).map_err(|error| error.to_string())?,
         };
         // Creating a client checks the origins.
         network.for_instance(0, &Cancellation::new())?;

@@ -166,6 +166,7 @@ fn rules(rules: &[auth::Rule]) -> Result<GrantedRules, String> {
         };
         (permission, &*rule.filter)
     }))
+    .map_err(|error| error.to_string())
 }
 
 fn check_length(field: &str, bytes: usize) -> Result<(), String> {

@@ -6,7 +6,7 @@ use std::time::Instant;
 use wasmtime::Store;
 
 use crate::{
-    BridgeMessage, BridgeOutput,
+    BridgeMessage, BridgeOutput, CallError,
     bindings::exports::dunlin::plugin::bridge::{self, Mapped},
     fault::{Fault, FaultKind, shorten},
     instance::state::InstanceState,
@@ -77,7 +77,7 @@ impl BridgePlugin {
         &self,
         bridge: &str,
         batch: &[BridgeMessage<'_>],
-    ) -> Result<Vec<BridgeOutput>, String> {
+    ) -> Result<Vec<BridgeOutput>, CallError> {
         self.map(Direction::Egress, bridge, batch)
     }
 
@@ -90,7 +90,7 @@ impl BridgePlugin {
         &self,
         bridge: &str,
         batch: &[BridgeMessage<'_>],
-    ) -> Result<Vec<BridgeOutput>, String> {
+    ) -> Result<Vec<BridgeOutput>, CallError> {
         self.map(Direction::Ingress, bridge, batch)
     }
 
@@ -98,12 +98,9 @@ impl BridgePlugin {
     ///
     /// # Errors
     /// The message is too large. The error text is meant for the log.
-    pub fn check_size(&self, message: &BridgeMessage<'_>) -> Result<(), String> {
+    pub fn check_size(&self, message: &BridgeMessage<'_>) -> Result<(), CallError> {
         if self.is_oversized(std::slice::from_ref(message)) {
-            return Err(format!(
-                "plugin {}: the message is too large for the plugin's memory; increase limits.memory",
-                self.core.context.name
-            ));
+            return Err(CallError::TooLargeToMap(self.core.context.name.clone()));
         }
         Ok(())
     }
@@ -113,7 +110,7 @@ impl BridgePlugin {
         direction: Direction,
         bridge: &str,
         batch: &[BridgeMessage<'_>],
-    ) -> Result<Vec<BridgeOutput>, String> {
+    ) -> Result<Vec<BridgeOutput>, CallError> {
         let chunk_messages = self.chunk_messages.load(Ordering::Relaxed);
         let chunk_bytes = MAX_CHUNK_BYTES.min(self.max_chunk_bytes());
         let mut outputs = Vec::with_capacity(batch.len());
@@ -123,7 +120,7 @@ impl BridgePlugin {
             if !self.is_oversized(chunk) {
                 let answer = self.map_chunk(direction, bridge, chunk);
                 let answer = answer.map_err(|description| {
-                    format!("plugin {}: {description}", self.core.context.name)
+                    CallError::Map(self.core.context.name.clone(), description)
                 })?;
                 outputs.extend(
                     answer

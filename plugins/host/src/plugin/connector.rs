@@ -9,7 +9,7 @@ use std::time::Duration;
 use dunlin_metrics::Histogram;
 
 use crate::{
-    BridgeMessage, PluginStatus,
+    BridgeMessage, CallError, PluginStatus,
     bindings::exports::dunlin::plugin::connector,
     fault::{Fault, FaultKind},
     instance::{network::NetworkGrants, world},
@@ -67,18 +67,15 @@ impl ConnectorPlugin {
     ///
     /// # Errors
     /// The message is too large. The error text is the reason for its dead letter.
-    pub fn fits(&self, message: &BridgeMessage<'_>) -> Result<(), String> {
+    pub fn fits(&self, message: &BridgeMessage<'_>) -> Result<(), CallError> {
         let (bytes, max_bytes) = (guest_bytes(message), self.max_batch_bytes());
         if bytes <= max_bytes {
             return Ok(());
         }
-        let reason = format!(
-            "the message needs {bytes} bytes, but the connector's memory allows {max_bytes}; \
-             increase limits.memory"
-        );
+        let error = CallError::TooLargeToDeliver { bytes, max_bytes };
         self.core
-            .record_fault(&Fault::new(FaultKind::Oversized, &*reason), None);
-        Err(reason)
+            .record_fault(&Fault::new(FaultKind::Oversized, error.to_string()), None);
+        Err(error)
     }
 
     /// Returns the maximum size of an answer, and of the arguments of an import.

@@ -9,7 +9,7 @@ use dunlin_plugin_services::Cancellation;
 use wasmtime::Store;
 
 use crate::{
-    Limits,
+    CallError, Limits,
     bindings::exports::dunlin::plugin::connector::Guest,
     fault::{Fault, FaultKind},
     instance::{Instance, state::InstanceState},
@@ -43,14 +43,14 @@ impl ConnectorPlugin {
     ///
     /// # Errors
     /// If the plugin doesn't support the direction or fails. The text is meant for the operator.
-    pub fn check(&self, direction: ConnectorDirection) -> Result<(), String> {
+    pub fn check(&self, direction: ConnectorDirection) -> Result<(), CallError> {
         let run = self.core.dry_run(Vec::new(), |store, guest| {
             Ok(guest.call_check(store, direction.to_contract())?)
         });
         let answer = run
             .answer
-            .map_err(|fault| format!("`check` failed: {fault}"))?;
-        answer.map_err(clean_reason)
+            .map_err(|fault| CallError::CheckFault(fault.to_string()))?;
+        answer.map_err(|reason| CallError::Unsupported(clean_reason(reason)))
     }
 
     /// Creates and configures an instance, without opening it. `cancellation` ends its calls.

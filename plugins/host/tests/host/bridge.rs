@@ -137,7 +137,10 @@ fn errors_returned_by_the_plugin_are_not_faults() {
     let bridge = as_bridge(&plugin);
     for _ in 0..10 {
         let error = bridge.egress("not before noon", &[message("a")]);
-        assert_eq!(error, Err("plugin fixture: not before noon".into()));
+        assert_eq!(
+            error.expect_err("refused").to_string(),
+            "plugin fixture: not before noon"
+        );
     }
     assert_eq!(bridge.ingress("b", &[message("a")]), passes([0]));
     assert_eq!(fault_count(&plugin, FaultKind::InvalidAnswer), 0);
@@ -203,7 +206,7 @@ fn assert_faulty(egress: &str, kind: FaultKind) {
     let batch = ["a", "b"].map(message);
     let started = Instant::now();
     for count in 1..=5 {
-        let error = bridge.egress("b", &batch).expect_err("a fault");
+        let error = bridge.egress("b", &batch).expect_err("a fault").to_string();
         assert!(error.starts_with("plugin fixture: "), "{error}");
         assert_eq!(fault_count(&plugin, kind), count, "{error}");
         assert_eq!(plugin.status().instances, 0, "it is dropped");
@@ -212,7 +215,10 @@ fn assert_faulty(egress: &str, kind: FaultKind) {
     // machines.
     assert!(started.elapsed() < Duration::from_secs(5));
     assert_eq!(plugin.status().breaker_state, BreakerState::Open);
-    let error = bridge.ingress("b", &batch).expect_err("it is not asked");
+    let error = bridge
+        .ingress("b", &batch)
+        .expect_err("it is not asked")
+        .to_string();
     assert!(error.contains("paused"), "{error}");
     assert_eq!(fault_count(&plugin, kind), 5);
 }

@@ -9,7 +9,7 @@ use dunlin_auth::{AccessRequest, Action, Principal, PrincipalDetails};
 use dunlin_codec::Qos;
 use dunlin_plugins::{
     AclPlugin, AuthPlugin, BridgePlugin, Broker, FaultKind, FilterPlugin, Host, HostSettings,
-    LoadError, Plugin, PluginSettings,
+    LoadError, Plugin, PluginSettings, PublishError,
 };
 use dunlin_topic::TopicName;
 use parking_lot::Mutex;
@@ -277,7 +277,13 @@ pub struct RecordingBroker {
 }
 
 impl Broker for RecordingBroker {
-    fn publish(&self, topic: &str, payload: &[u8], qos: Qos, retain: bool) -> Result<(), String> {
+    fn publish(
+        &self,
+        topic: &str,
+        payload: &[u8],
+        qos: Qos,
+        retain: bool,
+    ) -> Result<(), PublishError> {
         let message = (topic.into(), payload.into(), qos, retain);
         self.published.lock().push(message);
         Ok(())

@@ -335,7 +335,9 @@ fn check_reports_unsupported_directions() {
     let (_plugin, connector) = Fixture::new(Bodies { check, ..DEFAULT }).load();
     assert_eq!(connector.check(ConnectorDirection::Send), Ok(()));
     assert_eq!(
-        connector.check(ConnectorDirection::Receive),
+        connector
+            .check(ConnectorDirection::Receive)
+            .map_err(|error| error.to_string()),
         Err("down".into())
     );
 }
@@ -350,7 +352,8 @@ fn check_and_configure_have_no_network() {
         .load()
         .1
         .check(ConnectorDirection::Send)
-        .expect_err("a trap");
+        .expect_err("a trap")
+        .to_string();
     assert!(error.contains("may not use the network"), "{error}");
     let port = fixture.server.local_addr().expect("an address").port();
     let component = guest(&DEFAULT, port).with_configure(CONNECT).component();
@@ -386,7 +389,8 @@ fn messages_that_fit_can_be_delivered() {
     let payload = vec![0; 32 << 20];
     let error = connector
         .fits(&BridgeMessage::new("a", &payload))
-        .expect_err("too large");
+        .expect_err("too large")
+        .to_string();
     assert!(error.contains("limits.memory"), "{error}");
     assert_eq!(fault_count(&plugin, FaultKind::Oversized), 1);
     let payload = &payload[1_000..];

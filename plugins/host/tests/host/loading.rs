@@ -190,7 +190,9 @@ fn test_cases_are_run() {
     assert!(!replay(&plugin, &cases[1]).expect("of its class").passed);
     let other = r#"{"publish": {"client": {"client_id": "c"}, "message": {"topic": "a"}}, "expect": "pass"}"#;
     let cases = parse_cases(other).expect("valid");
-    let error = replay(&plugin, &cases[0]).expect_err("another class");
+    let error = replay(&plugin, &cases[0])
+        .expect_err("another class")
+        .to_string();
     assert!(error.contains("acl-plugin"), "{error}");
 }
 

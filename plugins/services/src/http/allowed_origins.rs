@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::address::{AddressScope, address_scope};
 use super::url::Origin;
+use crate::error::SettingsError;
 use crate::net::host::Host;
 
 /// Maximum number of origins per plugin.
@@ -39,16 +40,16 @@ pub(super) enum AllowedAddresses {
 impl AllowedOrigins {
     /// Parses a list of origins, such as `https://idp.example`, `http://127.0.0.1:8080`,
     /// `http://localhost` and `private:https://idp.internal`.
-    pub(super) fn parse(origins: &[String]) -> Result<Self, String> {
+    pub(super) fn parse(origins: &[String]) -> Result<Self, SettingsError> {
         if origins.len() > MAX_ORIGINS {
-            return Err(format!("too many origins: {}", origins.len()));
+            return Err(SettingsError::TooManyOrigins(origins.len()));
         }
         let grant = |text: &String| {
             let (is_private, origin) = match text.strip_prefix(PRIVATE_PREFIX) {
                 Some(origin) => (true, origin),
                 None => (false, text.as_str()),
             };
-            let origin = Origin::parse(origin)?;
+            let origin = Origin::parse(origin).map_err(SettingsError::Origin)?;
             Ok(AllowedOrigin { origin, is_private })
         };
         origins

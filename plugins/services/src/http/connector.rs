@@ -16,6 +16,7 @@ use super::message::{HttpError, Request, Response};
 use super::resolve::{CheckedResolver, deadline_of, denied};
 use super::sender::{Sender, agent_config};
 use super::tls::TlsConnector;
+use crate::error::SettingsError;
 use crate::net::cancellation::Cancellation;
 use crate::net::error::TcpError;
 use crate::net::lookup::system_lookup;
@@ -39,7 +40,7 @@ impl ConnectorHttpClient {
         tls: ClientTls,
         max_body_bytes: usize,
         cancellation: Cancellation,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, SettingsError> {
         let grants = Arc::new(AllowedOrigins::parse(origins)?);
         let resolver =
             CheckedResolver::new(Arc::clone(&grants), system_lookup(), cancellation.clone());

@@ -13,6 +13,7 @@ use super::error::TcpError;
 use super::host::Host;
 use super::tls_error::explain;
 use super::verifier::{Trust, Verifier};
+use crate::error::SettingsError;
 
 /// Maximum size of a PEM file.
 const MAX_FILE_BYTES: u64 = 4 << 20;
@@ -51,7 +52,7 @@ impl ClientTls {
     ///
     /// # Errors
     /// If a file cannot be read or is invalid, or the key doesn't belong to the certificate.
-    pub fn load(files: &TlsFiles) -> Result<Self, String> {
+    pub fn load(files: &TlsFiles) -> Result<Self, SettingsError> {
         let roots = match &files.authorities {
             None => TrustedRoots::system(),
             Some(path) => parse_file(path, |pem| {
@@ -65,7 +66,7 @@ impl ClientTls {
                 parse_file(certificate, certificate_chain)?,
                 parse_file(key, private_key)?,
             )),
-            _ => return Err("a client certificate and its key must be set together".to_owned()),
+            _ => return Err(SettingsError::IncompleteIdentity),
         };
         let trust = match (&files.pinned_certificates, &files.server_name) {
             (Some(path), _) => Some(Trust::Pinned(parse_file(path, certificate_chain)?)),
@@ -81,7 +82,7 @@ impl ClientTls {
         })
     }
 
-    pub(crate) fn new(roots: &TrustedRoots) -> Result<Self, String> {
+    pub(crate) fn new(roots: &TrustedRoots) -> Result<Self, SettingsError> {
         Ok(Self {
             config: client_config(roots, None, None)?,
             server_name: None,
@@ -163,15 +164,14 @@ fn client_config(
     roots: &TrustedRoots,
     trust: Option<Trust>,
     identity: Option<Identity>,
-) -> Result<Option<Arc<ClientConfig>>, String> {
+) -> Result<Option<Arc<ClientConfig>>, SettingsError> {
     if roots.0.is_empty() && !matches!(trust, Some(Trust::Pinned(_))) {
         return Ok(None);
     }
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let algorithms = provider.signature_verification_algorithms;
-    let builder = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(|error| error.to_string())?;
+    let builder =
+        ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     let builder = match trust {
         None => builder.with_root_certificates(roots.0.clone()),
         Some(trust) => builder
@@ -182,12 +182,15 @@ fn client_config(
         None => builder.with_no_client_auth(),
         Some((chain, key)) => builder
             .with_client_auth_cert(chain, key)
-            .map_err(|error| format!("cannot use the client certificate with its key: {error}"))?,
+            .map_err(SettingsError::Identity)?,
     };
     Ok(Some(Arc::new(config)))
 }
 
-fn parse_file<T>(path: &Path, parse: impl FnOnce(&str) -> Result<T, String>) -> Result<T, String> {
+fn parse_file<T>(
+    path: &Path,
+    parse: impl FnOnce(&str) -> Result<T, String>,
+) -> Result<T, SettingsError> {
     let mut pem = Vec::new();
     let read =
         File::open(path).and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut pem));
@@ -202,7 +205,7 @@ fn parse_file<T>(path: &Path, parse: impl FnOnce(&str) -> Result<T, String>) -> 
             parse(&String::from_utf8_lossy(&pem))
         }
     };
-    parsed.map_err(|error| format!("{}: {error}", path.display()))
+    parsed.map_err(|error| SettingsError::File(path.into(), error))
 }
 
 fn certificate_chain(pem: &str) -> Result<Vec<CertificateDer<'static>>, String> {

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv6Addr};
 use std::ops::RangeInclusive;
 
+use crate::error::SettingsError;
 use crate::net::forbidden::forbidden_kind;
 use crate::net::host::Host;
 
@@ -23,14 +24,14 @@ enum HostPattern {
 }
 
 impl Patterns {
-    pub(super) fn parse(patterns: &[String]) -> Result<Self, String> {
+    pub(super) fn parse(patterns: &[String]) -> Result<Self, SettingsError> {
         if patterns.len() > MAX_PATTERNS {
-            let count = patterns.len();
-            return Err(format!(
-                "{count} patterns, at most {MAX_PATTERNS} are allowed"
-            ));
+            let (count, max) = (patterns.len(), MAX_PATTERNS);
+            return Err(SettingsError::TooManyPatterns { count, max });
         }
-        let parse = |text: &String| parse_pattern(text).map_err(|why| format!("{text:?}: {why}"));
+        let parse = |text: &String| {
+            parse_pattern(text).map_err(|why| SettingsError::Pattern(text.clone(), why))
+        };
         patterns
             .iter()
             .map(parse)

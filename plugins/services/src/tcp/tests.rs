@@ -239,7 +239,7 @@ fn handshakes_time_out() {
 fn invalid_tls_files_are_named() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let path = || Some(file.path().to_owned());
-    let error = |files| ClientTls::load(&files).unwrap_err();
+    let error = |files| ClientTls::load(&files).unwrap_err().to_string();
     let empty = error(TlsFiles {
         authorities: path(),
         ..TlsFiles::default()

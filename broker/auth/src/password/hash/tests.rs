@@ -130,13 +130,13 @@ fn costs_are_bounded() {
         ("m=256,t=1", "are not m=..,t=..,p=.."),
         ("m=256,t=1,p=1,x=1", "are not m=..,t=..,p=.."),
     ] {
-        let error = argon2(cost).expect_err(cost);
+        let error = argon2(cost).expect_err(cost).to_string();
         assert!(error.contains(part), "{cost}: {error}");
     }
     let pbkdf2 = |rounds: &str| PasswordHash::parse(&format!("$7${rounds}${SALT}${DIGEST_64}"));
     assert!(pbkdf2("1").is_ok() && pbkdf2("2000000").is_ok());
     for rounds in ["0", "2000001", "-1", "", "1e3", "99999999999"] {
-        let error = pbkdf2(rounds).expect_err(rounds);
+        let error = pbkdf2(rounds).expect_err(rounds).to_string();
         assert!(
             error.contains("rounds is not a number from 1 to 2000000"),
             "{rounds}: {error}"
@@ -174,7 +174,11 @@ fn lengths_are_bounded() {
         );
     }
     let long = PasswordHash::parse(&format!("$6${}${DIGEST_64}", "A".repeat(129)));
-    assert!(long.expect_err("too long").contains("salt is too long"));
+    assert!(
+        long.expect_err("too long")
+            .to_string()
+            .contains("salt is too long")
+    );
 }
 
 #[test]
@@ -210,7 +214,7 @@ fn errors_give_a_solution_and_hide_the_hash() {
         ("$6$sec!ret$AAAA", "salt is not base64"),
         ("$6$AAECAwQFBgcICQoL$sec ret", "digest is not base64"),
     ] {
-        let error = PasswordHash::parse(text).expect_err(text);
+        let error = PasswordHash::parse(text).expect_err(text).to_string();
         assert!(error.contains(part), "{text}: {error}");
         assert!(error.contains("dunlin passwd"), "{text}: {error}");
         assert!(!error.contains("sec"), "{text}: {error}");

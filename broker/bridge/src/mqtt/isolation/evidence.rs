@@ -36,7 +36,7 @@ impl Isolation {
             .qos_0_sent_at
             .is_some_and(|at| now - at < self.answer_timeout);
         let is_ignored = matches!(error, ConnectionError::IgnoresQos2);
-        let has_failed_release = !connection.has_released_ids() && !connection.has_answered_qos_2;
+        let has_failed_release = !connection.has_released_ids() && !connection.has_answered_qos_2();
         let has_cause = trial.is_some()
             || !unanswered.is_empty()
             || has_qos_0

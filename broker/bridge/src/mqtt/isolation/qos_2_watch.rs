@@ -42,7 +42,7 @@ impl Qos2Watch {
 
     /// Returns whether the broker ignores QoS 2.
     pub fn advance(&mut self, now: Monotonic, to: &mut Connection) -> bool {
-        self.is_supported |= to.has_answered_qos_2;
+        self.is_supported |= to.has_answered_qos_2();
         if self.is_supported || to.client.unacknowledged() == 0 && to.has_released_ids() {
             self.wait = None;
         }

@@ -1,6 +1,7 @@
 //! Validation of the settings of a bridge.
 
 use super::{BridgeSettings, StartMode};
+use crate::error::SettingsError;
 use crate::session::dead_letters::check_dead_letter_topic;
 
 impl BridgeSettings {
@@ -8,7 +9,7 @@ impl BridgeSettings {
     ///
     /// # Errors
     /// A setting is missing or out of range.
-    pub(crate) fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), SettingsError> {
         let max_inflight = dunlin_session::client::Options::MAXIMUM_INFLIGHT;
         let lazy = match self.start {
             StartMode::Lazy { threshold, .. } => (1..=10_000).contains(&threshold),
@@ -16,7 +17,7 @@ impl BridgeSettings {
         };
         let v5 = self.version.has_properties();
         if let Some(topic) = &self.dead_letter_topic {
-            check_dead_letter_topic(topic).map_err(|text| format!("dead_letter_topic {text}"))?;
+            check_dead_letter_topic(topic).map_err(SettingsError::DeadLetterTopic)?;
         }
         let checks = [
             (self.name.is_empty(), "has no name"),
@@ -44,7 +45,7 @@ impl BridgeSettings {
             ),
         ];
         match checks.iter().find(|(is_wrong, _)| *is_wrong) {
-            Some((_, what)) => Err((*what).into()),
+            Some((_, what)) => Err(SettingsError::Invalid(what)),
             None => Ok(()),
         }
     }
@@ -68,7 +69,7 @@ mod tests {
 
     #[test]
     fn errors_name_the_missing_setting() {
-        assert_eq!(minimal().check(), Ok(()));
+        minimal().check().expect("valid");
         type Change = fn(&mut BridgeSettings);
         let cases: [(Change, &str); 4] = [
             (|s| s.topics.clear(), "has no topic"),
@@ -82,7 +83,7 @@ mod tests {
         for (change, expected) in cases {
             let mut settings = minimal();
             change(&mut settings);
-            assert_eq!(settings.check(), Err(expected.into()));
+            assert_eq!(settings.check().expect_err(expected).to_string(), expected);
         }
     }
 }

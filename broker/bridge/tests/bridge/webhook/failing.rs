@@ -241,7 +241,7 @@ fn invalid_settings_are_rejected_at_startup() {
     let header = |name: &str, value: &str| vec![(name.into(), value.into())];
     let refused = |settings: WebhookSettings| {
         let webhook = settings.prepare(Arc::new(IdentityMapper));
-        let why = webhook.err().expect("it is refused");
+        let why = webhook.err().expect("it is refused").to_string();
         assert!(!why.contains("secret"), "{why}");
         why
     };

@@ -6,14 +6,14 @@ use dunlin_bridge::{
 
 use super::config::{BridgeConfig, BridgeDirection, BridgeStart, BridgeTls, BridgeTopic};
 use crate::remote_systems::system_config::local_client_id;
-use crate::schema::text_file::read_secret_file;
+use crate::schema::text_file::{SecretError, read_secret_file};
 use crate::schema::versions::TlsVersion;
 
 /// Converts the configuration of a bridge into [`BridgeSettings`].
 ///
 /// # Errors
 /// The password file cannot be read.
-pub fn bridge_settings(wanted: &BridgeConfig) -> Result<BridgeSettings, String> {
+pub fn bridge_settings(wanted: &BridgeConfig) -> Result<BridgeSettings, SecretError> {
     let seconds = |duration: std::time::Duration| duration.as_secs();
     let bytes = |size: u64| u32::try_from(size).unwrap_or(u32::MAX);
     Ok(BridgeSettings {
@@ -84,7 +84,7 @@ fn rule(topic: &BridgeTopic) -> TopicRule {
     }
 }
 
-fn password(wanted: &BridgeConfig) -> Result<Option<Vec<u8>>, String> {
+fn password(wanted: &BridgeConfig) -> Result<Option<Vec<u8>>, SecretError> {
     if let Some(file) = &wanted.remote_password_file {
         return read_secret_file(file).map(|text| Some(text.into_bytes()));
     }

@@ -4,7 +4,7 @@ use dunlin_bridge::{BatchSettings, Qos, RestartDelay, WebhookSettings};
 use serde_json::Value;
 
 use super::config::{BodyFormat, HttpMethod, WebhookConfig};
-use crate::remote_systems::system_config::local_client_id;
+use crate::remote_systems::system_config::{SystemError, local_client_id};
 use crate::schema::setting::Setting;
 use crate::schema::tree;
 
@@ -12,7 +12,7 @@ use crate::schema::tree;
 ///
 /// # Errors
 /// A header is not text, or its file or environment variable is missing.
-pub fn webhook_settings(config: &WebhookConfig) -> Result<WebhookSettings, String> {
+pub fn webhook_settings(config: &WebhookConfig) -> Result<WebhookSettings, SystemError> {
     let qos = Qos::from_u8(config.qos).unwrap_or(Qos::ExactlyOnce);
     let bytes = |size: u64| usize::try_from(size).unwrap_or(usize::MAX);
     let topics = config.topics.iter().map(|filter| (filter.clone(), qos));
@@ -58,7 +58,7 @@ pub fn webhook_settings(config: &WebhookConfig) -> Result<WebhookSettings, Strin
 
 /// Returns the header templates. References to files and environment variables are not resolved, so that secrets never
 /// become templates.
-fn header_templates(config: &WebhookConfig) -> Result<Vec<(String, String)>, String> {
+fn header_templates(config: &WebhookConfig) -> Result<Vec<(String, String)>, SystemError> {
     let Some(tree::Value::Table(entries)) = config.header_templates.value() else {
         return Ok(Vec::new());
     };
@@ -68,22 +68,18 @@ fn header_templates(config: &WebhookConfig) -> Result<Vec<(String, String)>, Str
         {
             Ok((name, text))
         }
-        _ => Err(format!(
-            "header_templates.{name}: needs text; put secrets from files or the environment into headers"
-        )),
+        _ => Err(SystemError::HeaderTemplate(name)),
     };
     entries.into_iter().map(header).collect()
 }
 
-fn headers(config: &WebhookConfig) -> Result<Vec<(String, String)>, String> {
+fn headers(config: &WebhookConfig) -> Result<Vec<(String, String)>, SystemError> {
     let Value::Object(headers) = config.headers.resolve("headers")? else {
-        return Err("headers: expected a table of names and values".into());
+        return Err(SystemError::HeadersNotTable);
     };
     let header = |(name, value): (String, Value)| match value {
         Value::String(value) => Ok((name, value)),
-        _ => Err(format!(
-            "headers.{name}: needs text, or a table with from_file or from_env"
-        )),
+        _ => Err(SystemError::Header(name)),
     };
     headers.into_iter().map(header).collect()
 }

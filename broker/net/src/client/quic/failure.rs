@@ -41,6 +41,8 @@ impl fmt::Display for QuicFailure {
     }
 }
 
+impl std::error::Error for QuicFailure {}
+
 /// Converts the reason for the end of a connection. [`TlsFailure::from_io_error`] recognizes the server's TLS alerts in
 /// the result. A client certificate is only refused after the client has finished its part of the handshake.
 pub(super) fn io_error(error: &ConnectionError) -> io::Error {

@@ -28,7 +28,7 @@ fn mqtt5_3_1_2_10_keep_alive_0_disables_the_timeout() {
 #[test]
 fn mqtt5_3_1_2_21_server_keep_alive_replaces_the_clients() {
     let server_options = ServerOptions {
-        maximum_keep_alive: 4,
+        maximum_keep_alive: Some(4),
         ..ServerOptions::default()
     };
     let (mut server, connack) = accept(server_options, CONNECT_5, None);
@@ -39,7 +39,7 @@ fn mqtt5_3_1_2_21_server_keep_alive_replaces_the_clients() {
 #[test]
 fn mqtt5_3_1_2_21_server_keep_alive_replaces_keep_alive_0() {
     let server_options = || ServerOptions {
-        maximum_keep_alive: 4,
+        maximum_keep_alive: Some(4),
         ..ServerOptions::default()
     };
     let connect = b"\x10\x0E\x00\x04MQTT\x05\x02\x00\x00\x00\x00\x01c";
@@ -52,7 +52,7 @@ fn mqtt5_3_1_2_21_server_keep_alive_replaces_keep_alive_0() {
 fn version_3_keeps_a_long_keep_alive_unless_the_maximum_is_enforced() {
     let connect = |server_options| negotiate(server_options, crate::table::CONNECT_311);
     let server_options = |maximum_keep_alive| ServerOptions {
-        maximum_keep_alive,
+        maximum_keep_alive: Some(maximum_keep_alive),
         ..ServerOptions::default()
     };
     let kept = connect(server_options(9)).expect("MQTT 3.1.1 has no field for a shorter one");
@@ -70,7 +70,7 @@ fn version_3_keeps_a_long_keep_alive_unless_the_maximum_is_enforced() {
 #[test]
 fn mqtt5_3_2_2_22_without_server_keep_alive_the_clients_value_applies() {
     let server_options = ServerOptions {
-        maximum_keep_alive: 10,
+        maximum_keep_alive: Some(10),
         ..ServerOptions::default()
     };
     let (mut server, connack) = accept(server_options, CONNECT_5, None);

@@ -67,13 +67,29 @@ impl Metadata {
         Ok(())
     }
 
-    pub(super) fn receive_bulk(
+    /// Handles a part of a snapshot or of the retained messages. An invalid frame cancels the snapshot in transit.
+    pub(super) fn receive_bulk(&mut self, from: NodeId, frame: &[u8], now: Instant) {
+        let frame = decode(frame);
+        let content = match frame {
+            Ok(BulkFrame::SnapshotChunk { .. } | BulkFrame::SnapshotEnd { .. }) => {
+                "a metadata snapshot"
+            }
+            Ok(_) => "a page of retained messages",
+            Err(_) => "a bulk transfer",
+        };
+        if let Err(error) = frame.and_then(|frame| self.apply_bulk(from, frame, now)) {
+            self.member.snapshots.cancel();
+            tracing::warn!(node = %from, %error, "cannot read {content} from another node, ignoring it");
+        }
+    }
+
+    fn apply_bulk(
         &mut self,
         from: NodeId,
-        frame: &[u8],
+        frame: BulkFrame,
         now: Instant,
     ) -> Result<(), DecodeError> {
-        match decode(frame)? {
+        match frame {
             BulkFrame::SnapshotChunk { chunk } => {
                 if !self.member.snapshots.is_next(&chunk) {
                     return Err(DecodeError("missing chunks"));

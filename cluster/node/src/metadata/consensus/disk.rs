@@ -99,7 +99,7 @@ pub(crate) fn restore(
     let log = Log::open(
         disk,
         options,
-        &mut |_, record| restored.read(record).map_err(|error| error.to_string()),
+        &mut |_, record| Ok(restored.read(record)?),
         &mut |_| (),
     )?;
     Ok((log, restored))

@@ -30,7 +30,7 @@ impl Host for CryptoImport<'_> {
         self.call.check_serving()?;
         let hash = match PasswordHash::parse(&hash) {
             Ok(hash) => hash,
-            Err(error) => return Ok(Err(error)),
+            Err(error) => return Ok(Err(error.to_string())),
         };
         if hash.is_slow() && self.call.is_inline() {
             return Ok(Err(

@@ -65,7 +65,7 @@ impl Plan {
             .filter(|warning| !is_replaced(warning));
         let mut warnings: Vec<_> = warnings.map(Diagnostic::to_string).collect();
         let mut config = loaded.config;
-        check_referenced_files(&config)?;
+        check_referenced_files(&config).map_err(|error| error.to_string())?;
 
         config.data_dir = layout.data_dir();
         let omitted = omit_process_files(&mut config);

@@ -1,0 +1,73 @@
+//! Error of starting and running a broker.
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use dunlin_config::{FallbackError, InvalidConfig};
+use dunlin_subsystems::bridges::BridgeError;
+use dunlin_subsystems::cluster::ClusterError;
+use dunlin_subsystems::logging::LogError;
+use dunlin_subsystems::managed_access::error::AccessError;
+use dunlin_subsystems::plugins::PluginError;
+use dunlin_subsystems::referenced_files::SetupError;
+use dunlin_subsystems::storage::error::StorageError;
+use dunlin_subsystems::telemetry::TelemetryError;
+use dunlin_subsystems::wiring::ListenerError;
+
+/// Reason why a broker cannot start, refuses a reload, or has ended. The message is meant for operators.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    Config(#[from] InvalidConfig),
+    /// A reload has found this configuration file empty.
+    #[error(
+        "{0} is empty, probably because saving it failed; the default settings could grant access to more clients; restart the broker if you want them"
+    )]
+    BlankConfig(PathBuf),
+    /// The check of `--fallback-config` has found an invalid file that the configuration refers to.
+    #[error(transparent)]
+    ReferencedFile(#[from] SetupError),
+    /// The configuration is invalid, and no earlier one can replace it.
+    #[error("{}\n--fallback-config has no accepted configuration to use instead: {cause}", .0.to_string().trim_end(), cause = .1)]
+    NoFallback(Box<Self>, FallbackError),
+    #[error(transparent)]
+    Log(#[from] LogError),
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
+    #[error(transparent)]
+    Access(#[from] AccessError),
+    #[error(transparent)]
+    Plugin(#[from] PluginError),
+    #[error(transparent)]
+    Listener(#[from] ListenerError),
+    #[error(transparent)]
+    Bridge(#[from] BridgeError),
+    #[error(transparent)]
+    Telemetry(#[from] TelemetryError),
+    #[error(
+        "admin.address: cannot listen on {0}: {1}; choose another address, or set it to \"off\""
+    )]
+    AdminAddress(SocketAddr, io::Error),
+    #[error("cannot start: {0}")]
+    Runtime(io::Error),
+    #[error("cannot install signal handlers: {0}")]
+    Signals(io::Error),
+    #[error("cannot start the threads that write to data_dir: {0}")]
+    StoreThreads(io::Error),
+    #[error("cannot start the workers: {0}")]
+    Workers(io::Error),
+    /// The node was removed from its cluster while it was running.
+    #[error("{0}")]
+    Removed(&'static str),
+    #[error("cannot start a failover instance: {0}")]
+    FailoverStart(io::Error),
+    /// A failover instance cannot use the configuration that its parent has sent for a reload.
+    #[error(transparent)]
+    ParentConfig(io::Error),
+    /// A failover instance has failed. The message is empty, because the reason is in the log.
+    #[error("")]
+    FailoverEnded,
+}

@@ -1,0 +1,84 @@
+//! Errors of a node's start and of operators' commands.
+
+use std::io;
+use std::path::PathBuf;
+
+use dunlin_config::schema::text_file::SecretError;
+
+/// Message for a node that was removed from its cluster.
+pub const NODE_REMOVED: &str =
+    "this node was removed from its cluster; with an empty data_dir it can join again";
+
+/// Message of a build without the feature `cluster`.
+pub const NOT_BUILT: &str =
+    "this dunlin was built without clusters; use one built with the default features";
+
+/// Reason why this broker cannot start as a node of its cluster.
+#[derive(Debug, thiserror::Error)]
+pub enum ClusterError {
+    #[error("cluster.join: {NOT_BUILT}")]
+    NotBuilt,
+    #[error(transparent)]
+    Membership(io::Error),
+    #[error(
+        "cluster.token or cluster.token_file is required; create a token with `dunlin cluster init` or `dunlin cluster token`"
+    )]
+    NoToken,
+    #[error("cluster.token_file: {0}")]
+    TokenFile(SecretError),
+    #[cfg(feature = "cluster")]
+    #[error("{0}: {1}")]
+    Token(&'static str, dunlin_node::TokenError),
+    #[error("cluster.secret: {0}")]
+    JoinWithSecret(io::Error),
+    #[error("cannot listen on any of the UDP ports {first} to {last}; free one of them")]
+    FailoverPorts { first: u16, last: u16 },
+    #[error("data_dir: {0}")]
+    DataDir(io::Error),
+    #[error("cluster: {0}; see cluster.address and data_dir")]
+    Start(io::Error),
+    #[error("cannot start replication: {0}")]
+    Replication(io::Error),
+    #[cfg(feature = "cluster")]
+    #[error("cluster: {0}")]
+    NotReady(dunlin_node::ReadyError),
+    #[error("{NODE_REMOVED}")]
+    Removed,
+    /// The files of an earlier failover or removal cannot be read or moved.
+    #[error("data_dir {0}: {1}")]
+    Failback(PathBuf, io::Error),
+    #[error(transparent)]
+    Lock(#[from] dunlin_log::DirectoryError),
+    #[error("cannot copy sessions back: {0}")]
+    CopyBack(io::Error),
+    /// Message of the child process that copies the sessions back.
+    #[error("{0}")]
+    Copier(String),
+}
+
+/// Reason why an operator's command for the cluster has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum CommandError {
+    #[error("{NOT_BUILT}")]
+    NotBuilt,
+    #[error("this broker belongs to no cluster; create one with `dunlin cluster init`")]
+    NoCluster,
+    #[error("the broker is stopping")]
+    Stopping,
+    #[error("the overlap must be a duration of at least 30s, such as 7d")]
+    Overlap,
+    #[error("{0} is the only voter")]
+    OnlyVoter(String),
+    #[error("no node is named {0}; see `dunlin cluster status`")]
+    UnknownNode(String),
+    #[error("several nodes are named {0}; use an ID from `dunlin cluster status --json`")]
+    AmbiguousNode(String),
+    #[error(transparent)]
+    DataDir(#[from] io::Error),
+    #[cfg(feature = "cluster")]
+    #[error(transparent)]
+    Authority(#[from] dunlin_node::AuthorityError),
+    #[cfg(feature = "cluster")]
+    #[error(transparent)]
+    Propose(#[from] dunlin_node::ProposeError),
+}

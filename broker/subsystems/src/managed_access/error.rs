@@ -1,0 +1,49 @@
+//! Errors of loading and storing the managed users and rules.
+
+use std::io;
+use std::path::PathBuf;
+
+use dunlin_auth::{InvalidFilter, ManagedError};
+
+/// Reason why a record is not a valid rule.
+#[derive(Debug, thiserror::Error)]
+pub enum RuleError {
+    #[error("clients: must be user, anonymous or all")]
+    Clients,
+    #[error("user: required if clients is \"user\"")]
+    MissingUser,
+    #[error("user: only allowed if clients is \"user\"")]
+    UnexpectedUser,
+    #[error("access: must be read, write, readwrite or deny")]
+    Access,
+    #[error("topic: {0}")]
+    Topic(#[from] InvalidFilter),
+}
+
+/// Reason why stored users and rules cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum DocumentError {
+    #[error(transparent)]
+    Read(#[from] io::Error),
+    #[error("entry {0:?}: {1}")]
+    Entry(String, serde_json::Error),
+    #[error("unknown entry {0:?}")]
+    UnknownEntry(String),
+    #[error("rule {0}: {1}")]
+    Rule(u32, RuleError),
+    #[error(transparent)]
+    Compile(#[from] ManagedError),
+}
+
+/// Place of stored users and rules that cannot be used, with the reason.
+#[derive(Debug, thiserror::Error)]
+pub enum AccessError {
+    /// The file has failed a check of the configuration.
+    #[error("{0}: {1}")]
+    Check(PathBuf, DocumentError),
+    /// The file has failed at startup. The last field tells the operator what to do.
+    #[error("{0}: cannot read the managed users and rules: {1}; {2}")]
+    Load(PathBuf, DocumentError, &'static str),
+    #[error("invalid users or rules in the metadata log: {0}")]
+    Log(DocumentError),
+}

@@ -1,0 +1,61 @@
+//! Error of loading and testing plugins.
+
+use std::path::PathBuf;
+
+use dunlin_config::Diagnostic;
+use dunlin_config::schema::text_file::{ReadError, SecretError};
+
+/// Reason why a plugin cannot be loaded, or fails a check.
+#[derive(Debug, thiserror::Error)]
+pub enum PluginError {
+    #[error("this dunlin was built without plugins; use one built with the default features")]
+    NotBuilt,
+    /// Kind and name of the section that has the problem, such as `connector` and `kafka`.
+    #[error("{0} {1}: {2}")]
+    Section(&'static str, String, Box<Self>),
+    /// File of `dunlin plugin check` or `test` that has the problem.
+    #[error("{0}: {1}")]
+    File(PathBuf, Box<Self>),
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error(transparent)]
+    Settings(#[from] Diagnostic),
+    #[error(transparent)]
+    Secret(#[from] SecretError),
+    #[error("invalid JSON: {0}")]
+    Json(String),
+    #[error("key set {0} has no source")]
+    NoKeySource(String),
+    #[cfg(feature = "plugins")]
+    #[error(transparent)]
+    Host(#[from] dunlin_plugins::HostError),
+    #[cfg(feature = "plugins")]
+    #[error(transparent)]
+    Load(#[from] dunlin_plugins::LoadError),
+    #[cfg(feature = "plugins")]
+    #[error("{}", .0.message())]
+    Inspect(dunlin_plugins::LoadError),
+    #[error("the manifest doesn't declare these grants: {0}; add them")]
+    UndeclaredGrants(String),
+    #[error("it is a connector; configure it in [[connectors]]")]
+    IsConnector,
+    #[error("{0} is no connector, its class is {1}; configure it in [[plugins]]")]
+    NotConnector(PathBuf, &'static str),
+    #[cfg(feature = "plugins")]
+    #[error("{0} is set, but the plugin reports: {1}")]
+    Direction(&'static str, dunlin_plugins::CallError),
+    #[error("map: plugin {0} is not a bridge plugin")]
+    NotMapper(String),
+    #[error("map: no plugin is named {0:?}")]
+    UnknownMapper(String),
+    #[cfg(feature = "plugins")]
+    #[error(transparent)]
+    Cases(#[from] dunlin_plugins::CaseError),
+    #[cfg(feature = "plugins")]
+    #[error("{0}: {1}")]
+    Case(String, dunlin_plugins::CaseError),
+    #[error(
+        "{failed} of {total} cases failed; fix the plugin, or update the cases if they describe an earlier version of it"
+    )]
+    CasesFailed { failed: usize, total: usize },
+}

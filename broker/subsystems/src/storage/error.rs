@@ -1,0 +1,26 @@
+//! Error of opening and reading the store.
+
+use std::io;
+use std::path::PathBuf;
+
+use dunlin_log::{DirectoryError, OpenError};
+
+/// Reason why the store or a replica cannot be loaded.
+#[derive(Debug, thiserror::Error)]
+pub enum StorageError {
+    #[error("{0}. Or set data_dir, or disable persistence with store = \"memory\"")]
+    Directory(DirectoryError),
+    /// The store is damaged or too new. The text is the explanation for operators.
+    #[error("data_dir {0}: {1}")]
+    Open(PathBuf, String),
+    #[error("cannot start to read data_dir: {0}")]
+    Thread(io::Error),
+    #[error("the thread that reads data_dir has crashed; see the log")]
+    Crashed,
+    #[error(transparent)]
+    ReplicaDirectory(DirectoryError),
+    #[error("cannot read the replica in {0}: {1}")]
+    Replica(PathBuf, OpenError),
+    #[error("the parent node has exited")]
+    ParentExited,
+}

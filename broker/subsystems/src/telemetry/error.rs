@@ -1,0 +1,17 @@
+//! Error of setting up the export of traces.
+
+use dunlin_config::schema::text_file::SecretError;
+use dunlin_net::client::TlsConfigError;
+
+/// Reason why the section `opentelemetry` cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum TelemetryError {
+    #[error("opentelemetry.endpoint: {0}")]
+    Endpoint(&'static str),
+    #[error("opentelemetry.authorities: {0}")]
+    Authorities(#[from] TlsConfigError),
+    #[error("opentelemetry.headers.{0}: {1}")]
+    Header(String, &'static str),
+    #[error(transparent)]
+    Secret(#[from] SecretError),
+}

@@ -1,0 +1,33 @@
+//! Error of setting up a service.
+
+use std::path::PathBuf;
+
+/// Reason why the grants, key sets or TLS files of a plugin cannot be used. Strings after a name are the findings of
+/// the parser for that value.
+#[derive(Debug, thiserror::Error)]
+pub enum SettingsError {
+    #[error("too many origins: {0}")]
+    TooManyOrigins(usize),
+    /// An HTTP origin is malformed. The message quotes it.
+    #[error("{0}")]
+    Origin(String),
+    #[error("{count} patterns, at most {max} are allowed")]
+    TooManyPatterns { count: usize, max: usize },
+    #[error("{0:?}: {1}")]
+    Pattern(String, String),
+    #[error("too many key sets: {0}")]
+    TooManyKeySets(usize),
+    #[error("key set {0:?}: {1}")]
+    KeySet(String, String),
+    #[error("{0}: {1}")]
+    File(PathBuf, String),
+    /// A text contains no usable root certificate.
+    #[error("{0}")]
+    Root(String),
+    #[error("a client certificate and its key must be set together")]
+    IncompleteIdentity,
+    #[error("cannot use the client certificate with its key: {0}")]
+    Identity(rustls::Error),
+    #[error(transparent)]
+    Tls(#[from] rustls::Error),
+}
