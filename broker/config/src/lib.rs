@@ -19,9 +19,9 @@
 //! This crate starts nothing, and only writes the copy of an accepted configuration. It reads the configuration and
 //! checks the files and directories that it names. Start reading at [`load()`].
 
-pub mod broker;
+mod broker;
 mod checks;
-pub mod diff;
+mod diff;
 pub mod effective;
 mod environment;
 mod fallback;

@@ -33,7 +33,7 @@ use crate::schema::raw_config::RawConfig;
 pub use directives::persistence::unused_store;
 
 /// Whether the text looks like a mosquitto.conf: its first line with content is a directive.
-pub fn is_mosquitto_conf(text: &str) -> bool {
+pub(crate) fn is_mosquitto_conf(text: &str) -> bool {
     let lines = lines::parse(&Path::new("").into(), text);
     let is_directive = |line: &lines::Line| {
         directives::find(&line.name).is_some() && !line.argument.starts_with('=')

@@ -12,12 +12,12 @@
 //!  foreign_placeholders       warnings about templates
 //! ```
 
-pub mod connector;
-pub mod foreign_placeholders;
-pub mod mqtt;
+pub(crate) mod connector;
+pub(crate) mod foreign_placeholders;
+pub(crate) mod mqtt;
 mod registry;
 mod system_config;
-pub mod webhook;
+pub(crate) mod webhook;
 
 pub use registry::RemoteSystems;
 pub use system_config::{

@@ -16,21 +16,21 @@
 //!  tree                                    untyped values with the places where they were written
 //! ```
 //!
-//! Each module only uses those below it. Start reading at [`declare`].
+//! Each module only uses those below it. Start reading at `declare.rs`.
 
-pub mod address;
-pub mod checker;
-pub mod collection;
-pub mod declare;
-pub mod diagnostic;
-pub mod digest;
-pub mod freeform;
-pub mod key_reference;
-pub mod quantity;
-pub mod raw_config;
+pub(crate) mod address;
+pub(crate) mod checker;
+pub(crate) mod collection;
+pub(crate) mod declare;
+pub(crate) mod diagnostic;
+pub(crate) mod digest;
+pub(crate) mod freeform;
+pub(crate) mod key_reference;
+pub(crate) mod quantity;
+pub(crate) mod raw_config;
 pub mod scalar;
 mod secrecy;
-pub mod setting;
+pub(crate) mod setting;
 pub mod text_file;
 pub mod tree;
-pub mod versions;
+pub(crate) mod versions;

@@ -3,7 +3,7 @@
 pub mod error;
 pub mod restore;
 pub mod standby;
-pub mod version;
+mod version;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -100,7 +100,7 @@ impl TopicHistory {
 impl SampleSender {
     /// Sends the samples that a worker has collected, and tells the worker whether to collect more. If the channel is
     /// full, the samples stay with the worker until the next call.
-    pub fn collect_from(&self, worker: &Worker) {
+    pub(crate) fn collect_from(&self, worker: &Worker) {
         worker.set_sampling(self.is_enabled.load(Ordering::Relaxed));
         if let Ok(permit) = self.batches.try_reserve() {
             let batch = worker.take_samples();

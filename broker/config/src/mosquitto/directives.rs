@@ -9,7 +9,7 @@ mod broker;
 mod directive;
 mod listener;
 mod logging;
-pub mod persistence;
+pub(super) mod persistence;
 
 pub use directive::{Directive, Treatment};
 

@@ -33,7 +33,7 @@ impl Line {
     }
 
     /// Returns the first word of the directive's argument, or an empty string.
-    pub fn first_word(&self) -> &str {
+    pub(crate) fn first_word(&self) -> &str {
         self.words().next().unwrap_or_default()
     }
 
@@ -47,7 +47,7 @@ impl Line {
     }
 
     /// Creates an error or warning for this line.
-    pub fn diagnostic(&self, text: impl Into<String>) -> Diagnostic {
+    pub(crate) fn diagnostic(&self, text: impl Into<String>) -> Diagnostic {
         Diagnostic {
             origin: self.origin(),
             key: String::new(),

@@ -87,7 +87,7 @@ impl SystemConfig for ConnectorConfig {
 
 impl ConnectorConfig {
     /// Returns the files from which the connector's plugin is loaded.
-    pub fn plugin_files(&self) -> Vec<PathBuf> {
+    pub(crate) fn plugin_files(&self) -> Vec<PathBuf> {
         let mut files = self.config.referenced_files();
         files.push(self.path.clone());
         files.extend(self.tls.files().chain(&self.cases).cloned());

@@ -57,7 +57,7 @@ pub fn read_text(path: &Path) -> Result<String, ReadError> {
 }
 
 /// Returns warnings if the encoding of a file had to be guessed, or if it has invisible characters.
-pub fn encoding_warnings(file: &Arc<Path>, decoded: &DecodedText) -> Vec<Diagnostic> {
+pub(crate) fn encoding_warnings(file: &Arc<Path>, decoded: &DecodedText) -> Vec<Diagnostic> {
     let latin_1 = decoded
         .latin_1_line
         .map(|line| (line, DecodedText::LATIN_1_WARNING.into()));
@@ -74,7 +74,7 @@ pub fn encoding_warnings(file: &Arc<Path>, decoded: &DecodedText) -> Vec<Diagnos
 }
 
 /// Adds the invisible character in the line of each error to its text, because such a line looks correct.
-pub fn name_invisible_characters(errors: &mut [Diagnostic]) {
+pub(crate) fn name_invisible_characters(errors: &mut [Diagnostic]) {
     let mut files: HashMap<Arc<Path>, Vec<Option<String>>> = HashMap::new();
     for error in errors {
         let (Origin::Line { file, line } | Origin::Directive { file, line, .. }) = &error.origin

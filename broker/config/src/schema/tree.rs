@@ -112,7 +112,7 @@ impl PartialEq for Value {
 }
 
 /// Returns the entries of a table sorted by key.
-pub fn sorted_by_key(entries: &[(String, Node)]) -> Vec<&(String, Node)> {
+pub(crate) fn sorted_by_key(entries: &[(String, Node)]) -> Vec<&(String, Node)> {
     let mut entries: Vec<_> = entries.iter().collect();
     entries.sort_unstable_by(|one, other| one.0.cmp(&other.0));
     entries
@@ -158,7 +158,7 @@ pub enum PathStep {
 
 impl PathStep {
     /// Parses a path such as `listeners.0.address`. Numbers become indices.
-    pub fn parse_path(dotted: &str) -> Vec<PathStep> {
+    pub(crate) fn parse_path(dotted: &str) -> Vec<PathStep> {
         let step = |part: &str| match part.parse() {
             Ok(index) => PathStep::Index(index),
             Err(_) => PathStep::Key(part.to_owned()),
@@ -188,7 +188,7 @@ impl Node {
     }
 
     /// Creates an empty table with the origin [`Origin::Default`].
-    pub fn empty_table() -> Node {
+    pub(crate) fn empty_table() -> Node {
         Node::from_value(Value::Table(Vec::new()))
     }
 
@@ -201,12 +201,12 @@ impl Node {
     }
 
     /// Returns the value at a path of keys, such as `tls.key`.
-    pub fn get_path(&self, dotted: &str) -> Option<&Node> {
+    pub(crate) fn get_path(&self, dotted: &str) -> Option<&Node> {
         dotted.split('.').try_fold(self, |node, key| node.get(key))
     }
 
     /// Whether this is an empty table.
-    pub fn is_empty_table(&self) -> bool {
+    pub(crate) fn is_empty_table(&self) -> bool {
         matches!(&self.value, Value::Table(entries) if entries.is_empty())
     }
 
@@ -287,7 +287,7 @@ impl Node {
 }
 
 /// Text that replaces secrets when a configuration is displayed.
-pub const MASK: &str = "(secret)";
+pub(crate) const MASK: &str = "(secret)";
 
 /// Secret text. It never appears in logs, errors or the output of `dunlin check`.
 #[derive(Clone, PartialEq, Eq)]

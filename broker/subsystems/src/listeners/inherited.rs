@@ -48,7 +48,7 @@ impl InheritedSockets {
     ///
     /// # Errors
     /// The socket cannot be used or bound. The error message names the fix.
-    pub fn listen(&self, settings: &ListenerSettings) -> Result<Socket, ListenerError> {
+    pub(crate) fn listen(&self, settings: &ListenerSettings) -> Result<Socket, ListenerError> {
         let mut handed = self.0.iter();
         let handed = handed.find(|(address, _)| is_same(address, &settings.address));
         if let Some((address, socket)) = handed {
@@ -64,7 +64,7 @@ impl InheritedSockets {
     }
 
     /// Warns about inherited sockets that no listener uses.
-    pub fn warn_unused(&self, is_used: impl Fn(&ListenAddress) -> bool) {
+    pub(crate) fn warn_unused(&self, is_used: impl Fn(&ListenAddress) -> bool) {
         for (address, _) in self.0.iter().filter(|(address, _)| !is_used(address)) {
             tracing::warn!(
                 address = address.to_string(),

@@ -125,13 +125,13 @@ impl Document {
     }
 
     /// Returns the document as nodes of cluster version 3 can read it.
-    pub fn without_generations(mut self) -> Self {
+    pub(crate) fn without_generations(mut self) -> Self {
         self.generations.clear();
         self
     }
 
     /// Returns the entries that turn `older` into this document. Deleted entries have an empty value.
-    pub fn entries_since(&self, older: &Document) -> Entries {
+    pub(crate) fn entries_since(&self, older: &Document) -> Entries {
         let mut entries = Entries::from([(HEAD_KEY.into(), to_json(&self.head))]);
         for (name, hash) in changes(&older.users, &self.users) {
             let hash = hash.cloned().unwrap_or_default();
@@ -152,7 +152,7 @@ impl Document {
     ///
     /// # Errors
     /// An entry is invalid or unknown.
-    pub fn from_entries(version: u64, entries: &Entries) -> Result<Self, DocumentError> {
+    pub(crate) fn from_entries(version: u64, entries: &Entries) -> Result<Self, DocumentError> {
         let mut document = Document {
             version,
             ..Document::default()

@@ -18,7 +18,7 @@ pub fn allow_large_pages(allow: bool) {
 ///
 /// The allocator normally keeps unused memory for later allocations. When the process exceeds its memory budget, the
 /// memory freed by dropping queues must not count any more.
-pub fn release_unused() {
+pub(crate) fn release_unused() {
     // SAFETY: `mi_collect` takes no pointer, can be called by any thread at any time, and only affects unused memory of
     // the calling thread's heap.
     unsafe { libmimalloc_sys::mi_collect(true) };
@@ -26,7 +26,7 @@ pub fn release_unused() {
 
 /// Returns memory to the system that has been unused for a while. Without this call, the allocator only does so during
 /// larger allocations, so an idle broker would keep the memory of its largest messages.
-pub fn release_expired() {
+pub(crate) fn release_expired() {
     // SAFETY: See `release_unused`.
     unsafe { libmimalloc_sys::mi_collect(false) };
 }

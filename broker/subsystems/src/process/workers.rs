@@ -42,7 +42,7 @@ pub struct Heartbeat(Arc<AtomicU64>);
 
 impl Heartbeat {
     /// Reports that the worker thread makes progress.
-    pub fn beat(&self) {
+    pub(crate) fn beat(&self) {
         self.0.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -97,7 +97,7 @@ impl Workers {
     }
 
     /// Assigns a connection to the next worker thread. Waits while that thread's queue is full.
-    pub async fn assign(&mut self, connection: NewConnection) {
+    pub(crate) async fn assign(&mut self, connection: NewConnection) {
         self.next = (self.next + 1) % self.senders.len();
         // Sending fails only at shutdown, and then closes the connection.
         let _ = self.senders[self.next].send(connection).await;
@@ -120,7 +120,7 @@ impl Workers {
     ///
     /// # Errors
     /// The worker's queue is full, or the worker has stopped.
-    pub fn try_assign(&self, number: usize, connection: NewConnection) -> io::Result<()> {
+    pub(crate) fn try_assign(&self, number: usize, connection: NewConnection) -> io::Result<()> {
         let sender = &self.senders[number % self.senders.len()];
         let sent = sender.try_send(connection);
         sent.map_err(|error| io::Error::other(error.to_string()))

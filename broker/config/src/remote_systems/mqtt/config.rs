@@ -177,7 +177,7 @@ impl BridgeConfig {
     /// Whether the bridge publishes its connection state. It does not if the topic of these
     /// messages contains wildcards: a will with such a topic would make the remote broker refuse
     /// the connection.
-    pub fn has_notifications(&self) -> bool {
+    pub(crate) fn has_notifications(&self) -> bool {
         let topic = self
             .notification_topic
             .as_ref()

@@ -112,7 +112,7 @@ section! {
 
 impl WebhookConfig {
     /// Masks the URL and the headers, including their templates.
-    pub fn mask_secrets(&mut self) {
+    pub(crate) fn mask_secrets(&mut self) {
         self.headers = self.headers.masked();
         self.header_templates = self.header_templates.masked();
         self.url = self.masked_url();
@@ -123,7 +123,7 @@ impl WebhookConfig {
 
     /// Returns the URL for display. The path and query are masked, because many services use URLs
     /// that contain secrets.
-    pub fn masked_url(&self) -> String {
+    pub(crate) fn masked_url(&self) -> String {
         let host = self.url.find("://").map_or(0, |at| at + 3);
         match self.url[host..].find(['/', '?', '#']) {
             Some(end) if self.url.len() > host + end + 1 => {
