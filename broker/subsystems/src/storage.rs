@@ -3,7 +3,7 @@
 pub mod error;
 pub mod restore;
 pub mod standby;
-mod version;
+pub mod version;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

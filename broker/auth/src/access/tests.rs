@@ -1,6 +1,7 @@
 mod authorizers;
 
 use std::{
+    any::Any,
     sync::{
         Mutex,
         atomic::{AtomicU64, Ordering},
@@ -9,11 +10,13 @@ use std::{
 };
 
 use super::*;
+use bytes::Bytes;
 use dunlin_codec::{Properties, Qos};
 use dunlin_topic::TopicName;
 
 use crate::{
-    Action, BoxFuture, EnhancedAuthentication, GrantedRules, Permission, PrincipalDetails,
+    Action, AuthOutcome, AuthenticatorOutcome, BoxFuture, Certificate, ConnectRequest, Denial,
+    EnhancedAuthentication, Grant, GrantedRules, PeerIdentity, Permission, PrincipalDetails,
 };
 
 /// Authenticator that decides by user name and records that it was called.

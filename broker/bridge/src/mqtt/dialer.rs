@@ -142,7 +142,7 @@ mod tests {
 
     #[test]
     fn errors_contain_no_password() {
-        let error = Address::parse("mqtt://ada:hunter2@far", 1883).err();
-        assert_eq!(error.as_deref(), Some("address \"far\" is not host:port"));
+        let error = Address::parse("mqtt://ada:hunter2@far", 1883).expect_err("a URL");
+        assert_eq!(error.to_string(), "address \"far\" is not host:port");
     }
 }

@@ -301,10 +301,12 @@ mod tests {
         let whole = file(6, &[(6, SESSION)]);
         let begin = MAGIC.len() + 8;
         for end in begin + 1..whole.len() {
-            let error = read(&whole[..end]).expect_err("truncated file");
+            let error = read(&whole[..end]).expect_err("truncated file").to_string();
             assert!(error.contains("at byte 23"), "{end}: {error}");
         }
-        let error = read(&file(3, &[])).expect_err("unsupported version");
+        let error = read(&file(3, &[]))
+            .expect_err("unsupported version")
+            .to_string();
         assert!(error.contains("version 3; start and stop"), "{error}");
         assert!(read(b"# mosquitto.conf").is_err());
     }

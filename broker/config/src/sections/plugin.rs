@@ -140,7 +140,8 @@ mod tests {
         let error = loaded.config.plugins[0]
             .config
             .resolve("config")
-            .expect_err("no variable");
+            .expect_err("no variable")
+            .to_string();
         assert!(
             error.starts_with("config.user.password: environment variable"),
             "{error}"

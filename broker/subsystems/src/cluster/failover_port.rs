@@ -35,7 +35,11 @@ mod tests {
     #[test]
     fn instances_use_only_the_ports_of_the_range() {
         let node = SocketAddr::from(([127, 0, 78, 83], 7883));
-        let port = |number| choose(node, number).map(|address| address.port());
+        let port = |number| {
+            choose(node, number)
+                .map(|address| address.port())
+                .map_err(|error| error.to_string())
+        };
         assert_eq!([port(0), port(1), port(16)], [Ok(7983), Ok(7984), Ok(7983)]);
         let bind = |port| UdpSocket::bind((node.ip(), port)).expect("a free port");
         let mut taken: Vec<_> = (7983..7998).map(bind).collect();

@@ -160,7 +160,11 @@ mod tests {
     fn messages_of_plugins_follow_the_current_limits() {
         let mut config = Config::default();
         let (requests, mut queued) = request_channel(&config);
-        let publish = |topic| requests.publish(topic, b"x", Qos::AtMostOnce, false);
+        let publish = |topic| {
+            requests
+                .publish(topic, b"x", Qos::AtMostOnce, false)
+                .map_err(|error| error.to_string())
+        };
         assert_eq!(publish("abc"), Ok(()));
         assert!(publish("$CONTROL/x").unwrap_err().contains("dunlin users"));
         config.limits.topic_length = 2;

@@ -106,8 +106,11 @@ fn key_set(wanted: &dunlin_config::KeySetConfig) -> Result<KeySetSettings, Plugi
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use dunlin_config::ByteSize;
     use dunlin_config::reference::rows;
+    use dunlin_config::schema::scalar::Scalar;
     use dunlin_plugins::Limits;
 
     /// The configuration repeats the ranges, because it is also built without the host.
@@ -125,16 +128,17 @@ mod tests {
         );
         for section in ["plugins", "connectors"] {
             let (min, max) = Limits::MEMORY_BYTES_RANGE;
-            let (min, max) = (ByteSize(min as u64), ByteSize(max as u64));
+            let [min, max] = [min, max].map(|bytes| ByteSize::format_amount(bytes as u64));
             assert_eq!(
                 bounds(&format!("{section}[].limits.memory")),
                 format!("from {min} to {max}")
             );
             let (min, max) = Limits::DEADLINE_RANGE;
-            let (min, max) = (min.as_millis(), max.as_secs_f64() / 60.0);
+            let [min, max] =
+                [min, max].map(|time| Duration::format_amount(time.as_millis() as u64));
             assert_eq!(
                 bounds(&format!("{section}[].limits.deadline")),
-                format!("from {min}ms to {max}m")
+                format!("from {min} to {max}")
             );
         }
     }

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use dunlin_codec::{PropertiesBuf, Property, Qos};
 use dunlin_plugins::{
-    BreakerState, BridgeMessage, BridgeOutput, FaultKind, MappedMessage, Plugin, parse_cases,
-    replay,
+    BreakerState, BridgeMessage, BridgeOutput, CallError, FaultKind, MappedMessage, Plugin,
+    parse_cases, replay,
 };
 
 use crate::common::{Guest, TestHost, as_bridge, bridge_answer, bridge_answer_at, fault_count};
@@ -30,7 +30,7 @@ fn copy(message: &BridgeMessage<'_>) -> MappedMessage {
     }
 }
 
-fn passes(places: impl IntoIterator<Item = usize>) -> Result<Vec<BridgeOutput>, String> {
+fn passes(places: impl IntoIterator<Item = usize>) -> Result<Vec<BridgeOutput>, CallError> {
     Ok(places.into_iter().map(BridgeOutput::Pass).collect())
 }
 

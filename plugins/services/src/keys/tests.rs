@@ -46,6 +46,7 @@ fn accepting(source: KeySource, algorithms: &[&str]) -> Result<KeySets, String> 
         algorithms,
         ..settings(source)
     }])
+    .map_err(|error| error.to_string())
 }
 
 fn verify(sets: &KeySets, token: &str) -> Result<String, TokenError> {

@@ -207,7 +207,9 @@ mod tests {
             ("169.254.169.254:80", "never allowed"),
             ("[::ffff:169.254.169.254]:80", "never allowed"),
         ] {
-            let error = Patterns::parse(&[pattern.to_owned()]).unwrap_err();
+            let error = Patterns::parse(&[pattern.to_owned()])
+                .unwrap_err()
+                .to_string();
             assert!(
                 error.contains(pattern) && error.contains(expected),
                 "{error}"
