@@ -22,7 +22,7 @@ pub(crate) mod address;
 pub(crate) mod checker;
 pub(crate) mod collection;
 pub(crate) mod declare;
-pub(crate) mod diagnostic;
+pub mod diagnostic;
 pub(crate) mod digest;
 pub(crate) mod freeform;
 pub(crate) mod key_reference;
