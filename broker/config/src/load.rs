@@ -91,12 +91,7 @@ pub fn load_mosquitto_conf(mosquitto_conf: PathBuf) -> Result<LoadedConfig, Inva
 /// # Errors
 /// All errors in the text.
 pub fn from_toml(text: &str) -> Result<LoadedConfig, InvalidConfig> {
-    let mut raw = RawConfig::default();
-    match file::parse(&Path::new("dunlin.toml").into(), text) {
-        Ok(root) => raw.root = root,
-        Err(error) => raw.errors.push(error),
-    }
-    finish(raw, &ConfigRequest::default(), FileChecks::Skipped)
+    finish(read_text(text), &ConfigRequest::default(), FileChecks::Skipped)
 }
 
 /// Parses the text of a mosquitto.conf.
@@ -267,6 +262,7 @@ fn read_raw(request: &ConfigRequest) -> RawConfig {
     match &request.source {
         ConfigSource::Defaults => {}
         ConfigSource::Mosquitto(path) => return mosquitto::read(path, &request.ports),
+        ConfigSource::Embedded(text) => return read_embedded(text),
         ConfigSource::Toml(path) => {
             match file::read(path, &mut raw.warnings) {
                 Ok(root) => raw.root = root,
@@ -282,6 +278,32 @@ fn read_raw(request: &ConfigRequest) -> RawConfig {
             let path = format!("listeners.{index}.address");
             set(&mut raw.root, &path, address, Origin::Argument("-p"));
         }
+    }
+    raw
+}
+
+fn read_text(text: &str) -> RawConfig {
+    let mut raw = RawConfig::default();
+    match file::parse(&Path::new("dunlin.toml").into(), text) {
+        Ok(root) => raw.root = root,
+        Err(error) => raw.errors.push(error),
+    }
+    raw
+}
+
+/// Reads the text of [`ConfigSource::Embedded`]. Its defaults let any number of brokers run side by side.
+fn read_embedded(text: &str) -> RawConfig {
+    let mut raw = read_text(text);
+    let has = |key| raw.root.get(key).is_some();
+    let admin = raw.root.get("admin");
+    let has_admin = admin.is_some_and(|admin| admin.get("address").is_some());
+    let defaults = [
+        (has("listeners"), "listeners.0.address", "127.0.0.1:0"),
+        (has_admin, "admin.address", "off"),
+        (has("store") || has("data_dir"), "store", "memory"),
+    ];
+    for (_, key, value) in defaults.into_iter().filter(|(is_set, ..)| !is_set) {
+        set(&mut raw.root, key, Value::Text(value.into()), Origin::Default);
     }
     raw
 }

@@ -33,7 +33,7 @@ impl ConfigRequest {
     /// and data directory.
     pub fn to_arguments(&self, config: &Config) -> String {
         let file = match &self.source {
-            ConfigSource::Defaults => None,
+            ConfigSource::Defaults | ConfigSource::Embedded(_) => None,
             ConfigSource::Toml(path) => Some(format!("--config {}", path.display())),
             ConfigSource::Mosquitto(path) => Some(format!("--mosquitto-conf {}", path.display())),
         };
@@ -65,13 +65,16 @@ pub enum ConfigSource {
     Toml(PathBuf),
     /// Mosquitto configuration file.
     Mosquitto(PathBuf),
+    /// TOML text of a broker inside another program. Unless the text says otherwise, this broker listens on a free
+    /// loopback port, has no admin address, and stores nothing on disk.
+    Embedded(String),
 }
 
 impl ConfigSource {
     /// Returns the path of the configuration file, if there is one.
     pub fn path(&self) -> Option<&Path> {
         match self {
-            ConfigSource::Defaults => None,
+            ConfigSource::Defaults | ConfigSource::Embedded(_) => None,
             ConfigSource::Toml(path) | ConfigSource::Mosquitto(path) => Some(path),
         }
     }

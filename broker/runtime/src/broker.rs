@@ -1,5 +1,6 @@
 //! Parts of a running broker.
 
+use std::net::SocketAddr;
 use std::rc::Rc;
 
 use dunlin_admin::{Admin, ReloadRequest};
@@ -24,7 +25,10 @@ pub struct Broker {
     pub loaded: LoadedConfig,
     /// `None` if the broker belongs to no cluster.
     pub failover: Option<Rc<Failover>>,
-    pub log: LogHandle,
+    /// Address of the admin server, if it listens.
+    pub admin_address: Option<SocketAddr>,
+    /// `None` if the broker is embedded in a program that has its own log.
+    pub log: Option<LogHandle>,
     pub clock: Clock,
     pub supervisor: Rc<Supervisor>,
     pub store_threads: StoreThreads,

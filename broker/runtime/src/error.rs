@@ -17,6 +17,7 @@ use dunlin_subsystems::wiring::ListenerError;
 
 /// Reason why a broker cannot start, refuses a reload, or has ended. The message is meant for operators.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum Error {
     #[error(transparent)]
     Config(#[from] InvalidConfig),
@@ -59,6 +60,11 @@ pub enum Error {
     StoreThreads(io::Error),
     #[error("cannot start the workers: {0}")]
     Workers(io::Error),
+    /// Nodes of a cluster start copies of their program for a failover.
+    #[error(
+        "an embedded broker cannot be a node of a cluster: remove `cluster.join` and use another `data_dir`, or run `dunlin`"
+    )]
+    EmbeddedInCluster,
     /// The node was removed from its cluster while it was running.
     #[error("{0}")]
     Removed(&'static str),

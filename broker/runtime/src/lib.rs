@@ -1,8 +1,34 @@
-//! Starts, reloads and stops a broker.
+//! Starts, reloads and stops a Dunlin broker.
+//!
+//! [`EmbeddedBroker`] runs a broker inside your test or program:
+//!
+//! ```
+//! use std::net::TcpStream;
+//!
+//! let broker = dunlin_runtime::EmbeddedBroker::start("workers = 1")?;
+//! // Any MQTT client can connect to this address.
+//! let connection = TcpStream::connect(broker.address())?;
+//! drop(connection);
+//! broker.stop();
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! [`run`] is `dunlin serve`: it also takes over the signals and the log of the process, and runs nodes of a cluster.
+//!
+//! ```text
+//!  serve  embedded                  the two ways to run a broker
+//!  main_loop                        waits for signals, changed files and requests of the API
+//!  start  reload  shutdown          the steps of a broker's life
+//!  broker                           the parts of a running broker
+//!  client_gate  fallback  file_watch  parent  error
+//! ```
+//!
+//! The parts themselves are in `dunlin-subsystems` and `dunlin-admin`. Start reading at `start`.
 
 mod broker;
 mod client_gate;
 mod error;
+mod embedded;
 mod fallback;
 mod file_watch;
 mod main_loop;
@@ -13,4 +39,5 @@ mod shutdown;
 mod start;
 
 pub use error::Error;
+pub use embedded::EmbeddedBroker;
 pub use serve::run;

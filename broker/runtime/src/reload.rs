@@ -6,6 +6,7 @@ use dunlin_subsystems::bridges;
 use dunlin_subsystems::listeners::ReviewCompletion;
 use dunlin_subsystems::managed_access::leftovers;
 use tokio::task::spawn_local;
+use dunlin_subsystems::logging::LogHandle;
 
 use crate::broker::{Broker, READY_STATUS};
 use crate::error::Error;
@@ -23,7 +24,7 @@ pub async fn reload(
 ) -> bool {
     broker.supervisor.notify_reloading();
     // Log rotation also sends SIGHUP, and needs the file to be reopened even if the reload fails.
-    broker.log.reopen();
+    broker.log.iter().for_each(LogHandle::reopen);
     let failover = broker.failover.as_ref().inspect(|it| it.reopen_logs());
     let configure_instances = failover.zip(wanted.as_ref().ok());
     let configure_instances = configure_instances.map(|(it, wanted)| it.stage_config(wanted));
@@ -37,7 +38,9 @@ pub async fn reload(
         fallback::save(accepted).await;
     }
     let outcome = outcome.map(|(loaded, reloaded)| {
-        broker.log.set_level(loaded.config.logging.level);
+        if let Some(log) = &broker.log {
+ log.set_level(loaded.config.logging.level);
+}
         report(&loaded, &reloaded);
         if let Some(configure) = configure_instances {
             configure();

@@ -9,7 +9,7 @@ use dunlin_subsystems::logging::{self, LogHandle};
 use dunlin_subsystems::process::machine;
 use dunlin_subsystems::process::signals::Signals;
 use dunlin_subsystems::process::supervisor::Supervisor;
-use dunlin_subsystems::{cluster, wiring};
+use dunlin_subsystems::{cluster, housekeeping, wiring};
 use tokio::runtime::{Builder, LocalOptions};
 
 use crate::error::Error;
@@ -78,11 +78,12 @@ fn run_broker(
         .map_err(Error::Runtime)?;
     runtime.block_on(async {
         let mut signals = Signals::new().map_err(Error::Signals)?;
+        tokio::task::spawn_local(housekeeping::enable_large_pages());
         let supervisor = Rc::new(Supervisor::from_env());
         let started = crate::start::start(
             request,
             initial,
-            log.clone(),
+            Some(log.clone()),
             supervisor.clone(),
             inherited,
             preload,

@@ -82,7 +82,7 @@ struct Core {
 pub async fn start(
     request: &ConfigRequest,
     initial: InitialConfig,
-    log: LogHandle,
+    log: Option<LogHandle>,
     supervisor: Rc<Supervisor>,
     inherited: InheritedSockets,
     preload: Preload,
@@ -96,7 +96,6 @@ pub async fn start(
     log_start(config);
     let startup = Rc::new(Startup::new(config));
     let address = open_admin(&loaded, startup.clone()).await?;
-    spawn_local(housekeeping::enable_large_pages());
     let report_wait = |wait| startup.set_stage(StartupStage::Waiting(wait));
     let preload = cluster::prepare_data_dir(&loaded, report_wait)
         .await?
@@ -239,6 +238,7 @@ pub async fn start(
         admin,
         loaded,
         failover,
+        admin_address: address,
         log,
         clock,
         supervisor,

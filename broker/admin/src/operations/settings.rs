@@ -27,7 +27,7 @@ async fn list(call: &Call) -> Answer<Configuration> {
     let next = dunlin_config::load(request);
     let settings = effective_settings(&in_force, next.as_ref().ok().map(|loaded| &loaded.config));
     let file = match &request.source {
-        ConfigSource::Defaults => None,
+        ConfigSource::Defaults | ConfigSource::Embedded(_) => None,
         ConfigSource::Toml(path) | ConfigSource::Mosquitto(path) => {
             Some(path.display().to_string())
         }

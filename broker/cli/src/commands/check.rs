@@ -72,7 +72,7 @@ fn has_no_options(request: &ConfigRequest) -> bool {
 
 fn heading(source: &ConfigSource) -> String {
     match source {
-        ConfigSource::Defaults => {
+        ConfigSource::Defaults | ConfigSource::Embedded(_) => {
             "No configuration file was given. Checking only defaults and environment \
              variables.\n"
                 .into()

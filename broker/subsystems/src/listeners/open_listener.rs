@@ -1,5 +1,7 @@
 //! Description of an open listener.
 
+use std::net::SocketAddr;
+
 /// Description of an open listener for display.
 #[derive(Clone, Debug)]
 pub struct OpenListener {
@@ -7,6 +9,8 @@ pub struct OpenListener {
     pub name: String,
     /// Address with the actual port, also if port 0 was configured.
     pub address: String,
+    /// `address` for programs; `None` for a unix socket.
+    pub socket: Option<SocketAddr>,
     /// Protocol of the listener: `mqtt`, `websockets` or `quic`.
     pub protocol: &'static str,
     /// Whether connections use TLS.

@@ -276,6 +276,10 @@ impl RunningListener {
         self.sockets.iter().map(move |socket| OpenListener {
             name: listener.label(),
             address: socket.settings.address.to_string(),
+            socket: match socket.settings.address {
+                dunlin_net::ListenAddress::Tcp(address) | dunlin_net::ListenAddress::Udp(address) => Some(address),
+                dunlin_net::ListenAddress::Unix { .. } => None,
+            },
             protocol: listener.protocol.as_str(),
             tls: listener.tls.is_some(),
             path: is_websocket.then(|| path.to_owned()),

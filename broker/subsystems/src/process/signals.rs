@@ -1,8 +1,10 @@
 //! Signals that reload the configuration or stop the broker.
 
 use std::io;
+use std::sync::Arc;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::Notify;
 
 /// Request that a signal makes to the broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,13 +15,19 @@ pub enum SignalRequest {
     Stop,
 }
 
-/// Signal handlers. SIGUSR1 and SIGUSR2 are ignored: scripts written for Mosquitto send them to save the database or to
-/// print subscriptions.
-pub struct Signals {
-    hangup: Signal,
-    interrupt: Signal,
-    terminate: Signal,
-    user_defined: [Signal; 2],
+/// Source of the requests to reload or stop.
+pub enum Signals {
+    /// Signal handlers of the process.
+    Process {
+        hangup: Signal,
+        interrupt: Signal,
+        terminate: Signal,
+        /// SIGUSR1 and SIGUSR2, which are ignored: scripts written for Mosquitto send them to save the database or to
+        /// print subscriptions.
+        user_defined: [Signal; 2],
+    },
+    /// Request to stop from the program that embeds the broker, which keeps the signals for itself.
+    Embedded(Arc<Notify>),
 }
 
 impl Signals {
@@ -28,7 +36,7 @@ impl Signals {
     /// # Errors
     /// The system refused to install a handler.
     pub fn new() -> io::Result<Self> {
-        Ok(Signals {
+        Ok(Signals::Process {
             hangup: signal(SignalKind::hangup())?,
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
@@ -41,12 +49,21 @@ impl Signals {
 
     /// Waits for SIGHUP, SIGINT or SIGTERM, and returns the corresponding request.
     pub async fn next(&mut self) -> SignalRequest {
-        let [user_defined1, user_defined2] = &mut self.user_defined;
+        let Signals::Process {
+            hangup,
+            interrupt,
+            terminate,
+            user_defined: [user_defined1, user_defined2],
+        } = self
+        else {
+            self.wait_for_stop().await;
+            return SignalRequest::Stop;
+        };
         loop {
             tokio::select! {
-                _ = self.hangup.recv() => return SignalRequest::Reload,
-                _ = self.interrupt.recv() => return SignalRequest::Stop,
-                _ = self.terminate.recv() => return SignalRequest::Stop,
+                _ = hangup.recv() => return SignalRequest::Reload,
+                _ = interrupt.recv() => return SignalRequest::Stop,
+                _ = terminate.recv() => return SignalRequest::Stop,
                 _ = user_defined1.recv() => {}
                 _ = user_defined2.recv() => {}
             }
@@ -58,9 +75,16 @@ impl Signals {
 
     /// Waits for SIGINT or SIGTERM.
     pub async fn wait_for_stop(&mut self) {
-        tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
+        match self {
+            Signals::Process {
+                interrupt,
+                terminate,
+                ..
+            } => tokio::select! {
+                _ = interrupt.recv() => {}
+                _ = terminate.recv() => {}
+            },
+            Signals::Embedded(stop) => stop.notified().await,
         }
     }
 }
