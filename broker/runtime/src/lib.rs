@@ -41,3 +41,7 @@ mod start;
 pub use error::Error;
 pub use embedded::EmbeddedBroker;
 pub use serve::run;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/guides/embedding.md")]
+struct Manual;

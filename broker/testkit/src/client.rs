@@ -26,6 +26,14 @@ pub trait Dial {
     fn dial(&self) -> TcpStream;
 }
 
+impl Dial for SocketAddr {
+    fn dial(&self) -> TcpStream {
+        let stream = TcpStream::connect(self).expect("the broker accepts");
+        stream.set_nodelay(true).expect("a socket");
+        stream
+    }
+}
+
 impl<T: Dial> Dial for Arc<T> {
     fn dial(&self) -> TcpStream {
         T::dial(self)

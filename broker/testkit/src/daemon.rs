@@ -259,6 +259,12 @@ impl Daemon {
     }
 }
 
+impl crate::client::Dial for Daemon {
+    fn dial(&self) -> TcpStream {
+        Daemon::dial(self)
+    }
+}
+
 impl Drop for Daemon {
     fn drop(&mut self) {
         // The process may have ended already.

@@ -1,24 +1,16 @@
-use std::io::{BufRead, BufReader};
-use std::net::{SocketAddr, TcpStream};
-use std::process::{Child, Command, Stdio};
-use std::sync::mpsc::{Receiver, channel};
+use std::net::TcpStream;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::thread;
-use std::time::Duration;
 
-use dunlin_testkit::Dial;
+use dunlin_runtime::EmbeddedBroker;
+use dunlin_testkit::{Dial, dial};
 use tempfile::TempDir;
-
-/// Time limit for the broker to start and log its address.
-const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Access rules for a broker with the setting `access.acl_file = "acl"`.
 const ACL: &str = "topic readwrite allowed\ntopic readwrite allowed/#\ntopic read readable\n";
 
-/// A running `dunlin` with one local listener. Dropping it kills the process.
+/// A broker in this process, with one local listener and a store on disk.
 pub struct Broker {
-    process: Child,
-    address: SocketAddr,
+    embedded: EmbeddedBroker,
     _directory: TempDir,
 }
 
@@ -43,75 +35,21 @@ impl Broker {
         } else {
             "workers = 2\n"
         };
+        let (acl, data) = (directory.path().join("acl"), directory.path().join("data"));
+        std::fs::write(&acl, ACL).expect("a file");
+        let settings = settings.replace("\"acl\"", &format!("{acl:?}"));
         let config = format!(
-            "{workers}admin.address = \"off\"\n{settings}\n\
-             [[listeners]]\naddress = \"127.0.0.1:0\"\n{listener}\n"
+            "{workers}data_dir = {data:?}\n{settings}\n[[listeners]]\naddress = \"127.0.0.1:0\"\n{listener}\n"
         );
-        let file = directory.path().join("dunlin.toml");
-        std::fs::write(&file, config).expect("a file");
-        std::fs::write(directory.path().join("acl"), ACL).expect("a file");
-        let mut process = Command::new(env!("CARGO_BIN_EXE_dunlin"))
-            .args(["serve", "--config"])
-            .arg(&file)
-            .current_dir(&directory)
-            .stderr(Stdio::piped())
-            .spawn()
-            .expect("a process");
-        let log = follow(&mut process);
-        let address = listening(&log);
         Broker {
-            process,
-            address,
+            embedded: EmbeddedBroker::start(&config).expect("the broker starts"),
             _directory: directory,
         }
-    }
-
-    /// Returns the process ID of the broker, to send signals.
-    pub fn process(&self) -> u32 {
-        self.process.id()
     }
 }
 
 impl Dial for Broker {
     fn dial(&self) -> TcpStream {
-        let stream = TcpStream::connect(self.address).expect("the broker accepts");
-        stream.set_nodelay(true).expect("a socket");
-        stream
-    }
-}
-
-impl Drop for Broker {
-    fn drop(&mut self) {
-        // The process may have ended already.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
-
-/// Reads the log until the process ends, to keep the broker from blocking on a full pipe.
-fn follow(process: &mut Child) -> Receiver<String> {
-    let log = BufReader::new(process.stderr.take().expect("it is piped"));
-    let (sender, receiver) = channel();
-    thread::spawn(move || {
-        for line in log.lines().map_while(Result::ok) {
-            // Ignore errors, because the receiver is dropped as soon as the broker's address is known.
-            let _ = sender.send(line);
-        }
-    });
-    receiver
-}
-
-fn listening(log: &Receiver<String>) -> SocketAddr {
-    let mut before = Vec::new();
-    loop {
-        let line = match log.recv_timeout(TIMEOUT) {
-            Ok(line) => line,
-            Err(error) => panic!("the broker does not listen ({error}): {before:#?}"),
-        };
-        let address = line.split_once("listening address=\"");
-        if let Some((address, _)) = address.and_then(|(_, rest)| rest.split_once('"')) {
-            return address.parse().expect("an address");
-        }
-        before.push(line);
+        dial(self.embedded.address())
     }
 }

@@ -2,10 +2,10 @@
 //! of MQTT 3.1.1.
 
 use std::num::NonZeroU32;
-use std::process::Command;
 
 use dunlin_codec::{Connect, Disconnect, Packet, Property, Qos, ReasonCode, Version};
-use dunlin_testkit::{BOTH, Client, fresh, properties};
+use dunlin_testkit::{BOTH, Client, Daemon, fresh, properties};
+use rustix::process::Signal;
 
 use crate::broker::Broker;
 
@@ -204,13 +204,10 @@ fn mqtt5_4_12_0_6_auth_requires_an_authentication_method() {
 #[test]
 fn mqtt_4_13_a_stopping_server_sends_disconnect() {
     for version in BOTH {
-        let broker = Broker::start("", "");
+        let broker = Daemon::with("");
         let mut client = Client::clean(&broker, version, "client");
         let mut other = Client::clean(&broker, version, "other");
-        let killed = Command::new("kill")
-            .args(["-TERM", &broker.process().to_string()])
-            .status();
-        assert!(killed.expect("the command").success());
+        broker.signal(Signal::TERM);
         client.expect_end(ReasonCode::ServerShuttingDown);
         other.expect_end(ReasonCode::ServerShuttingDown);
     }
