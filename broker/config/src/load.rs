@@ -91,7 +91,11 @@ pub fn load_mosquitto_conf(mosquitto_conf: PathBuf) -> Result<LoadedConfig, Inva
 /// # Errors
 /// All errors in the text.
 pub fn from_toml(text: &str) -> Result<LoadedConfig, InvalidConfig> {
-    finish(read_text(text), &ConfigRequest::default(), FileChecks::Skipped)
+    finish(
+        read_text(text),
+        &ConfigRequest::default(),
+        FileChecks::Skipped,
+    )
 }
 
 /// Parses the text of a mosquitto.conf.
@@ -303,7 +307,12 @@ fn read_embedded(text: &str) -> RawConfig {
         (has("store") || has("data_dir"), "store", "memory"),
     ];
     for (_, key, value) in defaults.into_iter().filter(|(is_set, ..)| !is_set) {
-        set(&mut raw.root, key, Value::Text(value.into()), Origin::Default);
+        set(
+            &mut raw.root,
+            key,
+            Value::Text(value.into()),
+            Origin::Default,
+        );
     }
     raw
 }

@@ -4,9 +4,9 @@ use dunlin_admin::{Admin, ReloadError, ReloadRequest, Reloaded};
 use dunlin_config::{AcceptedConfig, Config, LoadedConfig, SettingChange};
 use dunlin_subsystems::bridges;
 use dunlin_subsystems::listeners::ReviewCompletion;
+use dunlin_subsystems::logging::LogHandle;
 use dunlin_subsystems::managed_access::leftovers;
 use tokio::task::spawn_local;
-use dunlin_subsystems::logging::LogHandle;
 
 use crate::broker::{Broker, READY_STATUS};
 use crate::error::Error;
@@ -39,8 +39,8 @@ pub async fn reload(
     }
     let outcome = outcome.map(|(loaded, reloaded)| {
         if let Some(log) = &broker.log {
- log.set_level(loaded.config.logging.level);
-}
+            log.set_level(loaded.config.logging.level);
+        }
         report(&loaded, &reloaded);
         if let Some(configure) = configure_instances {
             configure();

@@ -31,9 +31,13 @@ fn brokers_without_settings_run_side_by_side_and_write_no_files() {
 #[test]
 fn stopping_disconnects_clients_and_closes_the_ports() {
     let broker = start("admin.address = \"127.0.0.1:0\"");
-    let (mqtt, admin) = (broker.address(), broker.admin_address().expect("an address"));
+    let (mqtt, admin) = (
+        broker.address(),
+        broker.admin_address().expect("an address"),
+    );
     let mut http = TcpStream::connect(admin).expect("a connection");
-    http.write_all(b"GET /readyz HTTP/1.0\r\n\r\n").expect("a request");
+    http.write_all(b"GET /readyz HTTP/1.0\r\n\r\n")
+        .expect("a request");
     let mut response = String::new();
     http.read_to_string(&mut response).expect("a response");
     assert!(response.contains(" 200 "), "{response}");
@@ -59,7 +63,8 @@ fn the_next_broker_finds_the_stored_messages() {
     first.stop();
 
     let second = start(&config);
-    let (mut subscriber, has_session) = Client::resuming(&second.address(), Version::Mqtt5, "subscriber");
+    let (mut subscriber, has_session) =
+        Client::resuming(&second.address(), Version::Mqtt5, "subscriber");
     assert!(has_session);
     subscriber.expect_message("topic", b"payload");
 }
@@ -71,7 +76,9 @@ fn errors_name_their_cause() {
     assert!(matches!(error, EmbedError::Config(_)), "{error}");
     assert!(error.to_string().contains("workers"), "{error}");
 
-    let error = refused("data_dir = \"unused\"\ncluster.join = [\"127.0.0.1:1\"]\ncluster.secret = \"0123456789abcdef0123456789abcdef\"");
+    let error = refused(
+        "data_dir = \"unused\"\ncluster.join = [\"127.0.0.1:1\"]\ncluster.secret = \"0123456789abcdef0123456789abcdef\"",
+    );
     assert!(matches!(error, EmbedError::Cluster), "{error}");
 
     let other = start("");

@@ -277,7 +277,8 @@ impl RunningListener {
             name: listener.label(),
             address: socket.settings.address.to_string(),
             socket: match socket.settings.address {
-                dunlin_net::ListenAddress::Tcp(address) | dunlin_net::ListenAddress::Udp(address) => Some(address),
+                dunlin_net::ListenAddress::Tcp(address)
+                | dunlin_net::ListenAddress::Udp(address) => Some(address),
                 dunlin_net::ListenAddress::Unix { .. } => None,
             },
             protocol: listener.protocol.as_str(),
