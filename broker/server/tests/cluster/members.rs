@@ -118,7 +118,17 @@ fn a_survivor_recreates_the_cluster_and_keeps_its_sessions() {
             .output();
         String::from_utf8(output.expect("it runs").stdout).expect("text")
     };
-    assert!(recover(&one, &[]).contains("Add --yes"));
+    let warning = recover(&one, &[]);
+    assert!(warning.contains("Add --yes"), "{warning}");
+    let others = warning
+        .lines()
+        .next()
+        .and_then(|line| line.split_once("data: "));
+    assert_eq!(
+        others.map(|(_, names)| names.split(", ").count()),
+        Some(2),
+        "{warning}"
+    );
     let said = recover(&one, &["--yes"]);
     let token = said
         .split("--token ")

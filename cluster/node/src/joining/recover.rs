@@ -31,7 +31,8 @@ pub fn other_members(directory: &Path) -> io::Result<Vec<NodeInfo>> {
     };
     let files = Directory::open(directory.join("log")).map_err(io::Error::other)?;
     let (_, restored) = restore(Arc::new(files), Options::default()).map_err(io::Error::other)?;
-    let members = restored.state.members().map(|member| member.node.clone());
+    let state = restored.into_committed_state().map_err(io::Error::other)?;
+    let members = state.members().map(|member| member.node.clone());
     Ok(members.filter(|node| node.id != identity.node()).collect())
 }
 

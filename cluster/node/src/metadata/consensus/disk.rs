@@ -7,8 +7,8 @@ use std::io;
 
 use dunlin_log::{Log, OpenError, Options, Urgency};
 use dunlin_meta::wire::{DecodeError, Reader, put_bytes};
-use dunlin_meta::{ClusterState, SnapshotDecoder};
-use raft::eraftpb::{Entry, HardState, SnapshotMetadata};
+use dunlin_meta::{ClusterState, Proposal, SnapshotDecoder};
+use raft::eraftpb::{Entry, EntryType, HardState, SnapshotMetadata};
 
 use super::entries::Entries;
 use super::message::{
@@ -51,6 +51,21 @@ impl Restored {
 
     pub fn is_empty(&self) -> bool {
         self.entries.snapshot_index() == 0 && self.entries.len() == 0
+    }
+
+    /// Returns the cluster state after all committed entries. `state` alone ends at the last snapshot.
+    pub fn into_committed_state(mut self) -> Result<ClusterState, DecodeError> {
+        let commit = self.entries.hard_state().commit;
+        for entry in self.entries.unapplied() {
+            let is_proposal = entry.get_entry_type() == EntryType::EntryNormal;
+            if entry.index <= commit && is_proposal && !entry.data.is_empty() {
+                // A refused proposal changes nothing, as on a running node.
+                let _ = self
+                    .state
+                    .apply(entry.index, Proposal::decode(&entry.data)?);
+            }
+        }
+        Ok(self.state)
     }
 
     fn read(&mut self, record: &[u8]) -> Result<(), DecodeError> {
