@@ -134,13 +134,21 @@ fn run(
 ) -> Result<(), Error> {
     let runtime = Builder::new_current_thread()
         .enable_all()
-        .build_local(LocalOptions::default()).map_err(Error::Runtime)?;
+        .build_local(LocalOptions::default())
+        .map_err(Error::Runtime)?;
     let read = FileWatch::new(&loaded);
     let initial = InitialConfig::from(loaded);
     initial.log_problems();
     runtime.block_on(async {
         let (supervisor, sockets) = (Rc::default(), InheritedSockets::default());
-        let broker = start::start(request, initial, None, supervisor, sockets, Preload::default());
+        let broker = start::start(
+            request,
+            initial,
+            None,
+            supervisor,
+            sockets,
+            Preload::default(),
+        );
         let broker = broker.await?;
         on_start(describe(&broker));
         main_loop::run(broker, request, &read, &mut signals, None).await

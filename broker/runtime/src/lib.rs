@@ -27,8 +27,8 @@
 
 mod broker;
 mod client_gate;
-mod error;
 mod embedded;
+mod error;
 mod fallback;
 mod file_watch;
 mod main_loop;
@@ -38,8 +38,8 @@ mod serve;
 mod shutdown;
 mod start;
 
-pub use error::Error;
 pub use embedded::EmbeddedBroker;
+pub use error::Error;
 pub use serve::run;
 
 #[cfg(doctest)]

@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use dunlin_codec::{Qos, ReasonCode, Version};
-use dunlin_runtime::{EmbedError, EmbeddedBroker};
+use dunlin_runtime::{EmbeddedBroker, Error};
 use dunlin_testkit::Client;
 use tempfile::TempDir;
 
@@ -73,17 +73,17 @@ fn the_next_broker_finds_the_stored_messages() {
 fn errors_name_their_cause() {
     let refused = |config: &str| EmbeddedBroker::start(config).expect_err("an error");
     let error = refused("wrokers = 1");
-    assert!(matches!(error, EmbedError::Config(_)), "{error}");
+    assert!(matches!(error, Error::Config(_)), "{error}");
     assert!(error.to_string().contains("workers"), "{error}");
 
     let error = refused(
         "data_dir = \"unused\"\ncluster.join = [\"127.0.0.1:1\"]\ncluster.secret = \"0123456789abcdef0123456789abcdef\"",
     );
-    assert!(matches!(error, EmbedError::Cluster), "{error}");
+    assert!(matches!(error, Error::EmbeddedInCluster), "{error}");
 
     let other = start("");
     let address = other.address().to_string();
     let error = refused(&format!("[[listeners]]\naddress = \"{address}\""));
-    assert!(matches!(error, EmbedError::Start(_)), "{error}");
+    assert!(matches!(error, Error::Listener(_)), "{error}");
     assert!(error.to_string().contains(&address), "{error}");
 }
