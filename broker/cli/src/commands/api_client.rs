@@ -6,13 +6,15 @@ use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use dunlin_api::Error;
 use dunlin_config::{
     AdminConfig, AdminToken, Config, ConfigRequest, ConfigSource, Diagnostic, INSTALLED_CONFIG,
     InvalidConfig, Secret, StoreKind,
 };
 use dunlin_subsystems::{local_nodes, local_token};
 use dunlin_text::percent::encode;
-use serde_json::Value;
+use serde::Deserialize;
+use serde_json::{Value, json};
 
 use crate::arguments::{ApiOptions, CONFIG_VARIABLE};
 use crate::commands::api_connection::{self, ApiConnection};
@@ -22,6 +24,8 @@ use crate::commands::credentials::Credentials;
 const STREAM_PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum size of a response in bytes.
 const RESPONSE_BYTES_MAX: u64 = 256 * 1024 * 1024;
+/// Maximum number of entries that the API returns for one request.
+const PAGE_MAX: usize = 1000;
 
 /// Client for the HTTP API of a broker, with its address and credentials.
 pub struct ApiClient {
@@ -29,12 +33,6 @@ pub struct ApiClient {
     credentials: Credentials,
     /// Whether the broker has answered a request of this client.
     has_answered: Cell<bool>,
-}
-
-/// Server-sent event of the HTTP API.
-pub struct Event {
-    pub name: String,
-    pub data: Value,
 }
 
 /// Rules for finding a broker without `--admin`.
@@ -181,6 +179,37 @@ impl ApiClient {
         self.request("GET", path, None)
     }
 
+    /// Requests pages of `path` until there are no more or `limit` entries have arrived. Returns the last page, with
+    /// the entries of all pages in its field `list`.
+    ///
+    /// # Errors
+    /// The broker cannot be reached or returned an error.
+    pub fn pages(
+        &self,
+        path: &str,
+        parameters: &[(&str, Option<&str>)],
+        list: &str,
+        limit: usize,
+    ) -> Result<Value, String> {
+        let (mut entries, mut page) = (Vec::new(), Value::Null);
+        while entries.len() < limit {
+            let count = (limit - entries.len()).min(PAGE_MAX).to_string();
+            let paging = [("limit", Some(&*count)), ("after", page["next"].as_str())];
+            let version = page.get("version").cloned();
+            page = self.get(&with_query(path, &[parameters, &paging].concat()))?;
+            // With the version of the first page, `--if-version` also detects changes between two pages.
+            if let Some(version) = version {
+                page["version"] = version;
+            }
+            entries.extend(page[list].as_array().into_iter().flatten().cloned());
+            if page["next"].is_null() {
+                break;
+            }
+        }
+        page[list] = entries.into();
+        Ok(page)
+    }
+
     pub fn post(&self, path: &str) -> Result<Value, String> {
         self.request("POST", path, None)
     }
@@ -191,10 +220,7 @@ impl ApiClient {
     /// The broker cannot be reached or returned an error.
     pub fn request(&self, method: &str, path: &str, body: Option<&Value>) -> Result<Value, String> {
         let (_, answer) = self.fetch(method, path, body)?;
-        match answer["error"].as_str() {
-            Some(error) => Err(error.to_owned()),
-            None => Ok(answer),
-        }
+        error_of(&answer).map_or(Ok(answer), Err)
     }
 
     /// Deletes the resource at `path` below `/api/v1/`. Returns whether it existed.
@@ -203,9 +229,9 @@ impl ApiClient {
     /// The broker cannot be reached or returned an error.
     pub fn delete(&self, path: &str) -> Result<bool, String> {
         let (status, answer) = self.fetch("DELETE", path, None)?;
-        match answer["error"].as_str() {
+        match error_of(&answer) {
             Some(_) if status.contains(" 404") => Ok(false),
-            Some(error) => Err(error.to_owned()),
+            Some(error) => Err(error),
             None => Ok(true),
         }
     }
@@ -231,21 +257,20 @@ impl ApiClient {
     }
 
     /// Returns the server-sent events of a path below `/api/v1/`, until the broker closes the
-    /// stream.
+    /// stream. Each one is an object with the fields `event` and `data`.
     ///
     /// # Errors
     /// The broker cannot be reached or returned an error.
     pub fn events(
         &self,
         path: &str,
-    ) -> Result<impl Iterator<Item = Result<Event, String>>, String> {
+    ) -> Result<impl Iterator<Item = Result<Value, String>>, String> {
         let (status, mut answer) = self.send("GET", path, None)?;
         if !status.contains(" 200") {
             let mut text = String::new();
             // A truncated response is good enough for an error message.
             let _ = answer.take(RESPONSE_BYTES_MAX).read_to_string(&mut text);
-            let error_body: Value = serde_json::from_str(&text).unwrap_or_default();
-            let error = error_body["error"].as_str().map(str::to_owned);
+            let error = error_of(&serde_json::from_str(&text).unwrap_or_default());
             return Err(error.unwrap_or_else(|| self.unexpected_response(&status, &text)));
         }
         let mut name = String::new();
@@ -258,9 +283,9 @@ impl ApiClient {
             if let Some(event) = line.strip_prefix("event: ") {
                 name = event.to_owned();
             }
-            let data = serde_json::from_str(line.strip_prefix("data: ")?).ok()?;
+            let data: Value = serde_json::from_str(line.strip_prefix("data: ")?).ok()?;
             let name = std::mem::take(&mut name);
-            Some(Ok(Event { name, data }))
+            Some(Ok(json!({ "event": name, "data": data })))
         }))
     }
 
@@ -354,6 +379,11 @@ impl ApiClient {
             format!("{address} is not a Dunlin broker: unexpected response {status:?}")
         }
     }
+}
+
+/// Returns the message in a response, if it is an error.
+fn error_of(answer: &Value) -> Option<String> {
+    Some(Error::deserialize(answer).ok()?.error)
 }
 
 /// Returns the default address, or that of another node on this machine if only that one answers.

@@ -2,18 +2,17 @@
 
 mod remove;
 
-use std::fmt::Write as _;
 use std::time::SystemTime;
 
+use dunlin_api::cluster::{Cluster, Member, Node, Nodes, Token};
 use dunlin_config::{Config, ConfigSource};
 use dunlin_subsystems::cluster::{init, recover};
 use dunlin_text::percent::encode;
 use dunlin_text::timestamps::unix_seconds;
-use serde_json::Value;
 
 use crate::arguments::{ClusterCommand, ServeOptions};
 use crate::commands::api_client::{ApiClient, installed_config};
-use crate::commands::output::print;
+use crate::commands::output::{cell, parse, print, show};
 use crate::commands::owner::become_owner;
 use crate::commands::table::format_table;
 
@@ -42,11 +41,7 @@ pub fn cluster(command: ClusterCommand) -> Result<(), String> {
         }
         ClusterCommand::Status(api) => {
             let status = ApiClient::despite_invalid_config(&api)?.get("cluster")?;
-            if api.json {
-                format!("{status}\n")
-            } else {
-                describe(&status)
-            }
+            return show(&api, &status, describe);
         }
         ClusterCommand::Token { token_options, api } => {
             // Nodes of version 0.1.0 do not support the parameter `nodes`.
@@ -54,8 +49,8 @@ pub fn cluster(command: ClusterCommand) -> Result<(), String> {
                 1 => "cluster/token".into(),
                 nodes => format!("cluster/token?nodes={nodes}"),
             };
-            let answer = ApiClient::new(&api)?.post(&path)?;
-            format!("{}\n", answer["token"].as_str().unwrap_or_default())
+            let Token { token } = parse(&ApiClient::new(&api)?.post(&path)?)?;
+            token + "\n"
         }
         ClusterCommand::Remove {
             nodes,
@@ -108,22 +103,16 @@ fn config_of_stopped_broker(options: ServeOptions) -> Result<(Config, String), S
 
 /// Makes each node with more clients than average redirect the surplus to other nodes.
 fn rebalance(api: &ApiClient) -> Result<String, String> {
-    let status = api.get("nodes")?;
-    let nodes = status["nodes"].as_array().into_iter().flatten();
-    let ready: Vec<_> = nodes.filter(|node| node["state"] == "ready").collect();
-    let clients = |node: &Value| node["clients"].as_u64().unwrap_or(0);
-    let all: u64 = ready.iter().map(|node| clients(node)).sum();
-    let average = all.div_ceil(ready.len().max(1) as u64);
+    let Nodes { mut nodes, .. } = parse(&api.get("nodes")?)?;
+    nodes.retain(|node| node.state == "ready");
+    let clients = |node: &Node| node.clients.unwrap_or(0);
+    let all: usize = nodes.iter().map(clients).sum();
+    let average = all.div_ceil(nodes.len().max(1));
     let mut output = String::new();
-    for node in ready.iter().filter(|node| clients(node) > average) {
-        let (name, surplus) = (
-            node["name"].as_str().unwrap_or_default(),
-            clients(node) - average,
-        );
-        let path = format!("nodes/{}/shed/{surplus}", encode(name));
-        api.post(&path)?;
-        // Writing to a String cannot fail.
-        let _ = writeln!(output, "{name} redirects {surplus} clients to other nodes");
+    for node in nodes.iter().filter(|node| clients(node) > average) {
+        let (name, surplus) = (&node.name, clients(node) - average);
+        api.post(&format!("nodes/{}/shed/{surplus}", encode(name)))?;
+        output += &format!("{name} redirects {surplus} clients to other nodes\n");
     }
     Ok(if output.is_empty() {
         "All nodes have a similar number of clients.\n".into()
@@ -132,34 +121,25 @@ fn rebalance(api: &ApiClient) -> Result<String, String> {
     })
 }
 
-fn describe(status: &Value) -> String {
-    let node = |node: &Value| {
-        let text = |key: &str| node[key].as_str().unwrap_or_default().to_owned();
-        let number = |key: &str| node[key].as_u64().map_or("-".into(), |n| n.to_string());
-        let role = match node["leader"].as_bool() {
-            Some(true) => "leader".into(),
-            _ => text("role"),
-        };
-        let trip = node["round_trip_us"].as_u64();
-        let address = node["addresses"][0].as_str().unwrap_or_default();
-        let version = match (node["version"].as_str(), node["commit"].as_str()) {
+fn describe(status: Cluster) -> String {
+    let row = |node: &Member| {
+        let version = match (&node.version, &node.commit) {
             (Some(number), Some(commit)) => format!("{number} ({commit})"),
-            (number, _) => number.unwrap_or("unknown").into(),
+            (number, _) => number.as_deref().unwrap_or("unknown").into(),
         };
         [
-            text("name"),
-            text("status"),
-            role,
-            number("applied"),
-            number("filters"),
-            trip.map_or("-".into(), |us| format!("{us} us")),
-            node["copy"].as_str().unwrap_or("-").into(),
-            address.into(),
+            node.name.clone(),
+            node.status.clone(),
+            if node.leader { "leader" } else { &node.role }.into(),
+            cell(node.applied),
+            cell(node.filters),
+            cell(node.round_trip_us.map(|us| format!("{us} us"))),
+            node.copy.as_deref().unwrap_or("-").into(),
+            node.addresses.first().cloned().unwrap_or_default(),
             version,
         ]
     };
-    let nodes = status["nodes"].as_array().into_iter().flatten();
-    let rows: Vec<_> = nodes.map(node).collect();
+    let rows: Vec<_> = status.nodes.iter().map(row).collect();
     let titles = [
         "NODE",
         "STATUS",
@@ -171,47 +151,37 @@ fn describe(status: &Value) -> String {
         "ADDRESS",
         "VERSION",
     ];
-    let (voters, term) = (&status["voters"], &status["term"]);
-    let plural = if *voters == 1 { "" } else { "s" };
+    let (voters, term) = (status.voters, status.term);
+    let plural = if voters == 1 { "" } else { "s" };
     let mut output = format!(
         "{}{voters} voter{plural}, term {term}\n",
         format_table(titles, &rows)
     );
-    if rows.iter().all(|row| row[2] != "leader") {
+    if !status.nodes.iter().any(|node| node.leader) {
         output += "No leader: clients cannot connect until a majority of the voters is online\n";
     }
-    if let Some(end) = status["overlap_ends_at"].as_u64() {
+    if let Some(end) = status.overlap_ends_at {
         let now = unix_seconds(SystemTime::now()) as u64;
         let hours = end.saturating_sub(now).div_ceil(3_600);
-        // Writing to a String cannot fail.
-        let _ = writeln!(
-            output,
-            "Certificate authority rotation in progress: offline nodes must return within {hours} h"
+        output += &format!(
+            "Certificate authority rotation in progress: offline nodes must return within {hours} h\n"
         );
     }
-    let nodes = status["nodes"].as_array().into_iter().flatten();
-    for node in nodes.filter(|node| node["error"].is_string()) {
-        let (name, error) = (&node["name"], &node["error"]);
-        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let _ = writeln!(output, "No link to {}: {}", text(name), text(error));
+    for node in &status.nodes {
+        if let Some(error) = &node.error {
+            output += &format!("No link to {}: {error}\n", node.name);
+        }
     }
-    let nodes = status["nodes"].as_array().into_iter().flatten();
-    for node in nodes.filter(|node| node["status"] == "unready") {
-        let text = |key: &str| node[key].as_str().unwrap_or_default();
-        let _ = writeln!(
-            output,
-            "{} is not ready: {}",
-            text("name"),
-            text("unready_reason")
-        );
+    for node in status.nodes.iter().filter(|node| node.status == "unready") {
+        let reason = node.unready_reason.as_deref().unwrap_or_default();
+        output += &format!("{} is not ready: {reason}\n", node.name);
     }
-    if status["on_one_host"] == true {
+    if status.on_one_host {
         output +=
             "Note: all nodes run on one machine, so replicas do not protect against its loss\n";
     }
-    let problems = status["troubles"].as_array().into_iter().flatten();
-    for problem in problems.filter_map(Value::as_str) {
-        let _ = writeln!(output, "Problem: {problem}");
+    for problem in status.troubles {
+        output += &format!("Problem: {problem}\n");
     }
     output
 }

@@ -1,9 +1,11 @@
 //! `dunlin drops`: lists refused logins and refused or dropped messages.
 
+use dunlin_api::messages::Drops;
+
 use crate::arguments::{ApiOptions, DropFilter};
 use crate::commands::api_client::{ApiClient, with_query};
 use crate::commands::live::time_of_day;
-use crate::commands::output::{cell, missing_nodes, name_cell, print, topic_cell};
+use crate::commands::output::{cell, missing_nodes, name_cell, show, topic_cell};
 use crate::commands::table::format_table;
 
 /// Runs `dunlin drops`. Prints one line per reason, with the time of its latest occurrence.
@@ -18,21 +20,21 @@ pub fn drops(options: &ApiOptions, filter: &DropFilter) -> Result<(), String> {
         ("limit", filter.limit.as_deref()),
     ];
     let answer = ApiClient::new(options)?.get(&with_query("drops", &parameters))?;
-    if options.json {
-        return print(&format!("{answer}\n"));
-    }
-    let drops = answer["drops"].as_array().into_iter().flatten();
-    let rows = drops.map(|drop| {
+    show(options, &answer, |answer| describe(answer, filter))
+}
+
+fn describe(answer: Drops, filter: &DropFilter) -> String {
+    let rows = answer.drops.into_iter().map(|drop| {
         [
-            time_of_day(&drop["at"]),
-            name_cell(&drop["client_id"]),
-            topic_cell(&drop["topic"]),
-            cell(&drop["count"]),
-            cell(&drop["reason"]),
-            name_cell(&drop["user"]),
-            cell(&drop["address"]),
-            cell(&drop["node"]),
-            cell(&drop["text"]),
+            time_of_day(drop.at),
+            name_cell(drop.client_id),
+            topic_cell(drop.topic),
+            cell(drop.count),
+            cell(drop.reason),
+            name_cell(drop.user),
+            cell(drop.address),
+            cell(drop.node),
+            cell(drop.text),
         ]
     });
     let rows: Vec<_> = rows.collect();
@@ -47,13 +49,13 @@ pub fn drops(options: &ApiOptions, filter: &DropFilter) -> Result<(), String> {
         "Nothing was dropped or refused.\n".to_owned()
     };
     let shown = rows.len() as u64;
-    if let Some(total) = answer["total"].as_u64().filter(|total| *total > shown) {
+    if let Some(total) = answer.total.filter(|total| *total > shown) {
         out += &format!(
             "{shown} of {total} shown; use --limit to show more, or --client and --reason to filter\n"
         );
     }
-    if let Some(omitted @ 1..) = answer["omitted"].as_u64() {
+    if let omitted @ 1.. = answer.omitted {
         out += &format!("The list is full: {omitted} occurrences are not listed.\n");
     }
-    print(&(out + &missing_nodes(&answer)))
+    out + &missing_nodes("response", &answer.missing)
 }

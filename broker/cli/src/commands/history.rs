@@ -2,12 +2,12 @@
 
 use std::time::SystemTime;
 
+use dunlin_api::history::{Alarm, Alarms, History};
 use dunlin_text::timestamps::{format_utc, unix_millis};
-use serde_json::Value;
 
 use crate::arguments::ApiOptions;
 use crate::commands::api_client::{ApiClient, with_query};
-use crate::commands::output::{cell, print, unmeasured_delay};
+use crate::commands::output::{cell, missing_nodes, names, show, unmeasured_delay};
 use crate::commands::table::format_table;
 
 /// Runs `dunlin alarms`. Lists active alarms, followed by cleared ones unless `is_active_only` is set.
@@ -21,24 +21,22 @@ pub fn alarms(options: &ApiOptions, is_active_only: bool, limit: u16) -> Result<
         ("limit", Some(limit.as_str())),
     ];
     let answer = ApiClient::new(options)?.get(&with_query("alarms", &parameters))?;
-    if options.json {
-        return print(&format!("{answer}\n"));
-    }
+    show(options, &answer, describe_alarms)
+}
+
+fn describe_alarms(answer: Alarms) -> String {
     let now = unix_millis(SystemTime::now());
-    let row = |alarm: &Value| {
-        let (start, end) = (
-            alarm["raised_at"].as_u64().unwrap_or(now),
-            alarm["cleared_at"].as_u64(),
-        );
+    let row = |Alarm { summary: alarm, .. }| {
+        let (start, end) = (alarm.raised_at, alarm.cleared_at);
         [
             if end.is_some() { "cleared" } else { "active" }.to_owned(),
             format_utc(start),
             duration(end.unwrap_or(now).saturating_sub(start) / 1000),
-            names(&alarm["nodes"]),
-            cell(&alarm["title"]),
+            names(&alarm.nodes),
+            cell(alarm.title),
         ]
     };
-    let rows: Vec<_> = entries(&answer["alarms"]).map(row).collect();
+    let rows: Vec<_> = answer.alarms.into_iter().map(row).collect();
     let mut output = if rows.is_empty() {
         "No alarms.\n".to_owned()
     } else {
@@ -47,11 +45,11 @@ pub fn alarms(options: &ApiOptions, is_active_only: bool, limit: u16) -> Result<
             &rows,
         )
     };
-    if answer["total"] != rows.len() {
-        let (shown, total) = (rows.len(), &answer["total"]);
+    if answer.total != rows.len() {
+        let (shown, total) = (rows.len(), answer.total);
         output += &format!("{shown} of {total} shown; use --limit to show more\n");
     }
-    print(&(output + &missing(&answer)))
+    output + &missing_nodes("current data", &answer.missing)
 }
 
 /// Runs `dunlin history`. Prints one line for each step of the range that has data, followed by the outages of nodes.
@@ -60,63 +58,34 @@ pub fn alarms(options: &ApiOptions, is_active_only: bool, limit: u16) -> Result<
 /// The broker cannot be reached or returned an error.
 pub fn history(options: &ApiOptions, range: &str) -> Result<(), String> {
     let answer = ApiClient::new(options)?.get(&with_query("history", &[("range", Some(range))]))?;
-    if options.json {
-        return print(&format!("{answer}\n"));
-    }
-    let number = |value: &Value| value.as_u64().unwrap_or(0);
-    let (from_at, step_ms) = (
-        number(&answer["from_at"]),
-        number(&answer["step_seconds"]) * 1000,
-    );
-    let steps = entries(&answer["clients"]).enumerate();
-    let rows = steps
-        .filter(|(_, clients)| !clients.is_null())
-        .map(|(step, _)| {
-            let value = |name: &str, decimals: usize| {
-                let value = answer[name][step].as_f64();
-                value.map_or("-".to_owned(), |value| format!("{value:.decimals$}"))
-            };
-            let delay = |name: &str| {
-                let unmeasured = answer[name][step].as_f64().and_then(unmeasured_delay);
-                unmeasured.unwrap_or_else(|| value(name, 2))
-            };
-            [
-                format_utc(from_at + step as u64 * step_ms),
-                value("in", 0),
-                value("out", 0),
-                value("clients", 0),
-                delay("p50_ms"),
-                delay("p99_ms"),
-            ]
-        });
+    show(options, &answer, describe_history)
+}
+
+fn describe_history(answer: History) -> String {
+    let steps = (0..answer.clients.len()).filter(|step| answer.clients[*step].is_some());
+    let rows = steps.map(|step| {
+        let value = |column: &[Option<f64>]| column.get(step).copied().flatten();
+        let count = |column| cell(value(column).map(|count| format!("{count:.0}")));
+        let milliseconds = |ms| unmeasured_delay(ms).unwrap_or_else(|| format!("{ms:.2}"));
+        [
+            format_utc(answer.from_at + step as u64 * answer.step_seconds * 1000),
+            count(&answer.r#in),
+            count(&answer.out),
+            count(&answer.clients),
+            cell(value(&answer.p50_ms).map(milliseconds)),
+            cell(value(&answer.p99_ms).map(milliseconds)),
+        ]
+    });
     let titles = ["TIME (UTC)", "IN/S", "OUT/S", "CLIENTS", "P50 MS", "P99 MS"];
     let mut output = format_table(titles, &rows.collect::<Vec<_>>());
-    for outage in entries(&answer["outages"]) {
-        let (node, start) = (
-            cell(&outage["node"]),
-            format_utc(number(&outage["from_at"])),
-        );
-        output += &match outage["until_at"].as_u64() {
+    for outage in answer.outages {
+        let (node, start) = (cell(outage.node), format_utc(outage.from_at));
+        output += &match outage.until_at {
             Some(end) => format!("Outage of {node} from {start} to {}.\n", format_utc(end)),
             None => format!("Outage of {node} since {start}.\n"),
         };
     }
-    print(&(output + &missing(&answer)))
-}
-
-fn entries(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
-}
-
-fn names(list: &Value) -> String {
-    entries(list).map(cell).collect::<Vec<_>>().join(", ")
-}
-
-fn missing(answer: &Value) -> String {
-    match names(&answer["missing"]).as_str() {
-        "" => String::new(),
-        names => format!("No current data from {names}.\n"),
-    }
+    output + &missing_nodes("current data", &answer.missing)
 }
 
 fn duration(seconds: u64) -> String {

@@ -1,11 +1,13 @@
 //! `dunlin explain` and `trace`: live views and diagnostics of a running broker.
 
+use dunlin_api::explain::Explanation;
+use dunlin_api::messages::{Packet, Payload, TraceEvent};
 use dunlin_text::printable::printable;
-use serde_json::Value;
+use serde::de::DeserializeOwned;
 
 use crate::arguments::{ApiOptions, ExplainQuestion, TraceTarget};
-use crate::commands::api_client::{ApiClient, Event, with_query};
-use crate::commands::output::{cell, missing_nodes, print};
+use crate::commands::api_client::{ApiClient, with_query};
+use crate::commands::output::{cell, missing_nodes, print, show};
 
 /// Runs `dunlin explain`. Prints one line per check, and the lines of the ACL file around a rule
 /// that decides.
@@ -27,39 +29,32 @@ pub fn explain(options: &ApiOptions, question: &ExplainQuestion) -> Result<(), S
         ("listener", question.listener.as_deref()),
     ];
     let answer = ApiClient::new(options)?.get(&with_query("explain", &parameters))?;
-    if options.json {
-        return print(&format!("{answer}\n"));
-    }
+    show(options, &answer, describe_explanation)
+}
+
+fn describe_explanation(answer: Explanation) -> String {
     let mut output = String::new();
     let mut is_stopped = false;
-    for step in answer["steps"].as_array().into_iter().flatten() {
+    for step in answer.steps {
         if is_stopped {
-            output += &format!("-     {}: not reached\n", cell(&step["title"]));
+            output += &format!("-     {}: not reached\n", cell(step.title));
             continue;
         }
-        is_stopped = step["passed"] != true;
-        let mark = match (is_stopped, step["warning"] == true) {
+        is_stopped = !step.passed;
+        let mark = match (is_stopped, step.warning) {
             (true, _) => "STOP",
-            (false, true) => "WARN",
-            (false, false) => "ok  ",
+            (false, Some(true)) => "WARN",
+            (false, _) => "ok  ",
         };
-        output += &format!(
-            "{mark}  {}: {}\n",
-            cell(&step["title"]),
-            cell(&step["text"])
-        );
-        let excerpt = &step["excerpt"];
-        let lines = excerpt["lines"].as_array().into_iter().flatten();
-        for (number, line) in (excerpt["from"].as_u64().unwrap_or(1)..).zip(lines) {
-            let arrow = if excerpt["line"] == number { ">" } else { " " };
-            output += &format!(
-                "      {arrow} {}:{number}  {}\n",
-                cell(&excerpt["file"]),
-                cell(line)
-            );
+        output += &format!("{mark}  {}: {}\n", cell(step.title), cell(step.text));
+        let excerpt = step.excerpt.unwrap_or_default();
+        let file = cell(excerpt.file);
+        for (number, line) in (excerpt.from..).zip(excerpt.lines) {
+            let arrow = if excerpt.line == number { ">" } else { " " };
+            output += &format!("      {arrow} {file}:{number}  {}\n", cell(line));
         }
     }
-    print(&(output + &missing_nodes(&answer)))
+    output + &missing_nodes("response", &answer.missing.unwrap_or_default())
 }
 
 /// Runs `dunlin trace`. Prints one line per packet.
@@ -72,83 +67,60 @@ pub fn trace(options: &ApiOptions, target: &TraceTarget) -> Result<(), String> {
         ("topic", target.topic.as_deref()),
         ("payloads", target.payloads.then_some("true")),
     ];
-    follow(
-        &ApiClient::new(options)?,
-        &with_query("trace", &parameters),
-        options.json,
-        |event| {
-            let packet = &event.data;
-            if event.name == "missed" {
-                return Ok(Some(format!(
-                    "{} packets skipped, output too slow\n",
-                    packet["packets"]
-                )));
-            }
-            let arrow = if packet["direction"] == "in" {
-                "->"
-            } else {
-                "<-"
-            };
-            let (time, client) = (time_of_day(&packet["at"]), cell(&packet["client_id"]));
-            let mut line = format!("{time} {client} {arrow} {}", cell(&packet["packet"]));
-            for (name, key) in [
-                ("id", "packet_id"),
-                ("QoS", "qos"),
-                ("topic", "topic"),
-                ("bytes", "bytes"),
-            ] {
-                if !packet[key].is_null() {
-                    line += &format!("  {name} {}", cell(&packet[key]));
-                }
-            }
-            if packet["note"].is_string() {
-                line += &format!("  {}", cell(&packet["note"]));
-            }
-            Ok(Some(
-                format!("{line}  {}\n", payload(packet))
-                    .trim_end()
-                    .to_owned()
-                    + "\n",
-            ))
-        },
-    )
+    let (api, path) = (ApiClient::new(options)?, with_query("trace", &parameters));
+    follow(&api, &path, options.json, |event| match event {
+        TraceEvent::Packet(packet) => print(&describe_packet(*packet)),
+        TraceEvent::Missed { packets } => {
+            print(&format!("{packets} packets skipped, output too slow\n"))
+        }
+    })
 }
 
-/// Prints the events of a stream, either as JSON or formatted by `format`. Returns an error when
+fn describe_packet(packet: Packet) -> String {
+    let arrow = if packet.direction == "in" { "->" } else { "<-" };
+    let (time, client) = (time_of_day(packet.at), cell(packet.client_id));
+    let parts = [
+        Some(format!("{time} {client} {arrow} {}", cell(packet.packet))),
+        packet.packet_id.map(|id| format!("id {id}")),
+        packet.qos.map(|qos| format!("QoS {qos}")),
+        packet.topic.map(|topic| format!("topic {}", cell(topic))),
+        Some(format!("bytes {}", packet.bytes)),
+        packet.note.map(cell),
+        Some(payload(&packet.content)),
+    ];
+    let line = parts.into_iter().flatten().collect::<Vec<_>>().join("  ");
+    line.trim_end().to_owned() + "\n"
+}
+
+/// Prints the events of a stream as JSON, or else passes the known ones to `handle`. Returns an error when
 /// the stream ends.
-pub(super) fn follow(
+pub(super) fn follow<E: DeserializeOwned>(
     api: &ApiClient,
     path: &str,
     json: bool,
-    mut format: impl FnMut(Event) -> Result<Option<String>, String>,
+    mut handle: impl FnMut(E) -> Result<(), String>,
 ) -> Result<(), String> {
     for event in api.events(path)? {
         let event = event?;
-        let text = if json {
-            let line = serde_json::json!({ "event": event.name, "data": event.data });
-            Some(format!("{line}\n"))
-        } else {
-            format(event)?
-        };
-        if let Some(text) = text {
-            print(&text)?;
+        if json {
+            print(&format!("{event}\n"))?;
+        } else if let Ok(event) = E::deserialize(event) {
+            handle(event)?;
         }
     }
     Err("the broker closed the stream because it is stopping or the limit of one hour was reached; run the command again".into())
 }
 
 /// Formats a payload on a single line. JSON payloads often contain newlines.
-pub(super) fn payload(message: &Value) -> String {
-    let payload = message["payload"]
-        .as_str()
-        .or(message["payload_base64"].as_str());
-    let payload = payload.unwrap_or_default();
+pub(super) fn payload(content: &Payload) -> String {
+    let payload = content.payload.as_ref().or(content.payload_base64.as_ref());
+    let payload = payload.map_or("", String::as_str);
     printable(&payload.replace(['\n', '\r', '\t'], " ")).into_owned()
 }
 
 /// Formats a timestamp as UTC time of day.
-pub(super) fn time_of_day(at: &Value) -> String {
-    let second = at.as_u64().unwrap_or(0) / 1000 % 86_400;
+pub(super) fn time_of_day(at: u64) -> String {
+    let second = at / 1000 % 86_400;
     format!(
         "{:02}:{:02}:{:02}",
         second / 3600,
@@ -166,11 +138,12 @@ mod tests {
     #[test]
     fn control_characters_in_payloads_are_escaped() {
         let message = json!({ "payload": "{\n\t\"a\": 1\x1b\r}" });
+        let message = serde_json::from_value(message).expect("a payload");
         assert_eq!(payload(&message), r#"{  "a": 1\u{1b} }"#);
     }
 
     #[test]
     fn times_are_formatted() {
-        assert_eq!(time_of_day(&json!(1_797_547_224_223_u64)), "22:40:24");
+        assert_eq!(time_of_day(1_797_547_224_223), "22:40:24");
     }
 }

@@ -2,11 +2,15 @@
 
 use std::io::{self, Write};
 
+use dunlin_api::cluster::Node;
 use dunlin_metrics::MAX_QUANTILE_MS;
 use dunlin_text::printable::printable;
-use serde_json::Value;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
 
 use super::table::shorten;
+use crate::arguments::ApiOptions;
 
 /// Maximum length of client IDs and user names in tables, in characters. `--json` prints them
 /// completely.
@@ -27,33 +31,56 @@ pub fn print(text: &str) -> Result<(), String> {
     }
 }
 
-/// Formats a JSON value for a table.
-pub fn cell(value: &Value) -> String {
-    match value {
+/// Reads a response of the API.
+///
+/// # Errors
+/// A known field has another type than expected.
+pub fn parse<T: DeserializeOwned>(answer: &Value) -> Result<T, String> {
+    T::deserialize(answer).map_err(|error| format!("unexpected response of the broker: {error}"))
+}
+
+/// Prints a response as `describe` formats it. With `--json`, prints it unchanged, including unknown fields.
+///
+/// # Errors
+/// The response cannot be read, or the text cannot be written.
+pub fn show<T: DeserializeOwned>(
+    options: &ApiOptions,
+    answer: &Value,
+    describe: impl FnOnce(T) -> String,
+) -> Result<(), String> {
+    if options.json {
+        return print(&format!("{answer}\n"));
+    }
+    print(&describe(parse(answer)?))
+}
+
+/// Formats a text or a number for a table, and `None` as `-`.
+pub fn cell(value: impl Serialize) -> String {
+    match json!(value) {
         Value::Null => "-".into(),
-        Value::String(text) => printable(text).into_owned(),
+        Value::String(text) => printable(&text).into_owned(),
         other => other.to_string(),
     }
 }
 
 /// Formats the state of a node with the words of `dunlin cluster status`. Brokers of version 0.1 have only `state`.
-pub fn node_state_cell(node: &Value) -> String {
-    cell(node.get("status").unwrap_or(&node["state"]))
+pub fn node_state_cell(node: &Node) -> String {
+    cell(node.status.as_ref().unwrap_or(&node.state))
 }
 
 /// Formats a client ID or user name for a table, with at most [`NAME_WIDTH`] characters.
-pub fn name_cell(value: &Value) -> String {
+pub fn name_cell(value: impl Serialize) -> String {
     shorten(cell(value), NAME_WIDTH)
 }
 
 /// Formats a topic for a table, with at most [`TOPIC_WIDTH`] characters.
-pub fn topic_cell(value: &Value) -> String {
+pub fn topic_cell(value: impl Serialize) -> String {
     shorten(cell(value), TOPIC_WIDTH)
 }
 
 /// Formats a rate for a table, with one decimal place if it is small, or as `-` if it is missing.
-pub fn rate_cell(value: &Value) -> String {
-    match value.as_f64() {
+pub fn rate_cell(rate: impl Into<Option<f64>>) -> String {
+    match rate.into() {
         None => "-".into(),
         Some(rate) if rate < 10.0 => rate.to_string(),
         Some(rate) => format!("{rate:.0}"),
@@ -66,26 +93,36 @@ pub fn unmeasured_delay(milliseconds: f64) -> Option<String> {
     (milliseconds > MAX_QUANTILE_MS - 0.1).then(|| format!("over {:.0} s", MAX_QUANTILE_MS / 1e3))
 }
 
-/// Returns a line with the nodes that did not respond, or an empty string if all did.
-pub fn missing_nodes(answer: &Value) -> String {
-    let missing = answer["missing"].as_array().into_iter().flatten();
-    let missing: Vec<_> = missing.map(cell).collect();
-    if missing.is_empty() {
-        String::new()
-    } else {
-        format!("No response from {}.\n", missing.join(", "))
+/// Formats a list of names.
+pub fn names(list: &[String]) -> String {
+    list.iter().map(cell).collect::<Vec<_>>().join(", ")
+}
+
+/// Returns a line that says that there is no `what` from the `missing` nodes, or an empty string if none is missing.
+pub fn missing_nodes(what: &str, missing: &[String]) -> String {
+    match missing {
+        [] => String::new(),
+        nodes => format!("No {what} from {}.\n", names(nodes)),
+    }
+}
+
+/// Formats a number of seconds in one unit, such as `5 min`.
+pub fn age(seconds: u64) -> String {
+    match seconds {
+        0..120 => format!("{seconds} s"),
+        120..7200 => format!("{} min", seconds / 60),
+        7200..172_800 => format!("{} h", seconds / 3600),
+        _ => format!("{} d", seconds / 86_400),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
     fn control_characters_are_escaped() {
-        assert_eq!(cell(&json!("a\x1b[2J\nb")), r"a\u{1b}[2J\nb");
-        assert_eq!(cell(&json!("\u{202e}7-pmup")), r"\u{202e}7-pmup");
+        assert_eq!(cell("a\x1b[2J\nb"), r"a\u{1b}[2J\nb");
+        assert_eq!(cell("\u{202e}7-pmup"), r"\u{202e}7-pmup");
     }
 }

@@ -2,11 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use serde_json::Value;
+use dunlin_api::cluster::{Node, Nodes};
+use dunlin_api::overview::{BrokerEvent, BusyClient, Sample, Summary};
 
 use super::api_client::ApiClient;
 use super::live::follow;
-use super::output::{cell, node_state_cell, rate_cell, unmeasured_delay};
+use super::output::{cell, node_state_cell, parse, print, rate_cell, unmeasured_delay};
 use super::screen::{Screen, wrap};
 use super::table::{format_table, shorten};
 use crate::arguments::ApiOptions;
@@ -28,26 +29,26 @@ const MAX_WRAPPED_PROBLEMS: usize = 3;
 pub fn top(options: &ApiOptions) -> Result<(), String> {
     let api = ApiClient::new(options)?;
     let screen = if options.json { None } else { Screen::open() };
-    let (mut overview, mut nodes) = (Value::Null, Value::Null);
+    let (mut overview, mut nodes) = (Summary::default(), Nodes::default());
     let mut next_request = Instant::now();
     follow(&api, "events", options.json, |event| {
-        match (event.name.as_str(), &screen) {
-            ("overview", _) => overview = event.data,
-            ("figures", Some(screen)) => {
+        match (event, &screen) {
+            (BrokerEvent::Overview(latest), _) => overview = *latest,
+            (BrokerEvent::Figures(figures), Some(screen)) => {
                 if Instant::now() >= next_request {
-                    nodes = api.get("nodes")?;
+                    nodes = parse(&api.get("nodes")?)?;
                     next_request = Instant::now() + NODES_INTERVAL;
                 }
-                screen.show(&page(&event.data, &nodes, &overview))?;
+                screen.show(&page(&figures, &nodes, &overview))?;
             }
-            ("figures", None) => return Ok(Some(line(&event.data, &overview))),
-            _ => {}
+            (BrokerEvent::Figures(figures), None) => print(&line(&figures, &overview))?,
+            (BrokerEvent::Drop(_), _) => {}
         }
-        Ok(None)
+        Ok(())
     })
 }
 
-fn page(figures: &Value, nodes: &Value, overview: &Value) -> String {
+fn page(figures: &Sample, nodes: &Nodes, overview: &Summary) -> String {
     let mut page = traffic(figures) + "\n";
     if let Some(latency) = latency(figures) {
         page += &(latency + "\n");
@@ -63,9 +64,9 @@ fn page(figures: &Value, nodes: &Value, overview: &Value) -> String {
     page
 }
 
-fn line(figures: &Value, overview: &Value) -> String {
-    let busiest = entries(&overview["busiest_clients"]).next().map(|client| {
-        let rate = rate_cell(&client["received_per_second"]);
+fn line(figures: &Sample, overview: &Summary) -> String {
+    let busiest = busiest_clients(overview).next().map(|client| {
+        let rate = rate_cell(client.received_per_second);
         format!(
             "busiest client {} with {rate} messages/s",
             client_id(client)
@@ -75,14 +76,14 @@ fn line(figures: &Value, overview: &Value) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ") + "\n"
 }
 
-fn traffic(figures: &Value) -> String {
-    let (received, sent) = (rate_cell(&figures["in"]), rate_cell(&figures["out"]));
-    let clients = cell(&figures["clients"]);
+fn traffic(figures: &Sample) -> String {
+    let (received, sent) = (rate_cell(figures.r#in), rate_cell(figures.out));
+    let clients = figures.clients;
     format!("{received} messages/s in, {sent} out, {clients} clients")
 }
 
-fn latency(figures: &Value) -> Option<String> {
-    let (median, p99) = (figures["p50_ms"].as_f64()?, figures["p99_ms"].as_f64()?);
+fn latency(figures: &Sample) -> Option<String> {
+    let (median, p99) = (figures.p50_ms?, figures.p99_ms?);
     let [median, p99] =
         [median, p99].map(|ms| unmeasured_delay(ms).unwrap_or_else(|| format!("{ms} ms")));
     Some(format!(
@@ -90,22 +91,20 @@ fn latency(figures: &Value) -> Option<String> {
     ))
 }
 
-fn node_table(answer: &Value) -> String {
-    let row = |node: &Value| {
-        let (cpu, memory) = (node["cpu_percent"].as_f64(), node["memory_bytes"].as_f64());
+fn node_table(answer: &Nodes) -> String {
+    let row = |node: &Node| {
+        let (cpu, memory) = (node.cpu_percent, node.memory_bytes);
         [
-            cell(&node["name"]),
+            cell(&node.name),
             node_state_cell(node),
-            cell(&node["role"]),
-            cpu.map_or("-".into(), |cpu| format!("{cpu:.0} %")),
-            memory.map_or("-".into(), |bytes| {
-                format!("{:.0} MiB", bytes / 1_048_576.0)
-            }),
-            cell(&node["clients"]),
-            cell(&node["queued_messages"]),
+            cell(&node.role),
+            cell(cpu.map(|cpu| format!("{cpu:.0} %"))),
+            cell(memory.map(|bytes| format!("{:.0} MiB", bytes as f64 / 1_048_576.0))),
+            cell(node.clients),
+            cell(node.queued_messages),
         ]
     };
-    let rows: Vec<_> = entries(&answer["nodes"]).map(row).collect();
+    let rows: Vec<_> = answer.nodes.iter().map(row).collect();
     let titles = [
         "NODE", "STATE", "ROLE", "CPU", "MEMORY", "CLIENTS", "QUEUED",
     ];
@@ -113,28 +112,28 @@ fn node_table(answer: &Value) -> String {
 }
 
 /// Returns a table of the clients that publish the most, or an empty string if no client publishes.
-fn busiest_table(overview: &Value) -> String {
-    let row = |client: &Value| {
+fn busiest_table(overview: &Summary) -> String {
+    let row = |client: &BusyClient| {
         [
             client_id(client),
-            rate_cell(&client["received_per_second"]),
-            rate_cell(&client["received_bytes_per_second"]),
-            cell(&client["node"]),
+            rate_cell(client.received_per_second),
+            rate_cell(client.received_bytes_per_second),
+            cell(&client.node),
         ]
     };
-    let rows: Vec<_> = entries(&overview["busiest_clients"]).map(row).collect();
+    let rows: Vec<_> = busiest_clients(overview).map(row).collect();
     if rows.is_empty() {
         return String::new();
     }
     format_table(["BUSIEST CLIENT", "IN/S", "BYTES-IN/S", "NODE"], &rows)
 }
 
-fn problems(overview: &Value) -> String {
-    let problems = &overview["attention"];
-    let wraps = entries(problems).count() <= MAX_WRAPPED_PROBLEMS;
-    let lines = entries(problems).map(|problem| {
-        let title = shorten(cell(&problem["title"]), PAGE_WIDTH - "! :".len());
-        let text = format!("! {title}: {}", cell(&problem["text"]));
+fn problems(overview: &Summary) -> String {
+    let problems = &overview.attention;
+    let wraps = problems.len() <= MAX_WRAPPED_PROBLEMS;
+    let lines = problems.iter().map(|problem| {
+        let title = shorten(cell(&problem.title), PAGE_WIDTH - "! :".len());
+        let text = format!("! {title}: {}", cell(&problem.text));
         let text = if wraps {
             wrap(&text, PAGE_WIDTH, 2)
         } else {
@@ -145,12 +144,12 @@ fn problems(overview: &Value) -> String {
     lines.collect()
 }
 
-fn client_id(client: &Value) -> String {
-    shorten(cell(&client["client_id"]), CLIENT_ID_WIDTH)
+fn client_id(client: &BusyClient) -> String {
+    shorten(cell(&client.client_id), CLIENT_ID_WIDTH)
 }
 
-fn entries(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
+fn busiest_clients(overview: &Summary) -> impl Iterator<Item = &BusyClient> {
+    overview.busiest_clients.iter().flatten()
 }
 
 #[cfg(test)]
@@ -161,7 +160,8 @@ mod tests {
 
     #[test]
     fn the_last_latency_bucket_has_no_upper_bound() {
-        let text = latency(&json!({ "p50_ms": 26_000.0, "p99_ms": 26_214.4 }));
+        let figures = json!({ "p50_ms": 26_000.0, "p99_ms": 26_214.4 });
+        let text = latency(&parse(&figures).expect("figures"));
         assert_eq!(
             text.as_deref(),
             Some("26000 ms median latency, over 26 s at the 99th percentile")
@@ -177,7 +177,9 @@ mod tests {
             "busiest_clients": [client("camera".into(), 570.2), client("x".repeat(60_000), 0.5)],
             "attention": [{ "title": "x".repeat(60_000), "text": "Free some space. ".repeat(10) + "End." }],
         });
-        let page = page(&figures, &Value::Null, &overview);
+        let figures = parse(&figures).expect("figures");
+        let overview = parse(&overview).expect("an overview");
+        let page = page(&figures, &Nodes::default(), &overview);
         assert!(page.lines().all(|line| line.len() <= PAGE_WIDTH), "{page}");
         let camera = page.lines().find(|line| line.starts_with("camera"));
         let camera: Vec<_> = camera.expect("a row").split_whitespace().collect();

@@ -4,10 +4,11 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use dunlin_api::cluster::{Cluster, Member};
 use dunlin_text::percent::encode;
-use serde_json::Value;
 
 use crate::commands::api_client::ApiClient;
+use crate::commands::output::parse;
 
 /// Timeout for the remaining nodes to agree on new voters.
 const VOTERS_TIMEOUT: Duration = Duration::from_secs(30);
@@ -60,8 +61,9 @@ fn wait_until_removable(
 ) -> Result<bool, String> {
     let begin = Instant::now();
     loop {
-        let status = api.get("cluster")?;
-        let Some(node) = member(&status, name) else {
+        let status: Cluster = parse(&api.get("cluster")?)?;
+        let mut nodes = status.nodes.iter();
+        let Some(node) = nodes.find(|node| node.name == name || node.id == name) else {
             return Ok(false);
         };
         match check_removal(&status, node, with_sessions) {
@@ -72,24 +74,16 @@ fn wait_until_removable(
     }
 }
 
-fn members(status: &Value) -> impl Iterator<Item = &Value> {
-    status["nodes"].as_array().into_iter().flatten()
-}
-
-fn member<'a>(status: &'a Value, name: &str) -> Option<&'a Value> {
-    members(status).find(|node| node["name"] == name || node["id"] == name)
-}
-
 /// Checks that most of the other voters are up, and that removing `node` deletes no sessions
 /// unless `with_sessions` is set.
-fn check_removal(status: &Value, node: &Value, with_sessions: bool) -> Result<(), String> {
-    let name = node["name"].as_str().unwrap_or_default();
-    let left = members(status).filter(|other| other["id"] != node["id"]);
+fn check_removal(status: &Cluster, node: &Member, with_sessions: bool) -> Result<(), String> {
+    let name = &node.name;
+    let left = status.nodes.iter().filter(|other| other.id != node.id);
     let (up, down): (Vec<_>, Vec<_>) = left
-        .filter(|other| other["role"] == "voter")
-        .partition(|other| other["status"] == "ready" || other["status"] == "unready");
+        .filter(|other| other.role == "voter")
+        .partition(|other| other.status == "ready" || other.status == "unready");
     if up.len() <= down.len() {
-        let names = down.iter().filter_map(|other| other["name"].as_str());
+        let names = down.iter().map(|other| other.name.as_str());
         return Err(if down.is_empty() {
             format!("{name} is the only voter; add two other nodes first")
         } else {
@@ -103,17 +97,12 @@ fn check_removal(status: &Value, node: &Value, with_sessions: bool) -> Result<()
     // A node also serves the sessions of failed nodes, which the status lists as "FAILED beside
     // NODE". These sessions are safe if another node has a replica.
     let failover_suffix = format!(" beside {name}");
-    let is_served_here = |other: &&Value| {
-        let name = other["name"].as_str().unwrap_or_default();
-        other["id"] == node["id"] || name.ends_with(&failover_suffix)
-    };
-    let unreplicated = members(status)
-        .filter(is_served_here)
-        .filter(|it| !it["copy"].is_string());
-    let moving = status["moving"].as_array().into_iter().flatten();
-    let moving = moving.filter(|it| it["to"] == node["name"]);
-    let unreplicated = unreplicated.chain(moving);
-    match unreplicated.filter_map(|it| it["sessions"].as_u64()).sum() {
+    let is_served_here = |it: &&Member| it.id == node.id || it.name.ends_with(&failover_suffix);
+    let served = status.nodes.iter().filter(is_served_here);
+    let unreplicated = served.filter(|it| it.copy.is_none()).map(|it| it.sessions);
+    let moving = status.moving.iter().filter(|it| it.to == node.name);
+    let lost = unreplicated.chain(moving.map(|it| it.sessions));
+    match lost.flatten().sum::<usize>() {
         count @ 1.. if !with_sessions => Err(format!(
             "{name} has {count} persistent sessions, which would be deleted with their queued \
              messages. Use --with-sessions to confirm"
@@ -127,9 +116,9 @@ fn check_removal(status: &Value, node: &Value, with_sessions: bool) -> Result<()
 fn wait_for_voters(api: &ApiClient) -> Result<(), String> {
     let begin = Instant::now();
     loop {
-        let status = api.get("cluster")?;
-        let voters = members(&status).filter(|node| node["role"] == "voter");
-        if status["voters"] == voters.count() {
+        let status: Cluster = parse(&api.get("cluster")?)?;
+        let voters = status.nodes.iter().filter(|node| node.role == "voter");
+        if status.voters == voters.count() {
             return Ok(());
         }
         if begin.elapsed() > VOTERS_TIMEOUT {
@@ -141,14 +130,19 @@ fn wait_for_voters(api: &ApiClient) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
+
+    fn check_first(status: &Value, with_sessions: bool) -> Result<(), String> {
+        let status: Cluster = parse(status).expect("a status");
+        check_removal(&status, &status.nodes[0], with_sessions)
+    }
 
     fn check(nodes: &[(&str, &str, &str, u64)], with_sessions: bool) -> Result<(), String> {
         let node = |(name, role, status, sessions): &(&str, &str, &str, u64)| json!({ "id": name, "name": name, "role": role, "status": status, "sessions": sessions });
         let status = json!({ "nodes": nodes.iter().map(node).collect::<Vec<_>>() });
-        check_removal(&status, &status["nodes"][0], with_sessions)
+        check_first(&status, with_sessions)
     }
 
     #[test]
@@ -185,8 +179,8 @@ mod tests {
             { "id": "a", "name": "a", "role": "voter", "status": "ready", "sessions": 1, "copy": "b" },
             { "id": "b", "name": "b", "role": "voter", "status": "ready", "sessions": 0 },
         ] });
-        assert_eq!(check_removal(&status, &status["nodes"][0], false), Ok(()));
+        assert_eq!(check_first(&status, false), Ok(()));
         status["moving"] = json!([{ "to": "a", "sessions": 2 }]);
-        check_removal(&status, &status["nodes"][0], false).expect_err("sessions would be lost");
+        check_first(&status, false).expect_err("sessions would be lost");
     }
 }

@@ -1,17 +1,19 @@
 //! `dunlin users` and `dunlin acl`: manage the users and access rules of a running broker.
 
+use dunlin_api::access::{
+    AccessPage, NewPassword, NewUser, Rule, RuleCreated, RuleRecord, Rules, User, UserCreated,
+    UserDeleted, Users,
+};
 use dunlin_text::percent::encode;
 use dunlin_text::printable::printable;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::arguments::{AclCommand, ChangeOptions, ListOptions, PasswordOptions, UsersCommand};
 use crate::commands::api_client::{ApiClient, with_query};
-use crate::commands::output::{cell, name_cell, print, topic_cell};
+use crate::commands::output::{cell, name_cell, names, parse, show, topic_cell};
 use crate::commands::passwd::{prompt_for_password, read_password};
 use crate::commands::table::format_table;
-
-/// Maximum number of entries on a page of the API.
-const PAGE_SIZE: usize = 1000;
 
 /// Runs `dunlin users`.
 ///
@@ -21,14 +23,18 @@ pub fn users(command: &UsersCommand) -> Result<(), String> {
     match command {
         UsersCommand::List(options) => list(options, "users", "users", user_table),
         UsersCommand::Add(options) => {
-            let mut body = credentials(options)?;
-            body["name"] = options.name.as_str().into();
+            let secret = credentials(options)?;
+            let body = json!(NewUser {
+                name: options.name.clone(),
+                password: secret.password,
+                password_hash: secret.password_hash
+            });
             let answer = send(&options.change, "POST", "users", false, Some(body))?;
             let done = format!("User {} created", printable(&options.name));
             report(&options.change, answer, &done)
         }
         UsersCommand::Passwd(options) => {
-            let body = credentials(options)?;
+            let body = json!(credentials(options)?);
             let path = format!("users/{}", encode(&options.name));
             let answer = send(&options.change, "POST", &path, false, Some(body))?;
             let done = format!("Password of {} changed", printable(&options.name));
@@ -37,7 +43,7 @@ pub fn users(command: &UsersCommand) -> Result<(), String> {
         UsersCommand::Delete { name, change } => {
             let path = format!("users/{}", encode(name));
             let answer = send(change, "DELETE", &path, false, None)?;
-            let rules = match answer["deleted_rules"].as_array().map_or(0, Vec::len) {
+            let rules = match parse::<UserDeleted>(&answer)?.deleted_rules.len() {
                 0 => String::new(),
                 1 => " with its rule".into(),
                 count => format!(" with its {count} rules"),
@@ -70,10 +76,14 @@ pub fn acl(command: &AclCommand) -> Result<(), String> {
                 None if clients.anonymous => "anonymous",
                 None => "all",
             };
-            let body =
-                json!({ "clients": kind, "user": clients.user, "access": access, "topic": topic });
+            let body = json!(RuleRecord {
+                clients: kind.into(),
+                user: clients.user.clone(),
+                access: access.clone(),
+                topic: topic.clone()
+            });
             let answer = send(change, "POST", "acl", *yes, Some(body))?;
-            let done = format!("Rule {} created", answer["id"]);
+            let done = format!("Rule {} created", parse::<RuleCreated>(&answer)?.id);
             report(change, answer, &done)
         }
         AclCommand::Delete { id, yes, change } => {
@@ -83,13 +93,21 @@ pub fn acl(command: &AclCommand) -> Result<(), String> {
     }
 }
 
-fn credentials(options: &PasswordOptions) -> Result<Value, String> {
-    Ok(if options.hash_stdin {
-        json!({ "password_hash": read_password()?.trim_start_matches('\u{feff}').trim() })
+fn credentials(options: &PasswordOptions) -> Result<NewPassword, String> {
+    let (password, password_hash) = if options.hash_stdin {
+        let text = read_password()?;
+        (
+            None,
+            Some(text.trim_start_matches('\u{feff}').trim().into()),
+        )
     } else if options.password_stdin {
-        json!({ "password": read_password()? })
+        (Some(read_password()?.into()), None)
     } else {
-        json!({ "password": prompt_for_password(&options.name)? })
+        (Some(prompt_for_password(&options.name)?.into()), None)
+    };
+    Ok(NewPassword {
+        password,
+        password_hash,
     })
 }
 
@@ -114,91 +132,68 @@ fn report(options: &ChangeOptions, mut answer: Value, done: &str) -> Result<(), 
     if let Some(fields) = answer.as_object_mut() {
         fields.remove("admin_token");
     }
-    if options.api.json {
-        return print(&format!("{answer}\n"));
-    }
-    let texts = |name: &str| -> Vec<_> {
-        let values = answer[name].as_array().into_iter().flatten();
-        values.map(cell).collect()
-    };
-    let mut lines = vec![format!("{done} (version {}).", answer["version"])];
-    lines.extend(texts("effects"));
-    lines.extend(texts("warnings").iter().map(|it| format!("Warning: {it}")));
-    let missing = texts("missing");
-    if !missing.is_empty() {
-        lines.push(format!(
-            "Not yet in effect on {}. Nodes apply missed changes before they accept clients again.",
-            missing.join(", ")
-        ));
-    }
-    print(&(lines.join("\n") + "\n"))
+    // The responses to the other changes have some of the fields of this one.
+    show(&options.api, &answer, |answer: UserCreated| {
+        let mut lines = vec![format!("{done} (version {}).", answer.change.version)];
+        lines.extend(answer.effects.iter().map(cell));
+        let warnings = answer.warnings.iter().flatten();
+        lines.extend(warnings.map(|it| format!("Warning: {}", cell(it))));
+        if !answer.change.missing.is_empty() {
+            lines.push(format!(
+                "Not yet in effect on {}. Nodes apply missed changes before they accept clients again.",
+                names(&answer.change.missing)
+            ));
+        }
+        lines.join("\n") + "\n"
+    })
 }
 
-/// Prints the list `field` of the API path `path`. Requests pages until the limit is reached.
-fn list(
+/// Prints the list `field` of the API path `path`.
+fn list<T: DeserializeOwned>(
     options: &ListOptions,
     path: &str,
     field: &str,
-    table: fn(&[Value]) -> String,
+    table: fn(T) -> String,
 ) -> Result<(), String> {
-    let (api, limit) = (ApiClient::new(&options.api)?, options.limit as usize);
-    let (mut entries, mut after, mut first_version) = (Vec::new(), None, None);
-    let mut last = loop {
-        let count = (limit - entries.len()).min(PAGE_SIZE).to_string();
-        let parameters = [
-            ("search", options.search.as_deref()),
-            ("limit", Some(count.as_str())),
-            ("after", after.as_deref()),
-        ];
-        let page = api.get(&with_query(path, &parameters))?;
-        entries.extend(page[field].as_array().cloned().unwrap_or_default());
-        after = page["next"].as_str().map(str::to_owned);
-        first_version.get_or_insert_with(|| page["version"].clone());
-        if after.is_none() || entries.len() >= limit {
-            break page;
-        }
-    };
-    // With the version of the first page, `--if-version` also detects changes between two pages.
-    last["version"] = first_version.unwrap_or_default();
-    if options.api.json {
-        last[field] = entries.into();
-        return print(&format!("{last}\n"));
-    }
-    let mut out = table(&entries);
-    if after.is_some() {
-        let (shown, total) = (entries.len(), &last["total"]);
-        out +=
-            &format!("{shown} of {total} shown; use --limit to show more or --search to filter\n");
-    }
-    print(&format!("{out}Version {}\n", last["version"]))
+    let (search, limit) = (options.search.as_deref(), options.limit as usize);
+    let answer = ApiClient::new(&options.api)?.pages(path, &[("search", search)], field, limit)?;
+    show(&options.api, &answer, table)
 }
 
-fn user_table(users: &[Value]) -> String {
-    let row = |user: &Value| {
-        let source = match (&user["file"], &user["overridden_by"]) {
-            (Value::Null, Value::Null) => "managed".into(),
-            (Value::Null, file) => format!("managed, overridden by {}", cell(file)),
+fn footer(shown: usize, page: &AccessPage) -> String {
+    let total = page.total;
+    let more = page.next.as_ref().map(|_| {
+        format!("{shown} of {total} shown; use --limit to show more or --search to filter\n")
+    });
+    format!("{}Version {}\n", more.unwrap_or_default(), page.version)
+}
+
+fn user_table(Users { users, page }: Users) -> String {
+    let row = |user: User| {
+        let source = match (user.file, user.overridden_by) {
+            (None, None) => "managed".into(),
+            (None, file) => format!("managed, overridden by {}", cell(file)),
             (file, _) => format!("{} (read-only)", cell(file)),
         };
-        [name_cell(&user["name"]), source]
+        [name_cell(user.name), source]
     };
-    let rows: Vec<_> = users.iter().map(row).collect();
-    format_table(["USER", "SOURCE"], &rows)
+    let rows: Vec<_> = users.into_iter().map(row).collect();
+    format_table(["USER", "SOURCE"], &rows) + &footer(rows.len(), &page)
 }
 
-fn rule_table(rules: &[Value]) -> String {
-    let row = |rule: &Value| {
-        let clients = match &rule["user"] {
-            Value::Null => cell(&rule["clients"]),
+fn rule_table(Rules { rules, page }: Rules) -> String {
+    let row = |rule: Rule| {
+        let clients = match rule.user {
+            None => cell(rule.clients),
             user => format!("user {}", name_cell(user)),
         };
-        let source = match &rule["file"] {
-            Value::Null => "managed".into(),
-            file => format!("{}:{} (read-only)", cell(file), rule["line"]),
+        let source = match rule.file {
+            None => "managed".into(),
+            file => format!("{}:{} (read-only)", cell(file), cell(rule.line)),
         };
-        let (access, topic) = (cell(&rule["access"]), topic_cell(&rule["topic"]));
-        [cell(&rule["id"]), clients, access, topic, source]
+        let (access, topic) = (cell(rule.access), topic_cell(rule.topic));
+        [cell(rule.id), clients, access, topic, source]
     };
-    let rows: Vec<_> = rules.iter().map(row).collect();
-    format_table(["ID", "CLIENTS", "ACCESS", "TOPIC", "SOURCE"], &rows)
+    let rows: Vec<_> = rules.into_iter().map(row).collect();
+    format_table(["ID", "CLIENTS", "ACCESS", "TOPIC", "SOURCE"], &rows) + &footer(rows.len(), &page)
 }
