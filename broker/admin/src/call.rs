@@ -10,7 +10,7 @@ use hyper::body::Incoming;
 use tokio::time::timeout;
 
 use crate::context::Admin;
-use crate::http::caller::Caller;
+use crate::http::guard::Caller;
 use crate::http::reply::{self, Reply};
 
 /// Maximum size of a request body in bytes.

@@ -1,7 +1,6 @@
 //! HTTP basics of the admin server, independent of the broker: responses, event streams, parameters and authentication.
 
 pub mod body;
-pub mod caller;
 pub mod guard;
 pub mod parameter;
 pub mod query;

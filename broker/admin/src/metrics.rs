@@ -6,7 +6,25 @@ pub mod exposition;
 mod limits;
 mod plugins;
 mod process;
-mod sample;
 pub mod stats;
 mod store;
 mod traffic;
+
+/// Name, description and current value of a metric.
+#[derive(Clone, Copy, Debug)]
+pub struct MetricSample {
+    /// Name of the metric without the prefix `dunlin_`.
+    pub name: &'static str,
+    /// One-line description of the metric.
+    pub help: &'static str,
+    /// Current value of the metric.
+    pub value: f64,
+}
+
+impl MetricSample {
+    /// Creates the sample of a metric with an integer value.
+    pub fn new(name: &'static str, help: &'static str, value: u64) -> Self {
+        let value = value as f64;
+        MetricSample { name, help, value }
+    }
+}

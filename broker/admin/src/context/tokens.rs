@@ -7,7 +7,7 @@ use dunlin_config::{AdminRole, AdminToken, Config, Secret, StoreKind};
 use dunlin_subsystems::local_token::LocalToken;
 use tokio::sync::Notify;
 
-use crate::http::caller::Caller;
+use crate::http::guard::Caller;
 
 /// Name of the token created by the broker, as shown in the log.
 const CREATED_TOKEN: &str = "admin";

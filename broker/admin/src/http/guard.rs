@@ -6,7 +6,9 @@
 //! rebinding). So without a token, the Host header must be an IP address or `localhost`. Requests that change something
 //! are also rejected if they come from a page of another origin.
 
-use dunlin_config::{AdminRole, AdminToken};
+use std::net::SocketAddr;
+
+use dunlin_config::{AdminRole, AdminToken, Secret};
 use dunlin_net::{is_forwarding_header, is_ip_or_localhost, is_same_origin};
 use hyper::header::{
     AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderMap, HeaderName, ORIGIN,
@@ -15,8 +17,21 @@ use hyper::header::{
 use hyper::{Method, StatusCode};
 use subtle::ConstantTimeEq;
 
-use super::caller::Caller;
 use super::reply::{self, Reply};
+
+/// Sender of an API request, with the role that defines its permissions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Caller {
+    /// Name of the caller's token; `None` if the request needed no token.
+    pub name: Option<String>,
+    /// Token that the caller has sent to this node, so that it can be checked again while the request lasts.
+    pub token: Option<Secret>,
+    pub role: AdminRole,
+    /// Network address that the API request came from.
+    pub address: Option<SocketAddr>,
+    /// Whether the request comes from another node of the cluster. This node then answers only for itself.
+    pub is_node: bool,
+}
 
 /// Reason for rejecting a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -146,7 +161,6 @@ fn bearer_token(headers: &HeaderMap) -> Option<&[u8]> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunlin_config::Secret;
     use dunlin_config::schema::scalar::Scalar;
 
     fn checked(method: Method, pairs: &[(&str, &str)], token: Option<&str>) -> Result<(), Refusal> {

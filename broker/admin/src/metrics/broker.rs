@@ -3,7 +3,7 @@
 use dunlin_metrics::Counter;
 use dunlin_subsystems::process::usage::resident_memory_bytes;
 
-use super::sample::MetricSample;
+use super::MetricSample;
 use super::store;
 use crate::context::Admin;
 use crate::overview::census;

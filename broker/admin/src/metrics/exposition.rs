@@ -7,7 +7,7 @@ use hyper::StatusCode;
 use prometheus::proto::{MetricFamily, MetricType};
 use prometheus::{Encoder, TextEncoder};
 
-use super::sample::MetricSample;
+use super::MetricSample;
 use super::{bridges, broker, limits, plugins, process, traffic};
 use crate::context::Admin;
 use crate::http::reply::{self, Reply};

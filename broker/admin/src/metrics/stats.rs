@@ -4,8 +4,8 @@ use dunlin_api::operations::Stats;
 use dunlin_subsystems::version;
 use serde_json::Value;
 
+use super::MetricSample;
 use super::broker::{counters, gauges};
-use super::sample::MetricSample;
 use crate::call::Call;
 use crate::http::reply::Answer;
 use crate::route::Route;

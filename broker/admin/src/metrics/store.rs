@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dunlin_subsystems::storage::Storage;
 
-use super::sample::MetricSample;
+use super::MetricSample;
 
 /// Returns the counters of the store on disk, which start at zero when the process starts.
 pub fn counters(storage: &Storage) -> Vec<MetricSample> {

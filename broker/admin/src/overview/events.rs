@@ -12,7 +12,7 @@ use super::merge::{longer, merge};
 use super::summary::collect;
 use crate::call::Call;
 use crate::context::Admin;
-use crate::http::caller::Caller;
+use crate::http::guard::Caller;
 use crate::http::parameter::NODE;
 use crate::http::reply::Answer;
 use crate::http::stream::{self, Sender, Stream};

@@ -5,7 +5,7 @@ use dunlin_config::AdminRole;
 use dunlin_config::schema::scalar::Scalar;
 use dunlin_connection::PreAuthenticated;
 
-use crate::http::caller::Caller;
+use crate::http::guard::Caller;
 
 /// Listener name that identifies API requests among the connections of other nodes.
 const API_LISTENER: &str = "$api";

@@ -20,7 +20,7 @@ use tokio::time::timeout;
 
 use super::identity;
 use super::replies::NodeReply;
-use crate::http::caller::Caller;
+use crate::http::guard::Caller;
 use crate::http::parameter::NODE;
 use crate::http::reply::{self, Reply};
 use crate::http::stream;

@@ -3,7 +3,6 @@
 mod bridge_queues;
 mod install;
 mod store;
-mod wording;
 
 use std::fs;
 use std::io::Write;
@@ -19,9 +18,8 @@ use dunlin_config::schema::text_file::describe_read_error;
 use dunlin_subsystems::logging::log_warnings_to_stderr;
 use dunlin_text::printable::printable;
 
-use self::wording::{at, count};
 use crate::arguments::ImportOptions;
-use crate::commands::output::print;
+use crate::commands::output::{at, count, print};
 use crate::commands::owner::become_owner;
 
 /// Maximum number of user names in one warning.

@@ -1,6 +1,8 @@
 //! Prints the output of commands, and formats values for it.
 
+use std::fmt::Display;
 use std::io::{self, Write};
+use std::path::Path;
 
 use dunlin_api::cluster::Node;
 use dunlin_metrics::MAX_QUANTILE_MS;
@@ -114,6 +116,17 @@ pub fn age(seconds: u64) -> String {
         7200..172_800 => format!("{} h", seconds / 3600),
         _ => format!("{} d", seconds / 86_400),
     }
+}
+
+/// Formats a number with a noun, such as `1 session` or `2 sessions`.
+pub fn count(number: usize, noun: &str) -> String {
+    let plural = if number == 1 { "" } else { "s" };
+    format!("{number} {noun}{plural}")
+}
+
+/// Returns a function that prefixes an error with the path that it concerns.
+pub fn at<E: Display>(path: &Path) -> impl Fn(E) -> String {
+    move |error| format!("{}: {error}", path.display())
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use dunlin_config::mosquitto::database::{Database, DeliveryState};
 use dunlin_config::mosquitto::stored_state::{BridgeSession, LOCAL_PREFIX};
 
-use super::wording::count;
+use crate::commands::output::count;
 
 /// Names of bridges, by the client ID of their session in a `mosquitto.db`.
 pub type BridgeNames<'a> = BTreeMap<&'a str, &'a str>;

@@ -6,12 +6,11 @@
 //!
 //! ```text
 //!  summary   output for the operator
-//!  undo      restores the recorded state
+//!  undo      restores the recorded state, and protects against interruptions
 //!  record    state before the migration, and backups
 //!  plan      validated configuration for the service
 //!  copies    files that the configuration refers to
 //!  units     systemctl
-//!  signals   protection against interruptions
 //!  layout    paths and user of the package
 //! ```
 
@@ -19,7 +18,6 @@ mod copies;
 mod layout;
 mod plan;
 mod record;
-mod signals;
 mod summary;
 mod undo;
 mod units;
@@ -35,7 +33,7 @@ use self::plan::Plan;
 use self::record::{Record, Stage};
 use self::units::{MOSQUITTO, SERVICE, SOCKET, Systemd};
 use super::store::{self, Imported};
-use super::wording::at;
+use crate::commands::output::at;
 
 pub use self::layout::MOSQUITTO_CONF;
 pub use self::undo::undo;
@@ -64,7 +62,7 @@ pub fn install(file: Option<&Path>, root: Option<&Path>) -> Result<String, Strin
     let root = layout.path("/");
     std::env::set_current_dir(&root).map_err(at(&root))?;
     let plan = Plan::new(&file, &layout).map_err(unchanged)?;
-    signals::ignore_interruptions().map_err(unchanged)?;
+    undo::ignore_interruptions().map_err(unchanged)?;
     let systemd = Systemd::find(&layout);
     let mut record = match earlier {
         Some(record) => record,

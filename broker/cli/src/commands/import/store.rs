@@ -25,7 +25,7 @@ use dunlin_time::{Clock, WallTime};
 use dunlin_topic::{TopicFilter, TopicName};
 
 use super::bridge_queues::{self, BridgeNames};
-use super::wording::count;
+use crate::commands::output::count;
 
 /// Number of imported messages between two commits to disk.
 const MESSAGES_PER_COMMIT: usize = 1000;

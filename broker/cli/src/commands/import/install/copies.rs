@@ -10,7 +10,7 @@ use dunlin_config::Config;
 use dunlin_net::pem::certificate_files;
 
 use super::layout::{EXECUTABLE_MODE, FILE_MODE, Layout};
-use crate::commands::import::wording::at;
+use crate::commands::output::at;
 
 /// Directory for copies, below the configuration directory. The first password and ACL file are next to it.
 const DIRECTORY: &str = "imported";

@@ -9,7 +9,7 @@ use dunlin_config::INSTALLED_CONFIG;
 use dunlin_log::Directory;
 use rustix::fs::{Access, access};
 
-use crate::commands::import::wording::at;
+use crate::commands::output::at;
 use crate::commands::owner::become_owner;
 
 /// Configuration file of Debian's Mosquitto.

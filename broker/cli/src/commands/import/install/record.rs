@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::layout::{Layout, is_present, sync_parent, unused_path};
 use super::plan::Plan;
 use super::units::{MOSQUITTO, SERVICE, SOCKET, Systemd, UnitState};
-use crate::commands::import::wording::at;
+use crate::commands::output::at;
 
 const FILE: &str = "migration.json";
 /// Version of the record's format.

@@ -9,7 +9,7 @@ use super::layout::Layout;
 use super::plan::Plan;
 use super::record::Record;
 use crate::commands::import::store::Imported;
-use crate::commands::import::wording::count;
+use crate::commands::output::count;
 
 /// Error if the record shows that an earlier migration did not finish.
 pub const INTERRUPTED: &str = "an earlier migration was interrupted; run `sudo dunlin import-mosquitto --undo`, then try again";

@@ -1,11 +1,13 @@
 //! Restores the state before a migration, on request or after a failure.
 
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use tokio::runtime::Builder;
+use tokio::signal::unix::{SignalKind, signal};
 
 use super::layout::{Layout, unused_path};
 use super::record::{Record, Stage};
-use super::signals::ignore_interruptions;
 use super::units::{MOSQUITTO, SERVICE, SOCKET, Systemd};
 
 /// Name of directories with the configuration and data of an undone migration.
@@ -157,4 +159,26 @@ fn mosquitto_state(record: &Record) -> &'static str {
         Some(_) => "The units are as before, so mosquitto.service is not running.",
         None => "Without systemd, you have to start Mosquitto yourself if it is not running.",
     }
+}
+
+/// Makes the process ignore a closed terminal, Ctrl-C and SIGTERM from now on, so that it doesn't end while neither
+/// broker is running. These signals still end a running `systemctl`, which counts as a failed step.
+///
+/// # Errors
+/// The signal handlers cannot be installed.
+pub fn ignore_interruptions() -> Result<(), String> {
+    let install = || -> io::Result<()> {
+        let runtime = Builder::new_current_thread().enable_io().build()?;
+        let _context = runtime.enter();
+        for kind in [
+            SignalKind::hangup(),
+            SignalKind::interrupt(),
+            SignalKind::terminate(),
+        ] {
+            // Tokio never removes a signal handler, even if its stream and runtime are dropped.
+            drop(signal(kind)?);
+        }
+        Ok(())
+    };
+    install().map_err(|error| format!("cannot install signal handlers: {error}"))
 }
