@@ -182,10 +182,8 @@ fn best_reply(answers: NodeReplies) -> Answer<Explanation> {
     let all = || answers.replies.iter().filter_map(NodeReply::parse);
     let best = all().find(has_session).or_else(|| all().find(is_known));
     let Some(best) = best.or_else(|| all().max_by_key(length)) else {
-        return Err(match answers.replies.last().and_then(NodeReply::error) {
-            Some(error) => reply::bad_request(&error),
-            None => reply::not_found("no node responded"),
-        });
+        let error = answers.replies.last().and_then(NodeReply::error);
+        return Err(error.map_or_else(|| answers.first_success(), |it| reply::bad_request(&it)));
     };
     let missing = Some(answers.missing);
     Ok(Explanation { missing, ..best })

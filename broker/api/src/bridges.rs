@@ -29,7 +29,7 @@ responses! {
         pub last_skipped_reason: Option<String>,
         /// Topic on which skipped messages are published.
         pub dead_letter_topic: Option<String>,
-        /// Fallbacks that are in use because the remote broker lacks a feature.
+        /// MQTT features that a bridge does without, because the remote broker has rejected them.
         pub fallbacks: Vec<String>,
         /// Number of reconnections.
         pub reconnects: u64,
@@ -70,7 +70,7 @@ responses! {
     pub struct Traffic {
         /// Number of forwarded messages.
         pub messages: u64,
-        /// Size of the forwarded messages.
+        /// Size of the topics, properties and payloads of the forwarded messages.
         pub bytes: u64,
         /// Number of dropped messages.
         pub dropped: u64,
@@ -78,7 +78,7 @@ responses! {
         pub skipped: u64,
         /// Number of messages that were published on the dead letter topic.
         pub dead_letters: u64,
-        /// Number of messages that were filtered out.
+        /// Number of messages removed by a plugin, by the topic rules or by loop detection.
         pub filtered: u64,
     }
 

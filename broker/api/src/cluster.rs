@@ -29,7 +29,7 @@ responses! {
         pub version: Option<String>,
         /// Time since the start of the node.
         pub uptime_seconds: Option<u64>,
-        /// CPU usage of the process.
+        /// CPU usage of the process; 100 is one fully used core.
         pub cpu_percent: Option<f64>,
         /// Resident memory of the process.
         pub memory_bytes: Option<u64>,

@@ -62,7 +62,7 @@ responses! {
     pub struct Published {
         /// Number of matching subscribers.
         pub matched: usize,
-        /// Number of subscribers whose queue was full.
+        /// Number of subscribers that don't get the message, for example because their queue is full.
         pub dropped: usize,
         /// MQTT 5 reason code that a client would get.
         pub reason_code: u8,
@@ -157,7 +157,7 @@ responses! {
         pub topic: Option<String>,
         /// QoS of a message.
         pub qos: Option<u8>,
-        /// Size in bytes.
+        /// Size of the whole packet.
         pub bytes: usize,
         /// Further details, such as a reason code.
         pub note: Option<String>,

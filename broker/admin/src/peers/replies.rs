@@ -54,8 +54,7 @@ impl NodeReply {
         Some(Error::deserialize(&self.value).ok()?.error)
     }
 
-    /// Returns the reply unchanged as a response.
-    pub fn reply(&self) -> Reply {
+    fn reply(&self) -> Reply {
         match self.value {
             Value::Null => reply::new(self.status, "text/plain", Bytes::new()),
             _ => reply::with_json(self.status, &self.value),
