@@ -277,9 +277,8 @@ impl RunningListener {
             name: listener.label(),
             address: socket.settings.address.to_string(),
             socket: match socket.settings.address {
-                dunlin_net::ListenAddress::Tcp(address)
-                | dunlin_net::ListenAddress::Udp(address) => Some(address),
-                dunlin_net::ListenAddress::Unix { .. } => None,
+                ListenAddress::Tcp(address) | ListenAddress::Udp(address) => Some(address),
+                ListenAddress::Unix { .. } | ListenAddress::Name { .. } => None,
             },
             protocol: listener.protocol.as_str(),
             tls: listener.tls.is_some(),
