@@ -36,7 +36,7 @@ use dunlin_subsystems::storage::restore::{Restored, restore};
 use dunlin_subsystems::storage::{Storage, StoreThreads};
 use dunlin_subsystems::telemetry::{self, Collector, Resource};
 use dunlin_subsystems::topic_history::TopicHistory;
-use dunlin_subsystems::{housekeeping, local_nodes, version};
+use dunlin_subsystems::{local_nodes, version};
 use dunlin_time::Clock;
 use tokio::sync::mpsc;
 use tokio::task::spawn_local;
