@@ -1,6 +1,6 @@
 //! Interface for authenticators.
 
-use std::{any::Any, borrow::Cow, fmt, future::Future, pin::Pin, time::Duration};
+use std::{any::Any, borrow::Cow, future::Future, pin::Pin, time::Duration};
 
 use bytes::Bytes;
 
@@ -104,49 +104,40 @@ impl Grant {
 }
 
 /// Reason for refusing a client. The caller maps each one to a reason code.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Denial {
     /// Unknown user, wrong password, or a certificate without a usable name. The client doesn't learn which of them
     /// (reason code 0x86).
+    #[error("bad user name or password")]
     BadCredentials,
     /// An authenticator knows the client but doesn't let it connect (reason code 0x87).
+    #[error("not authorized")]
     NotAuthorized,
     /// The client didn't authenticate, and anonymous access is not allowed from its address (reason code 0x87).
+    #[error(
+        "the client has no valid password: create one for access.password_file with `dunlin passwd`, or set \
+         access.allow_anonymous = true"
+    )]
     AnonymousDenied,
     /// The client is a web page from another origin. Anonymous access is limited to this machine, and any website could
     /// open such a page in a local browser (reason code 0x87).
+    #[error(
+        "the client is a web page from another origin, not a program on this machine: add its origin, such as \
+         \"http://localhost:8000\", to the listener's websocket.origins"
+    )]
     CrossOriginPage,
     /// The client didn't authenticate, and an HTTP proxy on this machine forwards its request, so it isn't a local
     /// client (reason code 0x87).
+    #[error(
+        "the client has no password, and is not a local client because an HTTP proxy forwards its \
+         request: give it a password from `dunlin passwd`, or set access.allow_anonymous = true"
+    )]
     ForwardedByProxy,
     /// No authenticator supports the authentication method (reason code 0x8C).
+    #[error("authentication method not supported")]
     BadMethod,
     /// Authentication is temporarily unavailable. The text names the cause (reason code 0x88).
+    #[error("authentication unavailable: {0}")]
     Unavailable(Cow<'static, str>),
 }
-
-impl fmt::Display for Denial {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::BadCredentials => f.write_str("bad user name or password"),
-            Self::NotAuthorized => f.write_str("not authorized"),
-            Self::AnonymousDenied => f.write_str(
-                "the client has no valid password: create one for access.password_file with `dunlin passwd`, or set \
-                 access.allow_anonymous = true",
-            ),
-            Self::CrossOriginPage => f.write_str(
-                "the client is a web page from another origin, not a program on this machine: add its origin, such as \
-                 \"http://localhost:8000\", to the listener's websocket.origins",
-            ),
-            Self::ForwardedByProxy => f.write_str(
-                "the client has no password, and is not a local client because an HTTP proxy forwards its \
-                 request: give it a password from `dunlin passwd`, or set access.allow_anonymous = true",
-            ),
-            Self::BadMethod => f.write_str("authentication method not supported"),
-            Self::Unavailable(lacking) => write!(f, "authentication unavailable: {lacking}"),
-        }
-    }
-}
-
-impl std::error::Error for Denial {}

@@ -68,21 +68,14 @@ pub fn is_forwarding_header(name: &str) -> bool {
 }
 
 /// Reason why a request of a trusted proxy contains no client address.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ForwardedError {
     /// The request has forwarding headers, but `X-Forwarded-For` is missing or empty.
+    #[error("X-Forwarded-For is missing, and no other header is read")]
     Missing,
     /// The start of an element of `X-Forwarded-For` that is not an address.
+    #[error("{0:?} in X-Forwarded-For is not an IP address")]
     Invalid(String),
-}
-
-impl fmt::Display for ForwardedError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Missing => f.write_str("X-Forwarded-For is missing, and no other header is read"),
-            Self::Invalid(text) => write!(f, "{text:?} in X-Forwarded-For is not an IP address"),
-        }
-    }
 }
 
 /// Maximum number of characters of an invalid address in the log.

@@ -323,43 +323,32 @@ async fn run_handshakes(
 }
 
 /// Reason for the failure of a connection before the first MQTT byte. Displayed as a single line.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum HandshakeError {
     /// The client closed the connection without sending anything, like many health checks.
+    #[error("the client closed the connection without sending anything")]
     NoData,
     /// The client uses another protocol than this port expects, such as MQTT without TLS. Contains advice for the
     /// operator.
+    #[error("{0}")]
     WrongProtocol(&'static str),
     /// The socket failed, or could not be registered with the tokio runtime.
+    #[error("socket: {0}")]
     Socket(io::Error),
     /// The PROXY header is missing or invalid.
+    #[error("{0}")]
     Proxy(ProxyError),
     /// The TLS handshake failed.
+    #[error("{0}")]
     Tls(TlsError),
     /// The QUIC handshake failed, or the connection ended before the client opened its stream.
+    #[error("{0}")]
     Quic(QuicError),
     /// The WebSocket upgrade failed.
+    #[error("{0}")]
     WebSocket(UpgradeError),
     /// The handshake exceeded `handshake_timeout`.
+    #[error("the handshake was not finished within {0:?}")]
     Timeout(Duration),
 }
-
-impl fmt::Display for HandshakeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NoData => {
-                f.write_str("the client closed the connection without sending anything")
-            }
-            Self::WrongProtocol(advice) => f.write_str(advice),
-            Self::Socket(error) => write!(f, "socket: {error}"),
-            Self::Proxy(error) => error.fmt(f),
-            Self::Tls(error) => error.fmt(f),
-            Self::Quic(error) => error.fmt(f),
-            Self::WebSocket(error) => error.fmt(f),
-            Self::Timeout(limit) => write!(f, "the handshake was not finished within {limit:?}"),
-        }
-    }
-}
-
-impl std::error::Error for HandshakeError {}

@@ -129,24 +129,15 @@ impl fmt::Display for Fault {
 }
 
 /// Error that a function of the host returns to terminate the plugin that called it.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum HostTrap {
     /// The function returned after the deadline of the plugin call.
+    #[error("an import exceeded the deadline")]
     Deadline,
     /// The plugin violated the plugin API.
+    #[error("{0}")]
     Forbidden(&'static str),
 }
-
-impl fmt::Display for HostTrap {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Deadline => f.write_str("an import exceeded the deadline"),
-            Self::Forbidden(what) => f.write_str(what),
-        }
-    }
-}
-
-impl std::error::Error for HostTrap {}
 
 /// Joins the messages of an error and its causes into one line of at most 1,000 bytes.
 pub(crate) fn error_chain(error: &wasmtime::Error) -> String {

@@ -1,7 +1,5 @@
 //! Password hashes: formats, cost limits and verification.
 
-use std::fmt;
-
 use argon2::{Algorithm, Argon2, Params, Version};
 use base64::{
     Engine,
@@ -85,24 +83,15 @@ struct Argon2Cost {
 }
 
 /// Reason why a hash could not be computed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HashError {
     /// There is not enough memory for the hash.
+    #[error("not enough memory to hash a password")]
     OutOfMemory,
     /// The operating system provided no random bytes.
+    #[error("the operating system provided no random bytes")]
     NoRandomness,
 }
-
-impl fmt::Display for HashError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::OutOfMemory => "not enough memory to hash a password",
-            Self::NoRandomness => "the operating system provided no random bytes",
-        })
-    }
-}
-
-impl std::error::Error for HashError {}
 
 /// Reason why a text is not a usable password hash. Contains no part of the text, which may be a password.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

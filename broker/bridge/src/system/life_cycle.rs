@@ -1,7 +1,6 @@
 //! Life cycle of a running remote system: it works until it is told to stop, then waits a short time for answers, and
 //! then closes its connections.
 
-use std::fmt;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,16 +21,9 @@ const BLOCKING_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Reason why a remote system has stopped without being told to. It is not restarted before its configuration is loaded
 /// again.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct GaveUp(pub String);
-
-impl fmt::Display for GaveUp {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
-impl std::error::Error for GaveUp {}
 
 /// Everything that a running remote system gets from outside, except its settings.
 #[derive(Clone)]

@@ -1,6 +1,5 @@
 //! Interface for plugins that modify bridged messages.
 
-use std::fmt;
 use std::time::Duration;
 
 use dunlin_codec::{PacketId, PropertiesBuf, Qos};
@@ -53,14 +52,9 @@ impl Mapper for IdentityMapper {
 }
 
 /// Error of a [`Mapper`], as text for the log.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct MapperError(pub String);
-
-impl fmt::Display for MapperError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
 
 /// A message on its way between the brokers of a bridge, or to the web server of a webhook.
 #[derive(Debug)]

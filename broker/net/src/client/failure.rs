@@ -1,26 +1,35 @@
 //! Reasons why a TLS connection to a server fails.
 
-use std::fmt;
 use std::io::{self, ErrorKind};
 
 use rustls::{AlertDescription, CertificateError, Error, OtherError};
 
 /// Reason for the failure of a TLS connection to a server. Distinguishes the causes that an operator can fix.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TlsFailure {
     /// The server's certificate was not issued by a trusted CA.
+    #[error("the server's certificate was not issued by a trusted CA")]
     Untrusted,
     /// The server's certificate is valid, but only for these host names, not for the requested one.
+    #[error("the server's certificate is only valid for {0}")]
     NameMismatch(String),
     /// The server identifies itself with a CA certificate, such as those created by `openssl req -x509`.
+    #[error(
+        "the server uses a CA certificate as its own; create a server certificate with openssl \
+         -addext basicConstraints=critical,CA:FALSE"
+    )]
     CaCertificate,
     /// The server closed the connection during the handshake, or doesn't use TLS.
+    #[error("the server doesn't use TLS on this port")]
     NotTls,
     /// The server requires a client certificate.
+    #[error("the server requires a client certificate")]
     CertificateRequired,
     /// The server refused the client certificate with this TLS alert.
+    #[error("the server refused the client certificate: {0}")]
     CertificateRefused(String),
     /// Any other error.
+    #[error("TLS failed: {0}")]
     Other(String),
 }
 
@@ -71,24 +80,3 @@ impl TlsFailure {
         })
     }
 }
-
-impl fmt::Display for TlsFailure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Untrusted => {
-                f.write_str("the server's certificate was not issued by a trusted CA")
-            }
-            Self::NameMismatch(names) => write!(f, "the server's certificate is only valid for {names}"),
-            Self::CaCertificate => f.write_str(
-                "the server uses a CA certificate as its own; create a server certificate with openssl \
-                 -addext basicConstraints=critical,CA:FALSE",
-            ),
-            Self::NotTls => f.write_str("the server doesn't use TLS on this port"),
-            Self::CertificateRequired => f.write_str("the server requires a client certificate"),
-            Self::CertificateRefused(reason) => write!(f, "the server refused the client certificate: {reason}"),
-            Self::Other(what) => write!(f, "TLS failed: {what}"),
-        }
-    }
-}
-
-impl std::error::Error for TlsFailure {}

@@ -1,6 +1,5 @@
 //! Interface to durable storage.
 
-use std::fmt;
 use std::task::Waker;
 
 use dunlin_journal::{Change, EncodedDeliveries, FormatVersion, QueuedDelivery};
@@ -118,15 +117,8 @@ pub enum Urgency {
 }
 
 /// Reason why the store accepts no changes at the moment, for display.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
 pub struct StoreError {
     pub message: String,
 }
-
-impl fmt::Display for StoreError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
-}
-
-impl std::error::Error for StoreError {}

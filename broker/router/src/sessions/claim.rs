@@ -1,6 +1,5 @@
 //! Claims of new connections for the session of their client.
 
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -43,45 +42,34 @@ pub struct AttachRequest<'a> {
 }
 
 /// Reason why a connection did not get its session.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AttachError {
     /// A newer connection with the same client ID has claimed the session (reason code 0x8E).
+    #[error("a newer connection uses the same client ID")]
     Superseded,
     /// The client's old connection did not hand over the session in time and still owns it (reason code 0x89).
+    #[error("the old connection has not released the session in time")]
     Busy,
     /// The session belongs to a client behind another mount point (reason code 0x85).
+    #[error(
+        "a client on a listener with another mount_point has a session with this client ID: use another ID"
+    )]
     OtherMountPoint,
     /// The maximum number of sessions is reached (reason code 0x97).
+    #[error("limits.sessions is reached")]
     TooManySessions,
     /// Client IDs, topic filters and wills of all sessions have reached their memory limit (reason code 0x97).
+    #[error(
+        "client IDs, topic filters and wills of all sessions have reached their share of limits.memory"
+    )]
     SessionBytesExceeded,
     /// Memory is short and the client has no session yet (reason code 0x97).
+    #[error("memory is short (limits.memory): clients without a session are refused")]
     ShortOfMemory,
     /// The store accepts no changes at the moment, its backlog stayed too large, or the server shut down while the
     /// connection waited for the store (reason code 0x88).
+    #[error("{0}")]
     Store(StoreError),
-}
-
-impl fmt::Display for AttachError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            AttachError::Superseded => f.write_str("a newer connection uses the same client ID"),
-            AttachError::Busy => f.write_str("the old connection has not released the session in time"),
-            AttachError::OtherMountPoint => f.write_str(
-                "a client on a listener with another mount_point has a session with this client ID: use another ID",
-            ),
-            AttachError::TooManySessions => {
-                f.write_str("limits.sessions is reached")
-            }
-            AttachError::SessionBytesExceeded => f.write_str(
-                "client IDs, topic filters and wills of all sessions have reached their share of limits.memory",
-            ),
-            AttachError::ShortOfMemory => f.write_str(
-                "memory is short (limits.memory): clients without a session are refused",
-            ),
-            AttachError::Store(error) => error.fmt(f),
-        }
-    }
 }
 
 /// Session that a new connection has claimed, by its previous state: newly created, offline, or owned by an older

@@ -1,6 +1,5 @@
 //! Choice of the node that serves a client.
 
-use std::fmt;
 use std::sync::Arc;
 
 use dunlin_connection::SessionRequest;
@@ -25,38 +24,23 @@ pub enum SessionPlacement {
 }
 
 /// Reason why no node can serve a client at the moment.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlacementError {
     /// This node accepts no clients. Contains the reason.
+    #[error("{0}")]
     NotReady(&'static str),
     /// The node with the client's session is down.
+    #[error("the node with the client's session is down")]
     OwnerDown,
     /// Another connection did not release the client ID.
-    Claim(ClaimError),
+    #[error("{0}")]
+    Claim(#[from] ClaimError),
     /// This node has no session store yet.
+    #[error("this node has not joined the cluster yet")]
     NotAMember,
     /// The client's session moved between nodes at each attempt to find it.
+    #[error("the client is connecting to several nodes at the same time")]
     Moving,
-}
-
-impl fmt::Display for PlacementError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            PlacementError::NotReady(reason) => reason,
-            PlacementError::OwnerDown => "the node with the client's session is down",
-            PlacementError::Claim(error) => return error.fmt(f),
-            PlacementError::NotAMember => "this node has not joined the cluster yet",
-            PlacementError::Moving => "the client is connecting to several nodes at the same time",
-        })
-    }
-}
-
-impl std::error::Error for PlacementError {}
-
-impl From<ClaimError> for PlacementError {
-    fn from(error: ClaimError) -> Self {
-        PlacementError::Claim(error)
-    }
 }
 
 /// Finds sessions in the cluster, and creates new ones on this node.

@@ -1,7 +1,6 @@
 //! Requests to other nodes about client IDs that wait for a response.
 
 use std::collections::HashMap;
-use std::fmt;
 use std::sync::Arc;
 
 use dunlin_meta::NodeId;
@@ -120,24 +119,13 @@ impl Drop for RequestGuard<'_> {
 }
 
 /// Reason why this node did not get a client ID, or why a session on another node did not end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClaimError {
     /// A newer connection to another node claims the same client ID.
+    #[error("a newer connection to another node uses the same client ID")]
     Superseded,
     /// An older connection with the same client ID did not end in time, or the responsible node
     /// does not respond.
+    #[error("an older connection with the same client ID on another node did not close in time")]
     NotReleased,
 }
-
-impl fmt::Display for ClaimError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            ClaimError::Superseded => "a newer connection to another node uses the same client ID",
-            ClaimError::NotReleased => {
-                "an older connection with the same client ID on another node did not close in time"
-            }
-        })
-    }
-}
-
-impl std::error::Error for ClaimError {}

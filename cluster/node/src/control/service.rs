@@ -1,7 +1,5 @@
 //! Whether this node accepts clients.
 
-use std::fmt;
-
 use dunlin_meta::Refusal;
 use tokio::sync::watch;
 
@@ -21,24 +19,15 @@ pub(crate) enum NodeState {
 }
 
 /// Reason why a node will not accept clients any more.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadyError {
     /// The node was removed from the cluster.
+    #[error("{}", Refusal::Removed)]
     Removed,
     /// The metadata log has stopped, because the node is stopping or has failed.
+    #[error("the metadata log has stopped")]
     Stopped,
 }
-
-impl fmt::Display for ReadyError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ReadyError::Removed => Refusal::Removed.fmt(f),
-            ReadyError::Stopped => f.write_str("the metadata log has stopped"),
-        }
-    }
-}
-
-impl std::error::Error for ReadyError {}
 
 /// Waits until the node accepts clients, also after it has lost the connection to the cluster.
 pub(crate) async fn wait_until_ready(

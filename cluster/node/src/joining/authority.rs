@@ -2,7 +2,6 @@
 //! authority, so that they can admit nodes. They get it from each other or derive it from
 //! `cluster.secret`.
 
-use std::fmt;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -30,46 +29,25 @@ pub struct NodeCredentials {
 }
 
 /// Reason why this node cannot use or replace the cluster's certificate authority.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum AuthorityError {
     /// This node does not have the key of the current authority, because it is not a voter.
+    #[error(
+        "this node is not a voter and does not have the key of the certificate authority: run the command on a voter"
+    )]
     NoKey,
     /// The authority is derived from `cluster.secret`, which has not changed.
+    #[error(
+        "the certificate authority is derived from cluster.secret: first change the secret on all nodes and \
+         restart them one after another"
+    )]
     SameSecret,
     /// The new authority or join token could not be created or stored.
-    Failed(io::Error),
+    #[error("{0}")]
+    Failed(#[from] io::Error),
     /// The join token could not be added to the metadata log.
-    Propose(ProposeError),
-}
-
-impl fmt::Display for AuthorityError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            AuthorityError::NoKey => f.write_str(
-                "this node is not a voter and does not have the key of the certificate authority: run the command on a voter",
-            ),
-            AuthorityError::SameSecret => f.write_str(
-                "the certificate authority is derived from cluster.secret: first change the secret on all nodes and \
-                 restart them one after another",
-            ),
-            AuthorityError::Failed(error) => error.fmt(f),
-            AuthorityError::Propose(error) => error.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for AuthorityError {}
-
-impl From<io::Error> for AuthorityError {
-    fn from(error: io::Error) -> Self {
-        AuthorityError::Failed(error)
-    }
-}
-
-impl From<ProposeError> for AuthorityError {
-    fn from(error: ProposeError) -> Self {
-        AuthorityError::Propose(error)
-    }
+    #[error("{0}")]
+    Propose(#[from] ProposeError),
 }
 
 impl NodeCredentials {

@@ -7,13 +7,20 @@ use dunlin_meta::DecodeError;
 
 /// Error after which the process must exit, because this node cannot follow the metadata log any
 /// further.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum MetadataError {
     /// The disk failed, so new data is no longer durable.
-    Disk(io::Error),
+    #[error("cannot write the metadata log: {0}")]
+    Disk(#[from] io::Error),
     /// This version cannot decode data of a newer version.
+    #[error("{0}")]
     Unreadable(Unreadable),
     /// The metadata log on disk lacks entries that this node has confirmed before.
+    #[error(
+        "the metadata log is older than what this node has confirmed to the cluster, because the data directory was \
+         replaced by an older copy, or the disk has lost data: restore the latest data directory, or remove this \
+         node with `dunlin cluster remove` and start it with an empty data directory"
+    )]
     OutdatedLog,
 }
 
@@ -44,20 +51,6 @@ impl MetadataError {
     }
 }
 
-impl fmt::Display for MetadataError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            MetadataError::Disk(error) => write!(f, "cannot write the metadata log: {error}"),
-            MetadataError::Unreadable(unreadable) => unreadable.fmt(f),
-            MetadataError::OutdatedLog => f.write_str(
-                "the metadata log is older than what this node has confirmed to the cluster, because the data directory was \
-                 replaced by an older copy, or the disk has lost data: restore the latest data directory, or remove this \
-                 node with `dunlin cluster remove` and start it with an empty data directory",
-            ),
-        }
-    }
-}
-
 impl fmt::Display for Unreadable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Unreadable {
@@ -76,14 +69,6 @@ impl fmt::Display for Unreadable {
             write!(f, ", {}", others.join(", "))?;
         }
         f.write_str(", and restart it. Its data is kept")
-    }
-}
-
-impl std::error::Error for MetadataError {}
-
-impl From<io::Error> for MetadataError {
-    fn from(error: io::Error) -> Self {
-        MetadataError::Disk(error)
     }
 }
 

@@ -1,7 +1,6 @@
 //! Requests to the metadata thread, which follows the metadata log.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::mpsc::Sender;
 
 use bytes::Bytes;
@@ -41,24 +40,15 @@ pub(crate) enum MetadataEvent {
 }
 
 /// Reason why a proposed command changed nothing, as far as this node knows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// The cluster refused the command.
+    #[error("{0}")]
     Refused(Refusal),
     /// The node is stopping. The command may still be applied.
+    #[error("the node is stopping")]
     Stopping,
 }
-
-impl fmt::Display for ProposeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ProposeError::Refused(refusal) => refusal.fmt(f),
-            ProposeError::Stopping => f.write_str("the node is stopping"),
-        }
-    }
-}
-
-impl std::error::Error for ProposeError {}
 
 /// Sends requests to the metadata thread.
 #[derive(Clone)]

@@ -17,11 +17,13 @@ const MAX_ADDRESSES: usize = 16;
 const CONNECTION_ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// Reason why no connection to an address could be established.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ConnectError {
     /// The local node refused the certificate of the node at the address.
+    #[error("{0}")]
     Untrusted(CertificateRefusal),
     /// No node responded, or it refused the connection. The text is for display.
+    #[error("{0}")]
     Failed(String),
 }
 
@@ -29,15 +31,6 @@ impl ConnectError {
     /// Creates an error from the text of another one.
     pub fn failed(error: impl fmt::Display) -> Self {
         Self::Failed(error.to_string())
-    }
-}
-
-impl fmt::Display for ConnectError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Untrusted(refusal) => refusal.fmt(f),
-            Self::Failed(reason) => f.write_str(reason),
-        }
     }
 }
 

@@ -95,39 +95,26 @@ impl fmt::Debug for JoinToken {
 }
 
 /// Reason why a text is not a valid join token.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// The text doesn't start like a join token.
+    #[error("not a join token: join tokens start with {PREFIX}")]
     NotAToken,
     /// The token has another format than this version supports, probably a newer one.
+    #[error(
+        "the join token was created by a newer version of Dunlin: install that version on this node"
+    )]
     TooNew,
     /// The end of the token is missing.
+    #[error("the join token is incomplete: it has {characters} of {CHARACTERS} characters")]
     Truncated {
         /// Number of characters in the incomplete token.
         characters: usize,
     },
     /// The checksum doesn't match, or there are invalid or additional characters.
+    #[error("the join token has a typo: copy it again")]
     Mistyped,
 }
-
-impl fmt::Display for TokenError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotAToken => write!(f, "not a join token: join tokens start with {PREFIX}"),
-            Self::TooNew => write!(
-                f,
-                "the join token was created by a newer version of Dunlin: install that version on this node"
-            ),
-            Self::Truncated { characters } => write!(
-                f,
-                "the join token is incomplete: it has {characters} of {CHARACTERS} characters"
-            ),
-            Self::Mistyped => write!(f, "the join token has a typo: copy it again"),
-        }
-    }
-}
-
-impl std::error::Error for TokenError {}
 
 impl FromStr for JoinToken {
     type Err = TokenError;

@@ -1,6 +1,5 @@
 //! Answers certificate requests of other nodes.
 
-use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -31,23 +30,33 @@ pub(crate) const TIME_LIMITS: TimeLimits = TimeLimits {
 };
 
 /// Reason why a caller got no certificate.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ServeError {
     /// The local node already handles the maximum number of requests.
+    #[error("too many concurrent certificate requests")]
     TooManyRequests,
     /// The caller sent no complete request in time.
+    #[error("peer sent no certificate request in time")]
     RequestTimedOut,
     /// The connection ended before the request was complete.
+    #[error("incomplete certificate request: {0}")]
     RequestAborted(String),
     /// The caller sent an invalid request, and was told so.
+    #[error("the certificate request {0}: compare the versions of the two nodes")]
     InvalidRequest(InvalidMessage),
     /// The [`CertificateIssuer`] refused the request, and the caller was told this reason.
+    #[error("{0}")]
     Refused(String),
     /// The [`CertificateIssuer`] did not decide in time, and the caller was told so.
+    #[error(
+        "the cluster did not handle the certificate request in time: a majority of its voters must be up"
+    )]
     IssuerTimedOut,
     /// The caller did not read the response in time.
+    #[error("peer did not read the response to its certificate request in time")]
     ResponseTimedOut,
     /// The connection ended before the caller received the response.
+    #[error("cannot send the response to the certificate request: {0}")]
     ResponseLost(String),
 }
 
@@ -55,31 +64,6 @@ impl ServeError {
     /// Returns whether the cause is in the local cluster, rather than at the caller or in the network.
     pub fn is_local(&self) -> bool {
         matches!(self, Self::IssuerTimedOut)
-    }
-}
-
-impl fmt::Display for ServeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::TooManyRequests => f.write_str("too many concurrent certificate requests"),
-            Self::RequestTimedOut => f.write_str("peer sent no certificate request in time"),
-            Self::RequestAborted(reason) => write!(f, "incomplete certificate request: {reason}"),
-            Self::InvalidRequest(error) => write!(
-                f,
-                "the certificate request {error}: compare the versions of the two nodes"
-            ),
-            Self::Refused(reason) => f.write_str(reason),
-            Self::IssuerTimedOut => f.write_str(
-                "the cluster did not handle the certificate request in time: a majority of its voters must be up",
-            ),
-            Self::ResponseTimedOut => {
-                f.write_str("peer did not read the response to its certificate request in time")
-            }
-            Self::ResponseLost(reason) => write!(
-                f,
-                "cannot send the response to the certificate request: {reason}"
-            ),
-        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Requests and answers of connectors, and their conversion to and from the types of `sdk/wit`.
 
-use std::{fmt, time::Duration};
+use std::time::Duration;
 
 use wasmtime::Store;
 
@@ -94,11 +94,13 @@ pub enum Polled {
 }
 
 /// Reason why a call to a connector instance has no result.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConnectorError {
     /// The plugin returned this error. The instance can be called again.
+    #[error("{0}")]
     Answer(String),
     /// The plugin failed, and the instance is gone. The fault is already counted and logged.
+    #[error("{kind}: {message}")]
     Fault {
         /// Kind of the failure.
         kind: FaultKind,
@@ -106,20 +108,9 @@ pub enum ConnectorError {
         message: String,
     },
     /// The caller cancelled the instance, which is gone. Not counted as a fault.
+    #[error("the connector is stopping")]
     Cancelled,
 }
-
-impl fmt::Display for ConnectorError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Answer(text) => f.write_str(text),
-            Self::Fault { kind, message } => write!(f, "{kind}: {message}"),
-            Self::Cancelled => f.write_str("the connector is stopping"),
-        }
-    }
-}
-
-impl std::error::Error for ConnectorError {}
 
 impl ConnectorDirection {
     pub(crate) fn to_contract(self) -> contract::Direction {

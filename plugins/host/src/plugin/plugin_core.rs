@@ -83,21 +83,14 @@ pub struct PluginStatus {
 }
 
 /// Reason why a plugin returned no valid answer.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum PluginError {
     /// The plugin was not called, because its circuit breaker or that of the client is open.
+    #[error("paused, because it keeps failing")]
     BreakerOpen,
     /// The call failed, or no instance was available for it.
+    #[error("{0}")]
     Fault(Fault),
-}
-
-impl fmt::Display for PluginError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::BreakerOpen => f.write_str("paused, because it keeps failing"),
-            Self::Fault(fault) => fault.fmt(f),
-        }
-    }
 }
 
 /// Error of a call to a plugin instance.

@@ -1,7 +1,5 @@
 //! HTTP requests, responses and errors.
 
-use std::fmt;
-
 /// HTTP request of a plugin.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
@@ -29,26 +27,17 @@ pub struct Response {
 }
 
 /// Reason why there is no HTTP response.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HttpError {
     /// The origin is not allowed, or its host name resolves to an address that is not allowed.
     /// Contains the details.
+    #[error("not granted: {0}")]
     NotGranted(String),
     /// The deadline passed before the complete response arrived.
+    #[error("request timed out")]
     TimedOut,
     /// The request was invalid, the connection or TLS failed, or the response was too large or
     /// invalid.
+    #[error("{0}")]
     Failed(String),
 }
-
-impl fmt::Display for HttpError {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotGranted(what) => write!(out, "not granted: {what}"),
-            Self::TimedOut => out.write_str("request timed out"),
-            Self::Failed(why) => out.write_str(why),
-        }
-    }
-}
-
-impl std::error::Error for HttpError {}

@@ -32,7 +32,8 @@ pub(super) struct CheckedResolver {
 }
 
 /// Error for an origin or address that is not allowed.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
 pub(super) struct AddressDenied(pub String);
 
 impl CheckedResolver {
@@ -139,14 +140,6 @@ impl fmt::Debug for CheckedResolver {
             .finish()
     }
 }
-
-impl fmt::Display for AddressDenied {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for AddressDenied {}
 
 #[cfg(test)]
 mod tests {

@@ -44,27 +44,18 @@ impl fmt::Debug for KeySource {
 }
 
 /// Reason why a token was rejected.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// The token is malformed, its algorithm is not accepted, or no key matches its signature.
+    #[error("invalid token")]
     Invalid,
     /// The token has expired (`exp`) or is not valid yet (`nbf`).
+    #[error("the token has expired or is not valid yet")]
     Expired,
     /// `exp` is missing, a claim is invalid, or `iss` or `aud` is not accepted.
+    #[error("the token's claims are not accepted")]
     Claims,
     /// The key set doesn't exist, or the token's key may still be fetched. Contains the reason.
+    #[error("{0}")]
     Unavailable(String),
 }
-
-impl fmt::Display for TokenError {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Invalid => out.write_str("invalid token"),
-            Self::Expired => out.write_str("the token has expired or is not valid yet"),
-            Self::Claims => out.write_str("the token's claims are not accepted"),
-            Self::Unavailable(what) => out.write_str(what),
-        }
-    }
-}
-
-impl std::error::Error for TokenError {}

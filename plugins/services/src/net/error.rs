@@ -3,14 +3,17 @@
 use std::{fmt, io};
 
 /// Reason why an operation on a TCP connection failed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TcpError {
     /// The host and port are not granted, or the host has a forbidden address. Contains the
     /// details.
+    #[error("not granted: {0}")]
     NotGranted(String),
     /// The deadline has passed.
+    #[error("timed out")]
     TimedOut,
     /// Name resolution, the connection or TLS failed, or the operation was cancelled.
+    #[error("{0}")]
     Failed(String),
 }
 
@@ -26,15 +29,3 @@ impl From<io::Error> for TcpError {
         Self::failed(error)
     }
 }
-
-impl fmt::Display for TcpError {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotGranted(what) => write!(out, "not granted: {what}"),
-            Self::TimedOut => out.write_str("timed out"),
-            Self::Failed(why) => out.write_str(why),
-        }
-    }
-}
-
-impl std::error::Error for TcpError {}

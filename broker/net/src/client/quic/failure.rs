@@ -1,6 +1,5 @@
 //! Reasons why a QUIC connection to a server fails.
 
-use std::fmt;
 use std::io::{self, ErrorKind};
 
 use quinn::{ConnectionError, TransportErrorCode};
@@ -9,13 +8,16 @@ use rustls::AlertDescription;
 use crate::client::failure::TlsFailure;
 
 /// Reason why a QUIC connection to a server could not be established.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QuicFailure {
     /// No address of the server has responded. Contains a message for the operator.
+    #[error("{0}")]
     Unreachable(String),
     /// The TLS handshake has failed.
+    #[error("{0}")]
     Tls(TlsFailure),
     /// The server has refused the connection or violated the protocol. Contains a message for the operator.
+    #[error("{0}")]
     Other(String),
 }
 
@@ -31,17 +33,6 @@ impl QuicFailure {
             .map_or_else(|| QuicFailure::Other(error.to_string()), QuicFailure::Tls)
     }
 }
-
-impl fmt::Display for QuicFailure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            QuicFailure::Unreachable(message) | QuicFailure::Other(message) => f.write_str(message),
-            QuicFailure::Tls(failure) => failure.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for QuicFailure {}
 
 /// Converts the reason for the end of a connection. [`TlsFailure::from_io_error`] recognizes the server's TLS alerts in
 /// the result. A client certificate is only refused after the client has finished its part of the handshake.
