@@ -48,12 +48,6 @@ impl Version {
         !matches!(self, Self::Mqtt31)
     }
 
-    /// Returns whether SUBACK can refuse a subscription, which was introduced in MQTT 3.1.1. The encoder also writes
-    /// 0x80 in MQTT 3.1, like other servers.
-    pub const fn has_subscribe_failure(self) -> bool {
-        !matches!(self, Self::Mqtt31)
-    }
-
     /// Returns whether the decoder checks flags less strictly. For MQTT 3.1, it accepts DUP in PUBREL, SUBSCRIBE,
     /// UNSUBSCRIBE and a PUBLISH with QoS 0, ignores unused flags of a CONNECT, and accepts a CONNECT without the user
     /// name and password that its flags announce.
@@ -103,9 +97,10 @@ mod tests {
             let versions = [Version::Mqtt31, Version::Mqtt311, Version::Mqtt5];
             assert_eq!(versions.map(has), [false, false, true]);
         }
-        for has in [Version::has_session_present, Version::has_subscribe_failure] {
-            let versions = [Version::Mqtt31, Version::Mqtt311, Version::Mqtt5];
-            assert_eq!(versions.map(has), [false, true, true]);
-        }
+        let versions = [Version::Mqtt31, Version::Mqtt311, Version::Mqtt5];
+        assert_eq!(
+            versions.map(Version::has_session_present),
+            [false, true, true]
+        );
     }
 }

@@ -255,11 +255,6 @@ impl Log {
         self.space.write_failure()
     }
 
-    /// Whether the disk is full or low on space. [`Log::low_space_reason`] returns the reason.
-    pub fn is_low_on_space(&self) -> bool {
-        self.space.is_full()
-    }
-
     /// Sets the replicator, which copies the log to another machine. From now on, records count as committed only after
     /// the replicator has confirmed them. Only the first call has an effect. If [`Log::run`] is already running, this
     /// call waits for the current commit.

@@ -1,7 +1,5 @@
 //! A timer wheel: the cost of a timer doesn't depend on the number of timers.
 
-use std::time::Duration;
-
 use crate::now::Monotonic;
 
 /// Length of a tick in milliseconds. Timers fire at most one tick late if the wheel is advanced at every tick.
@@ -120,11 +118,6 @@ impl<T> TimerWheel<T> {
             .find(|step| self.heads[0][(within + step) % SLOTS] != NONE)
             .unwrap_or(SLOTS - within);
         Some(Monotonic((self.now + ticks as u64) * TICK_MS))
-    }
-
-    /// Returns the maximum delay with which a timer fires if [`TimerWheel::advance`] is called at every tick.
-    pub const fn resolution() -> Duration {
-        Duration::from_millis(TICK_MS)
     }
 
     /// Moves timers to lower levels of the wheel, from all slots of higher levels that start at the current tick.

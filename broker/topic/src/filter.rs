@@ -123,12 +123,6 @@ impl<'a> TopicFilter<'a> {
         }
     }
 
-    /// Returns the filter as a topic name, if it has no wildcards.
-    pub fn as_name(self) -> Option<TopicName<'a>> {
-        // Not checked against `MAX_LEVELS`, because the filter may have been created with a higher limit.
-        (!self.has_wildcards()).then(|| TopicName::from_valid(self.0))
-    }
-
     /// Returns an equivalent filter in which `#` may match no level. Because no topic name is empty, `#` alone always
     /// matches at least one level, and so does the `#` in `/#`.
     fn normalized(self) -> &'a str {
@@ -334,10 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_filter_without_wildcards_is_a_name() {
-        assert_eq!(filter("a/b").as_name(), TopicName::new("a/b").ok());
-        assert_eq!(filter("a/+").as_name(), None);
-        assert_eq!(filter("#").as_name(), None);
+    fn a_filter_is_displayed_as_its_text() {
         assert_eq!(filter("a/+").to_string(), "a/+");
     }
 

@@ -86,11 +86,6 @@ impl<'a> TopicName<'a> {
         }
     }
 
-    /// Creates a topic name from text that has already been validated.
-    pub(crate) fn from_valid(name: &'a str) -> Self {
-        Self(name)
-    }
-
     /// Returns the topic name as text.
     pub fn as_str(self) -> &'a str {
         self.0

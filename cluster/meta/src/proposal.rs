@@ -210,19 +210,6 @@ pub enum Command {
     },
 }
 
-impl Proposal {
-    /// Returns the ID of the proposing node.
-    pub fn proposer(&self) -> NodeId {
-        match self {
-            Proposal::Bootstrap {
-                first_node: node, ..
-            }
-            | Proposal::Up { node, .. } => node.id,
-            Proposal::Batch { node, .. } => *node,
-        }
-    }
-}
-
 /// Removes the next batch from the front of `waiting`: as many commands as fit into
 /// [`MAX_BATCH_BYTES`], but at least one.
 pub fn next_batch(waiting: &mut VecDeque<Command>) -> Vec<Command> {

@@ -24,11 +24,6 @@ impl ByteSize {
         ("B", 1),
     ];
 
-    /// Converts from kibibytes (1024 bytes).
-    pub const fn kib(count: u64) -> Self {
-        ByteSize(count << 10)
-    }
-
     /// Converts from mebibytes (1024 * 1024 bytes).
     pub const fn mib(count: u64) -> Self {
         ByteSize(count << 20)
