@@ -3,7 +3,6 @@
 pub(crate) mod bans;
 
 use std::collections::HashMap;
-use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
@@ -72,7 +71,8 @@ pub struct Admission {
 }
 
 /// Connection limit that prevents a new connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}", self.as_str())]
 pub enum AdmissionError {
     /// All listeners together have reached `limits.connections`.
     Total,
@@ -99,12 +99,6 @@ impl AdmissionError {
             AdmissionError::Listener => "the listener's max_connections is reached",
             AdmissionError::Address => "limits.connections_per_address is reached",
         }
-    }
-}
-
-impl fmt::Display for AdmissionError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
     }
 }
 

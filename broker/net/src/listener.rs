@@ -1,6 +1,5 @@
 //! Binds listening sockets and accepts connections.
 
-use std::fmt;
 use std::io;
 use std::net::{SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
 use std::os::fd::OwnedFd;
@@ -340,11 +339,13 @@ fn keepalive_probes(silence: Duration) -> TcpKeepalive {
 }
 
 /// Reason why a listener could not be bound.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("cannot listen on {address}: {cause} ({})", self.advice())]
 pub struct BindError {
     /// The configured address of the listener.
     pub address: ListenAddress,
     /// I/O error that prevented binding the socket.
+    #[source]
     pub cause: io::Error,
 }
 
@@ -371,24 +372,6 @@ impl BindError {
             }
             _ => "check the address",
         }
-    }
-}
-
-impl fmt::Display for BindError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "cannot listen on {}: {} ({})",
-            self.address,
-            self.cause,
-            self.advice()
-        )
-    }
-}
-
-impl std::error::Error for BindError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        Some(&self.cause)
     }
 }
 

@@ -4,7 +4,6 @@
 //! `proxy-header` crate parses it. It never reads more than the header from the socket, so the next layer can read
 //! directly from it.
 
-use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 
@@ -180,48 +179,43 @@ impl Header {
 }
 
 /// Reason for refusing a PROXY header.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The connection doesn't start with a PROXY header.
+    #[error(
+        "the connection does not start with a PROXY header: the client bypassed the proxy, \
+         or the proxy does not send one"
+    )]
     Missing,
     /// The header exceeds 107 bytes (version 1), or its addresses and extensions exceed 4 KiB (version 2).
+    #[error("the PROXY header is too long")]
     TooLong,
     /// The header violates the specification of the PROXY protocol.
+    #[error("the PROXY header is malformed")]
     Malformed,
     /// The header doesn't report that the client uses TLS.
+    #[error(
+        "the PROXY header does not say that the client used TLS: it did not, or the proxy \
+         does not tell (HAProxy does with send-proxy-v2-ssl)"
+    )]
     NoTls,
     /// The header contains no verified client certificate.
+    #[error(
+        "the PROXY header names no verified client certificate: the client has none, or the \
+         proxy does not tell (HAProxy does with send-proxy-v2-ssl-cn)"
+    )]
     NoCertificate,
     /// The connection was closed or failed before the end of the header.
+    #[error("{}", describe_read(.0))]
     Read(io::Error),
 }
 
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Missing => f.write_str(
-                "the connection does not start with a PROXY header: the client bypassed the proxy, \
-                 or the proxy does not send one",
-            ),
-            Self::TooLong => f.write_str("the PROXY header is too long"),
-            Self::Malformed => f.write_str("the PROXY header is malformed"),
-            Self::NoTls => f.write_str(
-                "the PROXY header does not say that the client used TLS: it did not, or the proxy \
-                 does not tell (HAProxy does with send-proxy-v2-ssl)",
-            ),
-            Self::NoCertificate => f.write_str(
-                "the PROXY header names no verified client certificate: the client has none, or the \
-                 proxy does not tell (HAProxy does with send-proxy-v2-ssl-cn)",
-            ),
-            Self::Read(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                f.write_str("the connection was closed before the end of the PROXY header")
-            }
-            Self::Read(error) => write!(f, "PROXY header: {error}"),
-        }
+fn describe_read(error: &io::Error) -> String {
+    if error.kind() == io::ErrorKind::UnexpectedEof {
+        return "the connection was closed before the end of the PROXY header".into();
     }
+    format!("PROXY header: {error}")
 }
-
-impl std::error::Error for Error {}
 
 #[cfg(test)]
 mod tests {

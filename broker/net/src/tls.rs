@@ -302,13 +302,16 @@ impl File<'_> {
 }
 
 /// Reason for the failure of a TLS handshake.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     /// The client doesn't use TLS.
+    #[error("TLS: the client does not use TLS")]
     NotTls,
     /// One side refused the handshake, or the connection failed.
+    #[error("TLS: {}", describe_handshake(.0))]
     Handshake(io::Error),
     /// The client certificate is valid, but its subject cannot be parsed.
+    #[error("TLS: the client certificate's subject is malformed")]
     InvalidSubject,
 }
 
@@ -338,22 +341,9 @@ impl From<io::Error> for TlsError {
     }
 }
 
-impl fmt::Display for TlsError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotTls => f.write_str("TLS: the client does not use TLS"),
-            Self::Handshake(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                f.write_str("TLS: the client closed the connection during the handshake")
-            }
-            Self::Handshake(error) => match tls_error(error) {
-                Some(error) => write!(f, "TLS: {}", explain(error)),
-                None => write!(f, "TLS: {error}"),
-            },
-            Self::InvalidSubject => {
-                f.write_str("TLS: the client certificate's subject is malformed")
-            }
-        }
+fn describe_handshake(error: &io::Error) -> String {
+    if error.kind() == io::ErrorKind::UnexpectedEof {
+        return "the client closed the connection during the handshake".into();
     }
+    tls_error(error).map_or_else(|| error.to_string(), explain)
 }
-
-impl std::error::Error for TlsError {}

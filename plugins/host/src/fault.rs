@@ -63,7 +63,8 @@ impl fmt::Display for FaultKind {
 }
 
 /// Failure of a plugin call.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{kind}: {message}")]
 pub(crate) struct Fault {
     pub(crate) kind: FaultKind,
     /// Description for the log.
@@ -119,12 +120,6 @@ impl Fault {
             _ => return self,
         };
         Self::new(self.kind, message)
-    }
-}
-
-impl fmt::Display for Fault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.kind, self.message)
     }
 }
 

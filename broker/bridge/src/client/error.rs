@@ -1,6 +1,6 @@
 //! Errors of MQTT connections.
 
-use std::{fmt, io};
+use std::io;
 
 use dunlin_codec::{EncodeError, ReasonCode};
 use dunlin_session::{Failure, SessionState};
@@ -8,38 +8,56 @@ use dunlin_session::{Failure, SessionState};
 use super::capabilities::Rejection;
 
 /// Reason why a connection attempt failed or a connection was lost. Formatted for operators.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum ConnectionError {
     /// The stream to the broker cannot be opened.
+    #[error("{0}")]
     Unreachable(String),
     /// The stream to the broker was not opened in time.
+    #[error("connection timed out")]
     ConnectTimeout,
     /// The CONNECT packet cannot be encoded.
+    #[error("cannot encode CONNECT: {0}")]
     InvalidConnect(EncodeError),
     /// No CONNACK arrived in time.
+    #[error("no CONNACK within the timeout")]
     ConnackTimeout,
     /// The stream failed before a CONNACK arrived, maybe because the broker has closed it.
+    #[error("{0}, before CONNACK")]
     NoConnack(io::Error),
     /// The broker supports only MQTT 3.
+    #[error("the broker does not support MQTT 5")]
     NoMqtt5,
     /// The broker refused the connection in its CONNACK.
+    #[error("the broker refused the connection: {0}")]
     Refused(Failure),
     /// The broker refused the connection with a code that its MQTT version doesn't define.
+    #[error("the broker refused the connection with code {}", describe_code(*.0))]
     RefusedWithCode(u8),
     /// The broker requires enhanced authentication.
+    #[error("the broker requires enhanced authentication (AUTH), which bridges do not support")]
     Challenged,
     /// The broker violated the protocol.
+    #[error("the broker violated the protocol: {0}")]
     Violation(Failure),
     /// The broker sent a DISCONNECT packet.
+    #[error(
+        "the broker closed the connection: {} (0x{:02x})",
+        .reason_string.as_deref().unwrap_or(.reason.name()),
+        *.reason as u8
+    )]
     Disconnected {
         reason: ReasonCode,
         reason_string: Option<String>,
     },
     /// The stream of an accepted connection failed.
+    #[error("{0}")]
     Lost(io::Error),
     /// The broker did not respond to a PINGREQ in time.
+    #[error("{}", .0.message)]
     KeepAliveTimeout(Failure),
     /// The broker answers PINGREQ, but no packet of a QoS 2 exchange.
+    #[error("the broker does not answer QoS 2")]
     IgnoresQos2,
 }
 
@@ -104,46 +122,10 @@ fn may_blame_packet(reason: ReasonCode) -> bool {
     )
 }
 
-impl fmt::Display for ConnectionError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ConnectionError::Unreachable(error) => f.write_str(error),
-            ConnectionError::ConnectTimeout => f.write_str("connection timed out"),
-            ConnectionError::InvalidConnect(error) => write!(f, "cannot encode CONNECT: {error}"),
-            ConnectionError::ConnackTimeout => f.write_str("no CONNACK within the timeout"),
-            ConnectionError::NoConnack(error) => write!(f, "{error}, before CONNACK"),
-            ConnectionError::NoMqtt5 => f.write_str("the broker does not support MQTT 5"),
-            ConnectionError::Refused(failure) => {
-                write!(f, "the broker refused the connection: {failure}")
-            }
-            ConnectionError::RefusedWithCode(code) => {
-                write!(
-                    f,
-                    "the broker refused the connection with code {code} (0x{code:02x})"
-                )?;
-                if *code == 7 {
-                    f.write_str(", which AWS IoT uses for \"not authorized\"")?;
-                }
-                Ok(())
-            }
-            ConnectionError::IgnoresQos2 => f.write_str("the broker does not answer QoS 2"),
-            ConnectionError::Challenged => f.write_str(
-                "the broker requires enhanced authentication (AUTH), which bridges do not support",
-            ),
-            ConnectionError::Violation(failure) => {
-                write!(f, "the broker violated the protocol: {failure}")
-            }
-            ConnectionError::Disconnected {
-                reason,
-                reason_string,
-            } => {
-                let text = reason_string.as_deref().unwrap_or(reason.name());
-                let code = *reason as u8;
-                write!(f, "the broker closed the connection: {text} (0x{code:02x})")
-            }
-            ConnectionError::Lost(error) => error.fmt(f),
-            ConnectionError::KeepAliveTimeout(failure) => f.write_str(&failure.message),
-        }
+fn describe_code(code: u8) -> String {
+    match code {
+        7 => "7 (0x07), which AWS IoT uses for \"not authorized\"".into(),
+        _ => format!("{code} (0x{code:02x})"),
     }
 }
 

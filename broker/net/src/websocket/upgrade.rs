@@ -1,6 +1,5 @@
 //! Answers the HTTP request that starts a WebSocket connection (RFC 6455, 4.2).
 
-use std::fmt;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
@@ -378,38 +377,25 @@ impl UpgradeRefusal {
 }
 
 /// Reason for the failure of a WebSocket upgrade.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum UpgradeError {
     /// The connection was closed or failed before the client sent anything.
+    #[error("WebSocket: the client closed the connection without sending anything")]
     NoData,
     /// The request was refused, and the client received an HTTP error.
+    #[error("WebSocket: {}", .0.reason())]
     Refused(UpgradeRefusal),
     /// The connection was closed or failed.
-    Io(io::Error),
+    #[error("WebSocket: {}", describe_io(.0))]
+    Io(#[from] io::Error),
 }
 
-impl From<io::Error> for UpgradeError {
-    fn from(error: io::Error) -> Self {
-        Self::Io(error)
+fn describe_io(error: &io::Error) -> String {
+    if error.kind() == io::ErrorKind::UnexpectedEof {
+        return "the connection was closed before the end of the request".into();
     }
+    error.to_string()
 }
-
-impl fmt::Display for UpgradeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NoData => {
-                f.write_str("WebSocket: the client closed the connection without sending anything")
-            }
-            Self::Refused(refusal) => write!(f, "WebSocket: {}", refusal.reason()),
-            Self::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                f.write_str("WebSocket: the connection was closed before the end of the request")
-            }
-            Self::Io(error) => write!(f, "WebSocket: {error}"),
-        }
-    }
-}
-
-impl std::error::Error for UpgradeError {}
 
 /// Whether a Host header contains an IP address or `localhost`, with or without a port. Other names may belong to an
 /// attacker who makes them resolve to this machine (DNS rebinding), so that a page in a local browser can reach

@@ -1,7 +1,5 @@
 //! Reasons for closing connections between nodes: codes on the wire and messages for operators.
 
-use std::fmt;
-
 use quinn::{Connection, ConnectionError, TransportErrorCode, VarInt};
 
 use crate::identity::verify::OTHER_AUTHORITY;
@@ -71,12 +69,14 @@ impl CloseReason {
 const NO_REASON: VarInt = VarInt::from_u32(0);
 
 /// Reason why an attempt to establish a link to a peer failed.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum LinkError {
     /// The peer has another link to this node or is establishing one, and keeps that link. Also used if the peer
     /// dropped the connection without a reason.
+    #[error("{}", CloseReason::Duplicate.message())]
     Duplicate,
     /// The attempt failed for another reason, which is for display.
+    #[error("{0}")]
     Other(String),
 }
 
@@ -97,15 +97,6 @@ impl LinkError {
 impl<T: Into<String>> From<T> for LinkError {
     fn from(reason: T) -> Self {
         Self::Other(reason.into())
-    }
-}
-
-impl fmt::Display for LinkError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Duplicate => f.write_str(CloseReason::Duplicate.message()),
-            Self::Other(reason) => f.write_str(reason),
-        }
     }
 }
 

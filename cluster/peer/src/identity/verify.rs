@@ -29,18 +29,29 @@ pub(crate) struct CertifiedNode {
 }
 
 /// Reason for refusing the certificate of another node. [`Display`](fmt::Display) says what to do about it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CertificateRefusal {
     /// The certificate cannot be parsed.
+    #[error("peer's certificate cannot be parsed")]
     Malformed,
     /// A CA of another cluster issued the certificate.
+    #[error("peer belongs to another cluster")]
     OtherCluster,
     /// The certificate names this cluster, but no CA that the local node trusts has issued it. One of the two nodes was
     /// down while the CA was replaced.
+    #[error("{OTHER_AUTHORITY}")]
     OtherAuthority,
     /// The CA was replaced after the join token of the local node was created.
+    #[error(
+        "the join token is older than the cluster's CA: create a new one with `dunlin cluster token`, or use \
+         the cluster.secret of the other nodes"
+    )]
     OutdatedToken,
     /// The certificate is not valid yet, so the clock of one node is wrong.
+    #[error(
+        "peer's certificate is not valid for another {} hours: compare the clocks",
+        .not_before.as_secs().saturating_sub(.time.as_secs()).div_ceil(3_600)
+    )]
     NotYetValid {
         /// Current time of the local node.
         time: UnixTime,
@@ -48,12 +59,16 @@ pub(crate) enum CertificateRefusal {
         not_before: UnixTime,
     },
     /// The certificate has expired.
+    #[error("peer's certificate has expired; any voter renews it")]
     Expired,
     /// The node was removed from the cluster.
+    #[error("peer was removed from the cluster")]
     Removed,
     /// The cluster has no member with the ID in the certificate, as far as the local node knows.
+    #[error("peer is not a member of the cluster")]
     NotAMember,
     /// The certificate belongs to another node than expected at this address.
+    #[error("found node {found} instead of node {expected}")]
     OtherNode {
         /// Node that has the certificate.
         found: NodeId,
@@ -66,34 +81,6 @@ pub(crate) enum CertificateRefusal {
 pub(crate) const OTHER_AUTHORITY: &str = "the two nodes have certificates of different CAs of this cluster, because one \
      of them was down while the CA was replaced. Remove that node with `dunlin cluster remove`, delete the directory \
      `cluster` in its data_dir, and start it with a new token; it keeps its sessions";
-
-impl fmt::Display for CertificateRefusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Malformed => "peer's certificate cannot be parsed",
-            Self::OtherCluster => "peer belongs to another cluster",
-            Self::OtherAuthority => OTHER_AUTHORITY,
-            Self::OutdatedToken => {
-                "the join token is older than the cluster's CA: create a new one with `dunlin cluster token`, or use \
-                 the cluster.secret of the other nodes"
-            }
-            Self::Expired => "peer's certificate has expired; any voter renews it",
-            Self::Removed => "peer was removed from the cluster",
-            Self::NotAMember => "peer is not a member of the cluster",
-            Self::NotYetValid { time, not_before } => {
-                let seconds = not_before.as_secs().saturating_sub(time.as_secs());
-                let hours = seconds.div_ceil(3_600);
-                return write!(
-                    f,
-                    "peer's certificate is not valid for another {hours} hours: compare the clocks"
-                );
-            }
-            Self::OtherNode { found, expected } => {
-                return write!(f, "found node {found} instead of node {expected}");
-            }
-        })
-    }
-}
 
 /// Verifies that one of the `authorities` issued a certificate to a node of `cluster`, directly or through the
 /// cross-signed CA certificates in `others`.

@@ -29,16 +29,20 @@ const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Reason why a member issued no certificate to this node. [`Display`](fmt::Display) names the member, the cause and,
 /// where possible, what to do. `member` is the address (`host:port`) that the request was sent to.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RegistrationError {
     /// This node cannot create a request, for example because it cannot generate a key.
+    #[error("{0}")]
     Local(String),
     /// No node responds at the address, or it refuses connections. Check the address, the network and that node.
+    #[error("{0}")]
     Unreachable(String),
     /// The certificate of the node at the address was refused. The address belongs to another cluster, or the
     /// cluster's certificate authority was replaced.
+    #[error("{0}")]
     Untrusted(String),
     /// The connection ended before the response arrived. Check the member or the network.
+    #[error("{member}: no response to the certificate request: {reason}")]
     Disconnected {
         /// Address of the member.
         member: String,
@@ -46,11 +50,13 @@ pub enum RegistrationError {
         reason: String,
     },
     /// The member did not respond in time.
+    #[error("{member}: peer did not respond in time")]
     TimedOut {
         /// Address of the member.
         member: String,
     },
     /// The member sent a response that this version of Dunlin cannot use.
+    #[error("{member}: peer sent a response that {reason}: compare the versions of the two nodes")]
     InvalidResponse {
         /// Address of the member.
         member: String,
@@ -58,6 +64,8 @@ pub enum RegistrationError {
         reason: String,
     },
     /// The cluster refused the request, for example because the join token has expired.
+    // Nodes that create a cluster together parse this text, so nothing may follow the reason.
+    #[error("{member}: {reason}")]
     Refused {
         /// Address of the member.
         member: String,
@@ -71,31 +79,6 @@ impl RegistrationError {
         Self::Local(format!("cannot request a certificate: {error}"))
     }
 }
-
-impl fmt::Display for RegistrationError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Local(text) | Self::Unreachable(text) | Self::Untrusted(text) => {
-                f.write_str(text)
-            }
-            Self::Disconnected { member, reason } => {
-                write!(
-                    f,
-                    "{member}: no response to the certificate request: {reason}"
-                )
-            }
-            Self::TimedOut { member } => write!(f, "{member}: peer did not respond in time"),
-            Self::InvalidResponse { member, reason } => write!(
-                f,
-                "{member}: peer sent a response that {reason}: compare the versions of the two nodes"
-            ),
-            // Nodes that create a cluster together parse this text, so nothing may follow the reason.
-            Self::Refused { member, reason } => write!(f, "{member}: {reason}"),
-        }
-    }
-}
-
-impl std::error::Error for RegistrationError {}
 
 impl From<RegistrationError> for io::Error {
     fn from(error: RegistrationError) -> Self {

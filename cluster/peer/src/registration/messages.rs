@@ -29,40 +29,28 @@ pub(crate) const MAX_RESPONSE_BYTES: usize = 4 << 20;
 
 /// Reason why a received message is invalid. [`Display`](fmt::Display) continues a sentence that starts with the name of
 /// the message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum InvalidMessage {
     /// The message has another version of the format than this release supports.
+    #[error("has the unknown format {0}, only {VERSION} is supported")]
     UnknownVersion(u8),
+    #[error("is too long")]
     TooLong,
     /// The message ends within a frame.
+    #[error("is incomplete")]
     Incomplete,
     /// The message has more or fewer frames than it should.
+    #[error("has a wrong number of parts")]
     WrongFrameCount,
     /// The sender has no certificate and sent no secret of a join token.
+    #[error("has no join token")]
     NoToken,
     /// The frame for the public key contains something else.
+    #[error("has no valid key")]
     InvalidKey,
     /// The response has no CA certificates, or too many.
+    #[error("has no valid list of CA certificates")]
     InvalidTrust,
-}
-
-impl fmt::Display for InvalidMessage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::UnknownVersion(version) => {
-                return write!(
-                    f,
-                    "has the unknown format {version}, only {VERSION} is supported"
-                );
-            }
-            Self::TooLong => "is too long",
-            Self::Incomplete => "is incomplete",
-            Self::WrongFrameCount => "has a wrong number of parts",
-            Self::NoToken => "has no join token",
-            Self::InvalidKey => "has no valid key",
-            Self::InvalidTrust => "has no valid list of CA certificates",
-        })
-    }
 }
 
 /// Encodes a certificate request. `secret` is the secret of the join token, or empty if a member requests the
