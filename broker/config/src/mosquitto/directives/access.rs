@@ -7,7 +7,7 @@ use ArgumentKind::{Bool, Path, Text};
 use Scope::{Global, Listener, Security};
 use Treatment::{Handler, Key, Refused};
 
-use super::directive::{Directive, Treatment, row};
+use super::directive::{Directive, Treatment, table};
 use super::listener::PSK_UNSUPPORTED;
 use crate::mosquitto::arguments::{ArgumentKind, parse_bool};
 use crate::mosquitto::lines::Line;
@@ -29,76 +29,53 @@ const BUILT_IN: &[(&str, &str)] = &[
 ];
 
 /// Directives for access control.
-pub const DIRECTIVES: &[Directive] = &[
-    row("acl_file", Security, Key("access.acl_file", Path)),
-    row(
-        "allow_anonymous",
-        Security,
-        Key("access.allow_anonymous", Bool),
-    ),
-    row(
-        "allow_zero_length_clientid",
-        Security,
-        Key("access.allow_zero_length_clientid", Bool),
-    )
-    .with_default("true"),
-    row("auth_opt_*", Security, Refused(PLUGINS_UNSUPPORTED)),
-    row("auth_plugin", Security, Handler(load)),
-    row(
-        "auth_plugin_deny_special_chars",
-        Security,
-        Refused(PLUGINS_UNSUPPORTED),
-    )
-    .with_default("true"),
-    row(
-        "auto_id_prefix",
-        Security,
-        Key("access.auto_id_prefix", Text),
-    ),
-    row(
-        "check_retain_source",
-        Global,
-        Key("access.check_retain_source", Bool),
-    )
-    .with_default("true"),
-    row(
-        "clientid_prefixes",
-        Global,
-        Refused(
+pub const DIRECTIVES: &[Directive] = table! {
+    Security {
+        "acl_file" => Key("access.acl_file", Path),
+        "allow_anonymous" => Key("access.allow_anonymous", Bool),
+        "allow_zero_length_clientid" default "true" => Key(
+            "access.allow_zero_length_clientid", Bool,
+        ),
+        "auth_opt_*" => Refused(PLUGINS_UNSUPPORTED),
+        "auth_plugin" => Handler(load),
+        "auth_plugin_deny_special_chars" default "true" => Refused(PLUGINS_UNSUPPORTED),
+        "auto_id_prefix" => Key("access.auto_id_prefix", Text),
+    }
+    Global {
+        "check_retain_source" default "true" => Key("access.check_retain_source", Bool),
+        "clientid_prefixes" => Refused(
             "client ID prefixes are not supported; use pattern rules with %c in the acl_file, or \
              use_username_as_clientid",
         ),
-    ),
-    row("password_file", Security, Key("access.password_file", Path)),
-    row(
-        "per_listener_settings",
-        Global,
-        Handler(per_listener_settings),
-    ),
-    row("psk_file", Security, Refused(PSK_UNSUPPORTED)),
-    row("plugin", Security, Handler(load)),
-    row("plugin_opt_acl_file", Security, Handler(file)),
-    row(
-        "plugin_opt_config_file",
-        Security,
-        Refused(DYNAMIC_SECURITY_UNSUPPORTED),
-    ),
-    row("plugin_opt_password_file", Security, Handler(file)),
-    row("plugin_opt_*", Security, Refused(PLUGINS_UNSUPPORTED)),
-    row("global_plugin", Global, Handler(load_global)),
-    row(
-        "listener_allow_anonymous",
-        Listener,
-        Key("access.allow_anonymous", Bool),
-    ),
-    row(
-        "listener_auto_id_prefix",
-        Listener,
-        Key("access.auto_id_prefix", Text),
-    ),
-    row("plugin_load", Global, Handler(load_named)),
-    row("plugin_use", Listener, Handler(choose)),
-];
+    }
+    Security {
+        "password_file" => Key("access.password_file", Path),
+    }
+    Global {
+        "per_listener_settings" => Handler(per_listener_settings),
+    }
+    Security {
+        "psk_file" => Refused(PSK_UNSUPPORTED),
+        "plugin" => Handler(load),
+        "plugin_opt_acl_file" => Handler(file),
+        "plugin_opt_config_file" => Refused(DYNAMIC_SECURITY_UNSUPPORTED),
+        "plugin_opt_password_file" => Handler(file),
+        "plugin_opt_*" => Refused(PLUGINS_UNSUPPORTED),
+    }
+    Global {
+        "global_plugin" => Handler(load_global),
+    }
+    Listener {
+        "listener_allow_anonymous" => Key("access.allow_anonymous", Bool),
+        "listener_auto_id_prefix" => Key("access.auto_id_prefix", Text),
+    }
+    Global {
+        "plugin_load" => Handler(load_named),
+    }
+    Listener {
+        "plugin_use" => Handler(choose),
+    }
+};
 
 /// Handles Mosquitto's directive `per_listener_settings true | false`. Must precede all lines whose
 /// meaning it changes.

@@ -4,7 +4,7 @@ use ArgumentKind::{Bool, Choice, Integer, Limit, Path, Text};
 use Scope::{Bridge, Global};
 use Treatment::{Handler, Ignored, Key, Refused};
 
-use super::directive::{Directive, Treatment, row};
+use super::directive::{Directive, Treatment, table};
 use super::listener::{CIPHERS_IGNORED, TLS_VERSIONS};
 use crate::mosquitto::arguments::{ArgumentKind, Word, parse_bool, parse_integer};
 use crate::mosquitto::lines::{Line, words};
@@ -33,108 +33,68 @@ const SUBSCRIPTION: &str = "bridges stay connected and log a warning if a subscr
 const KEEPALIVE: &str = "keepalive_interval detects broken connections";
 
 /// Directives for bridges.
-pub const DIRECTIVES: &[Directive] = &[
-    row("address", Bridge, Handler(addresses)),
-    row("addresses", Bridge, Handler(addresses)),
-    row(
-        "bridge_attempt_unsubscribe",
-        Bridge,
-        Key("attempt_unsubscribe", Bool),
-    ),
-    row("bridge_bind_address", Bridge, Key("bind_address", Text)),
-    row("bridge_max_packet_size", Bridge, Key("packet_size", Limit)),
-    row(
-        "bridge_outgoing_retain",
-        Bridge,
-        Key("outgoing_retain", Bool),
-    ),
-    row(
-        "bridge_protocol_version",
-        Bridge,
-        Key("protocol_version", Choice(BRIDGE_VERSIONS)),
-    ),
-    row("cleansession", Bridge, Handler(clean_session)),
-    row(
-        "local_cleansession",
-        Bridge,
-        Key("local_clean_session", Bool),
-    ),
-    row("connection", Global, Handler(connection)),
-    row("keepalive_interval", Bridge, Handler(keepalive)),
-    row("idle_timeout", Bridge, Handler(idle_timeout)),
-    row("local_clientid", Bridge, Ignored(LOCAL)),
-    row("local_password", Bridge, Ignored(LOCAL)),
-    row("local_username", Bridge, Ignored(LOCAL)),
-    row("notifications", Bridge, Key("notifications", Bool)),
-    row(
-        "notifications_local_only",
-        Bridge,
-        Key("notifications_local_only", Bool),
-    ),
-    row(
-        "notification_topic",
-        Bridge,
-        Key("notification_topic", Text),
-    ),
-    row("remote_clientid", Bridge, Key("remote_clientid", Text)),
-    row("remote_password", Bridge, Key("remote_password", Text)),
-    row("remote_username", Bridge, Key("remote_username", Text)),
-    row("restart_timeout", Bridge, Handler(restart_timeout)),
-    row("round_robin", Bridge, Key("round_robin", Bool)),
-    row("start_type", Bridge, Key("start", Choice(STARTS))),
-    row("threshold", Bridge, Handler(threshold)),
-    row("topic", Bridge, Handler(topic)),
-    row("try_private", Bridge, Key("try_private", Bool)),
-    row("bridge_alpn", Bridge, Handler(alpn)),
-    row("bridge_cafile", Bridge, Handler(authority)),
-    row("bridge_capath", Bridge, Handler(authority)),
-    row("bridge_certfile", Bridge, Key("tls.certificate", Path)),
-    row("bridge_identity", Bridge, Refused(BRIDGE_PSK)),
-    row("bridge_insecure", Bridge, Key("tls.insecure", Bool)).with_default("false"),
-    row("bridge_keyfile", Bridge, Key("tls.key", Path)),
-    row("bridge_psk", Bridge, Refused(BRIDGE_PSK)),
-    row("bridge_require_ocsp", Bridge, Refused(OCSP)).with_default("false"),
-    row(
-        "bridge_tls_version",
-        Bridge,
-        Key("tls.min_version", Choice(TLS_VERSIONS)),
-    )
-    .with_default("tlsv1.2"),
-    row("clientid", Bridge, Key("remote_clientid", Text)),
-    row("username", Bridge, Key("remote_username", Text)),
-    row("password", Bridge, Key("remote_password", Text)),
-    row(
-        "bridge_max_topic_alias",
-        Bridge,
-        Key("topic_aliases", Integer),
-    ),
-    row(
-        "bridge_reload_type",
-        Bridge,
-        Ignored("bridges restart after their settings change, without losing messages"),
-    )
-    .with_default("lazy"),
-    row("bridge_tcp_keepalive", Bridge, Ignored(KEEPALIVE)),
-    row("bridge_tcp_user_timeout", Bridge, Ignored(KEEPALIVE)),
-    row(
-        "bridge_tls_use_os_certs",
-        Bridge,
-        Handler(system_authorities),
-    ),
-    row("bridge_ciphers", Bridge, Ignored(CIPHERS_IGNORED)),
-    row("bridge_ciphers_tls1.3", Bridge, Ignored(CIPHERS_IGNORED)),
-    row("bridge_fatal_sub_errors", Bridge, Refused(SUBSCRIPTION)).with_default("false"),
-    row(
-        "bridge_receive_maximum",
-        Bridge,
-        Key("receive_maximum", Integer),
-    ),
-    row(
-        "bridge_session_expiry_interval",
-        Bridge,
-        Ignored("the remote broker keeps the session, unless cleansession is true"),
-    ),
-];
+pub const DIRECTIVES: &[Directive] = table! {
+    Bridge {
+        "address" => Handler(addresses),
+        "addresses" => Handler(addresses),
+        "bridge_attempt_unsubscribe" => Key("attempt_unsubscribe", Bool),
+        "bridge_bind_address" => Key("bind_address", Text),
+        "bridge_max_packet_size" => Key("packet_size", Limit),
+        "bridge_outgoing_retain" => Key("outgoing_retain", Bool),
+        "bridge_protocol_version" => Key("protocol_version", Choice(BRIDGE_VERSIONS)),
+        "cleansession" => Handler(clean_session),
+        "local_cleansession" => Key("local_clean_session", Bool),
+    }
+    Global {
+        "connection" => Handler(connection),
+    }
+    Bridge {
+        "keepalive_interval" => Handler(keepalive),
+        "idle_timeout" => Handler(idle_timeout),
+        "local_clientid" => Ignored(LOCAL),
+        "local_password" => Ignored(LOCAL),
+        "local_username" => Ignored(LOCAL),
+        "notifications" => Key("notifications", Bool),
+        "notifications_local_only" => Key("notifications_local_only", Bool),
+        "notification_topic" => Key("notification_topic", Text),
+        "remote_clientid" => Key("remote_clientid", Text),
+        "remote_password" => Key("remote_password", Text),
+        "remote_username" => Key("remote_username", Text),
+        "restart_timeout" => Handler(restart_timeout),
+        "round_robin" => Key("round_robin", Bool),
+        "start_type" => Key("start", Choice(STARTS)),
+        "threshold" => Handler(threshold),
+        "topic" => Handler(topic),
+        "try_private" => Key("try_private", Bool),
+        "bridge_alpn" => Handler(alpn),
+        "bridge_cafile" => Handler(authority),
+        "bridge_capath" => Handler(authority),
+        "bridge_certfile" => Key("tls.certificate", Path),
+        "bridge_identity" => Refused(BRIDGE_PSK),
+        "bridge_insecure" default "false" => Key("tls.insecure", Bool),
+        "bridge_keyfile" => Key("tls.key", Path),
+        "bridge_psk" => Refused(BRIDGE_PSK),
+        "bridge_require_ocsp" default "false" => Refused(OCSP),
+        "bridge_tls_version" default "tlsv1.2" => Key("tls.min_version", Choice(TLS_VERSIONS)),
+        "clientid" => Key("remote_clientid", Text),
+        "username" => Key("remote_username", Text),
+        "password" => Key("remote_password", Text),
+        "bridge_max_topic_alias" => Key("topic_aliases", Integer),
+        "bridge_reload_type" default "lazy" => Ignored(
+            "bridges restart after their settings change, without losing messages",
+        ),
+        "bridge_tcp_keepalive" => Ignored(KEEPALIVE),
+        "bridge_tcp_user_timeout" => Ignored(KEEPALIVE),
+        "bridge_tls_use_os_certs" => Handler(system_authorities),
+        "bridge_ciphers" => Ignored(CIPHERS_IGNORED),
+        "bridge_ciphers_tls1.3" => Ignored(CIPHERS_IGNORED),
+        "bridge_fatal_sub_errors" default "false" => Refused(SUBSCRIPTION),
+        "bridge_receive_maximum" => Key("receive_maximum", Integer),
+        "bridge_session_expiry_interval" => Ignored(
+            "the remote broker keeps the session, unless cleansession is true",
+        ),
+    }
+};
 
 /// Handles Mosquitto's directive `connection name`, which starts the settings of a bridge.
 fn connection(translation: &mut Translation, line: &Line) -> Result<(), String> {

@@ -6,7 +6,7 @@ use ArgumentKind::{Bool, Bytes, Limit, Path, Seconds};
 use Scope::Global;
 use Treatment::{Handler, Ignored, Key, Refused};
 
-use super::directive::{Directive, Treatment, row};
+use super::directive::{Directive, Treatment, table};
 use crate::mosquitto::arguments::{ArgumentKind, parse_bool, parse_integer};
 use crate::mosquitto::lines::Line;
 use crate::mosquitto::translation::{Scope, Translation};
@@ -22,90 +22,45 @@ const RETAINED: &str = "retained messages do not expire automatically; publish t
                         expiry interval (MQTT 5), or set DUNLIN__LIMITS__RETAINED_MESSAGES";
 
 /// Directives for limits, sessions and the broker process.
-pub const DIRECTIVES: &[Directive] = &[
-    row(
-        "allow_duplicate_messages",
-        Global,
-        Ignored(
+pub const DIRECTIVES: &[Directive] = table! {
+    Global {
+        "allow_duplicate_messages" default "true" => Ignored(
             "with overlapping subscriptions, MQTT 5 clients receive a message once per \
              subscription, and older clients only once",
         ),
-    )
-    .with_default("true"),
-    row(
-        "include_dir",
-        Global,
-        Refused("only the main file may contain include_dir; move this line there"),
-    ),
-    row(
-        "max_inflight_bytes",
-        Global,
-        Key("limits.inflight_bytes", Bytes),
-    )
-    .with_default("0"),
-    row("max_inflight_messages", Global, Handler(inflight)),
-    row("max_keepalive", Global, Handler(keepalive)),
-    row("max_packet_size", Global, Handler(packet_size)),
-    row(
-        "max_queued_bytes",
-        Global,
-        Key("limits.queued_bytes", Limit),
-    ),
-    row(
-        "max_queued_messages",
-        Global,
-        Key("limits.queued_messages", Limit),
-    ),
-    row("memory_limit", Global, Key("limits.memory", Bytes)).with_default("0"),
-    row(
-        "message_size_limit",
-        Global,
-        Key("limits.payload_size", Bytes),
-    ),
-    row("persistent_client_expiration", Global, Handler(expiration)),
-    row("pid_file", Global, Key("pid_file", Path)),
-    row(
-        "queue_qos0_messages",
-        Global,
-        Key("sessions.queue_qos0", Bool),
-    ),
-    row("retain_available", Global, Handler(retain_available)),
-    row("set_tcp_nodelay", Global, Handler(nodelay)),
-    row("sys_interval", Global, Key("sys.interval", Seconds)),
-    row(
-        "upgrade_outgoing_qos",
-        Global,
-        Key("sessions.upgrade_outgoing_qos", Bool),
-    ),
-    row(
-        "user",
-        Global,
-        Ignored("dunlin does not switch users; start it as the user it should run as"),
-    )
-    .with_default("mosquitto"),
-    row("websockets_log_level", Global, Ignored(HTTP_LIBRARY)).with_default("0"),
-    row("websockets_headers_size", Global, Ignored(HTTP_LIBRARY)).with_default("0"),
-    row(
-        "retry_interval",
-        Global,
-        Ignored("it has had no effect since Mosquitto 1.5"),
-    ),
-    row(
-        "enable_control_api",
-        Global,
-        Ignored("$CONTROL is not supported; use the HTTP API at admin.address"),
-    )
-    .with_default("false"),
-    row("global_max_clients", Global, Key("limits.sessions", Limit)).with_default("-1"),
-    row("global_max_connections", Global, Handler(connections)),
-    row(
-        "packet_buffer_size",
-        Global,
-        Ignored("buffers grow as needed"),
-    )
-    .with_default("4096"),
-    row("retain_expiry_interval", Global, Refused(RETAINED)),
-];
+        "include_dir" => Refused(
+            "only the main file may contain include_dir; move this line there",
+        ),
+        "max_inflight_bytes" default "0" => Key("limits.inflight_bytes", Bytes),
+        "max_inflight_messages" => Handler(inflight),
+        "max_keepalive" => Handler(keepalive),
+        "max_packet_size" => Handler(packet_size),
+        "max_queued_bytes" => Key("limits.queued_bytes", Limit),
+        "max_queued_messages" => Key("limits.queued_messages", Limit),
+        "memory_limit" default "0" => Key("limits.memory", Bytes),
+        "message_size_limit" => Key("limits.payload_size", Bytes),
+        "persistent_client_expiration" => Handler(expiration),
+        "pid_file" => Key("pid_file", Path),
+        "queue_qos0_messages" => Key("sessions.queue_qos0", Bool),
+        "retain_available" => Handler(retain_available),
+        "set_tcp_nodelay" => Handler(nodelay),
+        "sys_interval" => Key("sys.interval", Seconds),
+        "upgrade_outgoing_qos" => Key("sessions.upgrade_outgoing_qos", Bool),
+        "user" default "mosquitto" => Ignored(
+            "dunlin does not switch users; start it as the user it should run as",
+        ),
+        "websockets_log_level" default "0" => Ignored(HTTP_LIBRARY),
+        "websockets_headers_size" default "0" => Ignored(HTTP_LIBRARY),
+        "retry_interval" => Ignored("it has had no effect since Mosquitto 1.5"),
+        "enable_control_api" default "false" => Ignored(
+            "$CONTROL is not supported; use the HTTP API at admin.address",
+        ),
+        "global_max_clients" default "-1" => Key("limits.sessions", Limit),
+        "global_max_connections" => Handler(connections),
+        "packet_buffer_size" default "4096" => Ignored("buffers grow as needed"),
+        "retain_expiry_interval" => Refused(RETAINED),
+    }
+};
 
 /// Handles Mosquitto's directive `max_inflight_messages count`, which limits both directions, like
 /// in Mosquitto; 0 means unlimited.

@@ -32,6 +32,16 @@ pub enum Treatment {
 }
 
 impl Directive {
+    /// Describes a directive without a default value.
+    pub const fn new(name: &'static str, scope: Scope, treatment: Treatment) -> Directive {
+        Directive {
+            name,
+            scope,
+            treatment,
+            default: None,
+        }
+    }
+
     /// Sets Mosquitto's default value.
     pub const fn with_default(mut self, value: &'static str) -> Directive {
         self.default = Some(value);
@@ -56,15 +66,14 @@ impl Directive {
     }
 }
 
-/// Describes a directive without a default value.
-pub const fn row(name: &'static str, scope: Scope, treatment: Treatment) -> Directive {
-    Directive {
-        name,
-        scope,
-        treatment,
-        default: None,
-    }
+/// Lists directives, grouped by their [`Scope`]. Each row has the name, optionally Mosquitto's
+/// default value, and the [`Treatment`]: `"max_qos" default "2" => Key("max_qos", Integer)`.
+macro_rules! table {
+    ($($scope:ident { $($name:literal $(default $default:literal)? => $treatment:expr,)* })*) => {
+        &[$($(Directive::new($name, $scope, $treatment)$(.with_default($default))?,)*)*]
+    };
 }
+pub(super) use table;
 
 /// Converts the booleans `0` and `1` to `false` and `true`. Returns other words unchanged.
 fn normalize_bool(word: &str) -> &str {

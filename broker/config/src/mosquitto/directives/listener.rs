@@ -4,7 +4,7 @@ use ArgumentKind::{Bool, Choice, Integer, Limit, Path, Text};
 use Scope::Listener;
 use Treatment::{Handler, Ignored, Key, Refused};
 
-use super::directive::{Directive, Treatment, row};
+use super::directive::{Directive, Treatment, table};
 use crate::mosquitto::arguments::{ArgumentKind, Word};
 use crate::mosquitto::lines::Line;
 use crate::mosquitto::translation::listener::{ListenerDraft, SOCKET_DOMAIN};
@@ -50,105 +50,50 @@ const DOMAINS: &[Word] = &[("ipv4", Ok("ipv4")), ("ipv6", Ok("ipv6"))];
 const ENGINE: &str = "OpenSSL engines are not supported; use keyfile";
 
 /// Directives for listeners.
-pub const DIRECTIVES: &[Directive] = &[
-    row("bind_address", Listener, Handler(bind_address)),
-    row(
-        "bind_interface",
-        Listener,
-        Refused(
+pub const DIRECTIVES: &[Directive] = table! {
+    Listener {
+        "bind_address" => Handler(bind_address),
+        "bind_interface" => Refused(
             "listeners cannot bind to an interface; add the address of the interface after the \
              port",
         ),
-    ),
-    row(
-        "http_dir",
-        Listener,
-        Ignored("static files are not supported; use a web server"),
-    ),
-    row("listener", Listener, Handler(listener)),
-    row("max_connections", Listener, Key("max_connections", Limit)).with_default("-1"),
-    row("max_qos", Listener, Key("max_qos", Integer)).with_default("2"),
-    row("max_topic_alias", Listener, Key("max_topic_alias", Integer)).with_default("10"),
-    row("mount_point", Listener, Key("mount_point", Text)),
-    row("port", Listener, Handler(port)),
-    row("protocol", Listener, Key("protocol", Choice(PROTOCOLS))).with_default("mqtt"),
-    row(
-        "socket_domain",
-        Listener,
-        Key(SOCKET_DOMAIN, Choice(DOMAINS)),
-    ),
-    row(
-        "use_username_as_clientid",
-        Listener,
-        Key("access.use_username_as_clientid", Bool),
-    )
-    .with_default("false"),
-    row("cafile", Listener, Handler(authority)),
-    row("capath", Listener, Handler(authority)),
-    row("certfile", Listener, Key("tls.certificate", Path)),
-    row("ciphers", Listener, Ignored(CIPHERS_IGNORED)),
-    row("ciphers_tls1.3", Listener, Ignored(CIPHERS_IGNORED)),
-    row("crlfile", Listener, Key("tls.crl", Path)),
-    row(
-        "dhparamfile",
-        Listener,
-        Ignored("key exchange always uses elliptic curves"),
-    ),
-    row("keyfile", Listener, Key("tls.key", Path)),
-    row(
-        "require_certificate",
-        Listener,
-        Key("tls.require_client_certificate", Bool),
-    )
-    .with_default("false"),
-    row("tls_engine", Listener, Refused(ENGINE)),
-    row("tls_engine_kpass_sha1", Listener, Refused(ENGINE)),
-    row("tls_keyform", Listener, Refused(ENGINE)).with_default("pem"),
-    row(
-        "tls_version",
-        Listener,
-        Key("tls.min_version", Choice(TLS_VERSIONS)),
-    )
-    .with_default("tlsv1.2"),
-    row(
-        "use_identity_as_username",
-        Listener,
-        Key("access.use_identity_as_username", Bool),
-    )
-    .with_default("false"),
-    row(
-        "use_subject_as_username",
-        Listener,
-        Key("access.use_subject_as_username", Bool),
-    )
-    .with_default("false"),
-    row("psk_hint", Listener, Refused(PSK_UNSUPPORTED)),
-    row("websockets_origin", Listener, Handler(websockets_origin)),
-    row("maximum_qos", Listener, Key("max_qos", Integer)).with_default("2"),
-    row(
-        "accept_protocol_versions",
-        Listener,
-        Handler(protocol_versions),
-    ),
-    row(
-        "disable_client_cert_date_checks",
-        Listener,
-        Key("tls.ignore_client_certificate_dates", Bool),
-    )
-    .with_default("false"),
-    row("enable_proxy_protocol", Listener, Handler(proxy_protocol)),
-    row(
-        "max_topic_alias_broker",
-        Listener,
-        Key("max_outgoing_topic_alias", Integer),
-    ),
-    row(
-        "proxy_protocol_v2_require_tls",
-        Listener,
-        Key("proxy_tls", Choice(PROXY_TLS)),
-    )
-    .with_default("false"),
-];
+        "http_dir" => Ignored("static files are not supported; use a web server"),
+        "listener" => Handler(listener),
+        "max_connections" default "-1" => Key("max_connections", Limit),
+        "max_qos" default "2" => Key("max_qos", Integer),
+        "max_topic_alias" default "10" => Key("max_topic_alias", Integer),
+        "mount_point" => Key("mount_point", Text),
+        "port" => Handler(port),
+        "protocol" default "mqtt" => Key("protocol", Choice(PROTOCOLS)),
+        "socket_domain" => Key(SOCKET_DOMAIN, Choice(DOMAINS)),
+        "use_username_as_clientid" default "false" => Key("access.use_username_as_clientid", Bool),
+        "cafile" => Handler(authority),
+        "capath" => Handler(authority),
+        "certfile" => Key("tls.certificate", Path),
+        "ciphers" => Ignored(CIPHERS_IGNORED),
+        "ciphers_tls1.3" => Ignored(CIPHERS_IGNORED),
+        "crlfile" => Key("tls.crl", Path),
+        "dhparamfile" => Ignored("key exchange always uses elliptic curves"),
+        "keyfile" => Key("tls.key", Path),
+        "require_certificate" default "false" => Key("tls.require_client_certificate", Bool),
+        "tls_engine" => Refused(ENGINE),
+        "tls_engine_kpass_sha1" => Refused(ENGINE),
+        "tls_keyform" default "pem" => Refused(ENGINE),
+        "tls_version" default "tlsv1.2" => Key("tls.min_version", Choice(TLS_VERSIONS)),
+        "use_identity_as_username" default "false" => Key("access.use_identity_as_username", Bool),
+        "use_subject_as_username" default "false" => Key("access.use_subject_as_username", Bool),
+        "psk_hint" => Refused(PSK_UNSUPPORTED),
+        "websockets_origin" => Handler(websockets_origin),
+        "maximum_qos" default "2" => Key("max_qos", Integer),
+        "accept_protocol_versions" => Handler(protocol_versions),
+        "disable_client_cert_date_checks" default "false" => Key(
+            "tls.ignore_client_certificate_dates", Bool,
+        ),
+        "enable_proxy_protocol" => Handler(proxy_protocol),
+        "max_topic_alias_broker" => Key("max_outgoing_topic_alias", Integer),
+        "proxy_protocol_v2_require_tls" default "false" => Key("proxy_tls", Choice(PROXY_TLS)),
+    }
+};
 
 /// Handles Mosquitto's directive `listener port [address | name | unix socket]`.
 fn listener(translation: &mut Translation, line: &Line) -> Result<(), String> {

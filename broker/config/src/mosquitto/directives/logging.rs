@@ -4,7 +4,7 @@ use ArgumentKind::Bool;
 use Scope::Global;
 use Treatment::{Handler, Ignored, Key};
 
-use super::directive::{Directive, Treatment, row};
+use super::directive::{Directive, Treatment, table};
 use crate::mosquitto::arguments::ArgumentKind;
 use crate::mosquitto::lines::Line;
 use crate::mosquitto::translation::{Scope, Translation};
@@ -13,26 +13,18 @@ use crate::mosquitto::translation::{Scope, Translation};
 const LEVELS: [&str; 5] = ["off", "error", "warn", "info", "debug"];
 
 /// Directives for the log.
-pub const DIRECTIVES: &[Directive] = &[
-    row(
-        "connection_messages",
-        Global,
-        Key("logging.connections", Bool),
-    ),
-    row("log_dest", Global, Handler(destination)),
-    row(
-        "log_facility",
-        Global,
-        Ignored("syslog is not supported; use stderr, which the systemd journal collects"),
-    ),
-    row("log_timestamp", Global, Key("logging.timestamps", Bool)),
-    row(
-        "log_timestamp_format",
-        Global,
-        Ignored("timestamps always use the format of RFC 3339"),
-    ),
-    row("log_type", Global, Handler(level)),
-];
+pub const DIRECTIVES: &[Directive] = table! {
+    Global {
+        "connection_messages" => Key("logging.connections", Bool),
+        "log_dest" => Handler(destination),
+        "log_facility" => Ignored(
+            "syslog is not supported; use stderr, which the systemd journal collects",
+        ),
+        "log_timestamp" => Key("logging.timestamps", Bool),
+        "log_timestamp_format" => Ignored("timestamps always use the format of RFC 3339"),
+        "log_type" => Handler(level),
+    }
+};
 
 /// Handles Mosquitto's directive `log_dest destination`. Dunlin supports one destination and
 /// prefers a file to a console.

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use Scope::Global;
 use Treatment::{Handler, Ignored, Key};
 
-use super::directive::{Directive, Treatment, row};
+use super::directive::{Directive, Treatment, table};
 use crate::mosquitto::arguments::{ArgumentKind, MISSING_VALUE, parse_bool};
 use crate::mosquitto::lines::Line;
 use crate::mosquitto::translation::{Scope, Translation};
@@ -21,23 +21,17 @@ const DATA_DIR: &str = "dunlin-data";
 const AUTOSAVE: &str = "changes are written immediately";
 
 /// Directives for persistence.
-pub const DIRECTIVES: &[Directive] = &[
-    row("autosave_interval", Global, Ignored(AUTOSAVE)).with_default("1800"),
-    row("autosave_on_changes", Global, Ignored(AUTOSAVE)).with_default("false"),
-    row("persistence", Global, Handler(store)),
-    row("persistence_file", Global, Handler(file)),
-    row(
-        "persistence_location",
-        Global,
-        Key("data_dir", ArgumentKind::Path),
-    ),
-    row(
-        "store_clean_interval",
-        Global,
-        Ignored("it has had no effect since Mosquitto 1.5"),
-    ),
-    row("retained_persistence", Global, Handler(store)),
-];
+pub const DIRECTIVES: &[Directive] = table! {
+    Global {
+        "autosave_interval" default "1800" => Ignored(AUTOSAVE),
+        "autosave_on_changes" default "false" => Ignored(AUTOSAVE),
+        "persistence" => Handler(store),
+        "persistence_file" => Handler(file),
+        "persistence_location" => Key("data_dir", ArgumentKind::Path),
+        "store_clean_interval" => Ignored("it has had no effect since Mosquitto 1.5"),
+        "retained_persistence" => Handler(store),
+    }
+};
 
 /// Handles Mosquitto's directives `persistence true | false` and `retained_persistence true |
 /// false`.
