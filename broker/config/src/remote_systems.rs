@@ -21,6 +21,6 @@ pub(crate) mod webhook;
 
 pub use registry::RemoteSystems;
 pub use system_config::{
-    ConnectorPlugins, DEFAULT_QUEUED_MESSAGES, SessionLimits, SystemConfig, SystemError, label,
-    local_client_id,
+    CommonKeys, ConnectorPlugins, DEFAULT_QUEUED_MESSAGES, SessionLimits, SystemConfig,
+    SystemError, label, local_client_id,
 };

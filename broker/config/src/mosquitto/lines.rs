@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::schema::diagnostic::Diagnostic;
 use crate::schema::text_file;
-use crate::schema::tree::Origin;
+use crate::schema::tree::{Node, Origin, Value};
 
 /// Maximum number of `.conf` files in an `include_dir`. More are an error.
 pub const INCLUDED_FILES_MAX: usize = 1000;
@@ -44,6 +44,20 @@ impl Line {
             line: self.number,
             name: self.name.clone(),
         }
+    }
+
+    /// Returns a configuration value with this line as its origin.
+    pub(crate) fn node(&self, value: Value) -> Node {
+        let origin = self.origin();
+        Node { value, origin }
+    }
+
+    /// Returns the argument as a configuration value that names a file or directory.
+    pub(crate) fn path(&self) -> Result<Node, String> {
+        if self.argument.is_empty() {
+            return Err("needs a path".into());
+        }
+        Ok(self.node(Value::Text(self.argument.clone())))
     }
 
     /// Creates an error or warning for this line.

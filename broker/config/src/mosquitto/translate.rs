@@ -9,7 +9,7 @@ use super::translation::finish::finish;
 use super::translation::{Scope, Translation};
 use crate::schema::diagnostic::closest_match;
 use crate::schema::raw_config::RawConfig;
-use crate::schema::tree::{Node, PathStep};
+use crate::schema::tree::PathStep;
 
 /// Converts the lines of a mosquitto.conf. If they contain no listener, the broker accepts only
 /// local clients, on `ports` or else on port 1883.
@@ -55,10 +55,7 @@ fn set_key(
     key: &str,
     argument: ArgumentKind,
 ) -> Result<(), String> {
-    let node = Node {
-        value: parse_value(line, argument)?,
-        origin: line.origin(),
-    };
+    let node = line.node(parse_value(line, argument)?);
     let table = translation.table(directive.scope, line)?;
     let earlier = table.get_path(key).map(|earlier| earlier.origin.clone());
     if directive.is_default(line) {

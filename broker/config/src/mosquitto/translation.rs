@@ -87,8 +87,7 @@ impl Translation {
 
     /// Sets a global configuration key.
     pub fn set(&mut self, path: &str, value: Value, line: &Line) {
-        let origin = line.origin();
-        self.put(path, Node { value, origin });
+        self.put(path, line.node(value));
     }
 
     /// Sets a global configuration key to a text.
@@ -129,8 +128,7 @@ impl Translation {
 
     /// Sets a key of the listener that the line belongs to.
     pub fn set_listener(&mut self, key: &str, value: Value, line: &Line) {
-        let origin = line.origin();
-        self.listener_for(line).set(key, Node { value, origin });
+        self.listener_for(line).set(key, line.node(value));
     }
 
     /// Returns the listener that the line configures: the one above it, or else the default
@@ -176,8 +174,7 @@ impl Translation {
     /// # Errors
     /// The file contains no `connection` line above it.
     pub fn set_bridge(&mut self, key: &str, value: Value, line: &Line) -> Result<(), String> {
-        let origin = line.origin();
-        self.bridge_for(line)?.set(key, Node { value, origin });
+        self.bridge_for(line)?.set(key, line.node(value));
         Ok(())
     }
 

@@ -22,10 +22,6 @@ impl SystemConfig for ConnectorConfig {
         "connector"
     }
 
-    fn name(&self) -> &str {
-        &self.name
-    }
-
     /// Returns the granted addresses, because only the plugin knows which of its settings is the address.
     fn address(&self) -> String {
         let granted = self.grants.tcp.iter().chain(&self.grants.http);
@@ -36,18 +32,6 @@ impl SystemConfig for ConnectorConfig {
             return "(no address granted)".into();
         }
         granted.join(", ")
-    }
-
-    fn local_username(&self) -> Option<&String> {
-        self.local_username.as_ref()
-    }
-
-    fn map(&self) -> Option<&String> {
-        self.map.as_ref()
-    }
-
-    fn dead_letter_topic(&self) -> Option<&String> {
-        self.dead_letter_topic.as_ref()
     }
 
     /// Returns no files: those in [`ConnectorConfig::plugin_files`] only replace the plugin.

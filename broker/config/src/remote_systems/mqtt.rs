@@ -18,24 +18,8 @@ impl SystemConfig for BridgeConfig {
         "bridge"
     }
 
-    fn name(&self) -> &str {
-        &self.name
-    }
-
     fn address(&self) -> String {
         self.addresses.join(", ")
-    }
-
-    fn local_username(&self) -> Option<&String> {
-        self.local_username.as_ref()
-    }
-
-    fn map(&self) -> Option<&String> {
-        self.map.as_ref()
-    }
-
-    fn dead_letter_topic(&self) -> Option<&String> {
-        self.dead_letter_topic.as_ref()
     }
 
     fn referenced_files(&self) -> Vec<PathBuf> {

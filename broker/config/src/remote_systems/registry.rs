@@ -6,7 +6,7 @@ use dunlin_bridge::check_dead_letter_topic;
 
 use super::connector::ConnectorConfig;
 use super::mqtt::BridgeConfig;
-use super::system_config::SystemConfig;
+use super::system_config::{CommonKeys, SystemConfig};
 use super::webhook::WebhookConfig;
 use crate::schema::checker::Checker;
 use crate::schema::declare::section;
@@ -20,6 +20,24 @@ macro_rules! remote_systems {
                 $($(#[doc = $doc])* pub $key: Vec<$config> = Vec::new(),)*
             }
         }
+
+        $(impl CommonKeys for $config {
+            fn name(&self) -> &str {
+                &self.name
+            }
+
+            fn local_username(&self) -> Option<&String> {
+                self.local_username.as_ref()
+            }
+
+            fn map(&self) -> Option<&String> {
+                self.map.as_ref()
+            }
+
+            fn dead_letter_topic(&self) -> Option<&String> {
+                self.dead_letter_topic.as_ref()
+            }
+        })*
 
         impl RemoteSystems {
             /// Returns all configured remote systems, each with the path of its section, such as

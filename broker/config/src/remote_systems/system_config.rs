@@ -13,16 +13,10 @@ pub const DEFAULT_QUEUED_MESSAGES: u32 = 2_000_000;
 /// Bytes that a message in flight is assumed to need in addition to its payload.
 const MESSAGE_OVERHEAD_BYTES: u64 = 1024;
 
-/// Configuration of a remote system. Each kind implements this trait for its section of the configuration.
-pub trait SystemConfig {
-    /// Returns the name of the kind, such as `webhook`.
-    fn kind(&self) -> &'static str;
-
+/// Keys that the sections of all kinds have. The list of kinds implements this trait for each of them.
+pub trait CommonKeys {
     /// Returns the name of the remote system, which is unique among all kinds.
     fn name(&self) -> &str;
-
-    /// Returns the address of the remote system for display, without secrets.
-    fn address(&self) -> String;
 
     /// Returns the user name to which the local ACL file applies.
     fn local_username(&self) -> Option<&String>;
@@ -32,6 +26,15 @@ pub trait SystemConfig {
 
     /// Returns the topic on which skipped messages are published.
     fn dead_letter_topic(&self) -> Option<&String>;
+}
+
+/// Configuration of a remote system. Each kind implements this trait for its section of the configuration.
+pub trait SystemConfig: CommonKeys {
+    /// Returns the name of the kind, such as `webhook`.
+    fn kind(&self) -> &'static str;
+
+    /// Returns the address of the remote system for display, without secrets.
+    fn address(&self) -> String;
 
     /// Returns the files that the configuration refers to. If one of them changes, the remote system is restarted.
     fn referenced_files(&self) -> Vec<PathBuf>;

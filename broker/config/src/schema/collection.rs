@@ -57,6 +57,38 @@ impl<T: Setting> Setting for Option<T> {
     }
 }
 
+/// Implements the methods of [`Setting`] for a wrapper of `Option<T>` whose `None` is written as
+/// `$word`.
+macro_rules! value_or_word {
+    ($word:ident) => {
+        fn read(node: &Node, reader: &mut Reader) -> Option<Self> {
+            match &node.value {
+                Value::Text(text) | Value::Raw(text) if text == $word => Some(Self(None)),
+                _ => T::read(node, reader).map(|value| Self(Some(value))),
+            }
+        }
+
+        fn value(&self) -> Option<Value> {
+            match &self.0 {
+                Some(value) => value.value(),
+                None => Some(Value::Text($word.into())),
+            }
+        }
+
+        fn magnitude(&self) -> Option<u64> {
+            self.0.as_ref().and_then(T::magnitude)
+        }
+
+        fn own_bounds() -> Option<RangeInclusive<u64>> {
+            T::own_bounds()
+        }
+
+        fn format_magnitude(magnitude: u64) -> String {
+            T::format_magnitude(magnitude)
+        }
+    };
+}
+
 /// Setting that replaces a more general setting or a built-in value. Written as the value itself,
 /// or as `"inherit"` to replace nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -80,31 +112,7 @@ impl<T: Setting> Setting for Override<T> {
         format!("{}, or \"{INHERIT}\"", T::expected())
     }
 
-    fn read(node: &Node, reader: &mut Reader) -> Option<Self> {
-        match &node.value {
-            Value::Text(text) | Value::Raw(text) if text == INHERIT => Some(Override(None)),
-            _ => T::read(node, reader).map(|value| Override(Some(value))),
-        }
-    }
-
-    fn value(&self) -> Option<Value> {
-        match &self.0 {
-            Some(value) => value.value(),
-            None => Some(Value::Text(INHERIT.into())),
-        }
-    }
-
-    fn magnitude(&self) -> Option<u64> {
-        self.0.as_ref().and_then(T::magnitude)
-    }
-
-    fn own_bounds() -> Option<RangeInclusive<u64>> {
-        T::own_bounds()
-    }
-
-    fn format_magnitude(magnitude: u64) -> String {
-        T::format_magnitude(magnitude)
-    }
+    value_or_word!(INHERIT);
 }
 
 /// Limit that is derived from the machine's resources by default. Written as the value itself, or
@@ -126,31 +134,7 @@ impl<T: Setting> Setting for Auto<T> {
         }
     }
 
-    fn read(node: &Node, reader: &mut Reader) -> Option<Self> {
-        match &node.value {
-            Value::Text(text) | Value::Raw(text) if text == AUTO => Some(Auto(None)),
-            _ => T::read(node, reader).map(|value| Auto(Some(value))),
-        }
-    }
-
-    fn value(&self) -> Option<Value> {
-        match &self.0 {
-            Some(value) => value.value(),
-            None => Some(Value::Text(AUTO.into())),
-        }
-    }
-
-    fn magnitude(&self) -> Option<u64> {
-        self.0.as_ref().and_then(T::magnitude)
-    }
-
-    fn own_bounds() -> Option<RangeInclusive<u64>> {
-        T::own_bounds()
-    }
-
-    fn format_magnitude(magnitude: u64) -> String {
-        T::format_magnitude(magnitude)
-    }
+    value_or_word!(AUTO);
 }
 
 /// Maximum number of entries in a list of configuration values.

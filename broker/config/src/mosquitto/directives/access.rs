@@ -12,7 +12,7 @@ use super::listener::PSK_UNSUPPORTED;
 use crate::mosquitto::arguments::{ArgumentKind, parse_bool};
 use crate::mosquitto::lines::Line;
 use crate::mosquitto::translation::{BuiltInPlugin, Scope, Translation};
-use crate::schema::tree::{Node, Value};
+use crate::schema::tree::Value;
 
 /// Error message for directives that load or configure Mosquitto plugins.
 const PLUGINS_UNSUPPORTED: &str =
@@ -129,10 +129,7 @@ fn load_built_in(
 /// Handles Mosquitto's directives `plugin_opt_password_file file` and `plugin_opt_acl_file file`.
 fn file(translation: &mut Translation, line: &Line) -> Result<(), String> {
     let plugin = translation.plugins.last_mut().ok_or(PLUGINS_UNSUPPORTED)?;
-    let file = Node {
-        value: Value::Text(line.argument.clone()),
-        origin: line.origin(),
-    };
+    let file = line.node(Value::Text(line.argument.clone()));
     if plugin.name.is_some() {
         plugin.file = Some(file);
     } else {

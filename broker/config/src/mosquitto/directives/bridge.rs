@@ -10,7 +10,7 @@ use crate::mosquitto::arguments::{ArgumentKind, Word, parse_bool, parse_integer}
 use crate::mosquitto::lines::{Line, words};
 use crate::mosquitto::translation::bridge::{BridgeDraft, valid_name};
 use crate::mosquitto::translation::{Scope, Translation};
-use crate::schema::tree::{Node, Value};
+use crate::schema::tree::Value;
 
 const BRIDGE_VERSIONS: &[Word] = &[
     ("mqttv31", Ok("3.1")),
@@ -116,10 +116,7 @@ fn addresses(translation: &mut Translation, line: &Line) -> Result<(), String> {
     if line.first_word().is_empty() {
         return Err("needs a host, such as example.org:1883".into());
     }
-    let node = |text: &str| Node {
-        value: Value::Text(with_port(text)),
-        origin: line.origin(),
-    };
+    let node = |text: &str| line.node(Value::Text(with_port(text)));
     translation
         .bridge_for(line)?
         .addresses
@@ -145,14 +142,11 @@ fn topic(translation: &mut Translation, line: &Line) -> Result<(), String> {
     let rule = parse_topic(line);
     // Adds a bridge topic even if it is invalid, to avoid a second error about missing topics.
     let entries = rule.clone().unwrap_or_default();
-    let entries = entries.into_iter().map(|(key, value)| {
-        let origin = line.origin();
-        (key.to_owned(), Node { value, origin })
-    });
-    translation.bridge_for(line)?.topics.push(Node {
-        value: Value::Table(entries.collect()),
-        origin: line.origin(),
-    });
+    let entries = entries
+        .into_iter()
+        .map(|(key, value)| (key.to_owned(), line.node(value)));
+    let table = line.node(Value::Table(entries.collect()));
+    translation.bridge_for(line)?.topics.push(table);
     rule.map(drop)
 }
 
@@ -247,23 +241,14 @@ fn seconds(count: i64) -> Value {
 
 /// Handles Mosquitto's directive `cleansession true | false`.
 fn clean_session(translation: &mut Translation, line: &Line) -> Result<(), String> {
-    let clean = Node {
-        value: Value::Bool(parse_bool(line.first_word())?),
-        origin: line.origin(),
-    };
+    let clean = line.node(Value::Bool(parse_bool(line.first_word())?));
     translation.bridge_for(line)?.clean = Some(clean);
     Ok(())
 }
 
 /// Handles Mosquitto's directives `bridge_cafile file` and `bridge_capath directory`.
 fn authority(translation: &mut Translation, line: &Line) -> Result<(), String> {
-    if line.argument.is_empty() {
-        return Err("needs a path".into());
-    }
-    let node = Node {
-        value: Value::Text(line.argument.clone()),
-        origin: line.origin(),
-    };
+    let node = line.path()?;
     translation.bridge_for(line)?.authorities.push(node);
     Ok(())
 }
@@ -277,9 +262,6 @@ fn system_authorities(translation: &mut Translation, line: &Line) -> Result<(), 
 
 /// Handles Mosquitto's directive `bridge_alpn name`.
 fn alpn(translation: &mut Translation, line: &Line) -> Result<(), String> {
-    let name = Node {
-        value: Value::Text(line.argument.clone()),
-        origin: line.origin(),
-    };
+    let name = line.node(Value::Text(line.argument.clone()));
     translation.set_bridge("tls.alpn", Value::List(vec![name]), line)
 }

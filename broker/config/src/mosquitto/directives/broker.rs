@@ -10,7 +10,7 @@ use super::directive::{Directive, Treatment, table};
 use crate::mosquitto::arguments::{ArgumentKind, parse_bool, parse_integer};
 use crate::mosquitto::lines::Line;
 use crate::mosquitto::translation::{Scope, Translation};
-use crate::schema::tree::{Node, Value};
+use crate::schema::tree::Value;
 
 /// Maximum size of an MQTT packet with its header.
 const PACKET_MAX: i64 = 268_435_460;
@@ -126,10 +126,7 @@ fn expiration(translation: &mut Translation, line: &Line) -> Result<(), String> 
 /// Handles Mosquitto's directive `retain_available true | false`, for all listeners.
 fn retain_available(translation: &mut Translation, line: &Line) -> Result<(), String> {
     let value = Value::Bool(parse_bool(line.first_word())?);
-    translation.retain_available = Some(Node {
-        value,
-        origin: line.origin(),
-    });
+    translation.retain_available = Some(line.node(value));
     Ok(())
 }
 

@@ -9,7 +9,7 @@ use crate::mosquitto::arguments::{ArgumentKind, Word};
 use crate::mosquitto::lines::Line;
 use crate::mosquitto::translation::listener::{ListenerDraft, SOCKET_DOMAIN};
 use crate::mosquitto::translation::{Scope, Translation};
-use crate::schema::tree::{Node, Value};
+use crate::schema::tree::Value;
 
 /// Versions of TLS.
 pub const TLS_VERSIONS: &[Word] = &[
@@ -140,10 +140,7 @@ fn protocol_versions(translation: &mut Translation, line: &Line) -> Result<(), S
             "5" => "5",
             other => return Err(format!("needs any of 3, 4 and 5, not {other:?}")),
         };
-        versions.push(Node {
-            value: Value::Text(version.into()),
-            origin: line.origin(),
-        });
+        versions.push(line.node(Value::Text(version.into())));
     }
     translation.set_listener("mqtt_versions", Value::List(versions), line);
     Ok(())
@@ -161,7 +158,7 @@ fn proxy_protocol(translation: &mut Translation, line: &Line) -> Result<(), Stri
 
 /// Handles Mosquitto's directives `cafile file` and `capath directory`.
 fn authority(translation: &mut Translation, line: &Line) -> Result<(), String> {
-    let node = path(line)?;
+    let node = line.path()?;
     translation.listener_for(line).add_authority(node);
     Ok(())
 }
@@ -182,16 +179,6 @@ fn websockets_origin(translation: &mut Translation, line: &Line) -> Result<(), S
         line,
     );
     Ok(())
-}
-
-fn path(line: &Line) -> Result<Node, String> {
-    if line.argument.is_empty() {
-        return Err("needs a path".into());
-    }
-    Ok(Node {
-        value: Value::Text(line.argument.clone()),
-        origin: line.origin(),
-    })
 }
 
 fn port_number(text: &str) -> Result<u16, String> {

@@ -33,10 +33,7 @@ impl BridgeDraft {
     /// Creates a bridge with Mosquitto's default settings.
     pub fn new(original_name: &str, line: &Line) -> BridgeDraft {
         let mut draft = BridgeDraft {
-            node: Node {
-                value: Value::Table(Vec::new()),
-                origin: line.origin(),
-            },
+            node: line.node(Value::Table(Vec::new())),
             original_name: original_name.into(),
             file: line.file.clone(),
             origin: line.origin(),
