@@ -165,9 +165,7 @@ impl ApiClient {
     /// The broker cannot be reached or is not ready.
     pub fn readiness(&self) -> Result<String, String> {
         let (status, answer) = self.send_once("GET", "/readyz", None)?;
-        let mut text = String::new();
-        let read = answer.take(RESPONSE_BYTES_MAX).read_to_string(&mut text);
-        read.map_err(|error| self.read_error(&error))?;
+        let text = self.read_body(answer)?;
         if status.contains(" 200") && text.starts_with("ok") {
             Ok(text.trim_end().to_owned())
         } else {
@@ -245,9 +243,7 @@ impl ApiClient {
         body: Option<&Value>,
     ) -> Result<(String, Value), String> {
         let (status, answer) = self.send(method, path, body)?;
-        let mut text = String::new();
-        let read = answer.take(RESPONSE_BYTES_MAX).read_to_string(&mut text);
-        read.map_err(|error| self.read_error(&error))?;
+        let text = self.read_body(answer)?;
         if text.is_empty() && status.contains(" 2") {
             return Ok((status, Value::Null));
         }
@@ -349,6 +345,10 @@ impl ApiClient {
         }
         self.has_answered.set(true);
         Ok((status, answer))
+    }
+
+    fn read_body(&self, answer: impl Read) -> Result<String, String> {
+        io::read_to_string(answer.take(RESPONSE_BYTES_MAX)).map_err(|error| self.read_error(&error))
     }
 
     /// Describes the failure of an established connection.
