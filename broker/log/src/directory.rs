@@ -227,33 +227,24 @@ impl fmt::Display for DirectoryError {
             Cause::Open(error) => write!(f, "cannot use the data directory {path}: {error}")?,
             Cause::Lock(error) => write!(f, "cannot lock {path}/{LOCK}: {error}")?,
         }
-        match self.io().map(io::Error::kind) {
+        f.write_str(match self.io().map(io::Error::kind) {
             Some(io::ErrorKind::PermissionDenied) => {
-                write!(
-                    f,
-                    ": make this process's user the owner of the directory (mode 0700), or choose another"
-                )
+                ": make this process's user the owner of the directory (mode 0700), or choose another"
             }
             Some(io::ErrorKind::AlreadyExists | io::ErrorKind::NotADirectory) => {
-                write!(
-                    f,
-                    ": not a directory; move the file away, or choose another path"
-                )
+                ": not a directory; move the file away, or choose another path"
             }
             Some(io::ErrorKind::ReadOnlyFilesystem) => {
-                write!(f, ": mount it for writing, or choose another directory")
+                ": mount it for writing, or choose another directory"
             }
             Some(io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => {
-                write!(f, ": free some space there, or choose another directory")
+                ": free some space there, or choose another directory"
             }
             Some(io::ErrorKind::Unsupported) => {
-                write!(
-                    f,
-                    ": the file system doesn't support locks; choose a directory on a local one"
-                )
+                ": the file system doesn't support locks; choose a directory on a local one"
             }
-            _ => write!(f, ": check the disk, or choose another directory"),
-        }
+            _ => ": check the disk, or choose another directory",
+        })
     }
 }
 

@@ -1,26 +1,22 @@
 //! Reasons for the failure of a QUIC connection.
 
-use std::fmt;
 use std::io;
 
 use quinn::{ConnectionError, TransportErrorCode};
 use rustls::AlertDescription;
 
 /// Reason why a QUIC handshake failed or a connection was lost.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum QuicError {
     /// One side closed the connection, or the client stopped responding.
-    Connection(ConnectionError),
+    #[error("QUIC: {}", describe(.0))]
+    Connection(#[from] ConnectionError),
     /// The client certificate is valid, but its subject cannot be parsed.
+    #[error("QUIC: the client certificate's subject is malformed")]
     InvalidSubject,
     /// The TLS configuration lacks the cipher suite that QUIC requires.
+    #[error("QUIC: TLS_AES_128_GCM_SHA256 is not available")]
     MissingCipherSuite,
-}
-
-impl From<ConnectionError> for QuicError {
-    fn from(error: ConnectionError) -> Self {
-        Self::Connection(error)
-    }
 }
 
 impl From<QuicError> for io::Error {
@@ -33,42 +29,27 @@ impl From<QuicError> for io::Error {
     }
 }
 
-impl fmt::Display for QuicError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("QUIC: ")?;
-        match self {
-            Self::Connection(error) => describe(error, f),
-            Self::InvalidSubject => f.write_str("the client certificate's subject is malformed"),
-            Self::MissingCipherSuite => f.write_str("TLS_AES_128_GCM_SHA256 is not available"),
-        }
-    }
-}
-
-impl std::error::Error for QuicError {}
-
 /// Describes an error for the operator. Omits the reason phrases of clients, which can be any text.
-fn describe(error: &ConnectionError, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+fn describe(error: &ConnectionError) -> String {
     const CLOSED: &str = "the client closed the connection";
     match error {
         ConnectionError::TransportError(error) => match alert(error.code) {
             Some(AlertDescription::NoApplicationProtocol) => {
-                f.write_str("the client does not offer the application protocol (ALPN) \"mqtt\"")
+                "the client does not offer the application protocol (ALPN) \"mqtt\"".into()
             }
-            Some(_) => f.write_str(&error.reason),
-            None => write!(f, "{error}"),
+            Some(_) => error.reason.clone(),
+            None => error.to_string(),
         },
         ConnectionError::ConnectionClosed(close) => match alert(close.error_code) {
-            Some(alert) => write!(f, "{CLOSED} with the TLS alert {alert:?}"),
-            None => write!(f, "{CLOSED}: {}", close.error_code),
+            Some(alert) => format!("{CLOSED} with the TLS alert {alert:?}"),
+            None => format!("{CLOSED}: {}", close.error_code),
         },
         ConnectionError::ApplicationClosed(close) => {
-            write!(f, "{CLOSED} with the code {}", close.error_code)
+            format!("{CLOSED} with the code {}", close.error_code)
         }
-        ConnectionError::TimedOut => {
-            f.write_str("the client did not respond within the idle timeout")
-        }
-        ConnectionError::LocallyClosed => f.write_str("the broker closed the UDP socket"),
-        error => write!(f, "{error}"),
+        ConnectionError::TimedOut => "the client did not respond within the idle timeout".into(),
+        ConnectionError::LocallyClosed => "the broker closed the UDP socket".into(),
+        error => error.to_string(),
     }
 }
 

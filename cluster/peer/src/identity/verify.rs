@@ -1,7 +1,5 @@
 //! Verifies that a CA of the cluster has issued the certificate of another node.
 
-use std::fmt;
-
 use dunlin_meta::NodeId;
 use rustls::SignatureScheme;
 use rustls::crypto::WebPkiSupportedAlgorithms;
@@ -28,7 +26,7 @@ pub(crate) struct CertifiedNode {
     pub is_expired: bool,
 }
 
-/// Reason for refusing the certificate of another node. [`Display`](fmt::Display) says what to do about it.
+/// Reason for refusing the certificate of another node. `Display` says what to do about it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CertificateRefusal {
     /// The certificate cannot be parsed.

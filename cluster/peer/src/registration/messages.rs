@@ -8,8 +8,6 @@
 //!
 //! `frames.rs` defines the encoding of frames. Both sides finish their stream after the last frame.
 
-use std::fmt;
-
 use bytes::{Buf, Bytes};
 use dunlin_meta::NodeId;
 use rustls::pki_types::CertificateDer;
@@ -27,7 +25,7 @@ pub(crate) const MAX_REQUEST_BYTES: usize = 64 << 10;
 /// Maximum size of an encoded response to a certificate request in bytes.
 pub(crate) const MAX_RESPONSE_BYTES: usize = 4 << 20;
 
-/// Reason why a received message is invalid. [`Display`](fmt::Display) continues a sentence that starts with the name of
+/// Reason why a received message is invalid. `Display` continues a sentence that starts with the name of
 /// the message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum InvalidMessage {
