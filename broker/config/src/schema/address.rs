@@ -57,17 +57,6 @@ impl ListenAddress {
             ListenAddress::Unix(_) => None,
         }
     }
-
-    /// Returns the address with another TCP port. Unix sockets are returned unchanged.
-    pub fn with_port(self, new: u16) -> Self {
-        match self {
-            ListenAddress::Socket(address) => {
-                ListenAddress::Socket(SocketAddr::new(address.ip(), new))
-            }
-            ListenAddress::Name { host, .. } => ListenAddress::Name { host, port: new },
-            unix @ ListenAddress::Unix(_) => unix,
-        }
-    }
 }
 
 impl fmt::Display for ListenAddress {

@@ -104,10 +104,11 @@ mod tests {
     use super::*;
 
     fn at(port: u16, name: &str) -> ListenerConfig {
-        let mut listener = ListenerConfig::default();
-        listener.address = listener.address.with_port(port);
-        listener.name = name.to_owned();
-        listener
+        ListenerConfig {
+            address: dunlin_config::ListenAddress::Socket(([127, 0, 0, 1], port).into()),
+            name: name.to_owned(),
+            ..ListenerConfig::default()
+        }
     }
 
     fn pairs(before: &[ListenerConfig], next: &[ListenerConfig]) -> Vec<Option<usize>> {
