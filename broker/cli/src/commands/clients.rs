@@ -10,8 +10,22 @@ use serde_json::Value;
 
 use super::api_client::ApiClient;
 use super::output::{age, cell, name_cell, parse, print, rate_cell, show, topic_cell};
-use super::table::format_table;
+use super::table::{Column, format_items, format_table};
 use crate::arguments::{ApiOptions, ClientColumn, ClientFilter};
+
+const COLUMNS: [Column<Client>; 11] = [
+    ("CLIENT", |it| name_cell(&it.client_id)),
+    ("STATE", state_cell),
+    ("NODE", |it| cell(&it.node)),
+    ("USER", |it| name_cell(&it.user)),
+    ("ADDRESS", |it| cell(&it.address)),
+    ("FILTERS", |it| cell(it.subscription_count)),
+    ("QUEUED", |it| cell(it.queued_messages)),
+    ("IN/S", |it| rate_cell(it.received_per_second)),
+    ("BYTES-IN/S", |it| rate_cell(it.received_bytes_per_second)),
+    ("OUT/S", |it| rate_cell(it.sent_per_second)),
+    ("BYTES-OUT/S", |it| rate_cell(it.sent_bytes_per_second)),
+];
 
 /// Runs `dunlin clients`. Prints a table of the clients.
 ///
@@ -37,23 +51,9 @@ pub fn list(options: &ApiOptions, filter: &ClientFilter) -> Result<(), String> {
 }
 
 fn describe_list(answer: Clients) -> String {
-    let rows: Vec<_> = answer.clients.iter().map(row).collect();
-    let titles = [
-        "CLIENT",
-        "STATE",
-        "NODE",
-        "USER",
-        "ADDRESS",
-        "FILTERS",
-        "QUEUED",
-        "IN/S",
-        "BYTES-IN/S",
-        "OUT/S",
-        "BYTES-OUT/S",
-    ];
-    let mut out = format_table(titles, &rows);
+    let mut out = format_items(COLUMNS, &answer.clients);
     if answer.next.is_some() {
-        let (shown, total) = (rows.len(), answer.total);
+        let (shown, total) = (answer.clients.len(), answer.total);
         out +=
             &format!("{shown} of {total} shown; use --limit to show more or --search to filter\n");
     }
@@ -124,25 +124,12 @@ fn sort_field(column: ClientColumn) -> (&'static str, bool) {
     }
 }
 
-fn row(client: &Client) -> [String; 11] {
-    let state = if client.remote_connected == Some(Some(false)) {
+fn state_cell(client: &Client) -> String {
+    if client.remote_connected == Some(Some(false)) {
         "remote-down".into()
     } else {
         cell(&client.state)
-    };
-    [
-        name_cell(&client.client_id),
-        state,
-        cell(&client.node),
-        name_cell(&client.user),
-        cell(&client.address),
-        cell(client.subscription_count),
-        cell(client.queued_messages),
-        rate_cell(client.received_per_second),
-        rate_cell(client.received_bytes_per_second),
-        rate_cell(client.sent_per_second),
-        rate_cell(client.sent_bytes_per_second),
-    ]
+    }
 }
 
 /// Formats a time in milliseconds since 1970 as a date, followed by its age at `now`.

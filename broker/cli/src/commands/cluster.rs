@@ -14,7 +14,25 @@ use crate::arguments::{ClusterCommand, ServeOptions};
 use crate::commands::api_client::{ApiClient, installed_config};
 use crate::commands::output::{cell, parse, print, show};
 use crate::commands::owner::become_owner;
-use crate::commands::table::format_table;
+use crate::commands::table::{Column, format_items};
+
+const COLUMNS: [Column<Member>; 9] = [
+    ("NODE", |it| it.name.clone()),
+    ("STATUS", |it| it.status.clone()),
+    ("ROLE", |it| {
+        String::from(if it.leader { "leader" } else { &it.role })
+    }),
+    ("APPLIED", |it| cell(it.applied)),
+    ("FILTERS", |it| cell(it.filters)),
+    ("ROUND TRIP", |it| {
+        cell(it.round_trip_us.map(|us| format!("{us} us")))
+    }),
+    ("COPY AT", |it| it.copy.as_deref().unwrap_or("-").into()),
+    ("ADDRESS", |it| {
+        it.addresses.first().cloned().unwrap_or_default()
+    }),
+    ("VERSION", version_cell),
+];
 
 /// Runs `dunlin cluster`.
 ///
@@ -121,41 +139,19 @@ fn rebalance(api: &ApiClient) -> Result<String, String> {
     })
 }
 
+fn version_cell(node: &Member) -> String {
+    match (&node.version, &node.commit) {
+        (Some(number), Some(commit)) => format!("{number} ({commit})"),
+        (number, _) => number.as_deref().unwrap_or("unknown").into(),
+    }
+}
+
 fn describe(status: Cluster) -> String {
-    let row = |node: &Member| {
-        let version = match (&node.version, &node.commit) {
-            (Some(number), Some(commit)) => format!("{number} ({commit})"),
-            (number, _) => number.as_deref().unwrap_or("unknown").into(),
-        };
-        [
-            node.name.clone(),
-            node.status.clone(),
-            if node.leader { "leader" } else { &node.role }.into(),
-            cell(node.applied),
-            cell(node.filters),
-            cell(node.round_trip_us.map(|us| format!("{us} us"))),
-            node.copy.as_deref().unwrap_or("-").into(),
-            node.addresses.first().cloned().unwrap_or_default(),
-            version,
-        ]
-    };
-    let rows: Vec<_> = status.nodes.iter().map(row).collect();
-    let titles = [
-        "NODE",
-        "STATUS",
-        "ROLE",
-        "APPLIED",
-        "FILTERS",
-        "ROUND TRIP",
-        "COPY AT",
-        "ADDRESS",
-        "VERSION",
-    ];
     let (voters, term) = (status.voters, status.term);
     let plural = if voters == 1 { "" } else { "s" };
     let mut output = format!(
         "{}{voters} voter{plural}, term {term}\n",
-        format_table(titles, &rows)
+        format_items(COLUMNS, &status.nodes)
     );
     if !status.nodes.iter().any(|node| node.leader) {
         output += "No leader: clients cannot connect until a majority of the voters is online\n";

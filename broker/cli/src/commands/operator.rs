@@ -17,10 +17,22 @@ use crate::commands::clients;
 use crate::commands::output::{
     cell, missing_nodes, node_state_cell, parse, print, show, topic_cell,
 };
-use crate::commands::table::format_table;
+use crate::commands::table::{Column, format_items, format_table};
 
 /// Time between the requests of `dunlin ready --wait`.
 const READY_INTERVAL: Duration = Duration::from_millis(500);
+
+const NODE_COLUMNS: [Column<Node>; 9] = [
+    ("NODE", |it| cell(&it.name)),
+    ("STATE", node_state_cell),
+    ("ROLE", |it| cell(&it.role)),
+    ("CLIENTS", |it| cell(it.clients)),
+    ("SESSIONS", |it| cell(it.sessions)),
+    ("QUEUED", |it| cell(it.queued_messages)),
+    ("CPU %", |it| cell(it.cpu_percent)),
+    ("MEMORY MIB", |it| cell(it.memory_bytes.map(|n| n >> 20))),
+    ("ERROR", error_cell),
+];
 
 /// Runs one of the commands that manage a running broker, and prints the result.
 ///
@@ -65,32 +77,12 @@ fn status(options: &ApiOptions) -> Result<(), String> {
 }
 
 fn node_table(answer: Nodes) -> String {
-    let row = |node: Node| {
-        [
-            cell(&node.name),
-            node_state_cell(&node),
-            cell(node.role),
-            cell(node.clients),
-            cell(node.sessions),
-            cell(node.queued_messages),
-            cell(node.cpu_percent),
-            cell(node.memory_bytes.map(|bytes| bytes >> 20)),
-            cell(node.error.or(node.unready_reason.flatten())),
-        ]
-    };
-    let rows: Vec<_> = answer.nodes.into_iter().map(row).collect();
-    let titles = [
-        "NODE",
-        "STATE",
-        "ROLE",
-        "CLIENTS",
-        "SESSIONS",
-        "QUEUED",
-        "CPU %",
-        "MEMORY MIB",
-        "ERROR",
-    ];
-    format_table(titles, &rows)
+    format_items(NODE_COLUMNS, &answer.nodes)
+}
+
+fn error_cell(node: &Node) -> String {
+    let unready_reason = node.unready_reason.as_ref().and_then(Option::as_ref);
+    cell(node.error.as_ref().or(unready_reason))
 }
 
 /// Runs `dunlin ready`. Prints the text of `/readyz`.

@@ -1,5 +1,15 @@
 //! Formats tables for display.
 
+/// Title of a column, and the function that formats its cell for an item.
+pub type Column<T> = (&'static str, fn(&T) -> String);
+
+/// Formats a [table](format_table) with one row per item.
+pub fn format_items<T, const N: usize>(columns: [Column<T>; N], items: &[T]) -> String {
+    let row = |item: &T| columns.map(|(_, cell)| cell(item));
+    let rows: Vec<_> = items.iter().map(row).collect();
+    format_table(columns.map(|(title, _)| title), &rows)
+}
+
 /// Formats a table with a line of titles and one line per row. Columns adapt to their contents.
 /// Columns with numbers are aligned to the right.
 pub fn format_table<const N: usize>(titles: [&str; N], rows: &[[String; N]]) -> String {
