@@ -1,6 +1,5 @@
 //! Fatal errors of the metadata log.
 
-use std::fmt;
 use std::io;
 
 use dunlin_meta::DecodeError;
@@ -25,7 +24,14 @@ pub enum MetadataError {
 }
 
 /// Part of the metadata log that this version cannot decode.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "cannot read {part} of the metadata log ({}), which a newer version wrote. This node has version {}: update \
+     it to the version of the other nodes{}, and restart it. Its data is kept",
+    .cause.0,
+    env!("CARGO_PKG_VERSION"),
+    .others.iter().map(|other| format!(", {other}")).collect::<String>()
+)]
 pub struct Unreadable {
     /// Name of the unreadable part, such as "entry 17".
     pub part: String,
@@ -48,27 +54,6 @@ impl MetadataError {
             MetadataError::Disk(_) => DISK_ERROR_CODE,
             MetadataError::Unreadable(_) | MetadataError::OutdatedLog => OUTDATED_CODE,
         }
-    }
-}
-
-impl fmt::Display for Unreadable {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Unreadable {
-            part,
-            cause,
-            others,
-        } = self;
-        let own = env!("CARGO_PKG_VERSION");
-        write!(
-            f,
-            "cannot read {part} of the metadata log ({}), which a newer version wrote. This node has version {own}: update \
-             it to the version of the other nodes",
-            cause.0
-        )?;
-        if !others.is_empty() {
-            write!(f, ", {}", others.join(", "))?;
-        }
-        f.write_str(", and restart it. Its data is kept")
     }
 }
 
