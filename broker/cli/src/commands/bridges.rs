@@ -11,7 +11,20 @@ use serde_json::json;
 use crate::arguments::ApiOptions;
 use crate::commands::api_client::ApiClient;
 use crate::commands::output::{age, cell, missing_nodes, print, show};
-use crate::commands::table::format_table;
+use crate::commands::table::{Column, format_items};
+
+/// Columns of the list. Nodes of version 0.1 report no kind, state, queue or time.
+const COLUMNS: [Column<Bridge>; 9] = [
+    ("NAME", |it| cell(&it.name)),
+    ("KIND", |it| cell(&it.kind)),
+    ("NODE", |it| cell(&it.node)),
+    ("STATE", state_cell),
+    ("QUEUED", |it| cell(queued_cell(it))),
+    ("QUEUE SIZE", |it| cell(size_cell(it))),
+    ("DROPPED", dropped_cell),
+    ("LAST SUCCESS", last_success_cell),
+    ("ERROR", error_cell),
+];
 
 /// Runs `dunlin bridges`. Restarts the bridge or webhook named `reconnect`, skips a message of the one named `skip`, or
 /// else prints a table.
@@ -41,23 +54,10 @@ pub fn bridges(
 }
 
 fn describe(Bridges { bridges, missing }: Bridges) -> String {
-    let now = unix_millis(SystemTime::now());
-    let rows: Vec<_> = bridges.iter().map(|bridge| row(bridge, now)).collect();
-    let titles = [
-        "NAME",
-        "KIND",
-        "NODE",
-        "STATE",
-        "QUEUED",
-        "QUEUE SIZE",
-        "DROPPED",
-        "LAST SUCCESS",
-        "ERROR",
-    ];
-    let mut out = if rows.is_empty() {
+    let mut out = if bridges.is_empty() {
         "No bridges, webhooks or connectors are running.\n".to_owned()
     } else {
-        format_table(titles, &rows)
+        format_items(COLUMNS, &bridges)
     };
     for blocked in bridges.iter().filter(|bridge| is_blocked(bridge)) {
         let name = cell(&blocked.name);
@@ -112,30 +112,31 @@ fn size_cell(bridge: &Bridge) -> Option<String> {
     })
 }
 
-/// Formats a bridge. Nodes of version 0.1 report no kind, state, queue or time.
-fn row(bridge: &Bridge, now: u64) -> [String; 9] {
-    let state = if bridge.connected {
-        "working"
-    } else {
-        "failing"
-    };
+fn state_cell(bridge: &Bridge) -> String {
+    match &bridge.state {
+        Some(state) => cell(state),
+        None if bridge.connected => "working".into(),
+        None => "failing".into(),
+    }
+}
+
+fn dropped_cell(bridge: &Bridge) -> String {
     let dropped = bridge.out.dropped + bridge.r#in.dropped;
+    cell(bridge.dropped.unwrap_or(dropped))
+}
+
+fn last_success_cell(bridge: &Bridge) -> String {
+    let now = unix_millis(SystemTime::now());
+    match bridge.last_success_at {
+        Some(Some(at)) => age(now.saturating_sub(at) / 1000) + " ago",
+        Some(None) => "never".into(),
+        None => "-".into(),
+    }
+}
+
+fn error_cell(bridge: &Bridge) -> String {
     let has_error = !bridge.connected || is_blocked(bridge);
-    [
-        cell(&bridge.name),
-        cell(&bridge.kind),
-        cell(&bridge.node),
-        cell(bridge.state.as_deref().unwrap_or(state)),
-        cell(queued_cell(bridge)),
-        cell(size_cell(bridge)),
-        cell(bridge.dropped.unwrap_or(dropped)),
-        match bridge.last_success_at {
-            Some(Some(at)) => age(now.saturating_sub(at) / 1000) + " ago",
-            Some(None) => "never".into(),
-            None => "-".into(),
-        },
-        cell(bridge.last_error.as_ref().filter(|_| has_error)),
-    ]
+    cell(bridge.last_error.as_ref().filter(|_| has_error))
 }
 
 fn is_blocked(bridge: &Bridge) -> bool {
