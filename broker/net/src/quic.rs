@@ -23,5 +23,6 @@ mod transport;
 
 pub use endpoint::QuicPort;
 pub use error::QuicError;
+pub(crate) use error::tls_alert;
 pub(crate) use listener::{QuicIncoming, QuicListener};
 pub(crate) use transport::QuicTransport;

@@ -33,14 +33,14 @@ impl From<QuicError> for io::Error {
 fn describe(error: &ConnectionError) -> String {
     const CLOSED: &str = "the client closed the connection";
     match error {
-        ConnectionError::TransportError(error) => match alert(error.code) {
+        ConnectionError::TransportError(error) => match tls_alert(error.code) {
             Some(AlertDescription::NoApplicationProtocol) => {
                 "the client does not offer the application protocol (ALPN) \"mqtt\"".into()
             }
             Some(_) => error.reason.clone(),
             None => error.to_string(),
         },
-        ConnectionError::ConnectionClosed(close) => match alert(close.error_code) {
+        ConnectionError::ConnectionClosed(close) => match tls_alert(close.error_code) {
             Some(alert) => format!("{CLOSED} with the TLS alert {alert:?}"),
             None => format!("{CLOSED}: {}", close.error_code),
         },
@@ -54,7 +54,7 @@ fn describe(error: &ConnectionError) -> String {
 }
 
 /// Returns the TLS alert that an error code stands for (RFC 9001, 4.8).
-fn alert(code: TransportErrorCode) -> Option<AlertDescription> {
+pub(crate) fn tls_alert(code: TransportErrorCode) -> Option<AlertDescription> {
     let alert = u64::from(code).checked_sub(0x100)?;
     u8::try_from(alert).ok().map(AlertDescription::from)
 }

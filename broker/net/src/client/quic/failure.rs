@@ -6,6 +6,7 @@ use quinn::{ConnectionError, TransportErrorCode};
 use rustls::AlertDescription;
 
 use crate::client::failure::TlsFailure;
+use crate::quic::tls_alert;
 
 /// Reason why a QUIC connection to a server could not be established.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -57,12 +58,6 @@ pub(super) fn io_error(error: &ConnectionError) -> io::Error {
         }
         other => aborted(&format!("QUIC failed: {other}")),
     }
-}
-
-/// Returns the TLS alert in a QUIC error code (RFC 9001, 4.8).
-fn tls_alert(code: TransportErrorCode) -> Option<AlertDescription> {
-    let alert = u64::from(code).checked_sub(0x100)?;
-    u8::try_from(alert).ok().map(AlertDescription::from)
 }
 
 /// Classifies an error of the client's TLS handshake. quinn keeps only the alert and the text of the error.
