@@ -87,7 +87,7 @@ impl Translation {
 
     /// Sets a global configuration key.
     pub fn set(&mut self, path: &str, value: Value, line: &Line) {
-        self.put(path, line.node(value));
+        self.root.set(path, line.node(value));
     }
 
     /// Sets a global configuration key to a text.
@@ -98,7 +98,7 @@ impl Translation {
     /// Sets a global configuration key if it has no value yet.
     pub fn set_default(&mut self, path: &str, value: Value) {
         if self.root.get_path(path).is_none() {
-            self.put(path, Node::from_value(value));
+            self.root.set(path, Node::from_value(value));
         }
     }
 
@@ -106,11 +106,7 @@ impl Translation {
     pub fn replace_value(&mut self, path: &str, value: Value) {
         let origin = self.root.get_path(path).map(|node| node.origin.clone());
         let origin = origin.unwrap_or(Origin::Default);
-        self.put(path, Node { value, origin });
-    }
-
-    fn put(&mut self, path: &str, node: Node) {
-        self.root.set(path, node);
+        self.root.set(path, Node { value, origin });
     }
 
     /// Returns the table that a directive in this line changes.

@@ -44,13 +44,13 @@ pub fn finish(mut translation: Translation, ports: &[u16]) -> RawConfig {
             let text = "is ignored: without certfile and keyfile this listener has no TLS";
             warn_at(&mut translation, node.origin, text);
         }
-        translation.put(&format!("listeners.{index}"), node);
+        translation.root.set(&format!("listeners.{index}"), node);
     }
     let mut index = 0;
     for draft in std::mem::take(&mut translation.bridges) {
         match draft.finish() {
             Ok(node) => {
-                translation.put(&format!("bridges.{index}"), node);
+                translation.root.set(&format!("bridges.{index}"), node);
                 index += 1;
             }
             Err(error) => translation.errors.push(error),
