@@ -200,11 +200,6 @@ enum Cause {
 }
 
 impl DirectoryError {
-    /// Whether the directory is locked, usually by another process.
-    pub fn is_in_use(&self) -> bool {
-        matches!(self.cause, Cause::InUse)
-    }
-
     fn io(&self) -> Option<&io::Error> {
         match &self.cause {
             Cause::Create(error) | Cause::Open(error) | Cause::Lock(error) => Some(error),
