@@ -58,7 +58,6 @@ fn a_directory_is_locked() {
     let path = tempfile::tempdir().unwrap();
     let first = Directory::open(path.path()).unwrap();
     let error = Directory::open(path.path()).err().unwrap();
-    assert!(error.to_string().contains("is in use by another process"));
     let text = format!(
         "the data directory {} is in use by another process: stop that one, or choose another directory",
         path.path().display()
