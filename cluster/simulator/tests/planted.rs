@@ -2,7 +2,7 @@
 //! the bug, but not without it.
 //!
 //! ```text
-//! CARGO_PROFILE_DEV_OPT_LEVEL=1 cargo test -p dunlin-simulator --test planted -- --include-ignored --nocapture
+//! cargo test -p dunlin-simulator --test planted -- --include-ignored --nocapture
 //! ```
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 

@@ -7,8 +7,7 @@
 //! DUNLIN_SIMULATOR_SEED=42 cargo test -p dunlin-simulator delivery -- --nocapture           one seed, with all events
 //! ```
 //!
-//! `DUNLIN_SIMULATOR_BUG=NoBarrier` injects a [`Bug`] into these runs. `CARGO_PROFILE_DEV_OPT_LEVEL=1` makes the runs
-//! five times as fast.
+//! `DUNLIN_SIMULATOR_BUG=NoBarrier` injects a [`Bug`] into these runs.
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 use std::collections::BTreeMap;
