@@ -1,7 +1,6 @@
 //! Functionality shared by all plugin classes: calls, faults and statistics.
 
 use std::{
-    fmt,
     sync::{Arc, atomic::Ordering},
     time::{Duration, Instant},
 };
