@@ -2,17 +2,19 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::{Arc, Weak, mpsc};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use dunlin_config::{ConfigRequest, ConfigSource, LoadedConfig};
+use dunlin_config::{ConfigRequest, ConfigSource, LoadedConfig, StoreKind};
 use dunlin_router::Router;
 use dunlin_store::Preload;
 use dunlin_subsystems::cluster;
 use dunlin_subsystems::listeners::InheritedSockets;
 use dunlin_subsystems::process::signals::Signals;
+use dunlin_subsystems::storage::restore::wait_until_unlocked;
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::Notify;
 
@@ -41,6 +43,8 @@ struct Started {
     addresses: Vec<SocketAddr>,
     admin_address: Option<SocketAddr>,
     router: Weak<Router>,
+    /// `None` if the store is in memory.
+    data_dir: Option<PathBuf>,
 }
 
 impl EmbeddedBroker {
@@ -113,7 +117,7 @@ impl Drop for EmbeddedBroker {
             // The panic hook has already reported a panic of the thread.
             let _ = thread.join();
         }
-        // Workers end on their own after the main thread. The last one to drop the router unlocks the data directory.
+        // Workers end on their own after the main thread, and then drop the router.
         let deadline = Instant::now() + RELEASE_TIMEOUT;
         while self.started.router.strong_count() > 0 {
             if Instant::now() > deadline {
@@ -121,6 +125,10 @@ impl Drop for EmbeddedBroker {
                 return;
             }
             thread::sleep(Duration::from_millis(1));
+        }
+        // The store is closed only after the router's last reference is gone.
+        if let Some(data_dir) = &self.started.data_dir {
+            wait_until_unlocked(data_dir);
         }
     }
 }
@@ -157,7 +165,9 @@ fn run(
 
 fn describe(broker: &Broker) -> Started {
     let listeners = broker.admin.listeners.borrow().open_listeners();
+    let config = &broker.loaded.config;
     Started {
+        data_dir: (config.store == StoreKind::Disk).then(|| config.data_dir.clone()),
         addresses: listeners.iter().filter_map(|open| open.socket).collect(),
         admin_address: broker.admin_address,
         router: Arc::downgrade(&broker.admin.router),

@@ -1,5 +1,6 @@
 //! Loads the store on a separate thread, so that the broker answers health checks and signals meanwhile.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -17,9 +18,9 @@ use super::{RestoreProgress, Storage};
 use crate::wiring;
 
 /// Maximum time for which a failover instance waits until its parent has stopped writing the replica.
-const REPLICA_LOCK_TIMEOUT: Duration = Duration::from_secs(2);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval at which a failover instance tries to lock the replica.
-const REPLICA_LOCK_INTERVAL: Duration = Duration::from_millis(2);
+const LOCK_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Result of loading the store.
 pub struct Restored {
@@ -51,7 +52,8 @@ pub async fn restore(
         .name("restore".into())
         .spawn(move || {
             if is_failover {
-                wait_for_replica(&config);
+                // The replica that this instance takes over may still be closing.
+                wait_until_unlocked(&config.data_dir);
             }
             // Sending fails if the process is about to exit.
             let _ = done.send(read(&config, metrics, &progress, preload));
@@ -60,10 +62,11 @@ pub async fn restore(
     result.await.unwrap_or(Err(StorageError::Crashed))
 }
 
-fn wait_for_replica(config: &Config) {
+/// Blocks until a data directory is not in use, or for a few seconds.
+pub fn wait_until_unlocked(data_dir: &Path) {
     let started = Instant::now();
-    while Directory::open(&config.data_dir).is_err() && started.elapsed() < REPLICA_LOCK_TIMEOUT {
-        thread::sleep(REPLICA_LOCK_INTERVAL);
+    while Directory::open(data_dir).is_err() && started.elapsed() < LOCK_TIMEOUT {
+        thread::sleep(LOCK_INTERVAL);
     }
 }
 
