@@ -1,0 +1,102 @@
+//! The recorded sessions, subscriptions and messages of clients.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use dunlin_codec::Qos;
+use dunlin_topic::{TopicFilter, TopicName};
+
+/// Index of a client's MQTT session, in the order in which the sessions of a run were created.
+pub type SessionIndex = usize;
+
+/// Filter of the shared subscription. Its topic is [`SHARED_TOPIC`], which starts with `$`, so the filter `#` doesn't
+/// match it.
+pub const SHARED: &str = "$share/group/$shared";
+pub const SHARED_TOPIC: &str = "$shared";
+
+/// Effect of a published message on the retained message of its topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Retain {
+    No,
+    Set,
+    Clear,
+}
+
+/// SUBSCRIBE or UNSUBSCRIBE of a persistent session, which takes effect between the request and its acknowledgement.
+pub struct SubscriptionChange {
+    pub session: SessionIndex,
+    pub filter: &'static str,
+    pub requested_at: u64,
+    /// When the broker acknowledged the change. `u64::MAX` if it hasn't.
+    pub acknowledged_at: u64,
+}
+
+impl SubscriptionChange {
+    pub fn may_affect(&self, topic: &str, times: &RangeInclusive<u64>) -> bool {
+        self.requested_at <= *times.end()
+            && self.acknowledged_at >= *times.start()
+            && matches(self.filter, topic)
+    }
+}
+
+pub struct Published {
+    pub topic: &'static str,
+    pub qos: Qos,
+    pub publisher: SessionIndex,
+    pub published_at: u64,
+    pub retain: Retain,
+    /// When the broker acknowledged the message. `None` if it hasn't.
+    pub acknowledged_at: Option<u64>,
+}
+
+pub struct Session {
+    pub is_open: bool,
+    /// Whether the session outlives its connections.
+    pub is_persistent: bool,
+    pub subscriptions: BTreeMap<&'static str, Subscription>,
+    pub received: BTreeSet<u64>,
+    /// Numbers of the messages received with the RETAIN flag.
+    pub retained: BTreeSet<u64>,
+    /// Number of the newest message received for each publisher, topic and QoS.
+    pub newest: BTreeMap<(SessionIndex, &'static str, u8), u64>,
+}
+
+pub struct Subscription {
+    pub qos: Qos,
+    pub requested_at: u64,
+    /// When the broker acknowledged the subscription. `None` if it hasn't.
+    pub acknowledged_at: Option<u64>,
+}
+
+impl Session {
+    /// Returns the QoS with which the session should have received a message, or `None` if the session doesn't miss the
+    /// message.
+    pub fn missing_qos(&self, number: u64, message: &Published) -> Option<Qos> {
+        // Messages that clear a topic have no payload, so they contain no number by which a receiver could identify
+        // them.
+        if message.retain == Retain::Clear || self.received.contains(&number) {
+            return None;
+        }
+        let granted_qos = self.granted_qos(message)?;
+        Some(granted_qos.min(message.qos))
+    }
+
+    /// Returns the highest QoS granted to the session for the topic of a message, by subscriptions that were
+    /// acknowledged before the message was published.
+    pub fn granted_qos(&self, message: &Published) -> Option<Qos> {
+        let subscriptions = self.subscriptions.iter();
+        let wanted = subscriptions.filter_map(|(filter, subscription)| {
+            let is_early = subscription.acknowledged_at? < message.published_at;
+            (is_early && matches(filter, message.topic)).then_some(subscription.qos)
+        });
+        wanted.max()
+    }
+}
+
+pub fn matches(filter: &str, topic: &str) -> bool {
+    if filter == SHARED {
+        return false;
+    }
+    let filter = TopicFilter::new(filter).expect("the filter is valid");
+    filter.matches(TopicName::new(topic).expect("the topic is valid"))
+}

@@ -1,0 +1,158 @@
+//! Checks at the end of a run that no message is missing.
+
+use dunlin_codec::Qos;
+
+use super::Checker;
+use super::records::{Published, Retain, SHARED, SHARED_TOPIC, Session, matches};
+use crate::violation::{Violation, ViolationKind};
+
+impl Checker {
+    /// Checks that all existing sessions have received the acknowledged messages to which they subscribed. If the run
+    /// had no faults, this includes QoS 0 messages between non-persistent sessions.
+    ///
+    /// # Errors
+    /// A message is missing. The error names the first one.
+    pub fn check(&mut self, without_faults: bool) -> Result<(), Violation> {
+        for (index, session) in self.sessions.iter().enumerate() {
+            if !session.is_open {
+                continue;
+            }
+            for (number, message) in self.messages.iter().enumerate() {
+                let Some(missed) = session.missing_qos(number as u64, message) else {
+                    continue;
+                };
+                if missed == Qos::AtMostOnce {
+                    self.counts.add("QoS 0 messages lost");
+                    // A client that has disconnected may not have sent or received all QoS 0 messages.
+                    let participants = [session, &self.sessions[message.publisher]];
+                    if !without_faults
+                        || participants
+                            .iter()
+                            .any(|session| !session.is_open || session.is_persistent)
+                    {
+                        continue;
+                    }
+                } else if message.acknowledged_at.is_none() {
+                    // The message may be lost, because the publisher or its node failed before the message was
+                    // acknowledged.
+                    continue;
+                }
+                let Published {
+                    topic,
+                    qos,
+                    publisher,
+                    ..
+                } = message;
+                return Err(ViolationKind::MessageLost.because(format!(
+                    "session {index} subscribed, but did not receive message {number} to {topic} with {qos:?} \
+                     from session {publisher}"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that a member of the shared subscription has received each acknowledged message, if all members have
+    /// stayed connected. If the run had no faults, only one member may receive a QoS 2 message.
+    ///
+    /// # Errors
+    /// A message was lost or duplicated. The error names the first one.
+    pub fn check_shared(&self, without_faults: bool) -> Result<(), Violation> {
+        let messages = self.messages.iter().zip(0..);
+        let shared = messages.filter(|(message, _)| {
+            let is_kept = message.qos != Qos::AtMostOnce && message.retain != Retain::Clear;
+            message.topic == SHARED_TOPIC && message.acknowledged_at.is_some() && is_kept
+        });
+        for (message, number) in shared {
+            let receivers = self
+                .sessions
+                .iter()
+                .filter(|it| it.received.contains(&number));
+            let receivers = receivers.count();
+            let is_member = |session: &Session| {
+                let since = session
+                    .subscriptions
+                    .get(SHARED)
+                    .and_then(|it| it.acknowledged_at);
+                session.is_open && since.is_some_and(|since| since < message.published_at)
+            };
+            // A QoS 2 message in flight isn't sent to another member of the shared subscription if its receiver
+            // disconnects, so the message may be lost.
+            let have_stayed = self.unnoticed_disconnects.is_empty()
+                && match message.qos {
+                    Qos::ExactlyOnce => self.member_left_at == 0,
+                    _ => self.member_left_at < message.published_at,
+                };
+            let is_lost = receivers == 0 && have_stayed && self.sessions.iter().any(is_member);
+            if is_lost || without_faults && receivers > 1 && message.qos == Qos::ExactlyOnce {
+                return Err(ViolationKind::SharedDelivery.because(format!(
+                    "message {number} reached {receivers} members of the shared subscription"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that nodes retain the right message for a topic. `value` is the number of the message that they retain,
+    /// or `None`.
+    ///
+    /// # Errors
+    /// A newer message for the topic was acknowledged, or a subscriber did not receive the retained message.
+    pub fn check_retained(&self, topic: &str, value: Option<u64>) -> Result<(), Violation> {
+        let all = self.messages.iter().zip(0..);
+        let all = all.filter(|(message, _)| message.topic == topic && message.retain != Retain::No);
+        let newest = all
+            .clone()
+            .filter(|(message, _)| message.acknowledged_at.is_some())
+            .max_by_key(|(message, _)| message.published_at);
+        let Some((newest, number)) = newest else {
+            return Ok(());
+        };
+        // Retained messages that were published at the same time may replace each other in any order, and
+        // unacknowledged ones may do so at any time.
+        let mut candidates = all.filter(|(message, _)| {
+            message
+                .acknowledged_at
+                .is_none_or(|acknowledged_at| acknowledged_at > newest.published_at)
+        });
+        let is_value = |(message, number): (&Published, u64)| match value {
+            Some(value) => message.retain == Retain::Set && number == value,
+            None => message.retain == Retain::Clear,
+        };
+        if !candidates.any(is_value) {
+            return Err(ViolationKind::RetainedWrong.because(format!(
+                "{topic} retains message {value:?}, but the newer message {number} was acknowledged"
+            )));
+        }
+        value.map_or(Ok(()), |value| self.check_known(value))
+    }
+
+    /// Checks that all sessions that subscribed after a retained message was acknowledged have received it.
+    /// Subscriptions with QoS 0 are not checked, and neither are messages from before many nodes were down.
+    fn check_known(&self, number: u64) -> Result<(), Violation> {
+        let message = &self.messages[number as usize];
+        let sessions = self.sessions.iter().zip(0..);
+        for (session, index) in sessions.filter(|(session, _)| session.is_open) {
+            let mut subscriptions = session.subscriptions.iter();
+            let is_due = subscriptions.any(|(filter, subscription)| {
+                subscription.acknowledged_at.is_some()
+                    && subscription.qos > Qos::AtMostOnce
+                    && message.acknowledged_at.is_some_and(|acknowledged_at| {
+                        acknowledged_at < subscription.requested_at
+                            && acknowledged_at > self.many_nodes_down_at
+                    })
+                    && matches(filter, message.topic)
+            });
+            // If the subscriber's node didn't have the retained message yet, the message may arrive later, without the
+            // RETAIN flag.
+            let is_known = session.retained.contains(&number) || session.received.contains(&number);
+            if is_due && !is_known {
+                return Err(ViolationKind::RetainedWrong.because(format!(
+                    "session {index} did not receive message {number}, which {} retains",
+                    message.topic
+                )));
+            }
+        }
+        Ok(())
+    }
+}
