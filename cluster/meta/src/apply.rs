@@ -1,10 +1,11 @@
 //! Applies entries of the metadata log to the cluster state.
 //!
-//! This file decides which rule handles each command. The rules are in `apply/membership.rs` for nodes, and in
-//! `apply/stores.rs` for session stores. Rules that involve a single part of the state are methods of this part, such as
+//! This file decides which rule handles each command. The rules are in `apply/membership.rs` for nodes, in
+//! `apply/stores.rs` for session stores, and in `apply/replicas.rs` for their replicas. Rules that involve a single part of the state are methods of this part, such as
 //! `Tokens`.
 
 mod membership;
+mod replicas;
 mod stores;
 mod transition;
 
@@ -145,6 +146,15 @@ impl Transition<'_> {
                 owner,
                 follower,
             } => self.assign_store(store, incarnation, owner, follower),
+            Command::SetFollowers {
+                store,
+                incarnation,
+                followers,
+                are_enough,
+                now,
+            } => self.set_followers(from, (store, incarnation), followers, are_enough, now),
+            Command::PlaceReplicas { store, nodes } => self.place_replicas(store, nodes),
+            Command::Promote { store, node } => self.promote(store, node),
             Command::Retained { store, state } => self.set_retained_state(from, store, state),
             Command::FailBack { store } => self.fail_back(from, store),
             Command::StartFailover {

@@ -106,7 +106,7 @@ impl SessionStore {
         older: Option<&SessionStore>,
         report: &mut impl FnMut(Change),
     ) {
-        let assignment = |store: &SessionStore| (store.owner, store.follower);
+        let assignment = |store: &SessionStore| (store.owner, store.followers.clone());
         if older.map(assignment) != Some(assignment(self)) {
             report(Change::StoreAssigned { store });
         }

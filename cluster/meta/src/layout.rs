@@ -57,6 +57,9 @@ wire_enum! {
         18 FailBack { store }
         19 EditAccess { version entries } since 3
         20 ImportAccess { version offset total entries } since 3
+        21 SetFollowers { store incarnation followers are_enough now } since 4
+        22 PlaceReplicas { store nodes } since 4
+        23 Promote { store node } since 4
     }
     RaftRole { 0 Learner {} 1 Voter {} }
     RetainedState { 0 Loading {} 1 Ready {} 2 Stale {} }

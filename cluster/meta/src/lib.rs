@@ -21,7 +21,7 @@
 //!   subscriptions are included with their prefix `$share/group/`.
 //! - the store that has a client's persistent session: [`ClusterState::session`]. If two nodes create a session for the
 //!   same client, the first one in the log wins.
-//! - the owner and the follower of each session store, the cluster version, and hashes of join tokens
+//! - the owner and the followers of each session store, the cluster version, and hashes of join tokens
 //! - the users and access rules that operators manage through the API: [`ClusterState::access`]
 //!
 //! The log never contains messages, retained messages, queues, connections or clean sessions. Each entry costs a disk
@@ -139,5 +139,5 @@ pub use state::access::AccessDocument;
 pub use state::members::{Member, MemberStatus, NodeInfo, RaftRole, Versions};
 pub use state::routes::{Interest, Routes};
 pub use state::sessions::PersistentSession;
-pub use state::stores::{RetainedState, SessionStore};
+pub use state::stores::{OutdatedReplica, RetainedState, SessionStore};
 pub use wire::DecodeError;

@@ -83,8 +83,8 @@ pub enum Command {
         /// The epoch to end. Later epochs are not affected.
         epoch: Epoch,
     },
-    /// Removes a member permanently. Each session store that it owns is assigned to its follower, or else to the member
-    /// that it was created for. If there is neither, the store is removed.
+    /// Removes a member permanently. Each session store that it owns is assigned to a follower, or else to the node with
+    /// the newest outdated replica, or else to the member that it was created for. Otherwise, the store is removed.
     Remove {
         /// ID of the member.
         node: NodeId,
@@ -137,8 +137,38 @@ pub enum Command {
         /// Member that keeps a replica of the store.
         follower: Option<NodeId>,
     },
+    /// Sets the nodes with a current replica of a session store that the proposer owns. The replicas of other previous
+    /// followers become outdated.
+    SetFollowers {
+        /// ID of the session store.
+        store: StoreId,
+        /// Current incarnation of the store.
+        incarnation: Incarnation,
+        /// Members that have all acknowledged changes, in the order in which they take the store over.
+        followers: Vec<NodeId>,
+        /// Whether the store needs no more followers. Outdated replicas are then given up, except on nodes to which the
+        /// store or a replica is going to return.
+        are_enough: bool,
+        /// Current time, until which the outdated replicas are complete.
+        now: UnixTime,
+    },
+    /// Sets the nodes on which a session store should have its replicas. Proposed by the leader.
+    PlaceReplicas {
+        /// ID of the session store.
+        store: StoreId,
+        /// Members that should become the followers.
+        nodes: Vec<NodeId>,
+    },
+    /// Lets a node serve a session store from an outdated replica, while the owner and all followers are down. If the
+    /// store was created for this node, the node gets it back at once, also from a current replica.
+    Promote {
+        /// ID of the session store.
+        store: StoreId,
+        /// Member with the replica.
+        node: NodeId,
+    },
     /// Returns a session store from the proposing failover instance to the member that the store was created for. This
-    /// member must be the store's follower, so that it has all data. The failover instance is removed from the cluster.
+    /// member must be a follower of the store, so that it has all data. The failover instance is removed from the cluster.
     /// If the other member was removed and the store has no sessions left, the store is removed as well.
     FailBack {
         /// ID of the session store.

@@ -10,7 +10,7 @@ use crate::state::invariants;
 use crate::state::members::{Member, MemberStatus};
 use crate::state::routes::Interest;
 use crate::state::sessions::PersistentSession;
-use crate::state::stores::{RetainedState, SessionStore};
+use crate::state::stores::{OutdatedReplica, RetainedState, SessionStore};
 use crate::wire::{DecodeError, Reader, Wire, wire_enum, wire_struct};
 
 /// First byte of each chunk of a snapshot. The chunk number follows, counting from 0, and then the items.
@@ -45,6 +45,13 @@ enum Item {
         follower: Option<NodeId>,
         incarnation: Incarnation,
         retained: RetainedState,
+    },
+    /// Replicas of a session store, if the first follower in [`Item::Store`] doesn't describe them completely.
+    Replicas {
+        store: StoreId,
+        followers: Vec<NodeId>,
+        outdated: Vec<OutdatedReplica>,
+        placement: Vec<NodeId>,
     },
     /// Interest of a session store in a topic filter, for either clean or persistent sessions.
     Route {
@@ -93,6 +100,7 @@ wire_enum! {
         40 ExplicitVoters {} since 2
         41 Access { version importer } since 3
         42 AccessEntry { key value } since 3
+        43 Replicas { store followers outdated placement } since 4
     }
     MemberStatus { 0 Down {} 1 Starting {} 2 Ready {} }
 }
@@ -100,6 +108,7 @@ wire_enum! {
 wire_struct! {
     Member { node store role epoch process status sequence digests }
     PersistentSession { store generation }
+    OutdatedReplica { node since is_promoted }
 }
 
 impl ClusterState {
@@ -176,10 +185,18 @@ impl SessionStore {
         let item = Item::Store {
             store,
             owner: self.owner,
-            follower: self.follower,
+            follower: self.followers.first().copied(),
             incarnation: self.incarnation,
             retained: self.retained,
         };
+        let has_more =
+            self.followers.len() > 1 || !self.outdated.is_empty() || !self.placement.is_empty();
+        let replicas = has_more.then(|| Item::Replicas {
+            store,
+            followers: self.followers.clone(),
+            outdated: self.outdated.clone(),
+            placement: self.placement.clone(),
+        });
         let route = move |filter: &str, clean, persistent| Item::Route {
             store,
             filter: filter.into(),
@@ -188,6 +205,7 @@ impl SessionStore {
         let clean = self.clean_routes.iter();
         let persistent = self.persistent_routes.iter();
         std::iter::once(item)
+            .chain(replicas)
             .chain(clean.map(move |(filter, qos)| route(filter, Some(qos), None)))
             .chain(persistent.map(move |(filter, qos)| route(filter, None, Some(qos))))
     }
@@ -279,7 +297,7 @@ impl SnapshotDecoder {
                     .by_id
                     .entry(store)
                     .or_insert(SessionStore::new(owner));
-                store.follower = follower;
+                store.followers = Vec::from_iter(follower);
                 store.incarnation = incarnation;
                 store.retained = retained;
             }
@@ -298,6 +316,17 @@ impl SnapshotDecoder {
                         routes.set(&filter, qos);
                     }
                 }
+            }
+            Item::Replicas {
+                store,
+                followers,
+                outdated,
+                placement,
+            } => {
+                let store = state.stores.by_id.get_mut(&store);
+                let store = store.ok_or(DecodeError("replicas without a store"))?;
+                (store.followers, store.outdated) = (followers, outdated);
+                store.placement = placement;
             }
             Item::Session { client, session } => {
                 state.sessions.by_client.insert(client, session);

@@ -24,6 +24,9 @@ const LARGE_CLUSTER_VOTERS: u16 = 5;
 /// First cluster version in which the default number of voters depends on the number of nodes.
 pub(crate) const AUTOMATIC_VOTERS_VERSION: u16 = 2;
 
+/// First cluster version with several followers per session store, outdated replicas and their placement.
+const REPLICA_SETS_VERSION: u16 = 4;
+
 /// Replicated state of the cluster. Nodes that have applied the same entries have equal states,
 /// whether they applied every entry or started from a [snapshot](ClusterState::snapshot).
 ///
@@ -59,6 +62,12 @@ impl ClusterState {
     /// Returns the cluster version, which decides what commands the log may contain.
     pub fn version(&self) -> u16 {
         self.version
+    }
+
+    /// Returns whether the cluster version allows several followers per session store, and records outdated replicas and
+    /// the placement of replicas.
+    pub fn has_replica_sets(&self) -> bool {
+        self.version >= REPLICA_SETS_VERSION
     }
 
     /// Returns the number of voters for a cluster of this many nodes, not counting failover instances: the number that

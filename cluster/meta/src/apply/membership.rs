@@ -37,8 +37,7 @@ impl Transition<'_> {
         }
         let store = member.store;
         let has_replica = self.state.store(store).is_some_and(|store| {
-            let follower = store.follower.filter(|it| members.contains(*it));
-            store.owner != replaced || follower.is_some()
+            store.owner != replaced || !store.followers.is_empty() || !store.outdated.is_empty()
         });
         if has_replica && !members.removed.contains(&node.id) {
             self.add_member(node, store, RaftRole::Learner);
@@ -81,6 +80,7 @@ impl Transition<'_> {
         self.check_version(&node)?;
         self.end_epoch(id)?;
         let member = self.state.members.get_mut(id)?;
+        let own = member.store;
         debug_assert!(epoch > member.epoch, "the epoch of a member did not grow");
         member.node = node;
         member.epoch = epoch;
@@ -90,6 +90,10 @@ impl Transition<'_> {
         let stores = self.state.stores.by_id.values_mut();
         for store in stores.filter(|store| store.owner == id) {
             store.begin_incarnation(Incarnation(epoch.0));
+        }
+        // The owner has all acknowledged changes, so its return cancels a promotion.
+        if let Ok(store) = self.state.stores.get_mut(own) {
+            store.promote(None);
         }
         self.made.push(Change::Up { node: id, epoch });
         Ok(())
@@ -174,8 +178,9 @@ impl Transition<'_> {
         Ok(())
     }
 
-    /// Assigns the session stores of a removed node to a node that has the data: the follower of the store, or else the
-    /// member that the store was created for. Removes stores that have neither, together with their sessions.
+    /// Assigns the session stores of a removed node to a node that has the data: the first follower of the store, or
+    /// the node with the newest outdated replica, or else the member that the store was created for. Removes other
+    /// stores, together with their sessions.
     fn reassign_stores(&mut self, node: NodeId) {
         let incarnation = Incarnation(self.state.last_applied);
         let ClusterState {
@@ -185,13 +190,21 @@ impl Transition<'_> {
             ..
         } = &mut *self.state;
         let lost = stores.by_id.extract_if(.., |id, store| {
-            store.follower = store.follower.filter(|follower| *follower != node);
+            store.forget_copy(node);
+            store.placement.retain(|placed| *placed != node);
             if store.owner != node {
                 return false;
             }
             let preferred = members.preferred_owner(*id).map(|owner| owner.node.id);
-            let successor = store.follower.take().or(preferred);
+            let follower = store.followers.first().copied();
+            let outdated = store.outdated.first().map(|replica| replica.node);
+            let successor = follower.or(outdated).or(preferred);
             if let Some(successor) = successor {
+                store.promote(Some(successor));
+                // Other nodes need a failover instance, and their replica stays promoted until it exists.
+                if follower.is_some() || Some(successor) == preferred {
+                    store.forget_copy(successor);
+                }
                 store.owner = successor;
                 store.begin_incarnation(incarnation);
                 self.made.push(Change::StoreAssigned { store: *id });

@@ -2,7 +2,7 @@
 
 use crate::apply::transition::Transition;
 use crate::changes::Change;
-use crate::ids::{ClientHash, Generation, Incarnation, NodeId, StoreId};
+use crate::ids::{ClientHash, Generation, Incarnation, NodeId, StoreId, UnixTime};
 use crate::refusal::Refusal;
 use crate::state::members::{MemberStatus, NodeInfo, RaftRole};
 use crate::state::routes::Interest;
@@ -37,7 +37,7 @@ impl Transition<'_> {
             store.owner = owner;
             store.begin_incarnation(Incarnation(index));
         }
-        store.follower = follower;
+        store.set_followers(Vec::from_iter(follower));
         self.made.push(Change::StoreAssigned { store: id });
         Ok(())
     }
@@ -64,23 +64,13 @@ impl Transition<'_> {
         // If the store's owner was removed, the store was assigned to its follower. The follower already serves a store
         // of its own, so it needs a failover instance for the additional one.
         let is_owner_removed = before == parent && id != own;
-        if !is_owner_removed
-            && !self.state.is_failover_pending(before, parent)
-            && self.unserved_store(id)?.follower != Some(parent)
-        {
-            return Err(Refusal::NotOwner);
+        if !is_owner_removed && !self.state.is_failover_pending(before, parent) {
+            let store = self.unserved_store(id)?;
+            if !store.followers.contains(&parent) && !store.is_promoted(parent) {
+                return Err(Refusal::NotOwner);
+            }
         }
-        let incarnation = Incarnation(self.state.last_applied);
-        let store = self.state.stores.get_mut(id)?;
-        // Version 0.1.0 lacks this step. Its state is still the same, because nodes only propose a failover of stores
-        // without clean sessions and without a complete copy of the retained messages.
-        self.made.extend(Change::end_of_service(id, store));
-        store.owner = owner;
-        store.begin_incarnation(incarnation);
-        store.follower = None;
-        if self.state.failover_parent(before).is_some() {
-            self.remove(before)?;
-        }
+        self.move_store(id, owner, parent)?;
         let parents = &mut self.state.members.failover_parents;
         parents.insert(owner, parent);
         self.add_member(node, id, RaftRole::Learner);
@@ -91,13 +81,21 @@ impl Transition<'_> {
     pub fn fail_back(&mut self, from: NodeId, id: StoreId) -> Result<(), Refusal> {
         let owner = self.state.preferred_owner(id).map(|owner| owner.node.id);
         let is_over = owner.is_none() && !self.state.sessions().any(|(_, it)| it.store == id);
+        let parent = self.state.failover_parent(from);
+        let parent = parent.filter(|_| self.state.has_replica_sets());
         let store = self.state.stores.owned_by(from, id)?;
         match owner {
-            // The preferred owner must be the store's follower. Otherwise, it may lack changes that were already
+            // The preferred owner must be a follower of the store. Otherwise, it may lack changes that were already
             // acknowledged to clients.
-            Some(_) if store.follower == owner => {}
+            Some(owner) if store.followers.contains(&owner) => {
+                // The removal of the instance assigns the store to its first follower.
+                store.followers.sort_by_key(|follower| *follower != owner);
+                if let Some(parent) = parent.filter(|parent| *parent != owner) {
+                    store.add_outdated(parent, UnixTime(0));
+                }
+            }
             // The preferred owner was removed and no session is left, so no other node needs to take over the store.
-            None if is_over => store.follower = None,
+            None if is_over => (store.followers, store.outdated) = Default::default(),
             _ => return Err(Refusal::NotOwner),
         }
         self.remove(from)

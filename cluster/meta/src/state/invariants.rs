@@ -8,12 +8,16 @@ pub(crate) fn check(state: &ClusterState) -> Result<(), &'static str> {
     let index = state.last_applied;
     let is_member = |node| state.member(node).is_ok();
     for (id, store) in state.stores() {
-        let follower = store.follower;
         if !is_member(store.owner) {
             return Err("the owner of a session store is not a member");
         }
-        if follower.is_some_and(|follower| follower == store.owner || !is_member(follower)) {
+        let mut followers = store.followers.iter();
+        if followers.any(|follower| *follower == store.owner || !is_member(*follower)) {
             return Err("the follower of a session store is its owner or not a member");
+        }
+        let mut outdated = store.outdated.iter().map(|replica| replica.node);
+        if outdated.any(|node| store.followers.contains(&node) || !is_member(node)) {
+            return Err("an outdated replica is on a follower, or not on a member");
         }
         if store.incarnation.0 > index {
             return Err("a session store has an incarnation of a later log entry");

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::ids::{Incarnation, NodeId, StoreId};
+use crate::ids::{Incarnation, NodeId, StoreId, UnixTime};
 use crate::refusal::Refusal;
 use crate::state::routes::{Interest, Routes};
 
@@ -11,8 +11,13 @@ use crate::state::routes::{Interest, Routes};
 pub struct SessionStore {
     /// Node that serves the store, or will serve it once that node is up.
     pub owner: NodeId,
-    /// Node that keeps a replica of the store.
-    pub follower: Option<NodeId>,
+    /// Nodes with a current replica, which has all acknowledged changes, in the order in which they take the store
+    /// over. At most one before cluster version 4.
+    pub followers: Vec<NodeId>,
+    /// Copies of the store that were complete once, the newest first. Recorded from cluster version 4.
+    pub outdated: Vec<OutdatedReplica>,
+    /// Nodes on which the leader wants the replicas. The owner moves its replicas there in the background.
+    pub placement: Vec<NodeId>,
     /// Current incarnation of the store: the period in which its owner continuously serves it.
     pub incarnation: Incarnation,
     /// Whether the store has all retained messages of the cluster.
@@ -21,6 +26,18 @@ pub struct SessionStore {
     pub clean_routes: Routes,
     /// Topic filters that persistent sessions subscribe to, connected or offline.
     pub persistent_routes: Routes,
+}
+
+/// Copy of a session store that may lack acknowledged changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OutdatedReplica {
+    /// Node that has the copy.
+    pub node: NodeId,
+    /// Time until which the copy has all acknowledged changes. 0 for the disk of a previous owner, which has all changes
+    /// until the store moved.
+    pub since: UnixTime,
+    /// Whether the node is to serve the store from this copy, because no better one is left.
+    pub is_promoted: bool,
 }
 
 /// State of a session store's copy of the cluster's retained messages.
@@ -40,7 +57,9 @@ impl SessionStore {
     pub(crate) fn new(owner: NodeId) -> Self {
         SessionStore {
             owner,
-            follower: None,
+            followers: Vec::new(),
+            outdated: Vec::new(),
+            placement: Vec::new(),
             incarnation: Incarnation::default(),
             retained: RetainedState::Loading,
             clean_routes: Routes::default(),
@@ -63,6 +82,46 @@ impl SessionStore {
             persistent.filter(|(filter, _)| self.clean_routes.get(filter).is_none());
         let filters = self.clean_routes.iter().chain(only_persistent);
         filters.map(|(filter, _)| (filter, self.interest(filter)))
+    }
+
+    /// Returns the outdated copy of the store on a node.
+    pub fn outdated_on(&self, node: NodeId) -> Option<OutdatedReplica> {
+        self.outdated.iter().find(|it| it.node == node).copied()
+    }
+
+    /// Returns whether a node is to serve the store from an outdated copy.
+    pub fn is_promoted(&self, node: NodeId) -> bool {
+        self.outdated_on(node).is_some_and(|it| it.is_promoted)
+    }
+
+    /// Sets the nodes with a current replica.
+    pub(crate) fn set_followers(&mut self, followers: Vec<NodeId>) {
+        self.outdated.retain(|it| !followers.contains(&it.node));
+        self.followers = followers;
+    }
+
+    /// Records that a node has the newest outdated copy.
+    pub(crate) fn add_outdated(&mut self, node: NodeId, since: UnixTime) {
+        self.forget_copy(node);
+        let replica = OutdatedReplica {
+            node,
+            since,
+            is_promoted: false,
+        };
+        self.outdated.insert(0, replica);
+    }
+
+    /// Makes a node neither a follower nor the holder of an outdated copy.
+    pub(crate) fn forget_copy(&mut self, node: NodeId) {
+        self.followers.retain(|follower| *follower != node);
+        self.outdated.retain(|replica| replica.node != node);
+    }
+
+    /// Promotes the outdated copy on a node, and no other one.
+    pub(crate) fn promote(&mut self, node: Option<NodeId>) {
+        for replica in &mut self.outdated {
+            replica.is_promoted = Some(replica.node) == node;
+        }
     }
 
     /// Starts a new incarnation: from now on, one owner serves the store continuously.

@@ -130,6 +130,24 @@ fn commands() -> Vec<(Command, &'static str)> {
         ),
         (Command::FailBack { store }, "12 02"),
         (
+            Command::SetFollowers {
+                store,
+                incarnation: Incarnation(9),
+                followers: vec![node, node_id(3)],
+                are_enough: true,
+                now,
+            },
+            "15 02 09 02 02 03 01 05",
+        ),
+        (
+            Command::PlaceReplicas {
+                store,
+                nodes: vec![node],
+            },
+            "16 02 01 02",
+        ),
+        (Command::Promote { store, node }, "17 02 02"),
+        (
             Command::EditAccess {
                 version: 7,
                 entries: [("a".into(), "b".into()), ("c".into(), String::new())].into(),
@@ -312,9 +330,9 @@ fn snapshots_of_a_failover_have_the_bytes_of_version_1() {
     let mut restore = SnapshotDecoder::default();
     restore.add(&written).expect("version 1");
     assert_eq!(restore.finish(), Ok(state));
-    // Together with the snapshots in `snapshots_have_the_bytes_of_version_1`, `voters.rs` and `access.rs`, this one
-    // contains all kinds of items.
-    expect_numbers((1..=10).chain(40..=42).collect(), |kind| {
+    // Together with the snapshots in `snapshots_have_the_bytes_of_version_1`, `voters.rs`, `access.rs` and
+    // `rules/replicas.rs`, this one contains all kinds of items.
+    expect_numbers((1..=10).chain(40..=43).collect(), |kind| {
         SnapshotDecoder::default().add(&[1, 0, kind])
     });
 }

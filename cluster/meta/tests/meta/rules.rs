@@ -1,5 +1,6 @@
 //! Tests of the rules for each command.
 
+mod replicas;
 mod stores;
 
 use std::collections::VecDeque;

@@ -86,7 +86,7 @@ fn only_the_owner_changes_a_store() {
     let served = log.state.store(store_id(2)).expect("a store").incarnation;
     log.command(1, owner(&log, 2, None)).expect("it is up");
     let store = log.state.store(store_id(2)).expect("a store");
-    assert_eq!((store.follower, store.incarnation), (None, served));
+    assert_eq!((store.followers.len(), store.incarnation), (0, served));
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn a_follower_fails_over_and_back() {
     log.command(6, named).expect("it has the replica");
     log.command(6, give_back).expect("a member");
     let store = log.state.store(store_id(2)).expect("a store");
-    assert_eq!((store.owner, store.follower), (node_id(2), None));
+    assert_eq!((store.owner, store.followers.len()), (node_id(2), 0));
     assert!(log.state.session(CLIENT).is_some());
     log.up(2).expect("it owns its store again");
 }
@@ -219,7 +219,7 @@ fn a_removed_node_follows_no_store() {
     log.command(1, assign).expect("both are up");
     let node = node_id(2);
     log.command(1, Command::Remove { node }).expect("a member");
-    assert_eq!(store(&log).follower, None);
+    assert_eq!(store(&log).followers, []);
 }
 
 #[test]

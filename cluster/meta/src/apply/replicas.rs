@@ -1,0 +1,108 @@
+//! Rules for the replicas of session stores: followers, their placement, and outdated replicas.
+
+use crate::apply::transition::Transition;
+use crate::changes::Change;
+use crate::ids::{Incarnation, NodeId, StoreId, UnixTime};
+use crate::refusal::Refusal;
+use crate::state::members::MemberStatus;
+
+impl Transition<'_> {
+    pub fn set_followers(
+        &mut self,
+        from: NodeId,
+        (id, incarnation): (StoreId, Incarnation),
+        followers: Vec<NodeId>,
+        are_enough: bool,
+        now: UnixTime,
+    ) -> Result<(), Refusal> {
+        self.check_distinct_members(&followers)?;
+        let preferred = self.state.preferred_owner(id).map(|owner| owner.node.id);
+        let store = self.state.stores.owned_by(from, id)?;
+        if store.incarnation != incarnation || followers.contains(&from) {
+            return Err(Refusal::NotOwner);
+        }
+        for previous in store.followers.clone().into_iter().rev() {
+            store.add_outdated(previous, now);
+        }
+        store.set_followers(followers);
+        if are_enough {
+            let is_useful = |node| Some(node) == preferred || store.placement.contains(&node);
+            store.outdated.retain(|replica| is_useful(replica.node));
+        }
+        self.made.push(Change::StoreAssigned { store: id });
+        Ok(())
+    }
+
+    pub fn place_replicas(&mut self, id: StoreId, nodes: Vec<NodeId>) -> Result<(), Refusal> {
+        self.check_distinct_members(&nodes)?;
+        self.state.stores.get_mut(id)?.placement = nodes;
+        Ok(())
+    }
+
+    pub fn promote(&mut self, id: StoreId, node: NodeId) -> Result<(), Refusal> {
+        let state = &*self.state;
+        let store = state.store(id).ok_or(Refusal::NotOwner)?;
+        let is_up = |node: &NodeId| {
+            state
+                .member(*node)
+                .is_ok_and(|it| it.status != MemberStatus::Down)
+        };
+        let is_preferred = state
+            .preferred_owner(id)
+            .is_some_and(|it| it.node.id == node);
+        let is_current = is_preferred && store.followers.contains(&node);
+        if !is_current && store.outdated_on(node).is_none() {
+            return Err(Refusal::NotOwner);
+        }
+        if is_up(&store.owner) || !is_current && store.followers.iter().any(is_up) {
+            return Err(Refusal::WrongStatus);
+        }
+        self.state.stores.get_mut(id)?.promote(Some(node));
+        if is_preferred {
+            self.move_store(id, node, node)?;
+        }
+        self.made.push(Change::StoreAssigned { store: id });
+        Ok(())
+    }
+
+    /// Makes a node the owner of a session store, which it serves from the copy on the disk of the member `holder`. If
+    /// the previous owner is a failover instance, removes it from the cluster.
+    pub fn move_store(&mut self, id: StoreId, to: NodeId, holder: NodeId) -> Result<(), Refusal> {
+        let incarnation = Incarnation(self.state.last_applied);
+        let has_replica_sets = self.state.has_replica_sets();
+        let before = self.state.stores.get_mut(id)?.owner;
+        let parent = self.state.failover_parent(before);
+        let store = self.state.stores.get_mut(id)?;
+        // Version 0.1.0 lacks this step. Its state is still the same, because nodes only propose a failover of stores
+        // without clean sessions and without a complete copy of the retained messages.
+        self.made.extend(Change::end_of_service(id, store));
+        store.owner = to;
+        store.begin_incarnation(incarnation);
+        if has_replica_sets {
+            // The history of the store continues from the promoted copy, so no other copy is current any more.
+            let diverged = store.is_promoted(holder).then(|| store.followers.clone());
+            for node in diverged
+                .into_iter()
+                .flatten()
+                .chain([parent.unwrap_or(before)])
+            {
+                store.add_outdated(node, UnixTime(0));
+            }
+            store.promote(None);
+            store.forget_copy(holder);
+        } else {
+            store.followers.clear();
+        }
+        parent.map_or(Ok(()), |_| self.remove(before))
+    }
+
+    fn check_distinct_members(&self, nodes: &[NodeId]) -> Result<(), Refusal> {
+        for (place, node) in nodes.iter().enumerate() {
+            self.state.member(*node)?;
+            if nodes[..place].contains(node) {
+                return Err(Refusal::WrongStatus);
+            }
+        }
+        Ok(())
+    }
+}
