@@ -38,7 +38,8 @@ impl Directory {
         }
     }
 
-    /// Opens an existing directory that another process has locked. The caller must only read from it.
+    /// Opens an existing directory that another process has locked. The caller must only read from it, unless that
+    /// process holds the lock on its behalf.
     pub fn open_unlocked(path: impl Into<PathBuf>) -> Result<Self, DirectoryError> {
         let path = path.into();
         match File::open(&path).map_err(Cause::Open) {

@@ -40,6 +40,10 @@ impl Current {
 }
 
 impl LogReplica {
+    /// Size of the header of a segment. It contains a random number, so two logs with the same header in a segment have
+    /// the same history before that segment.
+    pub const HEADER_BYTES: u64 = HEADER_BYTES;
+
     /// Opens the replica stored on `disk`, or starts an empty one.
     pub fn new(disk: Arc<dyn Disk>) -> Self {
         LogReplica {

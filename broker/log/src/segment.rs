@@ -10,6 +10,9 @@ use crate::format::{
 };
 use crate::window::ReadWindow;
 
+/// Value of [`SegmentEnd::invalid`] if the last batch of a file is incomplete.
+pub(crate) const ENDS_EARLY: &str = "the file ends within a batch";
+
 /// A segment with a valid header.
 pub(crate) struct Segment<'a> {
     pub header: SegmentHeader,
@@ -133,7 +136,7 @@ impl<'a> Segment<'a> {
             .read_exact(offset, HEADER_BYTES)
             .map_err(failed)?;
         let Some(header) = header.and_then(|bytes| bytes.as_array()) else {
-            return Ok(Err("the file ends within a batch"));
+            return Ok(Err(ENDS_EARLY));
         };
         let Some(frame) = Frame::decode(header, tag) else {
             return Ok(Err("there is no valid batch"));
@@ -147,7 +150,7 @@ impl<'a> Segment<'a> {
             .read_exact(offset + HEADER_BYTES, length)
             .map_err(failed)?
         {
-            None => Ok(Err("the file ends within a batch")),
+            None => Ok(Err(ENDS_EARLY)),
             Some(body) if crc32fast::hash(body) != frame.body_crc => {
                 Ok(Err("the batch's checksum is wrong"))
             }
