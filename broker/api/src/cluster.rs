@@ -160,12 +160,25 @@ responses! {
         pub sessions: Option<usize>,
         /// Number of topic filters for which the node gets messages.
         pub filters: Option<usize>,
-        /// Node that has the replica of this node's sessions.
+        /// First of `replicas`.
         pub copy: Option<String>,
+        /// Nodes that have a current replica of this node's sessions.
+        pub replicas: Vec<String>,
+        /// Replicas of this node's sessions that may lack acknowledged changes, the newest first.
+        pub outdated_replicas: Vec<OutdatedReplica>,
         /// Round-trip time to the node in microseconds.
         pub round_trip_us: Option<u64>,
         /// Reason why there is no link to the node.
         pub error: Option<String>,
+    }
+
+    /// Replica that may lack acknowledged changes.
+    pub struct OutdatedReplica {
+        /// Node that has the replica.
+        pub node: String,
+        /// Time until which the replica is complete, in seconds since 1970; null if it is complete until the sessions
+        /// moved away from this node or from its replica.
+        pub since: Option<u64>,
     }
 
     /// Problem of the cluster.
@@ -188,6 +201,8 @@ responses! {
         pub owner: String,
         /// Node that has the replica.
         pub replica: Option<String>,
+        /// Replica that `POST cluster/promote/{member}` would use.
+        pub outdated_replica: Option<OutdatedReplica>,
         /// Number of persistent sessions.
         pub sessions: usize,
     }

@@ -27,6 +27,8 @@ const AT_START: &[&str] = &[
     "cluster.zone",
     "cluster.machine",
     "cluster.copies",
+    "cluster.min_copies",
+    "cluster.rebuild_after",
     "cluster.takeover",
     "cluster.join",
     "cluster.secret",

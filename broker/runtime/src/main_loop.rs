@@ -6,6 +6,7 @@ use dunlin_subsystems::bridges::Bridges;
 use dunlin_subsystems::housekeeping;
 use dunlin_subsystems::process::signals::{SignalRequest, Signals};
 use tokio::task::spawn_local;
+use tokio::time::Instant;
 
 use crate::broker::Broker;
 use crate::error::Error;
@@ -39,9 +40,12 @@ pub async fn run(
     spawn_housekeeping(&broker);
     let mut watch = FileWatch::new(&broker.loaded).with_baseline(read);
     let mut is_invalid = broker.admin.config.is_fallback();
+    let failback_after = parent
+        .as_ref()
+        .map(|parent| Instant::now() + parent.start.min_service);
     loop {
         let changed = config_changed(request, &mut watch, is_invalid, parent.as_deref_mut());
-        match next_event(&mut broker, changed, signals).await {
+        match next_event(&mut broker, changed, signals, failback_after).await {
             Event::Reload(reply) => {
                 // Record the modification times before reading the files, so that a change during the read causes
                 // another reload.
@@ -99,11 +103,12 @@ async fn config_changed(
 }
 
 /// Waits for the next event. Meanwhile, watches the memory use and publishes the `$SYS` topics, according to the
-/// current configuration.
+/// current configuration. A failover instance stops when its node is back, but not before `failback_after`.
 async fn next_event(
     broker: &mut Broker,
     config_changed: impl Future<Output = ()>,
     signals: &mut Signals,
+    failback_after: Option<Instant>,
 ) -> Event {
     let Admin {
         router,
@@ -115,6 +120,10 @@ async fn next_event(
     } = &*broker.admin;
     let (config, restored) = (&broker.loaded.config, broker.restored_memory);
     let topics = &mut broker.system_topics;
+    let failback = async {
+        cluster.wait_for_failback(router, failback_after?).await;
+        Some(())
+    };
     tokio::select! {
         request = signals.next() => match request {
             SignalRequest::Reload => Event::Reload(None),
@@ -122,7 +131,7 @@ async fn next_event(
         },
         () = config_changed => Event::Reload(None),
         error = cluster.wait_until_removed() => Event::Removed(error),
-        () = cluster.wait_for_failback(router), if broker.loaded.is_failover => Event::Stop,
+        Some(()) = failback => Event::Stop,
         Some(reply) = broker.reloads.recv() => Event::Reload(Some(reply)),
         never = housekeeping::watch_memory(router, config, restored, dispatch) => match never {},
         never = Bridges::end_orphaned_sessions(bridges, &broker.loaded) => match never {},

@@ -93,7 +93,7 @@ impl Parent {
         }
         let report_loaded = || {
             tracing::info!(
-                "loaded the replica of a node that is stopping, following it until the handover"
+                "loaded the replica of a node that is stopping or down, following it until the handover"
             );
             // If the parent node has exited, the thread that reads its messages stops this process.
             let _ = (&self.socket).write_all(&[LOADED]);

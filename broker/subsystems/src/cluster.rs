@@ -10,13 +10,12 @@
 //!    bootstrap   join   identity   creates and joins clusters
 //!    status   nodes   metrics      describe the cluster to operators
 //!  failover                        `Failover`, the interface for moving sessions between machines
-//!    takeover   handover           after a node has failed, and when it stops
 //!    instances   instance          child processes that serve the sessions of other nodes
 //!  access_log                      managed users and rules in the metadata log
 //!  returning   copier              take the sessions of this node back before it starts
 //! ```
 //!
-//! Raft, links and routing between nodes are implemented in the crates below `cluster/`. Builds without the feature
+//! Raft, links, routing and the rules of failover are implemented in the crates below `cluster/`. Builds without the feature
 //! `cluster` use `disabled.rs` instead, which has the same interface.
 
 mod access_log;
@@ -29,7 +28,6 @@ mod exit_notifier;
 mod failback;
 mod failover;
 mod failover_port;
-mod handover;
 mod identity;
 mod instance;
 mod instances;
@@ -46,7 +44,6 @@ mod replication;
 mod returning;
 mod start;
 mod status;
-mod takeover;
 mod view;
 mod waiting;
 

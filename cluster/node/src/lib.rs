@@ -23,7 +23,8 @@
 //!
 //! | Module | Purpose |
 //! |---|---|
-//! | `replication` | Copies this node's session store to a follower; failover, handover and failback |
+//! | `failover` | Moves of a session store between machines: takeover, handover and failback |
+//! | `replication` | Copies this node's session store to its followers |
 //! | `serving` | Tasks for other nodes: relayed clients, ended sessions, wills, queued messages |
 //! | `node` | [`Node`], its assembly, and the receiving end of the links |
 //! | `control` | Metadata thread: follows the log, and applies its changes to the modules below |
@@ -47,14 +48,15 @@
 //! # Terms
 //!
 //! - *Session store*: the persistent sessions, queues and log that began on one node. Its *owner* is the node that
-//!   serves it, and its *follower* keeps a *replica*.
-//! - *Failover instance*: a child process of the follower that serves the store of a failed node from the replica. When
+//!   serves it, and its *followers* keep *replicas*.
+//! - *Failover instance*: a child process of a follower that serves the store of a failed node from the replica. When
 //!   the failed node returns, it gets its store back (*failback*).
 //! - *Epoch*: the period from the log entry that marks a node as up to the one that marks it as down.
 #![forbid(unsafe_code)]
 
 mod clients;
 mod control;
+mod failover;
 #[cfg(test)]
 mod formats;
 mod frames;
@@ -77,6 +79,15 @@ pub use control::event_loop::Metadata;
 pub use control::service::ReadyError;
 pub use dunlin_meta::{AccessDocument, Command, MemberStatus, NodeId, Refusal, StoreId, Versions};
 pub use dunlin_peer::{JoinToken, TokenError, exit_notice};
+pub use failover::coordinator::FailoverCoordinator;
+pub use failover::directories::{FailoverDirectories, replica_directory};
+pub use failover::enrolment::enrol_instance;
+pub use failover::failback::Failback;
+pub use failover::handover::{HANDOVER_LISTENER, OutgoingHandover};
+pub use failover::host::{FailoverHost, InstanceOptions, InstanceState, StandbyState};
+pub use failover::own_log::{complete_failback, has_log};
+pub use failover::returning::{ReturnStep, Returning};
+pub use failover::stopping::SessionMove;
 pub use frames::control::NodeCondition;
 pub use joining::authority::{AuthorityError, NodeCredentials};
 pub use joining::bootstrap::join_or_bootstrap;
@@ -95,20 +106,9 @@ pub use node::inbox::TransportInbox;
 pub use problems::MISSING_FILE_DIGEST;
 pub use problems::health::{ClusterHealth, MemberState, UnavailableStore};
 pub use problems::problem::{ClusterProblem, ClusterProblemKind};
-pub use replication::failback::complete_failback;
-pub use replication::failover::{
-    FailoverStatus, OrphanedStore, failover_directories, failover_status, remove_stale_replicas,
-};
-pub use replication::handover::{
-    HANDOVER_LISTENER, HandoverObstacle, IncomingHandover, OutgoingHandover, handover_target,
-    move_replica,
-};
 pub use replication::progress::Replication;
-pub use replication::receive::{
-    REPLICATION_LISTENER, receive_replica, receive_replica_into, replica_directory,
-    replica_truncations,
-};
-pub use replication::replicator::replicate;
+pub use replication::receive::{REPLICATION_LISTENER, ReplicaStreams};
+pub use replication::replicator::{ReplicationSettings, replicate};
 pub use serving::evictions::run_evictions;
 pub use serving::exchange::{NODE_LISTENER, exchange_queues};
 pub use serving::holding::HoldingSessionLocator;

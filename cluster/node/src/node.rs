@@ -13,11 +13,13 @@ use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime};
 
 use dunlin_connection::SessionRequest;
-use dunlin_meta::{AccessDocument, Command, NodeId, StoreId};
+use dunlin_log::Disk;
+use dunlin_meta::{AccessDocument, Command, NodeId, StoreId, UnixTime};
 use dunlin_peer::exit_notice::ExitSecret;
 use dunlin_peer::{JoinToken, LinkStream, PeerStatus, REMOVED_MESSAGE, Transport};
 use dunlin_router::{NODE_ISOLATED, Router};
 use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
@@ -38,6 +40,7 @@ use crate::metadata::handle::{MetadataEvent, MetadataHandle, ProposeError};
 use crate::metadata::view::ClusterView;
 use crate::problems;
 use crate::problems::problem::ClusterProblem;
+use crate::replication::receive::ReplicaStreams;
 
 /// This process's node in the cluster.
 pub struct Node {
@@ -63,6 +66,7 @@ pub struct Node {
     // Queue of streams that other nodes have opened, for example to relay clients. Taken once by
     // the task that serves them.
     relay_streams: Mutex<Option<mpsc::UnboundedReceiver<LinkStream>>>,
+    replica_streams: ReplicaStreams,
     threads: u16,
     forwarders: AtomicU16,
     /// Secret with which another process can report that this process has ended.
@@ -155,6 +159,10 @@ impl Node {
         self.metadata.send(MetadataEvent::Stop);
     }
 
+    pub(crate) fn unix_time(&self) -> UnixTime {
+        UnixTime(self.routing.clock.read().system_ms / 1_000)
+    }
+
     /// Returns whether the node has stopped and all links to other nodes are closed.
     pub(crate) fn has_ended(&self) -> bool {
         self.has_ended.load(Ordering::Acquire)
@@ -213,6 +221,27 @@ impl Node {
     /// Opens a byte stream for much data to another node.
     pub(crate) async fn open_bulk_stream(&self, node: NodeId) -> io::Result<LinkStream> {
         self.transport.open_bulk(node).await
+    }
+
+    /// Receives another node's log over a stream, see [`ReplicaStreams::receive`].
+    ///
+    /// # Errors
+    /// Fails like [`ReplicaStreams::receive`].
+    pub async fn receive_replica<D: Disk>(
+        &self,
+        stream: impl AsyncRead + AsyncWrite + Unpin,
+        reserve: u64,
+        open: impl AsyncFnOnce(StoreId) -> io::Result<D>,
+    ) -> io::Result<()> {
+        let latest = async |store| Some(self.view().await?.state.store(store)?.incarnation);
+        self.replica_streams
+            .receive(stream, reserve, latest, open)
+            .await
+    }
+
+    /// Returns the streams over which other nodes replicate their logs to this one.
+    pub fn replica_streams(&self) -> &ReplicaStreams {
+        &self.replica_streams
     }
 
     /// Returns the queue of streams that other nodes open with [`Node::open_stream`], for example

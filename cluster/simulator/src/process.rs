@@ -25,8 +25,9 @@ use dunlin_metrics::Registry;
 use dunlin_net::{AcceptedConnection, ByteStream};
 use dunlin_node::{
     ClusterSessionLocator, HoldingSessionLocator, Metadata, NODE_LISTENER, Node, NodeBuilder,
-    NodeCredentials, NodeParts, PEER_RECEIVE_MAXIMUM, REPLICATION_LISTENER, Replication, SavedLog,
-    StoreId, TransportInbox, exchange_queues, replicate, run_evictions,
+    NodeCredentials, NodeParts, PEER_RECEIVE_MAXIMUM, REPLICATION_LISTENER, Replication,
+    ReplicationSettings, SavedLog, StoreId, TransportInbox, exchange_queues, replicate,
+    run_evictions,
 };
 use dunlin_peer::{Identity, MIN_SECRET_BYTES, derive_authority};
 use dunlin_router::{Dispatch, Router, Settings};
@@ -143,6 +144,13 @@ const CLUSTER: ClusterIdentity = ClusterIdentity {
     client_id_key: [1; 16],
 };
 
+const REPLICATION: ReplicationSettings = ReplicationSettings {
+    copies: 2,
+    min_copies: 1,
+    rebuild_after: Duration::from_secs(60),
+    syncs: true,
+};
+
 /// Credentials of all nodes. They can be the same, because the simulated network doesn't check them.
 static CREDENTIALS: LazyLock<Arc<NodeCredentials>> = LazyLock::new(|| {
     // Nodes exchange data about the certificate authority (CA), so it must be the same each time for runs to be
@@ -239,7 +247,7 @@ impl Process {
         ));
         let replicas = StoredReplicas {
             replicas,
-            receiving: Rc::default(),
+            node: node.clone(),
             store: disks.store.clone(),
             bug: process_options.bug,
         };
@@ -250,7 +258,7 @@ impl Process {
             let polled = PolledReplicator::new(replication.clone(), process_options.bug);
             store.log().set_replicator(Arc::new(polled));
             let log = store.log().clone();
-            tasks.spawn_local(replicate(node.clone(), log, replication, true, true));
+            tasks.spawn_local(replicate(node.clone(), log, replication, REPLICATION));
         }
         let status = Rc::<Status>::default();
         tasks.spawn_local(status.clone().collect_problems(node.clone()));

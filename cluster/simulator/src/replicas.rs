@@ -1,17 +1,14 @@
 //! Replicas of a node's MQTT sessions on other nodes, and the bugs that can be injected into them.
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use dunlin_log::{Disk, DiskFile, FaultyDisk, LogOffset, Replicator, SyncPoint};
 use dunlin_net::ByteStream;
-use dunlin_node::{Replication, StoreId, receive_replica_into};
+use dunlin_node::{Node, Replication, StoreId};
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
 
 use crate::bug::Bug;
 
@@ -64,8 +61,7 @@ impl Replicator for PolledReplicator {
 #[derive(Clone)]
 pub struct StoredReplicas {
     pub replicas: Arc<Mutex<BTreeMap<StoreId, FaultyDisk>>>,
-    /// One sender per replica, which ends the connection that writes the replica when a newer connection replaces it.
-    pub receiving: Rc<RefCell<BTreeMap<StoreId, oneshot::Sender<()>>>>,
+    pub node: Arc<Node>,
     /// Disk with the node's own MQTT sessions, whose free space the replicas share.
     pub store: FaultyDisk,
     pub bug: Option<Bug>,
@@ -73,9 +69,7 @@ pub struct StoredReplicas {
 
 impl StoredReplicas {
     pub async fn receive(self, stream: Box<dyn ByteStream>) {
-        let (replace, replaced) = oneshot::channel();
         let open = async |store_id: StoreId| {
-            self.receiving.borrow_mut().insert(store_id, replace);
             let mut replicas = self.replicas.lock();
             let name = match self.bug {
                 Some(Bug::ReplicasMixed) => StoreId::new(1).unwrap_or(store_id),
@@ -92,13 +86,11 @@ impl StoredReplicas {
                 bug: self.bug,
             })
         };
-        tokio::select! {
-            biased;
-            _ = replaced => {}
-            // Errors are ignored. They are caused by injected bugs, by a full disk, or by a link that ended before
-            // the first frame arrived.
-            _ = receive_replica_into(stream, DISK_RESERVE_BYTES, open) => {}
-        }
+        // Errors are ignored. They are caused by injected bugs, by a full disk, or by a previous owner.
+        let _ = self
+            .node
+            .receive_replica(stream, DISK_RESERVE_BYTES, open)
+            .await;
     }
 }
 

@@ -34,6 +34,11 @@ pub fn routes() -> Vec<Route> {
             |call| ClusterCommand::Remove(call.text("member").unwrap_or_default()),
         ),
         command(
+            "cluster/promote/{member}",
+            "Serve the sessions of a node that is down from an outdated replica; later changes are lost",
+            |call| ClusterCommand::Promote(call.text("member").unwrap_or_default()),
+        ),
+        command(
             "cluster/transfer-leader",
             "Transfer leadership to another node",
             |_| ClusterCommand::TransferLeader,

@@ -47,6 +47,16 @@ pub enum ClusterCommand {
         #[command(flatten)]
         api: ApiOptions,
     },
+    /// Serve the sessions of a lost node from an outdated replica
+    Promote {
+        /// Name of the node that is down
+        node: String,
+        /// Promote the replica instead of only showing what may get lost
+        #[arg(long)]
+        yes: bool,
+        #[command(flatten)]
+        api: ApiOptions,
+    },
     /// After the permanent loss of most nodes, create a new cluster from this stopped node
     Recover {
         /// Perform the recovery instead of only showing what would get lost

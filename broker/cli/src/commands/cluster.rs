@@ -1,5 +1,6 @@
 //! `dunlin cluster`: creates and manages clusters.
 
+mod promote;
 mod remove;
 
 use std::time::SystemTime;
@@ -27,7 +28,11 @@ const COLUMNS: [Column<Member>; 9] = [
     ("ROUND TRIP", |it| {
         cell(it.round_trip_us.map(|us| format!("{us} us")))
     }),
-    ("COPY AT", |it| it.copy.as_deref().unwrap_or("-").into()),
+    ("COPY AT", |it| match it.replicas.len() {
+        // Nodes of version 0.2.0 only report `copy`.
+        0 => it.copy.as_deref().unwrap_or("-").into(),
+        _ => it.replicas.join(","),
+    }),
     ("ADDRESS", |it| {
         it.addresses.first().cloned().unwrap_or_default()
     }),
@@ -78,6 +83,9 @@ pub fn cluster(command: ClusterCommand) -> Result<(), String> {
         } => {
             remove::remove(&ApiClient::new(&api)?, &nodes, with_sessions, if_member)?;
             String::new()
+        }
+        ClusterCommand::Promote { node, yes, api } => {
+            promote::promote(&ApiClient::new(&api)?, &node, yes)?
         }
         ClusterCommand::TransferLeader(api) => {
             ApiClient::new(&api)?.post("cluster/transfer-leader")?;
@@ -171,6 +179,15 @@ fn describe(status: Cluster) -> String {
     for node in status.nodes.iter().filter(|node| node.status == "unready") {
         let reason = node.unready_reason.as_deref().unwrap_or_default();
         output += &format!("{} is not ready: {reason}\n", node.name);
+    }
+    for node in status.nodes.iter().filter(|node| node.replicas.is_empty()) {
+        if let Some(replica) = node.outdated_replicas.first() {
+            let (name, holder, lacks) =
+                (&node.name, &replica.node, promote::missing_changes(replica));
+            output += &format!(
+                "Replication of {name} is degraded: the replica on {holder} may lack {lacks}\n"
+            );
+        }
     }
     if status.on_one_host {
         output +=

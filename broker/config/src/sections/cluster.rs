@@ -31,11 +31,17 @@ section! {
         pub machine: Option<String> = None,
         /// Number of nodes that store each message and session. With 2, a message is acknowledged
         /// after another node has stored it, and that node takes over the sessions if this one
-        /// fails.
-        pub copies: u16 = 2; 1..=2,
-        /// Time after which another node takes over the sessions of an unreachable node. Must be
-        /// longer than the restart of a node takes.
-        pub takeover: Duration = Duration::from_secs(20); 1_000..=86_400_000,
+        /// fails. With 3, the data survives the loss of two nodes.
+        pub copies: u16 = 2; 1..=3,
+        /// Number of current copies below which acknowledgements are held. With 1, a node continues
+        /// with its own disk alone while its replicas are unreachable or catching up.
+        pub min_copies: u16 = 1; 1..=3,
+        /// Maximum time to wait for a node with an outdated replica before the whole store is copied
+        /// to another node. A node waits one second per 4 MiB of its store.
+        pub rebuild_after: Duration = Duration::from_secs(60); 0..=86_400_000,
+        /// Time since the last contact after which another node takes over the sessions of a node
+        /// that is down. A node that restarts within this time keeps its sessions.
+        pub takeover: Duration = Duration::from_secs(1); 1_000..=86_400_000,
         /// Address that clients are redirected to when they must leave this node, for example
         /// because it stops, such as `"mqtt.example:1883"`. Use a name that resolves to all nodes.
         pub server_reference: Option<String> = None,

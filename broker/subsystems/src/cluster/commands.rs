@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dunlin_config::schema::scalar::Scalar;
-use dunlin_node::{Command, Node, NodeId};
+use dunlin_node::{ClusterHealth, Command, Node, NodeId};
 
 use super::error::CommandError;
 use super::view::ClusterCommand;
@@ -28,6 +28,26 @@ pub async fn execute(node: &Node, command: ClusterCommand<'_>) -> Result<(), Com
             return Ok(node.replace_authority(overlap).await?);
         }
         ClusterCommand::SetVoters(count) => Command::Voters { count },
+        ClusterCommand::Promote(member) => {
+            let owner = find_member(node, member).await?;
+            let (view, peers) = (
+                &node.view().await.ok_or(CommandError::Stopping)?,
+                &node.peers(),
+            );
+            let mut stores = view
+                .state
+                .stores()
+                .filter(|(_, store)| store.owner == owner);
+            let best = stores.find_map(|(store, _)| {
+                Some((
+                    store,
+                    ClusterHealth { view, peers }.best_outdated(store)?.node,
+                ))
+            });
+            let (store, node) =
+                best.ok_or_else(|| CommandError::NoOutdatedReplica(member.into()))?;
+            Command::Promote { store, node }
+        }
         ClusterCommand::Remove(member) => {
             let removed = find_member(node, member).await?;
             let view = node.view().await.ok_or(CommandError::Stopping)?;

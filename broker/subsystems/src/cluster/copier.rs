@@ -8,6 +8,7 @@ use std::error::Error;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,8 +17,7 @@ use dunlin_config::{ByteSize, Config, LoadedConfig, StoreKind};
 use dunlin_connection::PreAuthenticated;
 use dunlin_journal::FormatVersion;
 use dunlin_node::{
-    FailoverRecord, Node, REPLICATION_LISTENER, accept_relayed_clients, remove_stale_replicas,
-    replica_truncations,
+    FailoverRecord, Node, REPLICATION_LISTENER, ReturnStep, Returning, accept_relayed_clients,
 };
 use dunlin_store::Preload;
 use rustix::process::{Signal, set_parent_process_death_signal};
@@ -42,8 +42,6 @@ pub const COPIER_VARIABLE: &str = "_DUNLIN_COPIER";
 
 /// Interval at which the copier checks whether the failback is complete. Clients wait meanwhile.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
-/// Interval at which a failed disk operation is repeated.
-const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Message from the copier to its parent process, as one line of JSON.
 #[derive(Serialize, Deserialize)]
@@ -52,8 +50,11 @@ pub enum CopierReport {
     Waiting(ClusterWait),
     /// The replica is complete. The parent discards what it has read, loads the replica, and responds with [`LOADED`].
     Load,
-    /// This node owns its store again. `is_unchanged` is set if the replica has only grown since the last `Load`.
-    Returned { is_unchanged: bool },
+    /// This node owns its store again, see [`ReturnStep::Returned`].
+    Returned {
+        is_complete: bool,
+        is_unchanged: bool,
+    },
     /// This node was removed from its cluster.
     Removed,
     /// The copier has failed with this error.
@@ -107,7 +108,11 @@ async fn copy(
     let empty = restore(loaded, &Arc::default(), &Arc::default(), Preload::default()).await?;
     let node = start::start(loaded, &empty.router, empty.clock, FormatVersion::OLDEST).await?;
     let node = node.ok_or("this broker belongs to no cluster")?;
-    accept_replica(&node, config.clone());
+    accept_replica(
+        &node,
+        config.clone(),
+        record.log_directory(&config.data_dir)?,
+    );
     // If the parent process has exited, `run` ends the copier.
     let report = |wait| drop(send(parent, &CopierReport::Waiting(wait)));
     tokio::select! {
@@ -117,9 +122,10 @@ async fn copy(
     }
 }
 
-fn accept_replica(node: &Arc<Node>, config: Config) {
+fn accept_replica(node: &Arc<Node>, config: Config, own_log: PathBuf) {
+    let own = node.clone();
     let accept = move |stream, client: PreAuthenticated| match &*client.listener {
-        REPLICATION_LISTENER => receive_replica(stream, &config, None),
+        REPLICATION_LISTENER => receive_replica(&own, stream, &config, Some(own_log.clone())),
         // Other nodes repeat their requests when this node is ready.
         _ => Ok(()),
     };
@@ -134,39 +140,24 @@ async fn wait_for_store(
     parent: &UnixStream,
     loads: &Cell<u64>,
 ) -> Result<CopierReport, Box<dyn Error>> {
-    let data = &config.data_dir;
     let machine = config.cluster.machine.clone().or_else(machine::boot_id);
-    let (mut requested_loads, mut truncations_at_load, mut was_loaded) = (0, None, None);
+    let (mut returning, mut was_loaded) = (Returning::new(record), None);
     while let Some(view) = node.view().await {
-        let mut pause = CHECK_INTERVAL;
-        let is_unchanged = truncations_at_load == Some(replica_truncations());
-        if record.is_over(node, &view) {
-            if view.has_full_replica {
-                return Ok(CopierReport::Returned { is_unchanged });
-            }
-            let Err(error) = record.discard_replica(data) else {
-                let is_unchanged = false;
-                return Ok(CopierReport::Returned { is_unchanged });
+        let is_loaded =
+            match returning.poll(&view, node.replica_streams().truncations(), loads.get()) {
+                ReturnStep::Returned {
+                    is_complete,
+                    is_unchanged,
+                } => {
+                    return Ok(CopierReport::Returned {
+                        is_complete,
+                        is_unchanged,
+                    });
+                }
+                ReturnStep::Load => send(parent, &CopierReport::Load).map(|()| false)?,
+                ReturnStep::Wait { is_loaded } => is_loaded,
             };
-            tracing::error!(%error, "cannot write to data_dir, so this node cannot take its sessions back, retrying");
-            pause = RETRY_INTERVAL;
-        }
-        // Delete outdated replicas of other nodes, because the disk may have room for only two stores: the old and the
-        // new one of this node.
-        if record.is_active(node, &view)
-            && let Err(error) = remove_stale_replicas(data, node.id(), &view.state)
-        {
-            tracing::warn!(%error, "cannot delete the outdated replica of another node in data_dir, retrying");
-            pause = RETRY_INTERVAL;
-        }
-        let store = view.state.store(record.store);
-        if !is_unchanged && store.is_some_and(|store| store.follower == Some(node.id())) {
-            truncations_at_load = Some(replica_truncations());
-            requested_loads += 1;
-            send(parent, &CopierReport::Load)?;
-        }
         // The failover instance keeps the sessions while this node reports a reason.
-        let is_loaded = is_unchanged && loads.get() == requested_loads;
         if was_loaded.replace(is_loaded) != Some(is_loaded) {
             let condition = OwnCondition {
                 machine: machine.clone().unwrap_or_default(),
@@ -176,7 +167,7 @@ async fn wait_for_store(
             };
             report_condition(node, condition);
         }
-        sleep(pause).await;
+        sleep(CHECK_INTERVAL).await;
     }
     Err("the node stopped during failback".into())
 }

@@ -112,7 +112,7 @@ impl Cluster {
         Ok(())
     }
 
-    pub async fn wait_for_failback(&self, _: &Router) {
+    pub async fn wait_for_failback(&self, _: &Router, _: tokio::time::Instant) {
         std::future::pending().await
     }
 

@@ -47,6 +47,11 @@ pub enum ClusterError {
     /// The files of an earlier failover or removal cannot be read or moved.
     #[error("data_dir {0}: {1}")]
     Failback(PathBuf, io::Error),
+    #[error(
+        "data_dir {0} belongs to a member of a cluster, but its *.log files are missing, and an empty store would replace \
+         the replicas of its sessions: put the files back, or empty the directory and join again with the same name"
+    )]
+    LogDeleted(PathBuf),
     #[error(transparent)]
     Lock(#[from] dunlin_log::DirectoryError),
     #[error("cannot copy sessions back: {0}")]
@@ -69,6 +74,10 @@ pub enum CommandError {
     Overlap,
     #[error("{0} is the only voter")]
     OnlyVoter(String),
+    #[error(
+        "no reachable node has an outdated replica of the sessions of {0}; see `dunlin cluster status`"
+    )]
+    NoOutdatedReplica(String),
     #[error("no node is named {0}; see `dunlin cluster status`")]
     UnknownNode(String),
     #[error("several nodes are named {0}; use an ID from `dunlin cluster status --json`")]

@@ -1,18 +1,19 @@
 //! A failover instance as seen by its parent: a child process that serves the sessions of another node.
 
+use std::cell::Cell;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::rc::Rc;
-use std::time::Instant;
 
 use dunlin_config::ConfigSnapshot;
+use dunlin_node::StandbyState;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
-use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::unix::OwnedWriteHalf;
 use tokio::sync::{mpsc, watch};
 use tokio::task::spawn_local;
 
@@ -26,14 +27,10 @@ const MAX_QUEUED_MESSAGES: usize = 16;
 pub struct Instance {
     process: Child,
     pub number: u16,
-    pub started_at: Instant,
-    /// Time at which this node noticed that the instance was removed from the cluster.
-    pub removed_at: Option<Instant>,
     messages: mpsc::Sender<ToInstance>,
+    /// Whether the process has reported that it has loaded its replica as a standby.
+    is_loaded: Rc<Cell<bool>>,
 }
-
-/// Reports when a standby instance has loaded its replica.
-pub struct LoadReport(OwnedReadHalf);
 
 impl Instance {
     /// Starts an instance with this data directory. It gets the current value of `config`, and each later one.
@@ -44,10 +41,10 @@ impl Instance {
         directory: &Path,
         start: InstanceStart,
         config: watch::Receiver<Rc<ConfigSnapshot>>,
-    ) -> io::Result<(Self, LoadReport)> {
+    ) -> io::Result<Self> {
         let (near, far) = std::os::unix::net::UnixStream::pair()?;
         near.set_nonblocking(true)?;
-        let (input, output) = UnixStream::from_std(near)?.into_split();
+        let (mut input, output) = UnixStream::from_std(near)?.into_split();
         let mut command = Command::new("/proc/self/exe");
         command.args(["serve", "--stand-in"]).arg(directory);
         // The service manager must only get the status of the node.
@@ -56,13 +53,23 @@ impl Instance {
         let instance = Instance {
             process: command.stdin(OwnedFd::from(far)).spawn()?,
             number: start.number,
-            started_at: Instant::now(),
-            removed_at: None,
             messages,
+            is_loaded: Rc::default(),
         };
         // The task fails when the process has exited, which `is_running` reports.
         spawn_local(send_messages(output, start, config, queued));
-        Ok((instance, LoadReport(input)))
+        let is_loaded = instance.is_loaded.clone();
+        spawn_local(async move { is_loaded.set(matches!(input.read_u8().await, Ok(LOADED))) });
+        Ok(instance)
+    }
+
+    /// Returns the progress of a process that was started as a standby.
+    pub fn standby_state(&mut self) -> StandbyState {
+        match (self.is_running(), self.is_loaded.get()) {
+            (false, _) => StandbyState::NotRunning,
+            (true, false) => StandbyState::Loading,
+            (true, true) => StandbyState::Loaded,
+        }
     }
 
     /// Returns whether the process is still running.
@@ -104,19 +111,6 @@ impl Drop for Instance {
         // Both calls do nothing if the process has exited.
         let _ = self.process.kill();
         let _ = self.process.wait();
-    }
-}
-
-impl LoadReport {
-    /// Waits until the instance has loaded its replica.
-    ///
-    /// # Errors
-    /// The instance has exited.
-    pub async fn wait(mut self) -> io::Result<()> {
-        match self.0.read_u8().await {
-            Ok(LOADED) => Ok(()),
-            _ => Err(io::Error::other("the failover instance has exited")),
-        }
     }
 }
 

@@ -1,44 +1,142 @@
 //! All failover instances of this node: starts them, ends them, and shares the configuration and the memory budget with
 //! them.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fs, io};
 
 use dunlin_config::ConfigSnapshot;
-use dunlin_node::{ClusterView, FailoverStatus, failover_directories, failover_status};
+use dunlin_log::{Directory, trim_replica};
+use dunlin_node::{
+    FailoverDirectories, FailoverHost, InstanceOptions, InstanceState, Node, NodeId, StandbyState,
+    StoreId, enrol_instance, replica_directory,
+};
+use dunlin_router::{MemoryPressure, Router};
 use tokio::sync::watch;
+use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use super::instance::{Instance, LoadReport};
+use super::instance::Instance;
 use crate::process::instance_channel::{InstanceStart, ToInstance};
 use crate::process::usage;
+use crate::storage::restore::wait_until_unlocked;
 
-/// Minimum interval between two starts of the same failover instance.
-const RESTART_INTERVAL: Duration = Duration::from_secs(3);
-/// Time after which a failover instance is killed if it still runs although it was removed from the cluster.
-const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval at which the memory use of the failover instances is measured.
 const MEMORY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The failover instances of this node.
 pub struct Instances {
-    /// Instances by their data directory. For a standby instance, this is the directory of the replica.
+    directories: FailoverDirectories,
+    router: Arc<Router>,
+    /// Processes by their data directory. For a standby, this is the directory of the replica.
     by_directory: RefCell<BTreeMap<PathBuf, Instance>>,
     config: watch::Sender<Rc<ConfigSnapshot>>,
-    is_stopping: Cell<bool>,
+}
+
+impl FailoverHost for Instances {
+    fn replicas(&self) -> io::Result<Vec<StoreId>> {
+        self.directories.replicas()
+    }
+
+    fn delete_replica(&self, store: StoreId) -> io::Result<()> {
+        // The lock keeps a new stream out until the replica is gone.
+        let replica = Directory::open(self.replica(store)).map_err(io::Error::other)?;
+        fs::remove_dir_all(replica.path())
+    }
+
+    async fn trim_replica(&self, store: StoreId) -> io::Result<()> {
+        let path = self.replica(store);
+        let trim = move || {
+            wait_until_unlocked(&path);
+            let replica = Directory::open(path).map_err(io::Error::other)?;
+            let is_complete = trim_replica(&replica).map_err(io::Error::other)?;
+            is_complete
+                .then_some(())
+                .ok_or_else(|| io::Error::other("the replica on this node is incomplete"))
+        };
+        spawn_blocking(trim).await?
+    }
+
+    fn start_standby(&self, store: StoreId, options: &InstanceOptions) -> io::Result<()> {
+        self.start(&self.replica(store), options, true)
+    }
+
+    fn standby(&self, store: StoreId) -> StandbyState {
+        let mut all = self.by_directory.borrow_mut();
+        all.get_mut(&self.replica(store))
+            .map_or(StandbyState::NotRunning, Instance::standby_state)
+    }
+
+    fn kill_standby(&self, store: StoreId) {
+        self.by_directory.borrow_mut().remove(&self.replica(store));
+    }
+
+    async fn create_instance(&self, node: &Node, store: StoreId, name: &str) -> io::Result<()> {
+        let replica = self.replica(store);
+        let data_dir = self
+            .directories
+            .instance(enrol_instance(node, store, name, &replica).await?);
+        // Listing the instances moves the replica.
+        self.directories.instances()?;
+        let mut all = self.by_directory.borrow_mut();
+        if let Some(standby) = all.remove(&replica) {
+            standby.take_over(data_dir.clone());
+            all.insert(data_dir, standby);
+        }
+        Ok(())
+    }
+
+    fn instances(&self) -> io::Result<Vec<InstanceState>> {
+        let mut all = self.by_directory.borrow_mut();
+        let state = |id| {
+            let is_running = all
+                .get_mut(&self.directories.instance(id))
+                .is_some_and(Instance::is_running);
+            InstanceState { id, is_running }
+        };
+        Ok(self
+            .directories
+            .instances()?
+            .into_iter()
+            .map(state)
+            .collect())
+    }
+
+    fn start_instance(&self, instance: NodeId, options: &InstanceOptions) -> io::Result<()> {
+        self.start(&self.directories.instance(instance), options, false)
+    }
+
+    fn retire_instance(&self, instance: NodeId) -> io::Result<()> {
+        self.by_directory
+            .borrow_mut()
+            .remove(&self.directories.instance(instance));
+        self.directories.retire(instance)
+    }
+
+    fn stop_instances(&self) {
+        self.by_directory
+            .borrow_mut()
+            .values_mut()
+            .for_each(Instance::stop);
+    }
+
+    fn has_spare_memory(&self) -> bool {
+        self.router.memory_pressure() < MemoryPressure::High
+    }
 }
 
 impl Instances {
-    /// Creates an empty set of instances, which will use this configuration.
-    pub fn new(config: ConfigSnapshot) -> Self {
+    /// Creates an empty set of instances below this node's data directory, which will use this configuration.
+    pub fn new(data_dir: PathBuf, router: Arc<Router>, config: ConfigSnapshot) -> Self {
         Instances {
+            directories: FailoverDirectories(data_dir),
+            router,
             by_directory: RefCell::default(),
             config: watch::Sender::new(Rc::new(config)),
-            is_stopping: Cell::new(false),
         }
     }
 
@@ -54,90 +152,30 @@ impl Instances {
         }
     }
 
-    /// Starts missing instances, and ends those that were removed from the cluster and deletes their data. `data` is
-    /// this node's data directory.
-    ///
-    /// # Errors
-    /// A process cannot be started, or a directory cannot be read or deleted. The other instances are still handled.
-    pub fn update(&self, data: &Path, view: &ClusterView) -> io::Result<()> {
-        let mut outcome = Ok(());
-        for directory in failover_directories(data)? {
-            outcome = outcome.and(self.update_one(&directory, view));
-        }
-        outcome
+    fn replica(&self, store: StoreId) -> PathBuf {
+        replica_directory(&self.directories.0, store)
     }
 
-    fn update_one(&self, directory: &Path, view: &ClusterView) -> io::Result<()> {
-        let mut all = self.by_directory.borrow_mut();
-        match failover_status(directory, view)? {
-            FailoverStatus::Unknown => {}
-            FailoverStatus::Active(name) => {
-                // An instance that fails at once is restarted slowly, because it logs its error each time.
-                let must_start = all.get_mut(directory).is_none_or(|instance| {
-                    !instance.is_running() && instance.started_at.elapsed() >= RESTART_INTERVAL
-                });
-                if must_start && !self.is_stopping() {
-                    all.remove(directory);
-                    drop(all);
-                    self.start(directory, name, false)?;
-                }
-            }
-            FailoverStatus::Removed => {
-                if let Some(instance) = all.get_mut(directory)
-                    && instance.is_running()
-                {
-                    let removed_at = instance.removed_at.get_or_insert_with(Instant::now);
-                    if removed_at.elapsed() < EXIT_TIMEOUT {
-                        return Ok(());
-                    }
-                    tracing::warn!(directory = %directory.display(), "a failover instance that is no longer needed did not exit, killing it");
-                }
-                all.remove(directory);
-                std::fs::remove_dir_all(directory)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Starts an instance with this data directory and name.
-    ///
-    /// # Errors
-    /// The system refused to start a process.
-    pub fn start(
+    fn start(
         &self,
         directory: &Path,
-        name: String,
+        options: &InstanceOptions,
         is_standby: bool,
-    ) -> io::Result<LoadReport> {
+    ) -> io::Result<()> {
         let mut all = self.by_directory.borrow_mut();
+        all.remove(directory);
         let is_free = |number: &u16| all.values().all(|other| other.number != *number);
         let start = InstanceStart {
-            name,
+            name: options.name.clone(),
             number: (0..u16::MAX).find(is_free).unwrap_or(0),
             is_standby,
+            min_service: options.min_service,
         };
-        let (instance, report) = Instance::start(directory, start, self.config.subscribe())?;
-        all.insert(directory.to_owned(), instance);
-        Ok(report)
-    }
-
-    /// Returns whether an instance was started with this directory.
-    pub fn contains(&self, directory: &Path) -> bool {
-        self.by_directory.borrow().contains_key(directory)
-    }
-
-    /// Tells the standby instance that reads `replica` that the replica has become its data directory `data_dir`.
-    pub fn promote(&self, replica: &Path, data_dir: PathBuf) {
-        let mut all = self.by_directory.borrow_mut();
-        if let Some(instance) = all.remove(replica) {
-            instance.take_over(data_dir.clone());
-            all.insert(data_dir, instance);
-        }
-    }
-
-    /// Kills the instance with this directory, if there is one.
-    pub fn kill(&self, directory: &Path) {
-        self.by_directory.borrow_mut().remove(directory);
+        all.insert(
+            directory.to_owned(),
+            Instance::start(directory, start, self.config.subscribe())?,
+        );
+        Ok(())
     }
 
     /// Kills all instances.
@@ -145,27 +183,9 @@ impl Instances {
         self.by_directory.borrow_mut().clear();
     }
 
-    /// Tells all instances to stop, and starts no more.
-    pub fn stop(&self) {
-        self.is_stopping.set(true);
-        let mut all = self.by_directory.borrow_mut();
-        all.values_mut().for_each(Instance::stop);
-    }
-
-    /// Returns whether [`Instances::stop`] was called.
-    pub fn is_stopping(&self) -> bool {
-        self.is_stopping.get()
-    }
-
-    /// Returns whether any instance is running.
-    pub fn are_running(&self) -> bool {
-        let mut all = self.by_directory.borrow_mut();
-        all.values_mut().any(Instance::is_running)
-    }
-
     /// Keeps this process and each instance informed about the memory that the others use, because they share
     /// `limits.memory`. Never returns.
-    pub async fn share_memory_use(self: Rc<Self>) {
+    pub async fn share_memory_use(&self) {
         loop {
             self.measure_memory();
             sleep(MEMORY_INTERVAL).await;

@@ -11,19 +11,18 @@ use dunlin_connection::{PreAuthenticated, SessionLocator};
 use dunlin_journal::FormatVersion;
 use dunlin_net::ByteStream;
 use dunlin_node::{
-    ClusterHealth, ClusterSessionLocator, HoldingSessionLocator, Node, run_evictions,
+    ClusterHealth, ClusterSessionLocator, Failback, HoldingSessionLocator, Node, run_evictions,
 };
 use dunlin_router::{Dispatch, Router};
 use dunlin_time::Clock;
 use prometheus::proto::MetricFamily;
 use tokio::task::spawn_local;
+use tokio::time::Instant;
 
 use super::error::{ClusterError, CommandError, NODE_REMOVED};
 use super::members::{self, Member};
 use super::view::{ClusterCommand, ClusterNodes, ClusterWait, OwnCondition};
-use super::{
-    commands, failback, metrics, nodes, peers, problems, removal, replication, start, status,
-};
+use super::{commands, metrics, nodes, peers, problems, removal, replication, start, status};
 use crate::internal_connections::ConnectorFactory;
 use crate::listeners::AcceptError;
 use crate::storage::Storage;
@@ -71,10 +70,10 @@ impl Cluster {
     }
 
     /// Waits until this failover instance is no longer needed: the node whose sessions it serves has a complete copy of
-    /// them again, or was removed from the cluster and no session is left.
-    pub async fn wait_for_failback(&self, router: &Router) {
+    /// them again, or was removed from the cluster and no session is left. Doesn't return before `not_before`.
+    pub async fn wait_for_failback(&self, router: &Router, not_before: Instant) {
         match &self.0 {
-            Some(node) => failback::wait_until_superfluous(node, router).await,
+            Some(node) => Failback::new(not_before).wait(node, router).await,
             None => std::future::pending().await,
         }
     }

@@ -222,7 +222,7 @@ fn routes(view: &ClusterView, own: NodeId, router: &Router) -> Vec<MetricFamily>
         .into_iter()
         .any(|member| member.status == MemberStatus::Ready);
     let copies = ours.iter().filter(|_| has_others);
-    let copies = copies.map(|(_, store)| 1 + u8::from(store.follower.is_some()));
+    let copies = copies.map(|(_, store)| 1 + store.followers.len() as u8);
     vec![
         metric_family(
             GAUGE,

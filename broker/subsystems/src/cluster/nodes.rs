@@ -39,7 +39,8 @@ pub async fn describe_nodes(node: &Node, router: &Router) -> Option<ClusterNodes
         };
         if id == node.id() {
             let store = view.state.store(member.store);
-            let follower = store.and_then(|store| view.state.member(store.follower?).ok());
+            let follower =
+                store.and_then(|store| view.state.member(*store.followers.first()?).ok());
             own = known;
             own.applied = Some(view.state.last_applied());
             own.copy = Some(follower.map(|follower| follower.node.name.clone()));

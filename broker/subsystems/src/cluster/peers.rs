@@ -42,8 +42,9 @@ pub fn serve(
         router,
         dispatch,
         move |stream, pre_authenticated| match &*pre_authenticated.listener {
-            REPLICATION_LISTENER => replication::receive_replica(stream, &config, own.store_id())
-                .map_err(AcceptError::Io),
+            REPLICATION_LISTENER => {
+                replication::receive_replica(&own, stream, &config, None).map_err(AcceptError::Io)
+            }
             NODE_LISTENER => nodes
                 .accept(AcceptedConnection::from_stream(stream))
                 .map_err(AcceptError::Io),

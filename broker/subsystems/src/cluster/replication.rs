@@ -1,17 +1,28 @@
 //! Replicates the sessions of this node to another one, and stores the replicas of other nodes.
 
 use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::Builder;
+use std::time::Duration;
 
 use dunlin_config::{Config, Durability};
+use dunlin_log::Directory;
 use dunlin_net::ByteStream;
-use dunlin_node::{Node, Replication, StoreId, replicate};
+use dunlin_node::{
+    FailoverDirectories, Node, Replication, ReplicationSettings, StoreId, replica_directory,
+    replicate,
+};
 use dunlin_store::DiskStore;
 use tokio::runtime;
 use tokio::task::LocalSet;
+use tokio::time::{Instant, sleep};
 
-/// Starts the thread that replicates the sessions of this node to another node. If `cluster.copies` is 1, the thread
+/// Maximum time to wait until an earlier stream or a failover instance has released a replica.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(12);
+const RELEASE_CHECK_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Starts the thread that replicates the sessions of this node to other nodes. If `cluster.copies` is 1, the thread
 /// runs, but selects no node.
 ///
 /// # Errors
@@ -20,30 +31,67 @@ pub fn replicate_store(node: &Arc<Node>, disk: &Arc<DiskStore>, config: &Config)
     let copies = Arc::new(Replication::default());
     disk.log().set_replicator(copies.clone());
     let (node, log) = (node.clone(), disk.log().clone());
-    let is_wanted = config.cluster.copies > 1;
-    let syncs = config.durability == Durability::Fsync;
-    spawn_thread("copy", move || {
-        replicate(node, log, copies, is_wanted, syncs)
-    })
+    let settings = ReplicationSettings {
+        copies: config.cluster.copies.into(),
+        min_copies: config.cluster.min_copies.into(),
+        rebuild_after: config.cluster.rebuild_after,
+        syncs: config.durability == Durability::Fsync,
+    };
+    spawn_thread("copy", move || replicate(node, log, copies, settings))
 }
 
 /// Starts a thread that stores the replica of another node's sessions. The thread stops when `stream` ends, or when the
-/// disk has less free space than `limits.disk_reserve`. A replica of the session store `served`, which this process
-/// serves itself, is refused.
+/// disk has less free space than `limits.disk_reserve`. `own_log` is the directory in which a returning node receives
+/// its own session store. Without it, that store is refused.
 ///
 /// # Errors
 /// The thread cannot be started.
 pub fn receive_replica(
+    node: &Arc<Node>,
     stream: Box<dyn ByteStream>,
     config: &Config,
-    served: Option<StoreId>,
+    own_log: Option<PathBuf>,
 ) -> io::Result<()> {
-    let (data, reserve) = (config.data_dir.clone(), config.limits.disk_reserve.0);
+    let (node, data, reserve) = (
+        node.clone(),
+        config.data_dir.clone(),
+        config.limits.disk_reserve.0,
+    );
     spawn_thread("follower", move || async move {
-        if let Err(error) = dunlin_node::receive_replica(stream, &data, reserve, served).await {
+        let open = async |store| match own_log {
+            _ if node.store_id() != Some(store) => open_replica(&data, store).await,
+            // The parent process holds the lock of the data directory.
+            Some(path) => Directory::open_unlocked(path).map_err(io::Error::other),
+            // A node that was only disconnected would get its store back, but never read the replica.
+            None => Err(io::Error::other(
+                "this node has to restart before it takes its sessions back",
+            )),
+        };
+        if let Err(error) = node.receive_replica(stream, reserve, open).await {
             tracing::warn!(%error, "cannot store the data that another node replicates to this node, waiting until that node sends the data again");
         }
     })
+}
+
+/// Opens and locks the directory of a replica, once nothing else uses it.
+async fn open_replica(data: &Path, store: StoreId) -> io::Result<Directory> {
+    let (directories, deadline) = (
+        FailoverDirectories(data.into()),
+        Instant::now() + RELEASE_TIMEOUT,
+    );
+    loop {
+        let opened = if directories.has_instance_of(store)? {
+            Err(io::Error::other(
+                "a failover instance on this node still has these sessions",
+            ))
+        } else {
+            Directory::open(replica_directory(data, store)).map_err(io::Error::other)
+        };
+        if opened.is_ok() || Instant::now() >= deadline {
+            return opened;
+        }
+        sleep(RELEASE_CHECK_INTERVAL).await;
+    }
 }
 
 /// Runs a task on its own thread, because the task blocks while it reads and syncs files.

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  failover instance               copier (child process)            this process
-//!  serves clients ───── log ─────▶ writes the replica ─── Load ────▶ loads and follows the replica
+//!  serves clients ───── log ─────▶ completes the log ──── Load ────▶ loads and follows the log
 //!                 ◀─ condition ───                    ◀── LOADED ───
 //!  proposes `FailBack` ──────────▶ exits ─────────────── Returned ─▶ reads the rest, and starts as usual
 //! ```
@@ -15,9 +15,9 @@ use std::sync::mpsc;
 use std::thread::Builder;
 use std::time::Duration;
 
-use dunlin_config::LoadedConfig;
+use dunlin_config::{LoadedConfig, StoreKind};
 use dunlin_log::Directory;
-use dunlin_node::{FailoverRecord, archive_retired, complete_failback, replica_directory};
+use dunlin_node::{FailoverRecord, archive_retired, complete_failback, has_log, is_member};
 use dunlin_store::Preload;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::UnixStream;
@@ -30,7 +30,7 @@ use super::identity::directory;
 use super::removal;
 use super::view::ClusterWait;
 use crate::process::instance_channel::LOADED;
-use crate::storage::standby;
+use crate::storage::{standby, version};
 
 /// Interval at which a failed disk operation is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -51,15 +51,23 @@ pub async fn prepare_data_dir(
     archive_retired(data).map_err(failed)?;
     complete_failback(data, false).map_err(failed)?;
     let Some(record) = FailoverRecord::load(&directory(&loaded.config)).map_err(failed)? else {
-        return Ok(None);
+        return check_log_exists(loaded).map(|()| None);
     };
     let _lock = Directory::open(data)?;
     tracing::info!("copying sessions back from the node that took them over");
-    let copied = copy_back(&replica_directory(data, record.store), on_wait).await;
+    let copied = copy_back(&record.log_directory(data).map_err(failed)?, on_wait).await;
     let (report, preload) = copied.map_err(ClusterError::CopyBack)?;
     match report {
         CopierReport::Failed(error) => return Err(ClusterError::Copier(error)),
         CopierReport::Removed => return removal::rejoin(loaded).map(|()| None),
+        CopierReport::Returned {
+            is_complete: false, ..
+        } => {
+            tracing::warn!(
+                "this node gets its sessions back without having caught up: changes that the failover instance has acknowledged may be lost"
+            );
+            record.keep_outdated_log(data).map_err(failed)?;
+        }
         CopierReport::Returned { .. } | CopierReport::Load | CopierReport::Waiting(_) => {}
     }
     while let Err(error) = complete_failback(data, true) {
@@ -67,6 +75,17 @@ pub async fn prepare_data_dir(
         sleep(RETRY_INTERVAL).await;
     }
     Ok(preload)
+}
+
+/// Fails if the log of a member's store was deleted. The node would otherwise replace its replicas with an empty log.
+fn check_log_exists(loaded: &LoadedConfig) -> Result<(), ClusterError> {
+    let (config, data) = (&loaded.config, &loaded.config.data_dir);
+    let had_log = config.store == StoreKind::Disk && version::is_recorded(data);
+    let is_lost = || io::Result::Ok(had_log && is_member(&directory(config))? && !has_log(data)?);
+    match is_lost() {
+        Ok(true) => Err(ClusterError::LogDeleted(data.clone())),
+        checked => checked.map(drop).map_err(ClusterError::DataDir),
+    }
 }
 
 /// Runs a copier and follows the replica that it writes. Returns the copier's last report after it has exited.
@@ -96,7 +115,12 @@ async fn copy_back(
         // The copier closes its socket by exiting, after it has written its log.
         let _ = timeout(EXIT_TIMEOUT, reports.next_line()).await;
         let preload = match (&report, loader) {
-            (CopierReport::Returned { is_unchanged: true }, Some(loader)) => loader.finish().await,
+            (
+                CopierReport::Returned {
+                    is_unchanged: true, ..
+                },
+                Some(loader),
+            ) => loader.finish().await,
             _ => None,
         };
         return Ok((report, preload));

@@ -2,7 +2,9 @@
 
 use std::collections::HashMap;
 
-use dunlin_api::cluster::{Cluster, ClusterProblem, Member, MovingStore, UnavailableStore};
+use dunlin_api::cluster::{
+    Cluster, ClusterProblem, Member, MovingStore, OutdatedReplica, UnavailableStore,
+};
 use dunlin_node::{ClusterHealth, Node, with_node_names};
 use dunlin_text::timestamps::unix_seconds;
 
@@ -44,8 +46,11 @@ pub async fn status(node: &Node, counts_sessions: bool) -> Option<Cluster> {
             .state
             .store(member.store)
             .filter(|store| store.owner == id);
-        let follower = store.and_then(|store| store.follower);
-        let follower = follower.and_then(|node| view.state.member(node).ok());
+        let name = |node| Some(view.state.member(node).ok()?.node.name.clone());
+        let followers = store.iter().flat_map(|store| &store.followers);
+        let replicas: Vec<_> = followers.filter_map(|node| name(*node)).collect();
+        let outdated = store.iter().flat_map(|store| &store.outdated);
+        let outdated = outdated.filter_map(|it| Some(outdated_replica(name(it.node)?, it.since.0)));
         let is_voter = view.voters.contains(&id);
         let round_trip = peer.and_then(|peer| peer.round_trip);
         Member {
@@ -64,7 +69,9 @@ pub async fn status(node: &Node, counts_sessions: bool) -> Option<Cluster> {
             applied,
             sessions: sessions_in(member.store),
             filters: store.map(|store| store.interests().count()),
-            copy: follower.map(|member| member.node.name.clone()),
+            copy: replicas.first().cloned(),
+            replicas,
+            outdated_replicas: outdated.collect(),
             round_trip_us: round_trip.map(|trip| trip.as_micros() as u64),
             error: health
                 .link_error(member)
@@ -84,6 +91,9 @@ pub async fn status(node: &Node, counts_sessions: bool) -> Option<Cluster> {
         store: it.store.get(),
         owner: it.owner,
         replica: it.replica,
+        outdated_replica: it
+            .outdated
+            .map(|(node, since)| outdated_replica(node, since.0)),
         sessions: it.sessions,
     });
     let problems = node.problems().await;
@@ -106,4 +116,9 @@ pub async fn status(node: &Node, counts_sessions: bool) -> Option<Cluster> {
         nodes: members.collect(),
         moving: moving.collect(),
     })
+}
+
+fn outdated_replica(node: String, since: u64) -> OutdatedReplica {
+    let since = (since > 0).then_some(since);
+    OutdatedReplica { node, since }
 }

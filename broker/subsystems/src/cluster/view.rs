@@ -23,6 +23,8 @@ pub enum ClusterCommand<'a> {
     RotateAuthority { overlap: &'a str },
     /// Sets the number of voters.
     SetVoters(u16),
+    /// Serves the sessions of the member with this name or ID from their newest reachable outdated replica.
+    Promote(&'a str),
     /// Removes the member with this name or ID.
     Remove(&'a str),
 }

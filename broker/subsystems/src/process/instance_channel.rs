@@ -4,6 +4,7 @@
 //! the same program file, so the format has no version.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +18,8 @@ pub struct InstanceStart {
     /// Whether another node still serves the sessions. The instance then only reads the replica, until it gets
     /// [`ToInstance::TakeOver`].
     pub is_standby: bool,
+    /// Time for which the instance keeps the sessions although their node is back.
+    pub min_service: Duration,
 }
 
 /// Message from a node to its failover instance.

@@ -29,6 +29,11 @@ pub fn record(data_dir: &Path) {
     }
 }
 
+/// Returns whether a store was opened in this directory before.
+pub fn is_recorded(data_dir: &Path) -> bool {
+    data_dir.join(VERSION_FILE).exists()
+}
+
 /// Explains why a store cannot be opened. If its format is too new, also names the version that wrote to it last.
 pub fn explain(error: &OpenError, data_dir: &Path) -> String {
     let is_of_later_version = matches!(error, OpenError::Newer { .. } | OpenError::Refused { .. });

@@ -121,7 +121,12 @@ impl SessionDirectory {
     /// Returns whether the store with a client's persistent session will probably be served again within moments.
     pub fn is_expected_back(&self, client_id: &str) -> bool {
         let session = self.client_hash(client_id).and_then(|it| self.session(it));
-        let expected = session.and_then(|session| self.expected.get(&session.store));
+        session.is_some_and(|session| self.is_store_expected(session.store))
+    }
+
+    /// Returns whether a session store will probably be served again within moments.
+    pub fn is_store_expected(&self, store: StoreId) -> bool {
+        let expected = self.expected.get(&store);
         expected.is_some_and(|expected| Instant::now() < expected.1)
     }
 

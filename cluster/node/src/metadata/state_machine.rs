@@ -45,7 +45,7 @@ impl StateMachine {
     }
 
     /// Returns whether this node has a complete replica of its own session store after a failover:
-    /// the store's owner has named this node as the follower, and no other node since. Also `true`
+    /// the store's owner has named this node as a follower, and has not removed it since. Also `true`
     /// if no other node has served the store.
     pub fn has_full_replica(&self) -> bool {
         self.has_full_replica
@@ -132,7 +132,7 @@ impl StateMachine {
                     && let Some(store) = self.state.store(*id)
                 {
                     let had_replica = self.has_full_replica && store.owner == self.me;
-                    self.has_full_replica = had_replica || store.follower == Some(self.me);
+                    self.has_full_replica = had_replica || store.followers.contains(&self.me);
                 }
             }
             _ => {}

@@ -189,6 +189,7 @@ impl NodeBuilder {
             evictions: Mutex::new(Some(evictions)),
             will_events: Mutex::new(Some(will_events)),
             relay_streams: Mutex::new(Some(inbox.streams)),
+            replica_streams: Default::default(),
             threads: self.threads,
             forwarders: AtomicU16::new(0),
             process_secret: OnceLock::new(),

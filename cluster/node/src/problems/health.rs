@@ -1,7 +1,7 @@
 //! State of the members as operators see it. The status, metrics, logs and health checks all use
 //! this module, so that they agree.
 
-use dunlin_meta::{Member, MemberStatus, NodeId, StoreId};
+use dunlin_meta::{Member, MemberStatus, NodeId, OutdatedReplica, StoreId, UnixTime};
 use dunlin_peer::PeerStatus;
 
 use crate::frames::control::NodeCondition;
@@ -60,6 +60,8 @@ pub struct UnavailableStore {
     pub owner: String,
     /// Name of the node with the replica, if there is one.
     pub replica: Option<String>,
+    /// Name of the reachable node with the newest outdated replica, and [`OutdatedReplica::since`].
+    pub outdated: Option<(String, UnixTime)>,
     /// Number of persistent sessions in the store.
     pub sessions: usize,
 }
@@ -131,17 +133,28 @@ impl<'a> ClusterHealth<'a> {
         let has_data = |node| self.is_reachable(state.failover_parent(node).unwrap_or(node));
         let name = |node| Some(state.member(node).ok()?.node.name.clone());
         let stores = state.stores().filter_map(|(id, store)| {
-            if has_data(store.owner) || store.follower.is_some_and(has_data) {
+            if has_data(store.owner) || store.followers.iter().copied().any(has_data) {
                 return None;
             }
             Some(UnavailableStore {
                 store: id,
                 owner: name(store.owner)?,
-                replica: store.follower.and_then(name),
+                replica: store.followers.first().copied().and_then(name),
+                outdated: self
+                    .best_outdated(id)
+                    .and_then(|it| Some((name(it.node)?, it.since))),
                 sessions: state.sessions().filter(|(_, it)| it.store == id).count(),
             })
         });
         stores.filter(|store| store.sessions > 0).collect()
+    }
+
+    /// Returns the newest outdated replica of a store on a reachable node.
+    pub fn best_outdated(self, store: StoreId) -> Option<OutdatedReplica> {
+        let mut outdated = self.view.state.store(store)?.outdated.iter();
+        outdated
+            .find(|replica| self.is_reachable(replica.node))
+            .copied()
     }
 
     /// Returns whether the cluster has several nodes, and all of them run on one machine with one

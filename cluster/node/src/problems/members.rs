@@ -70,6 +70,7 @@ fn sessions(unavailable: UnavailableStore) -> ClusterProblem {
         store,
         owner,
         replica,
+        outdated,
         sessions,
     } = unavailable;
     let (cause, start, remove) = match replica {
@@ -79,14 +80,24 @@ fn sessions(unavailable: UnavailableStore) -> ClusterProblem {
             format!("{owner} {replica}"),
         ),
         None => (
-            format!("their owner {owner} is unreachable, and they have no replica"),
+            format!(
+                "their owner {owner} is unreachable, and they have no {}replica",
+                if outdated.is_some() { "current " } else { "" }
+            ),
             format!("Start {owner}. If it is lost for good"),
             owner.clone(),
         ),
     };
+    let remedy = match outdated {
+        Some((node, _)) => format!(
+            "continue with the outdated replica on {node} with `dunlin cluster promote '{owner}'`"
+        ),
+        None => {
+            format!("delete the sessions with `dunlin cluster remove --with-sessions {remove}`")
+        }
+    };
     let text = format!(
-        "persistent sessions in store {store} are unavailable ({sessions} in total), because {cause}. {start}, delete the \
-         sessions with `dunlin cluster remove --with-sessions {remove}`"
+        "persistent sessions in store {store} are unavailable ({sessions} in total), because {cause}. {start}, {remedy}"
     );
     problem(ClusterProblemKind::Sessions, &owner, text)
 }
@@ -124,15 +135,14 @@ fn machines(health: ClusterHealth<'_>) -> Vec<ClusterProblem> {
         let (node, name) = (member.node.id, &member.node.name);
         let store = view.state.store(member.store)?;
         let serves = store.owner == node && member.status != MemberStatus::Down;
-        let follower = store.follower.filter(|_| serves)?;
+        let is_local = |follower: &_| view.share_machine(node, *follower) == Some(true);
+        let follower = *store.followers.first().filter(|_| serves && store.followers.iter().all(is_local))?;
         let replica = &view.state.member(follower).ok()?.node.name;
-        view.share_machine(node, follower)?.then(|| {
-            let text = format!(
+                    let text = format!(
                 "{name} and its replica on {replica} are on the same machine, so its sessions are lost with that machine. \
                  Run a node on another machine: the replica then moves there"
             );
-            problem(ClusterProblemKind::Machine, name, text)
-        })
+            Some(problem(ClusterProblemKind::Machine, name, text))
     });
     shared.collect()
 }

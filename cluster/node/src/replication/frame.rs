@@ -3,7 +3,7 @@
 use std::io;
 
 use dunlin_meta::wire::{DecodeError, Reader, Wire, put_bytes};
-use dunlin_meta::{StoreId, wire_enum, wire_struct};
+use dunlin_meta::{Incarnation, StoreId, wire_enum, wire_struct};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::frames::{decode, encode};
@@ -14,6 +14,13 @@ pub(crate) enum ReplicationRequest {
     /// Starts the replication of a session store. `syncs` is 1 if the replica must survive a power
     /// loss, or else 0.
     Begin { store: StoreId, syncs: u16 },
+    /// Starts the replication like `Begin`. The follower refuses it if it knows a later incarnation of the store, so that a
+    /// previous owner cannot change the replica.
+    BeginIncarnation {
+        store: StoreId,
+        incarnation: Incarnation,
+        syncs: bool,
+    },
     /// Requests the checksum of the first bytes of a log segment in the replica.
     Check { segment: u64, bytes: u64 },
     /// Truncates a log segment of the replica, or deletes it if `bytes` is 0.
@@ -74,6 +81,7 @@ wire_enum! {
         4 Write { segment offset bytes }
         5 DropBefore { segment }
         6 Sync {}
+        41 BeginIncarnation { store incarnation syncs } since 4
     }
     ReplicationResponse {
         1 Segments { extents }
@@ -137,6 +145,14 @@ mod tests {
             ),
             (ReplicationRequest::DropBefore { segment }, "05 03"),
             (ReplicationRequest::Sync {}, "06"),
+            (
+                ReplicationRequest::BeginIncarnation {
+                    store,
+                    incarnation: Incarnation(9),
+                    syncs: true,
+                },
+                "29 02 09 01",
+            ),
         ]);
         let extent = Extent { segment, bytes };
         expect_bytes(&extent, "03 c8 01");

@@ -20,29 +20,38 @@ pub struct Replication {
 /// Followers (nodes with a replica of the log) that must store each change before it is committed.
 #[derive(Default)]
 struct RequiredFollowers {
-    /// Whether the current follower has been read from the metadata log. Nothing is committed
-    /// before.
-    is_known: bool,
+    /// Whether the metadata log is known to name enough followers. Nothing is committed otherwise.
+    are_enough: bool,
     /// Log offset up to which each required follower has stored the log.
     nodes: BTreeMap<NodeId, LogOffset>,
 }
 
 impl RequiredFollowers {
     fn have_stored(&self, end: LogOffset) -> bool {
-        self.is_known && self.nodes.values().all(|has| *has >= end)
+        self.are_enough && self.nodes.values().all(|has| *has >= end)
     }
 }
 
 impl Replication {
-    /// Sets the follower that must store each change, as named in the metadata log when this node
-    /// starts. Later calls have no effect.
-    pub(super) fn init_follower(&self, follower: Option<NodeId>) {
+    /// Makes commits wait for the followers that the metadata log names, and for no other nodes except those for which
+    /// `is_following` returns `true`. Holds all commits unless `are_enough` is set.
+    pub(super) fn set_followers(
+        &self,
+        named: &[NodeId],
+        is_following: impl Fn(NodeId) -> bool,
+        are_enough: bool,
+    ) {
         let mut required = self.required.lock();
-        if !required.is_known {
-            required.is_known = true;
-            let nothing = |node| (node, LogOffset::default());
-            required.nodes = follower.map(nothing).into_iter().collect();
+        let before = (required.are_enough, required.nodes.len());
+        required.are_enough = are_enough;
+        required
+            .nodes
+            .retain(|node, _| named.contains(node) || is_following(*node));
+        if before != (are_enough, required.nodes.len()) {
             self.caught_up.notify_all();
+        }
+        for node in named {
+            required.nodes.entry(*node).or_default();
         }
     }
 
@@ -61,17 +70,11 @@ impl Replication {
         self.caught_up.notify_all();
     }
 
-    /// Makes commits no longer wait for a follower.
-    pub(super) fn release(&self, node: NodeId) {
-        self.required.lock().nodes.remove(&node);
-        self.caught_up.notify_all();
-    }
-
     /// Makes commits no longer wait for any follower. Only for shutdown, when all links are closed
     /// and commits have no visible effect.
     pub fn disable(&self) {
         *self.required.lock() = RequiredFollowers {
-            is_known: true,
+            are_enough: true,
             nodes: BTreeMap::new(),
         };
         self.caught_up.notify_all();
@@ -110,11 +113,13 @@ mod tests {
         let node = |id| NodeId(NonZeroU64::new(id).expect("not 0"));
         let for_commit = replication.clone();
         let commit = thread::spawn(move || for_commit.wait_replicated(end(10)));
-        replication.init_follower(Some(node(1)));
+        replication.set_followers(&[node(1)], |_| false, true);
         replication.require(node(2), end(9));
         replication.require(node(1), end(10));
         assert!(!commit.is_finished());
-        replication.release(node(2));
+        replication.set_followers(&[node(1)], |_| false, false);
+        assert!(!replication.has_replicated(end(10)));
+        replication.set_followers(&[node(1)], |_| false, true);
         commit.join().expect("it was committed");
         replication.require(node(1), end(11));
         replication.wait_replicated(end(11));

@@ -1,201 +1,189 @@
 //! Receiving side of log replication, on the follower.
 
-use std::cell::OnceCell;
+use std::collections::BTreeMap;
 use std::io;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
 
-use dunlin_log::{Directory, Disk, LogReplica};
-use dunlin_meta::StoreId;
+use dunlin_log::{Disk, LogReplica};
+use dunlin_meta::{Incarnation, StoreId};
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
-use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::sync::oneshot;
 
 use super::frame::{Extent, ReplicationRequest, ReplicationResponse, read_frame, write_frame};
 
 /// Listener name of streams over which another node replicates its log to this one.
 pub const REPLICATION_LISTENER: &str = "$copy";
 
-/// Returns the directory for the replica of a session store, below the data directory.
-pub fn replica_directory(data: &Path, store: StoreId) -> PathBuf {
-    data.join("copies").join(store.to_string())
+/// The streams over which other nodes replicate their logs to this process, at most one per session store.
+#[derive(Default)]
+pub struct ReplicaStreams {
+    by_store: Mutex<BTreeMap<StoreId, LatestStream>>,
+    /// Changes before and after each truncation of a replica.
+    truncations: AtomicU64,
 }
 
-/// Maximum time to wait until an earlier replication stream has ended and released its replica.
-const PREVIOUS_STREAM_TIMEOUT: Duration = Duration::from_secs(2);
+/// Latest incarnation that has sent a store, and a sender that ends the store's stream when it is dropped.
+type LatestStream = (Incarnation, Option<oneshot::Sender<()>>);
 
-/// Wakes the tasks that write replicas when a replica was deleted or has become the data directory of a failover instance.
-static REPLICA_MOVED: Notify = Notify::const_new();
-
-/// Makes the task that writes a moved replica release it at once, instead of at its next check.
-pub(crate) fn notify_replica_moved() {
-    REPLICA_MOVED.notify_waiters();
-}
-
-/// Changes before and after each truncation of a replica.
-static TRUNCATIONS: AtomicU64 = AtomicU64::new(0);
-
-/// Returns a number that changes whenever this process truncates a replica. While it stays the same, data that was read
-/// from a replica is still valid.
-pub fn replica_truncations() -> u64 {
-    TRUNCATIONS.load(Ordering::SeqCst)
-}
-
-/// Receives another node's log over a stream and writes it to disk, until the stream ends or a
-/// failover instance uses the replica. Blocks on disk access, so run it on its own thread.
-///
-/// `served` is the session store that this process serves, if any. After a failover, a node that
-/// was only disconnected doesn't know yet that it has to restart before it can take its store back.
-/// If it accepted the replica, the store would be given back to a process that never reads it.
-///
-/// # Errors
-/// Returns an error if the log belongs to the store `served`, if the disk fails, if less than
-/// `reserve` bytes are free, or if another stream replicates the same store.
-pub async fn receive_replica(
-    stream: impl AsyncRead + AsyncWrite + Unpin,
-    data: &Path,
-    reserve: u64,
-    served: Option<StoreId>,
-) -> io::Result<()> {
-    let replica = OnceCell::<PathBuf>::new();
-    let received = receive_replica_into(stream, reserve, async |store| {
-        if served == Some(store) {
-            return Err(io::Error::other(
-                "this node has to restart before it takes its sessions back",
-            ));
-        }
-        let path = replica_directory(data, store);
-        let directory = open(&path).await?;
-        // The `OnceCell` is still empty, so setting it cannot fail.
-        let _ = replica.set(path);
-        Ok(directory)
-    });
-    let taken_over = async {
-        loop {
-            let moved = REPLICA_MOVED.notified();
-            if replica.get().is_some_and(|path| !path.exists()) {
-                return;
-            }
-            let _ = timeout(PREVIOUS_STREAM_TIMEOUT / 2, moved).await;
-        }
-    };
-    tokio::select! {
-        received = received => received,
-        // The replica was moved: a failover instance uses it now, although the stream may still be
-        // open.
-        () = taken_over => Ok(()),
+impl ReplicaStreams {
+    /// Returns a number that changes whenever a replica is truncated. While it stays the same, data that was read from a
+    /// replica is still valid.
+    pub fn truncations(&self) -> u64 {
+        self.truncations.load(Ordering::SeqCst)
     }
-}
 
-/// Receives another node's log over a stream and writes it to the disk that `open` returns for the
-/// session store.
-///
-/// # Errors
-/// Returns an error if the disk fails, if less than `reserve` bytes are free, or if the stream does
-/// not follow the protocol.
-pub async fn receive_replica_into<D: Disk>(
-    mut stream: impl AsyncRead + AsyncWrite + Unpin,
-    reserve: u64,
-    open: impl AsyncFnOnce(StoreId) -> io::Result<D>,
-) -> io::Result<()> {
-    let Ok(ReplicationRequest::Begin { store, syncs }) = read_frame(&mut stream).await else {
-        return Err(io::Error::other(
-            "replication stream does not start with a store",
-        ));
-    };
-    let disk = Arc::new(open(store).await?);
-    let mut replica = LogReplica::new(disk.clone());
-    let extents = replica.extents()?.into_iter();
-    let extents = extents.map(|(segment, bytes)| Extent { segment, bytes });
-    let extents = extents.collect();
-    // If the response cannot be sent, the owner of the log is gone and will start again with a new
-    // stream.
-    if respond(&mut stream, &ReplicationResponse::Segments { extents })
-        .await
-        .is_err()
-    {
-        return Ok(());
+    /// Returns whether a stream writes the replica of a store.
+    pub(crate) fn is_open(&self, store: StoreId) -> bool {
+        let streams = self.by_store.lock();
+        let sender = streams.get(&store).and_then(|(_, sender)| sender.as_ref());
+        sender.is_some_and(|sender| !sender.is_closed())
     }
-    while let Ok(request) = read_frame(&mut stream).await {
-        let needs_space = matches!(
-            request,
-            ReplicationRequest::Write { .. } | ReplicationRequest::Sync {}
-        );
-        if needs_space && disk.free_bytes()? < reserve {
-            let _ = respond(&mut stream, &ReplicationResponse::NoRoom {}).await;
-            return Err(io::Error::other(
-                "less free disk space than limits.disk_reserve",
-            ));
+
+    /// Ends the stream that writes the replica of a store, which releases the replica.
+    pub(crate) fn close(&self, store: StoreId) {
+        if let Some((_, sender)) = self.by_store.lock().get_mut(&store) {
+            *sender = None;
         }
-        match request {
-            ReplicationRequest::Begin { .. } => {
-                return Err(io::Error::other("replication has already started"));
+    }
+
+    /// Receives another node's log over a stream and writes it to the disk that `open` returns for the session store,
+    /// until the stream ends or is replaced by a newer one. `latest` returns the incarnation of a store according to the
+    /// metadata log. Blocks on disk access, so run it on its own thread.
+    ///
+    /// # Errors
+    /// The disk fails, less than `reserve` bytes are free, the sender no longer owns the store, or the stream does not
+    /// follow the protocol.
+    pub async fn receive<D: Disk>(
+        &self,
+        mut stream: impl AsyncRead + AsyncWrite + Unpin,
+        reserve: u64,
+        latest: impl AsyncFnOnce(StoreId) -> Option<Incarnation>,
+        open: impl AsyncFnOnce(StoreId) -> io::Result<D>,
+    ) -> io::Result<()> {
+        let (store, incarnation, syncs) = match read_frame(&mut stream).await {
+            Ok(ReplicationRequest::Begin { store, syncs }) => (store, None, syncs != 0),
+            Ok(ReplicationRequest::BeginIncarnation {
+                store,
+                incarnation,
+                syncs,
+            }) => (store, Some(incarnation), syncs),
+            Ok(_) => {
+                return Err(io::Error::other(
+                    "replication stream does not start with a store",
+                ));
             }
-            ReplicationRequest::Check { segment, bytes } => {
-                let checksum = replica.checksum(segment, bytes)?;
-                let _ = respond(&mut stream, &ReplicationResponse::Checksum { checksum }).await;
+            // The owner has given up this stream.
+            Err(_) => return Ok(()),
+        };
+        let replaced = self.register(store, incarnation, latest(store).await)?;
+        let written = async {
+            let disk = Arc::new(open(store).await?);
+            self.write_replica(stream, disk, reserve, syncs).await
+        };
+        tokio::select! {
+            biased;
+            _ = replaced => Ok(()),
+            written = written => written,
+        }
+    }
+
+    /// Ends the previous stream of a store. Returns a receiver that completes when the new stream must end.
+    fn register(
+        &self,
+        store: StoreId,
+        incarnation: Option<Incarnation>,
+        logged: Option<Incarnation>,
+    ) -> io::Result<oneshot::Receiver<()>> {
+        let mut streams = self.by_store.lock();
+        let (latest, sender) = streams.entry(store).or_default();
+        *latest = logged.max(incarnation).unwrap_or_default().max(*latest);
+        if incarnation.is_some_and(|incarnation| incarnation < *latest) {
+            return Err(io::Error::other("the sender no longer owns these sessions"));
+        }
+        let (replace, replaced) = oneshot::channel();
+        *sender = Some(replace);
+        Ok(replaced)
+    }
+
+    async fn write_replica(
+        &self,
+        mut stream: impl AsyncRead + AsyncWrite + Unpin,
+        disk: Arc<impl Disk>,
+        reserve: u64,
+        syncs: bool,
+    ) -> io::Result<()> {
+        let mut replica = LogReplica::new(disk.clone());
+        let extents = replica.extents()?.into_iter();
+        let extents = extents.map(|(segment, bytes)| Extent { segment, bytes });
+        let extents = extents.collect();
+        respond(&mut stream, &ReplicationResponse::Segments { extents }).await;
+        while let Ok(request) = read_frame(&mut stream).await {
+            let needs_space = matches!(
+                request,
+                ReplicationRequest::Write { .. } | ReplicationRequest::Sync {}
+            );
+            if needs_space && disk.free_bytes()? < reserve {
+                respond(&mut stream, &ReplicationResponse::NoRoom {}).await;
+                return Err(io::Error::other(
+                    "less free disk space than limits.disk_reserve",
+                ));
             }
-            ReplicationRequest::Truncate { segment, bytes } => {
-                TRUNCATIONS.fetch_add(1, Ordering::SeqCst);
-                let truncated = replica.truncate(segment, bytes);
-                TRUNCATIONS.fetch_add(1, Ordering::SeqCst);
-                truncated?;
-            }
-            ReplicationRequest::Write {
-                segment,
-                offset,
-                bytes,
-            } => replica.write(segment, offset, &bytes.0)?,
-            ReplicationRequest::DropBefore { segment } => replica.drop_before(segment)?,
-            ReplicationRequest::Sync {} => {
-                if syncs != 0 {
-                    replica.sync()?;
+            match request {
+                ReplicationRequest::Begin { .. } | ReplicationRequest::BeginIncarnation { .. } => {
+                    return Err(io::Error::other("replication has already started"));
                 }
-                let _ = respond(&mut stream, &ReplicationResponse::Synced {}).await;
+                ReplicationRequest::Check { segment, bytes } => {
+                    let checksum = replica.checksum(segment, bytes)?;
+                    respond(&mut stream, &ReplicationResponse::Checksum { checksum }).await;
+                }
+                ReplicationRequest::Truncate { segment, bytes } => {
+                    self.truncations.fetch_add(1, Ordering::SeqCst);
+                    let truncated = replica.truncate(segment, bytes);
+                    self.truncations.fetch_add(1, Ordering::SeqCst);
+                    truncated?;
+                }
+                ReplicationRequest::Write {
+                    segment,
+                    offset,
+                    bytes,
+                } => replica.write(segment, offset, &bytes.0)?,
+                ReplicationRequest::DropBefore { segment } => replica.drop_before(segment)?,
+                ReplicationRequest::Sync {} => {
+                    if syncs {
+                        replica.sync()?;
+                    }
+                    respond(&mut stream, &ReplicationResponse::Synced {}).await;
+                }
             }
         }
-    }
-    Ok(())
-}
-
-async fn open(path: &Path) -> io::Result<Directory> {
-    let started = Instant::now();
-    loop {
-        match Directory::open(path) {
-            Err(_) if started.elapsed() < PREVIOUS_STREAM_TIMEOUT => {
-                sleep(PREVIOUS_STREAM_TIMEOUT / 20).await
-            }
-            directory => return directory.map_err(io::Error::other),
-        }
+        Ok(())
     }
 }
 
-async fn respond(
-    stream: &mut (impl AsyncWrite + Unpin),
-    respond: &ReplicationResponse,
-) -> io::Result<()> {
-    write_frame(stream, respond).await?;
-    stream.flush().await
+async fn respond(stream: &mut (impl AsyncWrite + Unpin), response: &ReplicationResponse) {
+    // If the owner of the log is gone, the next read fails, and the owner starts again with a new stream.
+    let _ = write_frame(stream, response).await;
+    let _ = stream.flush().await;
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[tokio::test]
-    async fn a_node_refuses_the_replica_of_the_store_that_it_serves() {
-        let data = tempfile::TempDir::new().expect("create directory");
-        let store = StoreId::new(1).expect("not 0");
-        for (served, is_refused) in [(Some(store), true), (StoreId::new(2), false), (None, false)] {
-            let (mut near, far) = tokio::io::duplex(1 << 10);
-            let begin = ReplicationRequest::Begin { store, syncs: 1 };
-            write_frame(&mut near, &begin).await.expect("sent");
-            near.shutdown().await.expect("closed");
-            let received = receive_replica(far, data.path(), 0, served).await;
-            assert_eq!(received.is_err(), is_refused, "{served:?}: {received:?}");
-            assert_eq!(replica_directory(data.path(), store).exists(), !is_refused);
-        }
+    #[test]
+    fn a_previous_owner_cannot_replace_the_stream_of_the_current_one() {
+        let (streams, store) = (ReplicaStreams::default(), StoreId::new(1).expect("not 0"));
+        let register = |sent, logged| {
+            streams.register(store, Some(Incarnation(sent)), Some(Incarnation(logged)))
+        };
+        assert!(register(4, 5).is_err());
+        let mut first = register(5, 5).expect("the current owner");
+        let _second = register(7, 5).expect("the metadata log of this node is behind");
+        assert_eq!(first.try_recv(), Err(oneshot::error::TryRecvError::Closed));
+        assert!(register(5, 5).is_err() && streams.is_open(store));
+        streams.close(store);
+        assert!(!streams.is_open(store));
     }
 }

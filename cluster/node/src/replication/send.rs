@@ -1,11 +1,13 @@
 //! Sending side of log replication: first the part of the log that the follower is missing, then
 //! each batch as it is written.
 
+use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::io;
 use std::time::Duration;
 
 use dunlin_log::{DiskFile, Log, LogOffset, LogReplica};
-use dunlin_meta::{NodeId, StoreId};
+use dunlin_meta::NodeId;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 
@@ -43,13 +45,14 @@ pub(super) struct ReplicaSender<'a, S> {
 }
 
 impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
-    /// Starts replication to a follower and compares its existing replica with the local log.
+    /// Starts replication to a follower with the request `begin`, and compares its existing replica with the local log.
+    /// Fails if the follower has no room.
     pub async fn begin(
         log: &'a Log,
         replication: &'a Replication,
         to: NodeId,
         stream: S,
-        (store, syncs): (StoreId, bool),
+        begin: &ReplicationRequest,
     ) -> io::Result<Self> {
         let mut sending = ReplicaSender {
             log,
@@ -61,66 +64,67 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
             stored: LogOffset::default(),
             file: None,
         };
-        let syncs = u16::from(syncs);
-        let ReplicationResponse::Segments { extents } = sending
-            .request_response(&ReplicationRequest::Begin { store, syncs }, READ_TIMEOUT)
-            .await?
+        let ReplicationResponse::Segments { extents } =
+            sending.request_response(begin, READ_TIMEOUT).await?
         else {
             return Err(unexpected_response());
         };
         sending.align(&extents).await?;
+        sending.sync(READ_TIMEOUT).await?;
         Ok(sending)
     }
 
-    /// Truncates the follower's replica to the part that matches the local log. Data beyond the end
-    /// of the local log was never committed. If commits wait for the follower, its older segments
-    /// are kept until it has caught up, because its replica may soon be the only one.
+    /// Truncates the follower's replica to the part that matches the local log. Whatever differs was never committed, or
+    /// was given up by a promotion. Segments that the local log has dropped are kept until the follower has caught up,
+    /// because its replica may soon be the only one.
     async fn align(&mut self, extents: &[Extent]) -> io::Result<()> {
         let own = self.log.extents();
-        let mut complete = true;
-        for (segment, bytes) in &own {
-            let has = extents.iter().find(|extent| extent.segment == *segment);
-            let has = has.map_or(0, |extent| extent.bytes);
-            let common = has.min(*bytes);
-            let kept = if complete {
-                self.common_bytes(*segment, common).await?
+        let lengths: BTreeMap<_, _> = extents.iter().map(|it| (it.segment, it.bytes)).collect();
+        let has = |segment| lengths.get(&segment).copied().unwrap_or(0);
+        // Only the end of the common history is read, so that the comparison takes the same time for all stores.
+        let mut newest_common = 0;
+        for &(segment, _) in own.iter().rev() {
+            let header = LogReplica::HEADER_BYTES;
+            if has(segment) >= header && self.is_same(segment, header).await? {
+                newest_common = segment;
+                break;
+            }
+        }
+        let mut kept = BTreeMap::new();
+        for &(segment, bytes) in &own {
+            let offset = if segment < newest_common && has(segment) == bytes {
+                bytes
+            } else if segment <= newest_common {
+                self.common_bytes(segment, has(segment).min(bytes)).await?
             } else {
                 0
             };
-            if has > kept {
-                let (segment, bytes) = (*segment, kept);
-                write_frame(
-                    &mut self.stream,
-                    &ReplicationRequest::Truncate { segment, bytes },
-                )
-                .await?;
+            kept.insert(segment, offset);
+            self.sent = LogOffset { segment, offset };
+            if offset < bytes {
+                break;
             }
-            if complete {
-                (self.sent.segment, self.sent.offset) = (*segment, kept);
+        }
+        // The newest segments go first, so that the replica has no gap after an interruption.
+        let oldest = own.first().map_or(0, |(segment, _)| *segment);
+        for (&segment, &has) in lengths.range(oldest..).rev() {
+            let bytes = kept.get(&segment).copied().unwrap_or(0);
+            if has > bytes || has == 0 {
+                let truncate = ReplicationRequest::Truncate { segment, bytes };
+                write_frame(&mut self.stream, &truncate).await?;
             }
-            complete &= kept == *bytes;
         }
-        let newest = own.last().map_or(0, |(segment, _)| *segment);
-        for Extent { segment, .. } in extents.iter().filter(|it| it.segment > newest) {
-            let (segment, bytes) = (*segment, 0);
-            write_frame(
-                &mut self.stream,
-                &ReplicationRequest::Truncate { segment, bytes },
-            )
-            .await?;
-        }
-        if self.replication.requires(self.to) {
-            Ok(())
-        } else {
-            self.drop_old().await
-        }
+        Ok(())
     }
 
     /// Returns the number of bytes at the start of a segment that are the same in the local log and
     /// in the replica. If only the end differs, one node may have lost it in a power failure. The
     /// common part is kept, because the replica may soon be the only one.
     async fn common_bytes(&mut self, segment: u64, max: u64) -> io::Result<u64> {
-        if max == 0 || self.is_same(segment, max).await? {
+        if max < LogReplica::HEADER_BYTES {
+            return Ok(0);
+        }
+        if self.is_same(segment, max).await? {
             return Ok(max);
         }
         let (mut equal, mut different) = (0, max);
@@ -132,7 +136,12 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
                 different = middle
             }
         }
-        Ok(equal)
+        // A header is only written as a whole.
+        Ok(if equal < LogReplica::HEADER_BYTES {
+            0
+        } else {
+            equal
+        })
     }
 
     async fn is_same(&mut self, segment: u64, bytes: u64) -> io::Result<bool> {
@@ -193,10 +202,10 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
         self.replication.require(self.to, self.sent);
     }
 
-    /// Sends new log data to the follower as it is written, until `is_wanted` returns `false`.
-    pub async fn follow_log(&mut self, is_wanted: impl Fn() -> bool) -> io::Result<()> {
+    /// Sends new log data to the follower as it is written.
+    pub async fn follow_log(&mut self) -> io::Result<Infallible> {
         let mut end = self.replication.end.subscribe();
-        while is_wanted() {
+        loop {
             self.drop_old().await?;
             end.mark_unchanged();
             let written = self.written();
@@ -206,7 +215,6 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
             }
             self.send_written(written).await?;
         }
-        Ok(())
     }
 
     /// Returns the end of the local log.
@@ -338,7 +346,24 @@ mod tests {
     use tokio::task::JoinHandle;
 
     use super::*;
-    use crate::replication::receive::receive_replica_into;
+    use crate::replication::receive::ReplicaStreams;
+
+    const BEGIN: ReplicationRequest = ReplicationRequest::Begin {
+        store: dunlin_meta::StoreId::new(1).expect("not 0"),
+        syncs: 1,
+    };
+    const FOLLOWER: NodeId = NodeId(std::num::NonZeroU64::MIN);
+
+    async fn receive(
+        stream: DuplexStream,
+        reserve: u64,
+        disk: impl dunlin_log::Disk,
+    ) -> io::Result<()> {
+        let streams = ReplicaStreams::default();
+        streams
+            .receive(stream, reserve, async |_| None, async |_| Ok(disk))
+            .await
+    }
 
     fn open(disk: &MemoryDisk) -> (Log, usize) {
         let options = Options {
@@ -362,16 +387,33 @@ mod tests {
         replication: &'a Replication,
         disk: &MemoryDisk,
     ) -> (ReplicaSender<'a, DuplexStream>, JoinHandle<io::Result<()>>) {
-        let (store, to) = (StoreId::new(1), NodeId(1.try_into().expect("not 0")));
-        let store = store.expect("not 0");
         let (near, far) = tokio::io::duplex(1 << 20);
-        let disk = disk.clone();
-        let receiving = tokio::spawn(receive_replica_into(far, 0, async |_| Ok(disk)));
-        let started = ReplicaSender::begin(log, replication, to, near, (store, true));
-        let mut sending = started.await.expect("the follower responds");
-        let synced = sending.sync(READ_TIMEOUT).await;
-        synced.expect("earlier requests are done");
-        (sending, receiving)
+        let receiving = tokio::spawn(receive(far, 0, disk.clone()));
+        let started = ReplicaSender::begin(log, replication, FOLLOWER, near, &BEGIN);
+        (started.await.expect("the follower responds"), receiving)
+    }
+
+    #[tokio::test]
+    async fn an_outdated_replica_keeps_its_data_and_gets_only_what_it_lacks() {
+        let (own, replication) = (MemoryDisk::default(), Replication::default());
+        let (log, _) = open(&own);
+        let append = |count| {
+            for _ in 0..count {
+                log.append(&[7; 1000], Urgency::Now);
+                log.commit().expect("it is written");
+            }
+        };
+        append(30);
+        let replica_disk = own.copy();
+        append(1);
+        let (sending, _) = align(&log, &replication, &replica_disk).await;
+        assert!((1000..1200).contains(&sending.missing_bytes()));
+        drop(sending);
+        append(10);
+        log.drop_before(log.segment_range().1)
+            .expect("older segments");
+        let _following = align(&log, &replication, &replica_disk).await;
+        assert_eq!(open(&replica_disk).1, 30);
     }
 
     #[tokio::test]
@@ -421,20 +463,13 @@ mod tests {
         let (log, _) = open(&MemoryDisk::default());
         log.append(&[7; 1000], Urgency::Now);
         log.commit().expect("it is written");
-        let (store, to) = (StoreId::new(1), NodeId(1.try_into().expect("not 0")));
-        let store = store.expect("not 0");
         let disk = FaultyDisk::new(1);
         disk.set_capacity(10_000);
         let (near, far) = tokio::io::duplex(1 << 20);
-        let receiving = tokio::spawn(receive_replica_into(far, 20_000, async |_| Ok(disk)));
+        let receiving = tokio::spawn(receive(far, 20_000, disk));
         let replication = Replication::default();
-        let started = ReplicaSender::begin(&log, &replication, to, near, (store, true));
-        let caught_up = started
-            .await
-            .expect("the follower responds")
-            .catch_up()
-            .await;
-        assert!(caught_up.is_err() && !replication.requires(to));
+        let started = ReplicaSender::begin(&log, &replication, FOLLOWER, near, &BEGIN);
+        assert!(started.await.is_err() && !replication.requires(FOLLOWER));
         assert!(receiving.await.expect("no panic").is_err());
     }
 }

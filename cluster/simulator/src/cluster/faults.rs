@@ -17,8 +17,8 @@ impl Cluster {
         };
         let id = self.machines[index].info.id;
         let store_id = state.member(id).ok().map(|member| member.store);
-        let follower =
-            store_id.and_then(|store_id| Some((store_id, state.store(store_id)?.follower?)));
+        let follower = store_id
+            .and_then(|store_id| Some((store_id, *state.store(store_id)?.followers.first()?)));
         let Some((store_id, follower)) =
             follower.filter(|_| self.machines[index].process.is_some())
         else {

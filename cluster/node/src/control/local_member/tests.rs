@@ -101,7 +101,7 @@ fn up(member: &mut LocalMember, number: u64) {
     write(member, &proposal);
 }
 
-fn command(member: &mut LocalMember, from: u64, command: Command) {
+pub(crate) fn command(member: &mut LocalMember, from: u64, command: Command) {
     let known = member
         .state_machine
         .state()

@@ -10,10 +10,9 @@
 //! ```
 //!
 //! To the metadata log, a handover is a stop followed by an immediate failover. If any step fails, the owner has simply
-//! stopped, and its sessions wait until it returns or `cluster.takeover` has passed.
+//! stopped, and its sessions wait until it returns or a follower takes them over.
 
 use std::io;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use dunlin_connection::PreAuthenticated;
@@ -23,12 +22,10 @@ use dunlin_router::Router;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 
-use super::failover::{OrphanedStore, failover_directories};
-use super::frame::{read_frame, write_frame};
-use super::receive::replica_directory;
 use crate::metadata::failover_record::FailoverRecord;
 use crate::metadata::view::ClusterView;
 use crate::node::Node;
+use crate::replication::frame::{read_frame, write_frame};
 use crate::serving::relay::send_description;
 
 /// Listener name of streams over which a stopping node hands its session store over.
@@ -77,7 +74,7 @@ wire_enum! {
 
 /// Reason why a node cannot hand over its session store now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HandoverObstacle {
+pub(super) enum HandoverObstacle {
     /// The store has no persistent sessions.
     NoSessions,
     /// The store has no complete replica. A new one may be complete within moments.
@@ -93,7 +90,7 @@ pub enum HandoverObstacle {
 ///
 /// # Errors
 /// The handover is unnecessary, or the cluster could not serve and replicate the sessions without this machine.
-pub fn handover_target(
+pub(super) fn handover_target(
     view: &ClusterView,
     me: NodeId,
     is_connected: impl Fn(NodeId) -> bool,
@@ -128,8 +125,11 @@ pub fn handover_target(
             Impossible("too few other nodes are up")
         });
     }
-    let follower = state.store(store).and_then(|store| store.follower);
-    let follower = follower.filter(|follower| ready.iter().any(|it| it.node.id == *follower));
+    let mut followers = state
+        .store(store)
+        .into_iter()
+        .flat_map(|store| store.followers.iter().copied());
+    let follower = followers.find(|follower| ready.iter().any(|it| it.node.id == *follower));
     Ok((store, follower.ok_or(NoReplica)?))
 }
 
@@ -145,7 +145,7 @@ impl OutgoingHandover {
     ///
     /// # Errors
     /// The follower refuses, or the link to it fails.
-    pub async fn prepare(node: &Node, store: StoreId, follower: NodeId) -> io::Result<Self> {
+    pub(super) async fn prepare(node: &Node, store: StoreId, follower: NodeId) -> io::Result<Self> {
         let client = PreAuthenticated {
             listener: HANDOVER_LISTENER.into(),
             ..PreAuthenticated::default()
@@ -166,7 +166,11 @@ impl OutgoingHandover {
     ///
     /// # Errors
     /// The store has not moved, or the result is unknown. This node is stopping in any case.
-    pub async fn complete(mut self, node: &Node, router: &Router) -> io::Result<FailoverRecord> {
+    pub(super) async fn complete(
+        mut self,
+        node: &Node,
+        router: &Router,
+    ) -> io::Result<FailoverRecord> {
         node.start_shutdown();
         while node.view().await.is_some() {
             sleep(POLL_INTERVAL).await;
@@ -198,28 +202,23 @@ impl OutgoingHandover {
 }
 
 /// Handover as seen by the follower. `S` is the stream from the stopping owner.
-pub struct IncomingHandover<S>(pub S);
+pub(super) struct IncomingHandover<S>(pub S);
 
 impl<S: AsyncRead + AsyncWrite + Unpin> IncomingHandover<S> {
     /// Reads the owner's request, and returns the store to take over.
     ///
     /// # Errors
-    /// The stream has ended, or this node is not the follower of the store.
-    pub async fn receive(&mut self, node: &Node) -> io::Result<OrphanedStore> {
+    /// The stream has ended, or this node is not a follower of the store.
+    pub async fn receive(&mut self, node: &Node) -> io::Result<StoreId> {
         let HandoverRequest::Prepare { store } = read_frame(&mut self.0).await? else {
             return Err(io::ErrorKind::InvalidData.into());
         };
         let view = node.view().await.ok_or(io::ErrorKind::NotConnected)?;
         let record = view.state.store(store);
-        let record = record.filter(|record| record.follower == Some(node.id()));
-        let record = record.ok_or_else(|| io::Error::other("this node has no complete replica"))?;
-        let preferred = view.state.preferred_owner(store);
-        Ok(OrphanedStore {
-            store,
-            owner: record.owner,
-            name: preferred.map_or_else(|| store.to_string(), |owner| owner.node.name.clone()),
-            is_owner_removed: false,
-        })
+        let record = record.filter(|record| record.followers.contains(&node.id()));
+        record
+            .map(|_| store)
+            .ok_or_else(|| io::Error::other("this node has no complete replica"))
     }
 
     /// Awaits `loaded`, reports to the owner that the replica is loaded, and waits until the owner has stopped serving.
@@ -271,19 +270,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> IncomingHandover<S> {
         let _ = write_frame(&mut self.0, response).await;
         let _ = self.0.flush().await;
     }
-}
-
-/// Moves the replica of a store to the data directory of its failover instance after [`Node::prepare_failover`], and
-/// returns this directory. `data` is this node's data directory.
-///
-/// # Errors
-/// Returns an error if the disk fails, or if the replica was not prepared.
-pub fn move_replica(data: &Path, store: StoreId) -> io::Result<PathBuf> {
-    let identity = dunlin_peer::Identity::load(&replica_directory(data, store).join("cluster"))?;
-    let name = identity.ok_or(io::ErrorKind::NotFound)?.node().to_string();
-    let mut directories = failover_directories(data)?.into_iter();
-    let moved = directories.find(|directory| directory.ends_with(&name));
-    moved.ok_or(io::ErrorKind::NotFound.into())
 }
 
 #[cfg(test)]

@@ -1,55 +1,61 @@
-//! Return of a session store to its preferred owner after a failover. This is the node that the
-//! store was created for, or the node that replaced it.
+//! The log of a node while a failover instance serves its session store.
 //!
-//! After a failover, the data on the node's disk is outdated. A file records this, so the node does
-//! not serve its old sessions after a restart. It receives the store's log like any follower. When
-//! the metadata log names the node as the owner again, the replica replaces the old log. The old
-//! log remains if the failover instance was lost before the replica was complete.
+//! After a failover, the data on the node's disk is outdated. A file records this, so the node does not serve its old
+//! sessions after a restart. It receives the missing end of the log in place, and the file is deleted when the metadata
+//! log names the node as the owner again. Release 0.2.0 receives the whole log in the directory for replicas instead. If
+//! it has begun to do so, that copy is continued, and replaces the old log at the end.
 
 use std::fs::{self, File};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use dunlin_log::is_segment;
+use dunlin_log::{Directory, is_segment, trim_replica};
 
+use super::directories::{names, replica_directory};
 use crate::metadata::failover_record::{FAILOVER_FILE, FailoverRecord};
-use crate::metadata::view::ClusterView;
-use crate::node::Node;
-use crate::replication::receive::replica_directory;
 
-/// File in a node's directory that exists while the received replica of its session store replaces
-/// the outdated log.
+/// File in a node's directory that exists while a separate replica of its session store replaces the outdated log.
 const FAILBACK_FILE: &str = "returning";
 
 impl FailoverRecord {
-    /// Returns whether another node serves this node's session store, according to the log entries
-    /// that this node has applied.
-    pub fn is_active(&self, node: &Node, view: &ClusterView) -> bool {
-        let store = view.state.store(self.store);
-        store.is_some_and(|store| store.owner != node.id())
-    }
-
-    /// Returns whether this node owns its session store again after the failover.
-    pub fn is_over(&self, node: &Node, view: &ClusterView) -> bool {
-        let store = view.state.store(self.store);
-        store.is_some_and(|store| store.owner == node.id() && store.incarnation > self.since)
-    }
-
-    /// Deletes the incomplete replica of this node's session store, so that [`complete_failback`]
-    /// keeps the old log. `data` is the data directory.
+    /// Returns the directory in which the node receives the log of its session store. `data` is the data directory.
     ///
     /// # Errors
-    /// Returns an error if the disk fails. The call can be repeated.
-    pub fn discard_replica(&self, data: &Path) -> io::Result<()> {
+    /// Returns an error if the disk fails.
+    pub fn log_directory(&self, data: &Path) -> io::Result<PathBuf> {
+        let replica = replica_directory(data, self.store);
+        Ok(if has_log(&replica)? {
+            replica
+        } else {
+            data.into()
+        })
+    }
+
+    /// Makes the node's log usable if the node gets its store back without having caught up. `data` is the data
+    /// directory, which the caller has locked.
+    ///
+    /// # Errors
+    /// Returns an error if the disk fails or the log is damaged. The call can be repeated.
+    pub fn keep_outdated_log(&self, data: &Path) -> io::Result<()> {
         match fs::remove_dir_all(replica_directory(data, self.store)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => Ok(()),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
         }
+        let directory = Directory::open_unlocked(data).map_err(io::Error::other)?;
+        trim_replica(&directory).map(drop).map_err(io::Error::other)
     }
 }
 
-/// Replaces a node's outdated log after a failover with the replica that the node has received, or
-/// keeps the log if there is no replica. Does nothing for a node without a failover. If `is_over`
+/// Returns whether a directory contains a segment of a log.
+///
+/// # Errors
+/// Returns an error if the directory exists and cannot be read.
+pub fn has_log(directory: &Path) -> io::Result<bool> {
+    Ok(!segments(directory)?.is_empty())
+}
+
+/// Ends a failover of this node. If it has received a separate replica, replaces the outdated log with it.
+/// Does nothing for a node without a failover. If `is_over`
 /// is `false`, only completes a replacement that was interrupted. `data` is the data directory,
 /// which must not be in use.
 ///
@@ -86,18 +92,11 @@ pub fn complete_failback(data: &Path, is_over: bool) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }
 
-fn segments(directory: &Path) -> io::Result<Vec<std::path::PathBuf>> {
-    let mut segments = Vec::new();
-    if !directory.exists() {
-        return Ok(segments);
-    }
-    for entry in fs::read_dir(directory)? {
-        let entry = entry?;
-        if entry.file_name().to_str().is_some_and(is_segment) {
-            segments.push(entry.path());
-        }
-    }
-    Ok(segments)
+fn segments(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let segments = names(directory)?
+        .into_iter()
+        .filter(|name| is_segment(name));
+    Ok(segments.map(|name| directory.join(name)).collect())
 }
 
 #[cfg(test)]
@@ -155,12 +154,19 @@ mod tests {
         fs::create_dir_all(&cluster).expect("a directory");
         fs::create_dir_all(&replica).expect("a directory");
         record.save(&cluster).expect("it is written");
-        fs::write(&own, "own").expect("a file");
+        let directory = std::sync::Arc::new(Directory::open(data).expect("a directory"));
+        drop(dunlin_log::Log::open(
+            directory,
+            Default::default(),
+            &mut |_, _| Ok(()),
+            &mut |_| (),
+        ));
+        let before = fs::read(&own).expect("a file");
         fs::write(replica.join("0000000000000001.log"), "o").expect("a file");
         for _ in 0..2 {
-            record.discard_replica(data).expect("it is removed");
+            record.keep_outdated_log(data).expect("it is removed");
             complete_failback(data, true).expect("no replica");
-            assert_eq!(fs::read(&own).expect("a file"), b"own");
+            assert_eq!(fs::read(&own).expect("a file"), before);
             assert_eq!(FailoverRecord::load(&cluster).expect("none"), None);
         }
     }

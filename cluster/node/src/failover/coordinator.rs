@@ -1,0 +1,318 @@
+//! Carries out takeovers and incoming handovers, and keeps the failover instances of a node running.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use dunlin_meta::{Command, StoreId};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::handover::IncomingHandover;
+use super::host::{FailoverHost, InstanceOptions, StandbyState};
+use super::takeover::{Situation, Takeover, TakeoverStep, stranded_stores};
+use super::upkeep::{Upkeep, UpkeepTask};
+use crate::metadata::view::ClusterView;
+use crate::node::Node;
+
+/// Interval at which the processes and replicas are checked while no member changes.
+const IDLE_INTERVAL: Duration = Duration::from_millis(500);
+/// Interval of the checks while clients wait for a store.
+const BUSY_INTERVAL: Duration = Duration::from_millis(25);
+/// Timeout for the first frame of a stopping node.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Serves the session stores of other nodes in failover instances on this node's machine.
+pub struct FailoverCoordinator<H> {
+    node: Arc<Node>,
+    host: H,
+    /// Stores that their owners are handing over to this node.
+    handovers: RefCell<BTreeSet<StoreId>>,
+    is_stopping: Cell<bool>,
+}
+
+impl<H: FailoverHost> FailoverCoordinator<H> {
+    pub fn new(node: Arc<Node>, host: H) -> Self {
+        FailoverCoordinator {
+            node,
+            host,
+            handovers: RefCell::default(),
+            is_stopping: Cell::new(false),
+        }
+    }
+
+    pub fn host(&self) -> &H {
+        &self.host
+    }
+
+    /// Returns whether [`FailoverCoordinator::stop`] was called.
+    pub fn is_stopping(&self) -> bool {
+        self.is_stopping.get()
+    }
+
+    /// Tells all failover instances to stop, starts no more, and waits until they have exited or `limit` has passed.
+    pub async fn stop(&self, limit: Duration) {
+        self.is_stopping.set(true);
+        self.host.stop_instances();
+        let deadline = Instant::now() + limit;
+        let are_running = || {
+            self.host
+                .instances()
+                .is_ok_and(|all| all.iter().any(|it| it.is_running))
+        };
+        while are_running() && Instant::now() < deadline {
+            sleep(BUSY_INTERVAL).await;
+        }
+    }
+
+    /// Takes over the stores of nodes that have been unreachable for `delay`, restarts and retires failover instances,
+    /// and deletes unneeded replicas. Returns when the node stops. Must not run in a failover instance.
+    pub async fn run(&self, delay: Duration) {
+        let (mut takeover, mut upkeep) = (Takeover::new(delay), Upkeep::default());
+        loop {
+            let changed = self.node.directory().members_changed();
+            let Some(view) = self.node.view().await else {
+                return;
+            };
+            let checked = self.check(&view, &mut takeover, &mut upkeep).await;
+            if let Err(error) = &checked {
+                tracing::warn!(%error, "cannot start or clean up a failover instance or a replica in data_dir, retrying");
+            }
+            let is_busy = checked.is_ok() && (takeover.is_busy() || upkeep.is_busy());
+            let _ = timeout(
+                if is_busy {
+                    BUSY_INTERVAL
+                } else {
+                    IDLE_INTERVAL
+                },
+                changed,
+            )
+            .await;
+        }
+    }
+
+    async fn check(
+        &self,
+        view: &ClusterView,
+        takeover: &mut Takeover,
+        upkeep: &mut Upkeep,
+    ) -> io::Result<()> {
+        let instances = self.host.instances()?;
+        let own = self.node.store_id();
+        let mut replicas = self.host.replicas()?;
+        replicas.retain(|store| Some(*store) != own && !self.handovers.borrow().contains(store));
+
+        let streams = self.node.replica_streams();
+        let idle: Vec<_> = replicas
+            .iter()
+            .copied()
+            .filter(|store| !streams.is_open(*store))
+            .collect();
+        let tasks = upkeep
+            .poll(view, &instances, &idle, Instant::now())
+            .into_iter();
+        // One task that keeps failing must not block the others, or a takeover.
+        let outcome = tasks
+            .map(|task| self.perform(task))
+            .fold(Ok(()), Result::and);
+
+        let standbys: BTreeMap<_, _> = replicas
+            .iter()
+            .map(|store| (*store, self.host.standby(*store)))
+            .collect();
+        let situation = Situation {
+            view,
+            peers: &self.node.peers(),
+            replicas: &standbys,
+            instances: &instances
+                .iter()
+                .map(|instance| instance.id)
+                .collect::<Vec<_>>(),
+            has_stopped: &|store| self.node.directory().is_store_expected(store),
+        };
+        for (store, step) in takeover.poll(&situation, Instant::now()) {
+            if let Err(error) = self.advance(view, store, step, upkeep).await {
+                let node_or_store = store_name(view, store);
+                tracing::warn!(node_or_store, %error, "cannot serve the sessions of a node that is down or was removed yet, retrying");
+                self.host.kill_standby(store);
+                takeover.failed(store, Instant::now());
+            }
+        }
+        if view.is_up && view.leader == Some(view.me) {
+            for (store, node) in stranded_stores(&view.state) {
+                // If the instance has come up again in the meantime, it keeps the store.
+                let _ = self.node.propose(Command::Promote { store, node }).await;
+            }
+        }
+        outcome
+    }
+
+    fn perform(&self, task: UpkeepTask) -> io::Result<()> {
+        match task {
+            UpkeepTask::Start(..) if self.is_stopping() => Ok(()),
+            UpkeepTask::Start(instance, name) => self.host.start_instance(
+                instance,
+                &InstanceOptions {
+                    name,
+                    min_service: Duration::ZERO,
+                },
+            ),
+            UpkeepTask::Retire {
+                instance,
+                is_running,
+            } => {
+                if is_running {
+                    tracing::warn!(node = %instance, "a failover instance that is no longer needed did not exit, killing it");
+                }
+                self.host.retire_instance(instance)
+            }
+            UpkeepTask::DeleteReplica(store) => self.host.delete_replica(store),
+        }
+    }
+
+    async fn advance(
+        &self,
+        view: &ClusterView,
+        store: StoreId,
+        step: TakeoverStep,
+        upkeep: &mut Upkeep,
+    ) -> io::Result<()> {
+        let name = instance_name(view, store);
+        let outdated = view
+            .state
+            .store(store)
+            .and_then(|it| it.outdated_on(view.me));
+        match step {
+            TakeoverStep::Load if !self.is_stopping() => {
+                if outdated.is_some() {
+                    self.node.replica_streams().close(store);
+                    self.host.trim_replica(store).await?;
+                }
+                self.host.start_standby(
+                    store,
+                    &InstanceOptions {
+                        name,
+                        min_service: upkeep.min_service(store),
+                    },
+                )?;
+            }
+            TakeoverStep::TakeOver if !self.is_stopping() => {
+                self.create_instance(store, &name).await?;
+                upkeep.taken_over(store, Instant::now());
+                let node_or_store = store_name(view, store);
+                tracing::warn!(
+                    node_or_store,
+                    "this node now serves the sessions of a node that is down, or the sessions in the store of a removed node"
+                );
+                if let Some(replica) = outdated {
+                    let since = UNIX_EPOCH + Duration::from_secs(replica.since.0);
+                    let outdated_seconds = since
+                        .elapsed()
+                        .ok()
+                        .filter(|_| replica.since.0 > 0)
+                        .map(|it| it.as_secs());
+                    tracing::error!(
+                        node_or_store,
+                        outdated_seconds,
+                        "the best remaining replica of these sessions was outdated: changes that were acknowledged while replication was degraded may be lost"
+                    );
+                }
+            }
+            _ => self.host.kill_standby(store),
+        }
+        Ok(())
+    }
+
+    async fn create_instance(&self, store: StoreId, name: &str) -> io::Result<()> {
+        self.host.create_instance(&self.node, store, name).await?;
+        // The previous owner may be unaware of the failover, and the instance needs the replica for itself.
+        self.node.replica_streams().close(store);
+        Ok(())
+    }
+
+    /// Takes over the store of the stopping node that has opened this stream.
+    pub async fn serve_handover(&self, stream: impl AsyncRead + AsyncWrite + Unpin) {
+        let mut handover = IncomingHandover(stream);
+        if let Err(error) = self.receive_store(&mut handover).await {
+            tracing::info!(%error, "not taking over the sessions of a node that is stopping");
+            handover.refuse(error.to_string()).await;
+        }
+    }
+
+    async fn receive_store(
+        &self,
+        handover: &mut IncomingHandover<impl AsyncRead + AsyncWrite + Unpin>,
+    ) -> io::Result<()> {
+        let store = timeout(REQUEST_TIMEOUT, handover.receive(&self.node)).await??;
+        let view = self.node.view().await.ok_or(io::ErrorKind::NotConnected)?;
+        self.check_capacity()?;
+        if !self.handovers.borrow_mut().insert(store) {
+            return Err(io::Error::other(
+                "another handover of these sessions is in progress",
+            ));
+        }
+        let options = InstanceOptions {
+            name: instance_name(&view, store),
+            min_service: Duration::ZERO,
+        };
+        let moved = async {
+            // A takeover may have begun to load the replica before its owner came back.
+            self.host.kill_standby(store);
+            self.host.start_standby(store, &options)?;
+            handover.stand_by(self.wait_until_loaded(store)).await?;
+            self.check_capacity()?;
+            self.create_instance(store, &options.name).await
+        };
+        let moved = moved.await;
+        self.handovers.borrow_mut().remove(&store);
+        moved.inspect_err(|_| self.host.kill_standby(store))?;
+        tracing::info!(
+            node = store_name(&view, store),
+            "this node now serves the sessions of a node that has stopped"
+        );
+        handover.confirm(&self.node, store).await;
+        Ok(())
+    }
+
+    async fn wait_until_loaded(&self, store: StoreId) -> io::Result<()> {
+        loop {
+            self.check_capacity()?;
+            match self.host.standby(store) {
+                StandbyState::Loaded => return Ok(()),
+                StandbyState::Loading => sleep(BUSY_INTERVAL).await,
+                StandbyState::NotRunning => {
+                    return Err(io::Error::other("the failover instance has exited"));
+                }
+            }
+        }
+    }
+
+    /// Checks that this machine can serve the sessions of a node that could also keep them.
+    fn check_capacity(&self) -> io::Result<()> {
+        let obstacle = if self.is_stopping() {
+            "the node with the replica is stopping too"
+        } else if !self.host.has_spare_memory() {
+            "the sessions of both nodes don't fit into limits.memory of the node with the replica"
+        } else {
+            return Ok(());
+        };
+        Err(io::Error::other(obstacle))
+    }
+}
+
+/// Returns the name of the node that a store belongs to, or else the ID of the store.
+fn store_name(view: &ClusterView, store: StoreId) -> String {
+    let owner = view.state.preferred_owner(store);
+    owner.map_or_else(|| store.to_string(), |owner| owner.node.name.clone())
+}
+
+/// Returns the name of a failover instance for a store on this node.
+fn instance_name(view: &ClusterView, store: StoreId) -> String {
+    let parent = view
+        .state
+        .member(view.me)
+        .map_or("", |member| &member.node.name);
+    format!("{} beside {parent}", store_name(view, store))
+}

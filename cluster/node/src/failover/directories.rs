@@ -1,0 +1,117 @@
+//! Directories of replicas and failover instances below a node's data directory.
+//!
+//! ```text
+//!  copies/STORE ── gets an identity ──▶ stand-ins/NODE ── instance is removed ──▶ copies/STORE
+//! ```
+
+use std::fs::{self, File};
+use std::io;
+use std::num::NonZeroU64;
+use std::path::{Path, PathBuf};
+
+use dunlin_log::{create_private_directory, is_segment, replace_file};
+use dunlin_meta::{NodeId, StoreId};
+use dunlin_peer::Identity;
+
+const REPLICAS: &str = "copies";
+const INSTANCES: &str = "stand-ins";
+/// File in the directory of a failover instance with the ID of its session store.
+const STORE_FILE: &str = "store";
+
+/// Returns the directory for the replica of a session store, below the data directory.
+pub fn replica_directory(data: &Path, store: StoreId) -> PathBuf {
+    data.join(REPLICAS).join(store.to_string())
+}
+
+/// Directories of replicas and failover instances. Contains the node's data directory. All methods fail if the disk does,
+/// and can then be repeated.
+pub struct FailoverDirectories(pub PathBuf);
+
+impl FailoverDirectories {
+    /// Returns the session stores that have a replica here.
+    pub fn replicas(&self) -> io::Result<Vec<StoreId>> {
+        Ok(names(&self.0.join(REPLICAS))?
+            .iter()
+            .filter_map(|name| parse_store(name))
+            .collect())
+    }
+
+    /// Returns the data directory of a failover instance.
+    pub fn instance(&self, instance: NodeId) -> PathBuf {
+        self.0.join(INSTANCES).join(instance.to_string())
+    }
+
+    /// Returns the failover instances that have a directory. First moves replicas that have got an identity.
+    pub fn instances(&self) -> io::Result<Vec<NodeId>> {
+        for store in self.replicas()? {
+            let replica = replica_directory(&self.0, store);
+            if let Some(identity) = Identity::load(&replica.join("cluster"))? {
+                replace_file(&replica.join(STORE_FILE), store.to_string().as_bytes())?;
+                create_private_directory(&self.0.join(INSTANCES))?;
+                rename(&replica, &self.instance(identity.node()))?;
+            }
+        }
+        let parse =
+            |name: &String| NonZeroU64::new(u64::from_str_radix(name, 16).ok()?).map(NodeId);
+        Ok(names(&self.0.join(INSTANCES))?
+            .iter()
+            .filter_map(parse)
+            .collect())
+    }
+
+    /// Returns whether the directory of a failover instance has the log of this store.
+    pub fn has_instance_of(&self, store: StoreId) -> io::Result<bool> {
+        let instances = self.0.join(INSTANCES);
+        Ok(names(&instances)?
+            .iter()
+            .any(|name| store_of(&instances.join(name)) == Some(store)))
+    }
+
+    /// Turns the directory of a failover instance that has ended into a replica, or deletes it if its store is unknown.
+    pub fn retire(&self, instance: NodeId) -> io::Result<()> {
+        let directory = self.instance(instance);
+        let replica = store_of(&directory).map(|store| replica_directory(&self.0, store));
+        let Some(replica) = replica.filter(|replica| !replica.exists()) else {
+            return fs::remove_dir_all(directory);
+        };
+        for name in names(&directory)?
+            .iter()
+            .filter(|name| !is_segment(name) && *name != STORE_FILE)
+        {
+            let path = directory.join(name);
+            if path.is_dir() {
+                fs::remove_dir_all(path)?
+            } else {
+                fs::remove_file(path)?
+            }
+        }
+        // With its identity, the replica would become an instance again.
+        File::open(&directory)?.sync_all()?;
+        rename(&directory, &replica)
+    }
+}
+
+fn parse_store(text: &str) -> Option<StoreId> {
+    StoreId::new(text.parse().ok()?)
+}
+
+fn store_of(instance: &Path) -> Option<StoreId> {
+    parse_store(&fs::read_to_string(instance.join(STORE_FILE)).ok()?)
+}
+
+/// Moves a directory durably.
+fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to)?;
+    let mut parents = [to, from].into_iter().filter_map(Path::parent);
+    parents.try_for_each(|parent| File::open(parent)?.sync_all())
+}
+
+/// Returns the names in a directory, which may be missing.
+pub(super) fn names(directory: &Path) -> io::Result<Vec<String>> {
+    match fs::read_dir(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        entries => entries?
+            .map(|entry| Ok(entry?.file_name().to_string_lossy().into()))
+            .collect(),
+    }
+}

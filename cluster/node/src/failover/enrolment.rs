@@ -1,0 +1,85 @@
+//! Adds a failover instance to the cluster, and gives it an identity.
+
+use std::io;
+use std::path::Path;
+use std::time::SystemTime;
+
+use bytes::Bytes;
+use dunlin_log::create_private_directory;
+use dunlin_meta::wire::Wire;
+use dunlin_meta::{Command, NodeId, NodeInfo, StoreId, Versions};
+use dunlin_peer::{Identity, renew};
+
+use crate::joining::admission::FailoverRequest;
+use crate::joining::join::{new_node_id, save_members};
+use crate::node::Node;
+
+/// Adds a failover instance of `parent` with this name to the cluster, saves its identity in the directory of the
+/// replica, and returns its ID.
+///
+/// # Errors
+/// The cluster refuses the failover, for example because the store is served again, or no node issues a certificate.
+pub async fn enrol_instance(
+    parent: &Node,
+    store: StoreId,
+    name: &str,
+    replica: &Path,
+) -> io::Result<NodeId> {
+    let view = parent.view().await.ok_or(io::ErrorKind::NotConnected)?;
+    let own = view.state.member(parent.id()).map_err(io::Error::other)?;
+    let node = NodeInfo {
+        id: new_node_id()?,
+        name: name.into(),
+        addresses: Vec::new(),
+        zone: own.node.zone.clone(),
+        versions: Versions::SUPPORTED,
+    };
+    let members: Vec<_> = view
+        .state
+        .members()
+        .map(|member| member.node.clone())
+        .collect();
+    let identity = match parent.credentials().authority() {
+        Some(authority) => {
+            let id = node.id;
+            let start = Command::StartFailover {
+                node,
+                store,
+                parent: parent.id(),
+            };
+            parent.propose(start).await.map_err(io::Error::other)?;
+            Identity::generate(&authority, id, SystemTime::now())?
+        }
+        None => request_identity(parent, &members, FailoverRequest { node, store }).await?,
+    };
+    let directory = replica.join("cluster");
+    create_private_directory(&directory)?;
+    save_members(&directory, &members)?;
+    // The identity must be saved last, because its file marks the directory as complete.
+    identity.save(&directory)?;
+    Ok(identity.node())
+}
+
+async fn request_identity(
+    parent: &Node,
+    members: &[NodeInfo],
+    request: FailoverRequest,
+) -> io::Result<Identity> {
+    let mut details = Vec::new();
+    request.put(&mut details);
+    let details = Bytes::from(details);
+    let own = parent.credentials().identity();
+    let mut errors = Vec::new();
+    // A request to a node that is down would delay the failover until its timeout.
+    let reachable = members
+        .iter()
+        .filter(|member| parent.is_connected(member.id));
+    let addresses = reachable.flat_map(|member| member.addresses.clone());
+    for address in dunlin_peer::order_for_connecting(&addresses.collect::<Vec<_>>()) {
+        match renew(address, &own, details.clone()).await {
+            Ok((identity, _)) => return Ok(identity),
+            Err(error) => errors.push(error.to_string()),
+        }
+    }
+    Err(io::Error::other(errors.join("; ")))
+}

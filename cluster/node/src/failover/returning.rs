@@ -1,0 +1,63 @@
+//! Decides the steps of a node that gets its session store back from a failover instance.
+//!
+//! The node stays down and receives the log like any follower, into its outdated log. Once it has caught up, it loads
+//! the log and follows it. The instance keeps the store as long as the node reports a reason why it is not ready.
+
+use crate::metadata::failover_record::FailoverRecord;
+use crate::metadata::view::ClusterView;
+
+/// Next step of a returning node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReturnStep {
+    /// Report whether the log is loaded, and wait.
+    Wait { is_loaded: bool },
+    /// Discard what was loaded, and load the log from its start.
+    Load,
+    /// The node owns its store again, and can start with it.
+    Returned {
+        /// Whether the node had caught up. If not, the log must be [trimmed](dunlin_log::trim_replica).
+        is_complete: bool,
+        /// Whether the log has only grown since the last [`ReturnStep::Load`], so that the loaded part is valid.
+        is_unchanged: bool,
+    },
+}
+
+/// State machine of a node whose session store a failover instance serves.
+pub struct Returning {
+    record: FailoverRecord,
+    requested_loads: u64,
+    truncations_at_load: Option<u64>,
+}
+
+impl Returning {
+    pub fn new(record: FailoverRecord) -> Self {
+        Returning {
+            record,
+            requested_loads: 0,
+            truncations_at_load: None,
+        }
+    }
+
+    /// Returns the next step. `truncations` is [`ReplicaStreams::truncations`](crate::ReplicaStreams::truncations), and
+    /// `loads` the number of [`ReturnStep::Load`] steps that are complete.
+    pub fn poll(&mut self, view: &ClusterView, truncations: u64, loads: u64) -> ReturnStep {
+        let is_unchanged = self.truncations_at_load == Some(truncations);
+        match view.state.store(self.record.store) {
+            Some(store) if store.owner == view.me && store.incarnation > self.record.since => {
+                let is_complete = view.has_full_replica;
+                ReturnStep::Returned {
+                    is_complete,
+                    is_unchanged: is_unchanged && is_complete,
+                }
+            }
+            Some(store) if !is_unchanged && store.followers.contains(&view.me) => {
+                self.truncations_at_load = Some(truncations);
+                self.requested_loads += 1;
+                ReturnStep::Load
+            }
+            _ => ReturnStep::Wait {
+                is_loaded: is_unchanged && loads == self.requested_loads,
+            },
+        }
+    }
+}

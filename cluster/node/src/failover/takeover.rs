@@ -1,0 +1,322 @@
+//! Decides when this node takes over the session store of a node that is down.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dunlin_meta::{ClusterState, Incarnation, MemberStatus, NodeId, SessionStore, StoreId};
+use dunlin_peer::PeerStatus;
+use tokio::time::Instant;
+
+use super::host::StandbyState;
+use crate::metadata::view::ClusterView;
+
+/// Time without a packet after which a link between nodes ends.
+const LINK_TIMEOUT: Duration = Duration::from_secs(4);
+/// Time since the end of a link below which the link has ended together with the process of its node.
+const RECENT_DISCONNECT: Duration = Duration::from_secs(1);
+/// Minimum time that an owner gets to come up after it has connected again.
+const RECONNECT_GRACE: Duration = Duration::from_secs(5);
+/// Minimum wait for an owner that this process has never reached, because the whole cluster may be starting.
+const START_GRACE: Duration = Duration::from_secs(10);
+/// Minimum wait for an owner that has stopped on purpose without handing its store over.
+const PLANNED_STOP_GRACE: Duration = Duration::from_secs(20);
+/// Minimum wait for an owner that has just got the store, and loads it. Also the limit for [`RECONNECT_GRACE`] in total.
+const ARRIVAL_GRACE: Duration = Duration::from_secs(30);
+/// Additional wait for each follower that is asked to take over before this node.
+const TURN_OF_FOLLOWER: Duration = Duration::from_secs(3);
+/// Time before a takeover from which the replica is loaded.
+const LOAD_AHEAD: Duration = Duration::from_secs(2);
+/// Pause after a failed takeover.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// State of this node that takeovers depend on.
+pub(super) struct Situation<'a> {
+    pub view: &'a ClusterView,
+    pub peers: &'a [PeerStatus],
+    /// Replicas on this machine that may be taken over, with the state of their standby process.
+    pub replicas: &'a BTreeMap<StoreId, StandbyState>,
+    /// Failover instances whose data is on this machine.
+    pub instances: &'a [NodeId],
+    /// Returns whether the owner of a store has announced its stop.
+    pub has_stopped: &'a dyn Fn(StoreId) -> bool,
+}
+
+/// Step of a takeover.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum TakeoverStep {
+    /// Start the standby process.
+    Load,
+    /// Turn the standby process into a failover instance.
+    TakeOver,
+    /// Kill the standby process, because the owner is back or another node has taken over.
+    Cancel,
+}
+
+/// State machine for the takeovers of one node.
+pub(super) struct Takeover {
+    /// Value of `cluster.takeover`.
+    delay: Duration,
+    absences: BTreeMap<StoreId, Absence>,
+}
+
+/// Period in which no node serves a session store.
+struct Absence {
+    incarnation: Incarnation,
+    noticed_at: Instant,
+    /// Time for which the owner had been silent before. `None` if its process has exited.
+    silent_for: Option<Duration>,
+    has_stopped: bool,
+    /// Number of links to the owner at the last check, to notice a new one.
+    links: u64,
+    /// Earliest time of the takeover because of a new link, a failed attempt, or the time for loading.
+    not_before: Instant,
+    standby: Standby,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Standby {
+    NotStarted,
+    LoadingSince(Instant),
+    Done,
+}
+
+impl Takeover {
+    pub fn new(delay: Duration) -> Self {
+        Takeover {
+            delay,
+            absences: BTreeMap::new(),
+        }
+    }
+
+    /// Returns whether a takeover is in progress, so that [`Takeover::poll`] must be called often.
+    pub fn is_busy(&self) -> bool {
+        !self.absences.is_empty()
+    }
+
+    /// Returns the steps that are due. Report a step that fails with [`Takeover::failed`].
+    pub fn poll(
+        &mut self,
+        situation: &Situation<'_>,
+        now: Instant,
+    ) -> Vec<(StoreId, TakeoverStep)> {
+        let Situation { view, replicas, .. } = *situation;
+        let orphans = replicas
+            .keys()
+            .filter_map(|id| Some((*id, view.state.store(*id)?)));
+        let orphans: BTreeMap<_, _> = orphans
+            .filter(|(id, store)| is_orphaned(situation, *id, store))
+            .collect();
+        let ended = self.absences.extract_if(.., |id, absence| {
+            orphans
+                .get(id)
+                .is_none_or(|store| store.incarnation != absence.incarnation)
+        });
+        let loaded = ended.filter(|(id, absence)| {
+            absence.standby != Standby::NotStarted && replicas.contains_key(id)
+        });
+        let mut steps: Vec<_> = loaded.map(|(id, _)| (id, TakeoverStep::Cancel)).collect();
+        for (id, store) in orphans {
+            let peer = situation.peers.iter().find(|peer| peer.node == store.owner);
+            let links = peer.map_or(0, |peer| peer.links);
+            let absence = self.absences.entry(id).or_insert_with(|| Absence {
+                incarnation: store.incarnation,
+                noticed_at: now,
+                silent_for: peer.and_then(silent_for),
+                has_stopped: (situation.has_stopped)(id),
+                links,
+                not_before: now,
+                standby: Standby::NotStarted,
+            });
+            if std::mem::replace(&mut absence.links, links) != links {
+                let latest = absence.noticed_at + self.delay + ARRIVAL_GRACE;
+                absence.not_before = latest.min(now + self.delay.max(RECONNECT_GRACE));
+            }
+            let due = absence.noticed_at + absence.wait(view, store, self.delay);
+            steps.extend(
+                absence
+                    .advance(due, replicas[&id], now)
+                    .map(|step| (id, step)),
+            );
+        }
+        steps
+    }
+
+    /// Starts the takeover of a store again after a pause.
+    pub fn failed(&mut self, store: StoreId, now: Instant) {
+        if let Some(absence) = self.absences.get_mut(&store) {
+            absence.standby = Standby::NotStarted;
+            absence.not_before = now + LOAD_AHEAD + RETRY_INTERVAL;
+        }
+    }
+}
+
+impl Absence {
+    /// Returns how long the owner has to come back, counted from when its absence was noticed.
+    fn wait(&self, view: &ClusterView, store: &SessionStore, delay: Duration) -> Duration {
+        let (state, me) = (&*view.state, view.me);
+        let parent = state.failover_parent(store.owner);
+        if store.owner == me || store.is_promoted(me) || state.is_failover_pending(store.owner, me)
+        {
+            return Duration::ZERO;
+        }
+        let has_arrived = state
+            .member(store.owner)
+            .is_ok_and(|it| it.epoch.0 >= store.incarnation.0);
+        let wait = if parent.is_some_and(|parent| is_down(state, parent)) {
+            delay.saturating_sub(self.silent_for.unwrap_or_default())
+        } else if !has_arrived {
+            delay.max(ARRIVAL_GRACE)
+        } else if self.has_stopped {
+            delay.max(PLANNED_STOP_GRACE)
+        } else if self.links == 0 {
+            delay.max(START_GRACE)
+        } else {
+            delay.saturating_sub(self.silent_for.unwrap_or_default())
+        };
+        let before = store
+            .followers
+            .iter()
+            .take_while(|follower| **follower != me);
+        wait + TURN_OF_FOLLOWER
+            * before
+                .filter(|follower| !is_down(state, **follower))
+                .count() as u32
+    }
+
+    fn advance(&mut self, due: Instant, state: StandbyState, now: Instant) -> Option<TakeoverStep> {
+        if let Standby::LoadingSince(since) = self.standby
+            && state != StandbyState::Loading
+        {
+            self.standby = Standby::Done;
+            // A process that has exited is usually restarted, and then needs longer than the standby to load its store.
+            if self.silent_for.is_none() && due > self.noticed_at {
+                self.not_before = self.not_before.max(now + (now - since));
+            }
+        }
+        let due = due.max(self.not_before);
+        match self.standby {
+            Standby::NotStarted if now + LOAD_AHEAD >= due => {
+                self.standby = Standby::LoadingSince(now);
+                Some(TakeoverStep::Load)
+            }
+            Standby::Done if now >= due => Some(TakeoverStep::TakeOver),
+            _ => None,
+        }
+    }
+}
+
+/// Returns whether no node serves a store, and this node may do so from its replica.
+fn is_orphaned(situation: &Situation<'_>, id: StoreId, store: &SessionStore) -> bool {
+    let (state, me) = (&*situation.view.state, situation.view.me);
+    let is_own = state.member(me).is_ok_and(|member| member.store == id);
+    // The removal of an owner assigns its store to the node with the replica.
+    let is_inherited = store.owner == me;
+    let may_take = store.followers.contains(&me) || store.is_promoted(me);
+    let was_interrupted =
+        state.is_failover_pending(store.owner, me) && !situation.instances.contains(&store.owner);
+    situation.view.is_up
+        && !is_own
+        && (is_inherited || was_interrupted || may_take && is_down(state, store.owner))
+}
+
+/// Returns the stores whose failover instance is lost with its machine, although the node that they belong to has a
+/// current replica, with that node. It cannot take the store by itself, because it is not up.
+pub(super) fn stranded_stores(state: &ClusterState) -> impl Iterator<Item = (StoreId, NodeId)> {
+    state.stores().filter_map(|(id, store)| {
+        let returning = state.preferred_owner(id)?.node.id;
+        let is_lost =
+            is_down(state, store.owner) && is_down(state, state.failover_parent(store.owner)?);
+        (is_lost && store.followers == [returning] && state.has_replica_sets())
+            .then_some((id, returning))
+    })
+}
+
+fn is_down(state: &ClusterState, node: NodeId) -> bool {
+    state
+        .member(node)
+        .is_ok_and(|member| member.status == MemberStatus::Down)
+}
+
+/// Returns the time since the last contact to a node that has just been marked as down, or `None` if it has exited. A
+/// node that exits is marked as down at once. A node that vanishes is marked as down after its link has timed out.
+fn silent_for(peer: &PeerStatus) -> Option<Duration> {
+    let disconnected = peer.disconnected_for.filter(|_| peer.links > 0)?;
+    (disconnected >= RECENT_DISCONNECT).then(|| disconnected + LINK_TIMEOUT)
+}
+
+#[cfg(test)]
+mod tests {
+    use dunlin_meta::Command;
+
+    use super::*;
+    use crate::control::local_member::tests::{command, follow, three_nodes};
+    use crate::testing::{id, peer, view_of};
+
+    const STORE: StoreId = StoreId::new(2).expect("not 0");
+
+    /// Returns the milliseconds after which node 1 takes over from node 2, which is down. Its standby loads for
+    /// `load_ms`. `link` returns the state of the link to node 2 at a time.
+    fn takeover_after(load_ms: u64, link: impl Fn(u64) -> (u64, Option<u64>)) -> u64 {
+        let mut member = three_nodes();
+        follow(&mut member, STORE, 2, 1);
+        let epoch = member
+            .state_machine
+            .state()
+            .member(id(2))
+            .expect("a member")
+            .epoch;
+        command(&mut member, 1, Command::Down { node: id(2), epoch });
+        let view = view_of(member.state_machine.state(), 1);
+        let (mut takeover, start, mut loaded_at) =
+            (Takeover::new(Duration::from_secs(1)), Instant::now(), None);
+        let has_taken_over = |ms: &u64| {
+            let (links, disconnected_ms) = link(*ms);
+            let disconnected_for = disconnected_ms.map(Duration::from_millis);
+            let standby = if loaded_at > Some(*ms) {
+                StandbyState::Loading
+            } else {
+                StandbyState::Loaded
+            };
+            let situation = Situation {
+                view: &view,
+                peers: &[PeerStatus {
+                    links,
+                    disconnected_for,
+                    ..peer(2)
+                }],
+                replicas: &[(STORE, standby)].into(),
+                instances: &[],
+                has_stopped: &|_| false,
+            };
+            let steps = takeover.poll(&situation, start + Duration::from_millis(*ms));
+            if steps == [(STORE, TakeoverStep::Load)] {
+                loaded_at = Some(ms + load_ms);
+            }
+            steps == [(STORE, TakeoverStep::TakeOver)]
+        };
+        (0..60_000)
+            .step_by(100)
+            .find(has_taken_over)
+            .expect("a takeover")
+    }
+
+    #[test]
+    fn a_node_that_exits_gets_the_time_to_restart() {
+        assert_eq!(takeover_after(100, |ms| (1, Some(ms))), 1_000);
+        assert_eq!(takeover_after(3_000, |ms| (1, Some(ms))), 6_000);
+    }
+
+    #[test]
+    fn a_lost_machine_is_taken_over_once_its_replica_is_loaded() {
+        assert_eq!(takeover_after(300, |ms| (1, Some(1_500 + ms))), 300);
+    }
+
+    #[test]
+    fn a_node_that_connects_again_gets_more_time_but_not_for_ever() {
+        assert_eq!(
+            takeover_after(100, |ms| (1 + u64::from(ms >= 500), None)),
+            5_500
+        );
+        assert_eq!(takeover_after(100, |ms| (1 + ms / 500, None)), 31_000);
+    }
+}

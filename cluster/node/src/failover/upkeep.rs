@@ -1,0 +1,172 @@
+//! Decides which failover instances on this machine must start or end, and which replicas are no longer needed.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dunlin_meta::{NodeId, Refusal, SessionStore, StoreId};
+use tokio::time::Instant;
+
+use super::host::InstanceState;
+use crate::metadata::view::ClusterView;
+
+/// Minimum interval between two starts of the same failover instance, which logs its error each time that it fails.
+const RESTART_INTERVAL: Duration = Duration::from_secs(3);
+/// Time after which a failover instance is killed if it still runs although it was removed from the cluster.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for which a replica must be unneeded before it is deleted, because this node may not have applied the log entry
+/// yet that makes it a follower.
+const DELETION_DELAY: Duration = Duration::from_secs(2);
+/// Time after a failback within which another failure of the node counts as a crash loop.
+const CRASH_LOOP_INTERVAL: Duration = Duration::from_secs(15);
+/// Minimum service of a failover instance, by the number of preceding failovers in a crash loop.
+const MIN_SERVICE_SECONDS: [u64; 5] = [0, 0, 5, 15, 30];
+
+/// Task for the processes and files on this machine.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum UpkeepTask {
+    /// Start the process of the instance with this ID and name.
+    Start(NodeId, String),
+    Retire {
+        instance: NodeId,
+        is_running: bool,
+    },
+    DeleteReplica(StoreId),
+}
+
+/// State machine for the failover instances and replicas on one machine.
+#[derive(Default)]
+pub(super) struct Upkeep {
+    started_at: BTreeMap<NodeId, Instant>,
+    removed_at: BTreeMap<NodeId, Instant>,
+    unneeded_since: BTreeMap<StoreId, Instant>,
+    /// For stores that this node has taken over: the number of takeovers in a row, and when an instance last served it.
+    takeovers: BTreeMap<StoreId, (usize, Instant)>,
+}
+
+impl Upkeep {
+    /// Returns whether an instance is ending, so that [`Upkeep::poll`] must be called often.
+    pub fn is_busy(&self) -> bool {
+        !self.removed_at.is_empty()
+    }
+
+    /// Returns the tasks that are due. `idle_replicas` are the replicas that no stream writes.
+    pub fn poll(
+        &mut self,
+        view: &ClusterView,
+        instances: &[InstanceState],
+        idle_replicas: &[StoreId],
+        now: Instant,
+    ) -> Vec<UpkeepTask> {
+        let exists = |id: &NodeId, _: &mut Instant| instances.iter().any(|it| it.id == *id);
+        self.started_at.retain(exists);
+        self.removed_at.retain(exists);
+        self.takeovers
+            .retain(|_, (_, served_at)| now - *served_at < CRASH_LOOP_INTERVAL);
+        let mut tasks = Vec::new();
+        for &InstanceState { id, is_running } in instances {
+            match view.state.member(id) {
+                Ok(member) => {
+                    self.takeovers
+                        .entry(member.store)
+                        .and_modify(|(_, served_at)| *served_at = now);
+                    if !is_running
+                        && self
+                            .started_at
+                            .get(&id)
+                            .is_none_or(|at| now - *at >= RESTART_INTERVAL)
+                    {
+                        self.started_at.insert(id, now);
+                        tasks.push(UpkeepTask::Start(id, member.node.name.clone()));
+                    }
+                }
+                Err(Refusal::Removed) => {
+                    if !is_running
+                        || now - *self.removed_at.entry(id).or_insert(now) >= EXIT_TIMEOUT
+                    {
+                        tasks.push(UpkeepTask::Retire {
+                            instance: id,
+                            is_running,
+                        });
+                    }
+                }
+                // This node has not applied the entry yet that adds the instance.
+                Err(_) => {}
+            }
+        }
+        // Only a node that is up knows which nodes should have the replicas.
+        let is_unneeded = |id: &StoreId| {
+            view.is_up
+                && view
+                    .state
+                    .store(*id)
+                    .is_none_or(|it| !needs_replica(it, view.me))
+        };
+        self.unneeded_since
+            .retain(|id, _| idle_replicas.contains(id) && is_unneeded(id));
+        for id in idle_replicas.iter().copied().filter(is_unneeded) {
+            if now - *self.unneeded_since.entry(id).or_insert(now) >= DELETION_DELAY {
+                tasks.push(UpkeepTask::DeleteReplica(id));
+            }
+        }
+        tasks
+    }
+
+    /// Records that this node has taken over a store after a failure.
+    pub fn taken_over(&mut self, store: StoreId, now: Instant) {
+        let (count, served_at) = self.takeovers.entry(store).or_insert((0, now));
+        (*count, *served_at) = (*count + 1, now);
+    }
+
+    /// Returns for how long the next instance for a store keeps it, so that a node in a crash loop doesn't make its
+    /// clients reconnect all the time.
+    pub fn min_service(&self, store: StoreId) -> Duration {
+        let count = self.takeovers.get(&store).map_or(0, |(count, _)| *count);
+        Duration::from_secs(MIN_SERVICE_SECONDS[count.min(MIN_SERVICE_SECONDS.len() - 1)])
+    }
+}
+
+/// Returns whether a node's replica of a store is in use, may be the best one, or is going to be used again.
+fn needs_replica(store: &SessionStore, node: NodeId) -> bool {
+    store.owner == node
+        || store.followers.is_empty()
+        || store.followers.contains(&node)
+        || store.placement.contains(&node)
+        || store.outdated_on(node).is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::control::local_member::tests::{follow, three_nodes};
+    use crate::testing::view_of;
+
+    #[test]
+    fn only_replicas_of_stores_with_another_follower_are_deleted() {
+        let mut member = three_nodes();
+        let stores = [2, 3, 4].map(|store| StoreId::new(store).expect("not 0"));
+        follow(&mut member, stores[0], 2, 3);
+        let view = view_of(member.state_machine.state(), 1);
+        let (mut upkeep, now) = (Upkeep::default(), Instant::now());
+        assert_eq!(upkeep.poll(&view, &[], &stores, now), []);
+        let deleted = [stores[0], stores[2]].map(UpkeepTask::DeleteReplica);
+        assert_eq!(
+            upkeep.poll(&view, &[], &stores, now + DELETION_DELAY),
+            deleted
+        );
+    }
+
+    #[test]
+    fn a_crash_loop_delays_the_failback() {
+        let (view, store) = (
+            view_of(three_nodes().state_machine.state(), 1),
+            StoreId::new(2).expect("not 0"),
+        );
+        let (mut upkeep, now) = (Upkeep::default(), Instant::now());
+        for expected in [0, 0, 5, 15, 30, 30] {
+            assert_eq!(upkeep.min_service(store).as_secs(), expected);
+            upkeep.taken_over(store, now);
+        }
+        upkeep.poll(&view, &[], &[], now + CRASH_LOOP_INTERVAL);
+        assert_eq!(upkeep.min_service(store), Duration::ZERO);
+    }
+}

@@ -1,0 +1,413 @@
+//! Choice of the nodes to which the owner of a session store sends its log, and of those that it names as followers.
+//!
+//! A node that has a copy of the store needs only the end of the log, whereas any other node needs all of it. So the
+//! owner waits for an absent copy before it builds a new one, the longer the larger the store is.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use dunlin_meta::{MemberStatus, NodeId, SessionStore, StoreId};
+use tokio::time::Instant;
+
+use super::placement::shared_risk;
+use crate::metadata::view::ClusterView;
+
+/// Size of a store for which the owner waits one more second for an absent copy.
+const BYTES_PER_SECOND_OF_WAITING: u64 = 4 << 20;
+/// Maximum wait for an absent copy while acknowledgements are held.
+const MAX_WAIT_WHILE_HELD: Duration = Duration::from_secs(3);
+/// Pause before replication to a node is tried again after the second failure in a row. Doubles with each further one.
+const MIN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(60);
+/// Time for which a node must have followed the log, so that its next failure counts as the first one.
+const STABLE_AFTER: Duration = Duration::from_secs(5);
+
+/// Settings of the replication of a node's session store.
+#[derive(Clone, Copy, Debug)]
+pub struct ReplicationSettings {
+    /// Number of nodes that store the data, including the owner.
+    pub copies: usize,
+    /// Number of copies below which nothing is committed.
+    pub min_copies: usize,
+    /// Maximum time to wait for an absent replica before the whole store is copied to another node.
+    pub rebuild_after: Duration,
+    /// Whether replicas must survive a power loss.
+    pub syncs: bool,
+}
+
+/// Progress of a stream that replicates the log to a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum StreamEvent {
+    /// The node has compared its replica with the log, and has room.
+    Responded,
+    /// The node has all committed changes, and commits wait for it.
+    CaughtUp,
+    Failed,
+}
+
+/// Situation of the owner of a store.
+pub(super) struct Situation<'a> {
+    pub view: &'a ClusterView,
+    pub store: (StoreId, &'a SessionStore),
+    /// Nodes to which the owner has a link.
+    pub connected: &'a BTreeSet<NodeId>,
+    pub log_bytes: u64,
+}
+
+/// Decision of [`Followers::plan`].
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Plan {
+    /// Nodes to which a stream should replicate the log. Other streams must end.
+    pub streams: BTreeSet<NodeId>,
+    /// Followers that the metadata log should name.
+    pub followers: Vec<NodeId>,
+    /// Number of followers that the store should have.
+    pub wanted: usize,
+    /// Number of named followers below which nothing may be committed.
+    pub needed: usize,
+}
+
+/// What the owner knows about replication to another node.
+#[derive(Default)]
+struct Peer {
+    /// Whether the node was a follower. The metadata log forgets this before cluster version 4.
+    had_copy: bool,
+    /// Time since which the node is unreachable, or has not responded after a failure.
+    absent_since: Option<Instant>,
+    /// Whether the last stream has failed, and no later one has caught up.
+    has_failed: bool,
+    caught_up_at: Option<Instant>,
+    /// Pause after the next failure.
+    pause: Duration,
+    retry_at: Option<Instant>,
+}
+
+/// State machine that chooses the followers of a store.
+pub(super) struct Followers {
+    settings: ReplicationSettings,
+    peers: BTreeMap<NodeId, Peer>,
+    /// Nodes that were chosen last. They are preferred, because they have a part of the log.
+    chosen: Vec<NodeId>,
+}
+
+impl Followers {
+    pub fn new(settings: ReplicationSettings) -> Self {
+        Followers {
+            settings,
+            peers: BTreeMap::new(),
+            chosen: Vec::new(),
+        }
+    }
+
+    pub fn record(&mut self, node: NodeId, event: StreamEvent, now: Instant) {
+        let peer = self.peers.entry(node).or_default();
+        match event {
+            StreamEvent::Responded => peer.absent_since = None,
+            StreamEvent::CaughtUp => (peer.caught_up_at, peer.has_failed) = (Some(now), false),
+            StreamEvent::Failed => {
+                if peer
+                    .caught_up_at
+                    .take()
+                    .is_some_and(|at| now - at >= STABLE_AFTER)
+                {
+                    peer.pause = Duration::ZERO;
+                }
+                peer.has_failed = true;
+                peer.absent_since.get_or_insert(now);
+                peer.retry_at = Some(now + peer.pause);
+                peer.pause = (peer.pause * 2).clamp(MIN_RETRY_INTERVAL, MAX_RETRY_INTERVAL);
+            }
+        }
+    }
+
+    /// Records that the stream to a node was ended on purpose.
+    pub fn stream_closed(&mut self, node: NodeId) {
+        self.peers.entry(node).or_default().caught_up_at = None;
+    }
+
+    pub fn plan(&mut self, situation: &Situation<'_>, now: Instant) -> Plan {
+        let Situation {
+            view,
+            store: (id, store),
+            ..
+        } = *situation;
+        let state = &view.state;
+        let returning = state
+            .preferred_owner(id)
+            .map(|it| it.node.id)
+            .filter(|it| *it != view.me);
+        let limit = if state.has_replica_sets() {
+            usize::MAX
+        } else {
+            1
+        };
+        // A failover instance always replicates to the node whose store it serves, so that the node can take it back.
+        let wanted = (self.settings.copies - 1)
+            .max(usize::from(returning.is_some()))
+            .min(limit);
+        let needed = (self.settings.min_copies - 1).min(wanted);
+        let ranked = self.rank(situation, returning);
+        self.peers.retain(|node, _| ranked.contains(node));
+
+        let mut streams = BTreeSet::new();
+        let (mut present, mut awaited) = (Vec::new(), 0);
+        let patience = self.patience(situation, needed);
+        for &node in &ranked {
+            let peer = self.peers.entry(node).or_default();
+            let is_named = store.followers.contains(&node);
+            peer.had_copy = is_named
+                || peer.had_copy && store.followers.is_empty() && !state.has_replica_sets();
+            let has_copy =
+                peer.had_copy || store.outdated_on(node).is_some() || returning == Some(node);
+            let is_ready = state
+                .member(node)
+                .is_ok_and(|it| it.status == MemberStatus::Ready);
+            let is_full = view.conditions.get(&node).is_some_and(|it| it.is_disk_full);
+            let is_reachable =
+                situation.connected.contains(&node) && (is_ready || returning == Some(node));
+            if !is_reachable && !is_named {
+                peer.absent_since.get_or_insert(now);
+                (peer.retry_at, peer.pause) = (None, Duration::ZERO);
+            }
+            let may_try =
+                (is_named || is_reachable && !is_full) && peer.retry_at.is_none_or(|at| at <= now);
+            let is_placed = store.placement.contains(&node);
+            if may_try && !has_copy && !is_placed {
+                peer.absent_since = None;
+            }
+            match peer.absent_since {
+                None if may_try => present.push((node, has_copy, is_placed)),
+                None => {}
+                Some(since) => {
+                    awaited += usize::from(has_copy && !is_full && now - since < patience)
+                }
+            }
+            // A stream to an absent node shows when the node is back.
+            if may_try && (is_named || peer.absent_since.is_some()) {
+                streams.insert(node);
+            }
+        }
+
+        let copies = present.iter().filter(|(_, has_copy, _)| *has_copy).count();
+        let mut new_copies = wanted.saturating_sub(copies + awaited);
+        present.retain(|&(_, has_copy, is_placed)| {
+            let is_new_copy = !has_copy && new_copies > 0;
+            new_copies -= usize::from(is_new_copy);
+            has_copy || is_new_copy || is_placed && awaited == 0
+        });
+        self.chosen = present
+            .iter()
+            .map(|(node, ..)| *node)
+            .take(wanted)
+            .collect();
+        streams.extend(&self.chosen);
+        let followers = self.followers(store, wanted, needed);
+        // Commits wait for a failed follower until it is no longer named and has no stream.
+        let is_dropped =
+            |node: &NodeId| store.followers.contains(node) && !followers.contains(node);
+        streams.retain(|node| !is_dropped(node) || self.working(&[*node]) == 1);
+        Plan {
+            streams,
+            followers,
+            wanted,
+            needed,
+        }
+    }
+
+    /// Returns the followers to name. A follower stays until a chosen node has caught up in its place. If it has failed,
+    /// it stays only while it is needed, so that its replica remains current.
+    fn followers(&self, store: &SessionStore, wanted: usize, needed: usize) -> Vec<NodeId> {
+        let peer = |node: &NodeId| self.peers.get(node);
+        let is_working = |node: &&NodeId| {
+            store.followers.contains(node) && peer(node).is_some_and(|it| !it.has_failed)
+        };
+        let has_caught_up = |node: &NodeId| peer(node).is_some_and(|it| it.caught_up_at.is_some());
+        let chosen = self
+            .chosen
+            .iter()
+            .filter(|node| has_caught_up(node) || is_working(node));
+        let mut followers: Vec<_> = chosen.copied().collect();
+        let working = store
+            .followers
+            .iter()
+            .filter(is_working)
+            .map(|node| (node, wanted));
+        for (node, limit) in working.chain(store.followers.iter().map(|node| (node, needed))) {
+            if followers.len() < limit && !followers.contains(node) {
+                followers.push(*node);
+            }
+        }
+        followers
+    }
+
+    /// Returns the number of followers whose stream has not failed.
+    pub fn working(&self, followers: &[NodeId]) -> usize {
+        let is_working = |node: &&NodeId| self.peers.get(node).is_none_or(|it| !it.has_failed);
+        followers.iter().filter(is_working).count()
+    }
+
+    /// Returns how long the owner waits for an absent copy.
+    fn patience(&self, situation: &Situation<'_>, needed: usize) -> Duration {
+        let patience = Duration::from_secs(situation.log_bytes / BYTES_PER_SECOND_OF_WAITING);
+        let limit = if self.working(&situation.store.1.followers) < needed {
+            MAX_WAIT_WHILE_HELD
+        } else {
+            Duration::MAX
+        };
+        patience.min(self.settings.rebuild_after).min(limit)
+    }
+
+    /// Returns all nodes that could keep a replica, the best first.
+    fn rank(&self, situation: &Situation<'_>, returning: Option<NodeId>) -> Vec<NodeId> {
+        let Situation {
+            view,
+            store: (_, store),
+            ..
+        } = *situation;
+        let state = &view.state;
+        let machine = state.failover_parent(view.me).unwrap_or(view.me);
+        let nodes = state.members().map(|member| member.node.id);
+        let nodes = nodes.filter(|node| *node != machine && state.failover_parent(*node).is_none());
+        let mut nodes: Vec<_> = nodes.collect();
+        nodes.sort_by_cached_key(|node| {
+            let place =
+                |list: &[NodeId]| list.iter().position(|it| it == node).unwrap_or(usize::MAX);
+            let replicas = state.stores().filter(|(_, it)| it.followers.contains(node));
+            (
+                returning != Some(*node),
+                place(&store.placement),
+                place(&store.followers),
+                store.outdated_on(*node).is_none(),
+                place(&self.chosen),
+                shared_risk(view, machine, *node),
+                replicas.count(),
+                // Prefers the node with the next higher ID, so that owners don't all choose the same one.
+                (*node < machine, *node),
+            )
+        });
+        nodes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::control::local_member::tests::{command, three_nodes};
+    use crate::testing::{id, view_of};
+
+    /// Owner of store 1 in a cluster of three nodes, with a follower on node 2.
+    struct Owner {
+        followers: Followers,
+        view: ClusterView,
+        store: SessionStore,
+        log_bytes: u64,
+        start: Instant,
+    }
+
+    impl Owner {
+        fn new(min_copies: usize, log_bytes: u64) -> Self {
+            let mut member = three_nodes();
+            for node in [2, 3] {
+                command(&mut member, node, dunlin_meta::Command::Ready);
+            }
+            let view = view_of(member.state_machine.state(), 1);
+            let mut store = view.state.stores().next().expect("a store").1.clone();
+            store.followers = vec![id(2)];
+            let settings = ReplicationSettings {
+                copies: 2,
+                min_copies,
+                rebuild_after: Duration::from_secs(60),
+                syncs: true,
+            };
+            let mut owner = Owner {
+                followers: Followers::new(settings),
+                view,
+                store,
+                log_bytes,
+                start: Instant::now(),
+            };
+            owner.plan(0);
+            owner
+        }
+
+        fn record(&mut self, node: u64, events: &[StreamEvent], second: u64) {
+            for event in events {
+                self.followers
+                    .record(id(node), *event, self.start + Duration::from_secs(second));
+            }
+        }
+
+        /// Names the followers, and returns the nodes that get a stream afterwards.
+        fn plan(&mut self, second: u64) -> Vec<u64> {
+            self.plan_once(second);
+            self.plan_once(second)
+        }
+
+        fn plan_once(&mut self, second: u64) -> Vec<u64> {
+            let situation = Situation {
+                view: &self.view,
+                store: (StoreId::new(1).expect("not 0"), &self.store),
+                connected: &[id(2), id(3)].into(),
+                log_bytes: self.log_bytes,
+            };
+            let plan = self
+                .followers
+                .plan(&situation, self.start + Duration::from_secs(second));
+            self.store.followers = plan.followers;
+            plan.streams.iter().map(|node| node.0.get()).collect()
+        }
+    }
+
+    const RETURN: [StreamEvent; 2] = [StreamEvent::Responded, StreamEvent::CaughtUp];
+
+    #[test]
+    fn a_large_store_waits_for_its_follower() {
+        let mut owner = Owner::new(1, 1 << 30);
+        owner.record(2, &[StreamEvent::Failed], 0);
+        assert_eq!((owner.plan(0), owner.store.followers.len()), (vec![2], 0));
+        assert_eq!(owner.plan(59), [2]);
+        assert_eq!(owner.plan(60), [2, 3]);
+        owner.record(2, &RETURN, 61);
+        assert_eq!(
+            (owner.plan(61), owner.store.followers),
+            (vec![2], vec![id(2)])
+        );
+    }
+
+    #[test]
+    fn a_small_store_gets_another_follower_at_once() {
+        let mut owner = Owner::new(1, 1 << 20);
+        owner.record(2, &[StreamEvent::Failed], 0);
+        assert_eq!(owner.plan(0), [2, 3]);
+        owner.record(3, &RETURN, 0);
+        assert_eq!(
+            (owner.plan(0), owner.store.followers),
+            (vec![3], vec![id(3)])
+        );
+    }
+
+    #[test]
+    fn a_needed_follower_stays_named_until_it_is_replaced() {
+        let mut owner = Owner::new(2, 1 << 30);
+        owner.record(2, &[StreamEvent::Failed], 0);
+        assert_eq!(owner.plan(2), [2]);
+        assert_eq!(owner.plan(3), [2, 3]);
+        assert_eq!(owner.store.followers, [id(2)]);
+        owner.record(3, &RETURN, 9);
+        owner.plan(9);
+        assert_eq!(owner.store.followers, [id(3)]);
+    }
+
+    #[test]
+    fn a_follower_stays_until_the_placed_node_has_caught_up() {
+        let mut owner = Owner::new(1, 1 << 30);
+        owner.store.placement = vec![id(3)];
+        assert_eq!(owner.plan(1), [2, 3]);
+        assert_eq!(owner.store.followers, [id(2)]);
+        owner.record(3, &RETURN, 9);
+        assert_eq!(
+            (owner.plan(9), owner.store.followers),
+            (vec![3], vec![id(3)])
+        );
+    }
+}

@@ -1,0 +1,236 @@
+//! Even distribution of replicas over machines, zones and nodes, which the leader decides.
+
+use std::collections::BTreeMap;
+
+use dunlin_meta::{Member, MemberStatus, NodeId, StoreId};
+
+use crate::metadata::view::ClusterView;
+
+/// Cost of two copies of a store in one zone, which outweighs any uneven number of replicas per node.
+const SAME_ZONE: i64 = 1 << 20;
+/// Cost of two copies of a store on one machine.
+const SAME_MACHINE: i64 = 1 << 30;
+
+/// Returns the stores whose replicas should move, with their new nodes. Moves a replica only if that improves the
+/// distribution, and never because a node is down, since moving a replica copies the whole store.
+pub(super) fn changes(view: &ClusterView, followers: usize) -> Vec<(StoreId, Vec<NodeId>)> {
+    let state = &view.state;
+    let members = state
+        .members()
+        .filter(|it| state.failover_parent(it.node.id).is_none());
+    let ready: Vec<_> = members
+        .filter(|it| it.status == MemberStatus::Ready)
+        .map(|it| it.node.id)
+        .collect();
+    // A node whose machine is unknown would look like the best choice.
+    if !ready.iter().all(|node| view.conditions.contains_key(node)) {
+        return Vec::new();
+    }
+    let stores = state.stores().filter_map(|(id, store)| {
+        let home = state.preferred_owner(id)?.node.id;
+        let current = if store.placement.is_empty() {
+            &store.followers
+        } else {
+            &store.placement
+        };
+        let replicas = current
+            .iter()
+            .copied()
+            .filter(|node| *node != home)
+            .take(followers);
+        Some((id, [home].into_iter().chain(replicas).collect()))
+    });
+    let (ids, copies): (Vec<_>, Vec<_>) = stores.unzip();
+    let has_room = |node: &NodeId| view.conditions.get(node).is_some_and(|it| !it.is_disk_full);
+    let targets: Vec<_> = ready.iter().copied().filter(has_room).collect();
+    let mut layout = Layout::new(copies, |one, other| shared_risk(view, one, other));
+    layout.fill(followers, &targets);
+    while layout.improve(&ready, &targets) {}
+    let placed = ids
+        .into_iter()
+        .zip(layout.copies)
+        .map(|(id, copies)| (id, copies[1..].to_vec()));
+    placed
+        .filter(|(id, nodes)| state.store(*id).is_some_and(|it| it.placement != *nodes))
+        .collect()
+}
+
+/// Returns the cost of having copies of one store on both nodes, because they can fail together.
+pub(super) fn shared_risk(view: &ClusterView, one: NodeId, other: NodeId) -> i64 {
+    let zone = |node| {
+        view.state
+            .member(node)
+            .map_or("", |it: &Member| &it.node.zone)
+    };
+    let is_same_zone = !zone(one).is_empty() && zone(one) == zone(other);
+    let is_same_machine = view.share_machine(one, other) == Some(true);
+    i64::from(is_same_machine) * SAME_MACHINE + i64::from(is_same_zone) * SAME_ZONE
+}
+
+/// Position of a replica in [`Layout::copies`]: the index of the store, and that of the replica's node.
+type Slot = (usize, usize);
+
+/// Copies of all stores. Their cost is the sum of all shared risks, and of the squared numbers of replicas per node.
+struct Layout<R> {
+    /// For each store, the node that it belongs to, and then the nodes with replicas.
+    copies: Vec<Vec<NodeId>>,
+    replicas_on: BTreeMap<NodeId, i64>,
+    shared_risk: R,
+}
+
+impl<R: Fn(NodeId, NodeId) -> i64> Layout<R> {
+    fn new(copies: Vec<Vec<NodeId>>, shared_risk: R) -> Self {
+        let mut replicas_on = BTreeMap::new();
+        for node in copies.iter().flat_map(|nodes| &nodes[1..]) {
+            *replicas_on.entry(*node).or_default() += 1;
+        }
+        Layout {
+            copies,
+            replicas_on,
+            shared_risk,
+        }
+    }
+
+    /// Adds missing replicas.
+    fn fill(&mut self, followers: usize, targets: &[NodeId]) {
+        for store in 0..self.copies.len() {
+            for slot in (self.copies[store].len()..=followers).map(|place| (store, place)) {
+                let free = targets
+                    .iter()
+                    .filter(|node| !self.copies[store].contains(node));
+                let Some(&node) = free.min_by_key(|node| self.cost(slot, **node)) else {
+                    break;
+                };
+                self.copies[store].push(node);
+                *self.replicas_on.entry(node).or_default() += 1;
+            }
+        }
+    }
+
+    /// Lowers the cost by moving one replica, or else two, of which the first makes room for the second. Only considers
+    /// stores whose copies are all on `ready` nodes. Returns whether it has moved any.
+    fn improve(&mut self, ready: &[NodeId], targets: &[NodeId]) -> bool {
+        let stores = self.copies.iter().enumerate();
+        let stores = stores.filter(|(_, nodes)| nodes.iter().all(|node| ready.contains(node)));
+        let slots =
+            stores.flat_map(|(store, nodes)| (1..nodes.len()).map(move |place| (store, place)));
+        let slots: Vec<_> = slots.collect();
+        let moves = || {
+            slots
+                .iter()
+                .flat_map(|slot| targets.iter().map(move |to| (*slot, *to)))
+        };
+        if let Some((slot, to)) = moves().find(|(slot, to)| self.gain(*slot, *to) > Some(0)) {
+            self.put(slot, to);
+            return true;
+        }
+        for (slot, to) in moves() {
+            let Some(gain) = self.gain(slot, to) else {
+                continue;
+            };
+            let vacated = self.put(slot, to);
+            let is_better = |second: &&Slot| self.gain(**second, vacated) > Some(-gain);
+            if let Some(&second) = slots
+                .iter()
+                .find(is_better)
+                .filter(|_| targets.contains(&vacated))
+            {
+                self.put(second, vacated);
+                return true;
+            }
+            self.put(slot, vacated);
+        }
+        false
+    }
+
+    /// Returns by how much moving a replica lowers the cost. `None` if the node already has a copy of the store.
+    fn gain(&self, slot @ (store, place): Slot, to: NodeId) -> Option<i64> {
+        let nodes = &self.copies[store];
+        // `cost` counts the replica once more on its current node, which adds 2.
+        (!nodes.contains(&to)).then(|| self.cost(slot, nodes[place]) - 2 - self.cost(slot, to))
+    }
+
+    /// Returns the cost of a further replica on a node, given the other copies of its store.
+    fn cost(&self, (store, place): Slot, node: NodeId) -> i64 {
+        let others = self.copies[store]
+            .iter()
+            .enumerate()
+            .filter(|(at, _)| *at != place);
+        let risk: i64 = others
+            .map(|(_, other)| (self.shared_risk)(node, *other))
+            .sum();
+        risk + 2 * self.replicas_on.get(&node).copied().unwrap_or(0) + 1
+    }
+
+    /// Moves a replica, and returns its previous node.
+    fn put(&mut self, (store, place): Slot, to: NodeId) -> NodeId {
+        let from = std::mem::replace(&mut self.copies[store][place], to);
+        *self.replicas_on.entry(from).or_default() -= 1;
+        *self.replicas_on.entry(to).or_default() += 1;
+        from
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::id;
+
+    fn zone(node: NodeId) -> u64 {
+        node.0.get() % 3
+    }
+
+    fn settled(copies: Vec<Vec<NodeId>>, followers: usize, ready: &[NodeId]) -> Vec<Vec<NodeId>> {
+        let mut layout = Layout::new(copies, |one, other| {
+            i64::from(zone(one) == zone(other)) * SAME_ZONE
+        });
+        layout.fill(followers, ready);
+        while layout.improve(ready, ready) {}
+        layout.copies
+    }
+
+    #[test]
+    fn replicas_are_spread_evenly_over_other_zones() {
+        let nodes: Vec<_> = (1..=9).map(id).collect();
+        for (followers, busy) in
+            (1..=2).flat_map(|followers| (0..9).map(move |busy| (followers, busy)))
+        {
+            let piled =
+                |home: &NodeId| vec![*home, nodes[(busy + usize::from(nodes[busy] == *home)) % 9]];
+            let copies = settled(nodes.iter().map(piled).collect(), followers, &nodes);
+            for node in &nodes {
+                let held = copies.iter().filter(|it| it[1..].contains(node));
+                assert_eq!(held.count(), followers, "{copies:?}");
+            }
+            for nodes in &copies {
+                let zones: std::collections::BTreeSet<_> =
+                    nodes.iter().copied().map(zone).collect();
+                assert_eq!(zones.len(), followers + 1, "{copies:?}");
+            }
+            assert_eq!(
+                settled(copies.clone(), followers, &nodes[1..]),
+                copies,
+                "a restart moves nothing"
+            );
+        }
+    }
+
+    #[test]
+    fn a_new_node_takes_one_replica() {
+        let nodes = [1, 2, 3, 4].map(id);
+        let before = settled(
+            nodes[..3].iter().map(|home| vec![*home]).collect(),
+            1,
+            &nodes[..3],
+        );
+        let after = settled([before.clone(), vec![vec![nodes[3]]]].concat(), 1, &nodes);
+        assert_eq!(
+            before
+                .iter()
+                .zip(&after)
+                .filter(|(old, new)| old != new)
+                .count(),
+            1
+        );
+    }
+}
