@@ -102,6 +102,8 @@ pub enum Origin {
     Forwarded {
         /// Sessions on this node that get the message: all, or none if the node only replaces a retained message.
         recipients: Recipients,
+        /// Whether the other node has retained the message. A limit can prevent this although the RETAIN flag is set.
+        is_retained: bool,
     },
     /// Another node, which had queued the message for sessions on this node.
     Node {
@@ -129,7 +131,7 @@ impl Origin {
     #[inline]
     pub(crate) fn recipients(self) -> Recipients {
         match self {
-            Origin::Node { recipients, .. } | Origin::Forwarded { recipients } => recipients,
+            Origin::Node { recipients, .. } | Origin::Forwarded { recipients, .. } => recipients,
             Origin::Untracked | Origin::Received { .. } | Origin::Will(_) => Recipients::All,
         }
     }

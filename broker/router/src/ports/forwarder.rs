@@ -14,8 +14,14 @@ pub trait Forwarder: Send {
 
     /// Queues a message for each node that gets it now according to the plan, and a retained message for all other
     /// nodes that are up, with its [stamp](dunlin_session::Message::stamp), which tells which retained message of a
-    /// topic is newer. [`Forwarder::flush`] sends the queued messages.
-    fn send(&mut self, message: &MessageParts<'_>, stamp: u64, plan: &RemotePlan) -> Forwarded;
+    /// topic is newer. Without a `stamp`, no node retains the message, whatever its RETAIN flag is. [`Forwarder::flush`]
+    /// sends the queued messages.
+    fn send(
+        &mut self,
+        message: &MessageParts<'_>,
+        stamp: Option<u64>,
+        plan: &RemotePlan,
+    ) -> Forwarded;
 
     /// Replaces or clears the retained message of a topic on all other nodes, without delivering it to subscribers.
     fn replace_retained(&mut self, message: &MessageParts<'_>, stamp: u64);

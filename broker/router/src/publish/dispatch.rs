@@ -122,16 +122,9 @@ impl Dispatch {
             fan_out,
             ..
         } = self;
-        let (topic, mut parts) = (publication.topic, publication.parts());
+        let (topic, parts) = (publication.topic, publication.parts());
         let origin = publication.origin;
-        let mut plan = Plan::new(
-            router,
-            cache,
-            topic,
-            &mut parts,
-            origin,
-            fan_out.is_for_peers,
-        );
+        let mut plan = Plan::new(router, cache, topic, &parts, origin, fan_out.is_for_peers);
         fan_out.plan_remote(&mut plan, origin, true);
         RoutingPlan::new(&plan, origin, router)
     }
@@ -173,14 +166,14 @@ impl Dispatch {
             router,
             cache,
             publication.topic,
-            &mut parts,
+            &parts,
             publication.origin,
             fan_out.is_for_peers,
         );
         fan_out.plan_remote(&mut plan, publication.origin, false);
-        fan_out.refuse_retained(router, &plan);
         let obstacle = fan_out.find_obstacle(router, &plan, publication.origin, sender.waits_at);
         if !plan.needs_message() && !matches!(obstacle, Some(Obstacle::Queue(_))) {
+            fan_out.refuse_retained(router, &plan);
             return Ok(fan_out.execute_remotely(router, &plan, publication.origin));
         }
         let message = match sender.large_packet {
@@ -194,6 +187,7 @@ impl Dispatch {
         if let Some(obstacle) = obstacle {
             return Err(Delayed { message, obstacle });
         }
+        fan_out.refuse_retained(router, &plan);
         Ok(fan_out.execute(router, &message, plan, publication.origin))
     }
 
@@ -217,8 +211,8 @@ impl Dispatch {
             ..
         } = self;
         // The recipients of bursts are ordinary clients, for which nothing is stored, so a burst needs no provenance.
-        let mut parts = first.parts();
-        let mut plan = Plan::new(router, cache, first.topic, &mut parts, first.origin, false);
+        let parts = first.parts();
+        let mut plan = Plan::new(router, cache, first.topic, &parts, first.origin, false);
         fan_out.plan_remote(&mut plan, first.origin, true);
         let is_possible = burst::is_possible(router, &plan)
             && fan_out
@@ -342,25 +336,14 @@ impl Dispatch {
             fan_out,
             ..
         } = self;
-        let mut parts = message.parts();
-        let mut plan = Plan::new(
-            router,
-            cache,
-            topic,
-            &mut parts,
-            origin,
-            fan_out.is_for_peers,
-        );
+        let parts = message.parts();
+        let mut plan = Plan::new(router, cache, topic, &parts, origin, fan_out.is_for_peers);
         fan_out.plan_remote(&mut plan, origin, false);
         if let Some(obstacle) = find_obstacle(fan_out, router, &plan) {
             return Err(obstacle);
         }
         fan_out.refuse_retained(router, &plan);
-        if plan.message.retain == message.retain() {
-            return Ok(fan_out.execute(router, message, plan, origin));
-        }
-        let not_retained = Message::new(*plan.message, &mut Vec::new());
-        Ok(fan_out.execute(router, &not_retained, plan, origin))
+        Ok(fan_out.execute(router, message, plan, origin))
     }
 
     /// Delivers a message from another node to one member of the shared subscription `$share/name/filter`. Returns

@@ -153,7 +153,7 @@ impl FanOut {
         if let Some(remote) = &plan.remote
             && !matches!(origin, Origin::Node { .. })
         {
-            self.send_to_nodes(router, plan.message, remote, message, published);
+            self.send_to_nodes(router, plan, remote, message, published);
         }
         if published.matched == 0 && published.is_complete() {
             self.outbox.counters.add(Counter::PublishesUnrouted, 1);
@@ -164,7 +164,7 @@ impl FanOut {
     fn send_to_nodes(
         &mut self,
         router: &Router,
-        parts: &MessageParts<'_>,
+        plan: &Plan<'_>,
         remote: &RemotePlan,
         message: Option<&Message>,
         published: &mut Published,
@@ -172,11 +172,12 @@ impl FanOut {
         let Some(forwarder) = &mut self.forwarder else {
             return;
         };
-        let forwarded = forwarder.send(parts, message.map_or(0, Message::stamp), remote);
+        let retained = message.filter(|_| plan.retained.is_change());
+        let forwarded = forwarder.send(plan.message, retained.map(Message::stamp), remote);
         published.matched += forwarded.matched;
         published.full += forwarded.full;
         if !forwarded.offline.is_empty() {
-            let copy = || Message::new(*parts, &mut Vec::new());
+            let copy = || Message::new(*plan.message, &mut Vec::new());
             let message = message.cloned().unwrap_or_else(copy);
             self.queue_for_failed_nodes(router, &message, &forwarded.offline, published);
         }

@@ -27,7 +27,7 @@ use crate::subscriptions::target::Target;
 /// whenever they are needed, so that a plan costs nothing on the path of most messages.
 pub(crate) struct Plan<'m> {
     pub topic: TopicName<'m>,
-    /// The message. Its RETAIN flag is cleared if a limit prevents the message from being retained.
+    /// The message. It keeps its RETAIN flag even if it isn't retained [MQTT-3.3.1-13].
     pub message: &'m MessageParts<'m>,
     pub matches: &'m Matches<Target>,
     pub retained: RetainedPlan,
@@ -76,23 +76,22 @@ pub(crate) enum LocalDelivery<'m> {
 }
 
 impl<'m> Plan<'m> {
-    /// Decides what happens to a message on this node. Has no effect, except that it clears the RETAIN flag of a
-    /// message that a limit prevents from being retained.
+    /// Decides what happens to a message on this node. Has no effect.
     #[inline(always)]
     pub fn new(
         router: &Router,
         cache: &'m mut MatchCache<Target>,
         topic: TopicName<'m>,
-        message: &'m mut MessageParts<'_>,
+        message: &'m MessageParts<'m>,
         origin: Origin,
         is_from_peer: bool,
     ) -> Self {
         let is_from_node = is_from_peer || origin.is_node();
-        let mut retained = RetainedPlan::Unchanged;
-        if message.retain {
-            retained = plan_retained(router, message, origin, is_from_node);
-            message.retain = !matches!(retained, RetainedPlan::Refused(_));
-        }
+        let retained = if message.retain {
+            plan_retained(router, message, origin, is_from_node)
+        } else {
+            RetainedPlan::Unchanged
+        };
         let matches = router.subscriptions.index.lookup(topic, cache);
         Plan {
             retained,
@@ -148,7 +147,7 @@ impl<'m> Plan<'m> {
             is_preview,
         });
         // Every other node gets a retained message, with or without subscribers.
-        self.remote = Some(remote).filter(|remote| !remote.is_empty() || self.message.retain);
+        self.remote = Some(remote).filter(|remote| !remote.is_empty() || self.retained.is_change());
     }
 
     /// Decides which other node gets the message for a shared subscription, because no member on this node has accepted
@@ -185,10 +184,10 @@ impl<'m> Plan<'m> {
     /// changes.
     #[inline(always)]
     pub fn must_wait_for(&self, store: &StoreLog, origin: Origin) -> bool {
-        let message = self.message;
-        (message.qos != Qos::AtMostOnce || message.retain)
+        let (message, is_retained) = (self.message, self.retained.is_change());
+        (message.qos != Qos::AtMostOnce || is_retained)
             && store.is_busy()
-            && (message.retain && !is_own(message) || origin.is_tracked() || self.is_for_stored())
+            && (is_retained && !is_own(message) || origin.is_tracked() || self.is_for_stored())
     }
 
     /// Returns whether any of the matching subscribers has a session that is stored on disk. Assumes so if not
@@ -332,8 +331,8 @@ impl<'m> Plan<'m> {
     }
 }
 
-/// Decides about the retained message of a topic. Messages from other nodes are always retained, because they were
-/// already accepted there. If another node had queued the message, it has sent the retained message separately.
+/// Decides about the retained message of a topic. The limits don't apply to messages from other nodes, because the
+/// publisher's node has decided. If another node had queued the message, it has sent the retained message separately.
 #[cold]
 fn plan_retained(
     router: &Router,
@@ -341,7 +340,11 @@ fn plan_retained(
     origin: Origin,
     is_from_node: bool,
 ) -> RetainedPlan {
-    if matches!(origin, Origin::Node { .. }) {
+    if let Origin::Node { .. }
+    | Origin::Forwarded {
+        is_retained: false, ..
+    } = origin
+    {
         return RetainedPlan::Unchanged;
     }
     if !is_from_node && let Err(limit) = router.check_retained(message) {

@@ -297,3 +297,32 @@ fn each_node_reports_the_size_of_the_cluster() {
     assert!(nodes[2].wait().success());
     expect(b"2");
 }
+
+#[test]
+fn mqtt_3_3_1_13_a_message_that_is_not_retained_keeps_its_flag_on_all_nodes() {
+    let nodes = three_nodes_with("limits.retained_messages = 1\n");
+    let mut publisher = nodes[0].client("publisher");
+    publisher.publish_retained("t/kept", b"1", Qos::AtLeastOnce);
+    let as_published = SubscriptionOptions {
+        retain_as_published: true,
+        ..SubscriptionOptions::default()
+    };
+    let subscriptions = [
+        (0, "t/refused"),
+        (1, "t/refused"),
+        (2, "$share/g/t/refused"),
+    ];
+    let subscribers = subscriptions.map(|(at, filter)| {
+        let mut client = nodes[at].client(&format!("subscriber {at}"));
+        client.subscribe_all(&[(filter, as_published)], Properties::EMPTY);
+        client
+    });
+    publisher.publish_retained("t/refused", b"2", Qos::AtMostOnce);
+    for (node, mut subscriber) in nodes.iter().zip(subscribers) {
+        let frame = subscriber.receive();
+        let publish = frame.publish();
+        assert_eq!((publish.topic, publish.retain), ("t/refused", true));
+        assert_eq!(node.metric("retained_messages"), 1);
+    }
+    assert_eq!(nodes[0].metric("retained_refused_total"), 1);
+}

@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 use super::golden::{expect_numbers, golden};
 use crate::frames::messages::{
     BatchHeader, Envelope, MessageFrame, encode_busy, encode_confirmed, encode_pause, put_message,
-    read_message, read_message_frame,
+    put_message_before_version_4, read_message, read_message_frame,
 };
 use crate::serving::queues::connect_servers;
 
@@ -20,7 +20,7 @@ const NOW: WallTime = WallTime(1_000);
 /// Returns messages with all kinds of additional data, each with its expected encoding: flags,
 /// publisher, stamp, number of nodes tried for a shared subscription, shared subscription,
 /// milliseconds until expiry, provenance, topic, properties, payload.
-fn messages() -> [(MessageParts<'static>, Envelope<'static>, &'static str); 5] {
+fn messages() -> [(MessageParts<'static>, Envelope<'static>, &'static str); 6] {
     let plain = MessageParts {
         publisher: SessionId::new(0, 3),
         qos: Qos::AtMostOnce,
@@ -54,15 +54,20 @@ fn messages() -> [(MessageParts<'static>, Envelope<'static>, &'static str); 5] {
             none,
             "20 03 'abc' 't/1' 00 'on'",
         ),
+        // Only from version 4.
+        (retained, none, "89 03 ac 02 't/1' 02 01 01 'on'"),
         (
             retained,
-            Envelope { stamp: 300, ..none },
+            Envelope {
+                stamp: Some(300),
+                ..none
+            },
             "0d 03 ac 02 ac 02 't/1' 02 01 01 'on'",
         ),
         (
             retained,
             Envelope {
-                stamp: 300,
+                stamp: Some(300),
                 recipients: Recipients::RetainedOnly,
                 ..none
             },
@@ -97,6 +102,28 @@ fn messages_between_nodes_have_fixed_bytes() {
         };
         assert_eq!(format!("{read:?}"), format!("{expected:?}"));
         assert_eq!(its, envelope);
+    }
+}
+
+#[test]
+fn older_nodes_get_the_retain_flag_only_if_it_has_no_wrong_effect() {
+    let (plain, none, _) = messages()[0];
+    let message = MessageParts {
+        retain: true,
+        ..plain
+    };
+    let (stamp, shared) = (Some(7), Some(("$share/g/t", 2)));
+    for (envelope, written) in [
+        (none, "00 03 't/1' 00 'on'"),
+        (Envelope { stamp, ..none }, "04 03 07 't/1' 00 'on'"),
+        (
+            Envelope { shared, ..none },
+            "14 03 00 02 '$share/g/t' 't/1' 00 'on'",
+        ),
+    ] {
+        let mut bytes = Vec::new();
+        put_message_before_version_4(&message, envelope, NOW, &mut bytes);
+        assert_eq!(bytes, golden(written), "{envelope:?}");
     }
 }
 

@@ -35,6 +35,8 @@ const SHARED: u8 = 16;
 /// Since cluster version 4.
 const HAS_PROVENANCE: u8 = 32;
 const RETAINED_ONLY: u8 = 64;
+/// RETAIN flag of a message that the receiver must not retain. Since cluster version 4.
+const RETAIN_FLAG_ONLY: u8 = 128;
 
 /// Store number in the session IDs of publishers on other nodes, so that these IDs match no session
 /// on this node.
@@ -141,9 +143,9 @@ pub(crate) fn read_message_frame(frame: &[u8]) -> Result<MessageFrame<'_>, Decod
 /// Additional data sent with a message to another node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Envelope<'f> {
-    /// Stamp that orders the retained messages of a topic, so that the newest one wins. 0 for other
-    /// messages.
-    pub stamp: u64,
+    /// Stamp that orders the retained messages of a topic, so that the newest one wins. `None` if the
+    /// message is not retained, which a limit can cause although its RETAIN flag is set.
+    pub stamp: Option<u64>,
     /// Shared subscription of which one member gets the message, and the number of nodes tried
     /// before that had no available member.
     pub shared: Option<(&'f str, u8)>,
@@ -153,7 +155,7 @@ pub(crate) struct Envelope<'f> {
 
 /// Appends a message to a batch for another node. The batch contains the remaining time until
 /// expiry instead of the absolute time, because the nodes' clocks differ. Before cluster version 4,
-/// the message must have no provenance.
+/// the message must have no provenance, and a stamp if its RETAIN flag is set.
 pub(crate) fn put_message(
     message: &MessageParts<'_>,
     envelope: Envelope<'_>,
@@ -162,16 +164,15 @@ pub(crate) fn put_message(
 ) {
     let expiry = message.expires.map(|at| (at - now).as_millis() as u64);
     let flags = message.qos as u8
-        | (u8::from(message.retain) * RETAIN)
+        | (u8::from(envelope.stamp.is_some()) * RETAIN)
+        | (u8::from(message.retain && envelope.stamp.is_none()) * RETAIN_FLAG_ONLY)
         | (u8::from(envelope.shared.is_some()) * SHARED)
         | (u8::from(envelope.recipients == Recipients::RetainedOnly) * RETAINED_ONLY)
         | (u8::from(!message.provenance.is_empty()) * HAS_PROVENANCE)
         | (u8::from(expiry.is_some()) * HAS_EXPIRY);
     out.push(flags);
     message.publisher.get().put(out);
-    if message.retain {
-        envelope.stamp.put(out);
-    }
+    envelope.stamp.iter().for_each(|stamp| stamp.put(out));
     if let Some((subscription, tries)) = envelope.shared {
         tries.put(out);
         put_bytes(subscription.as_bytes(), out);
@@ -183,6 +184,24 @@ pub(crate) fn put_message(
     put_bytes(message.topic.as_bytes(), out);
     put_bytes(message.forwarded, out);
     put_bytes(message.payload, out);
+}
+
+/// Appends a message like [`put_message`], without what nodes before cluster version 4 cannot read.
+pub(crate) fn put_message_before_version_4(
+    message: &MessageParts<'_>,
+    mut envelope: Envelope<'_>,
+    now: WallTime,
+    out: &mut Vec<u8>,
+) {
+    // These nodes retain every message with the RETAIN flag, except those for a shared subscription.
+    if message.retain && envelope.shared.is_some() {
+        envelope.stamp = Some(0);
+    }
+    let message = MessageParts {
+        retain: envelope.stamp.is_some(),
+        ..without_provenance(message)
+    };
+    put_message(&message, envelope, now, out);
 }
 
 /// Returns a message as nodes can read it that don't know its provenance.
@@ -202,8 +221,8 @@ pub(crate) fn read_message<'f>(
     let publisher = SessionId::from_u64(input.read()?);
     let publisher = SessionId::new(REMOTE_STORE, publisher.number());
     let stamp = match flags & RETAIN {
-        0 => 0,
-        _ => input.read()?,
+        0 => None,
+        _ => Some(input.read()?),
     };
     let shared = match flags & SHARED {
         0 => None,
@@ -226,7 +245,7 @@ pub(crate) fn read_message<'f>(
     let message = MessageParts {
         publisher,
         qos: Qos::from_u8(flags & 3).ok_or(DecodeError("invalid QoS"))?,
-        retain: flags & RETAIN != 0,
+        retain: flags & (RETAIN | RETAIN_FLAG_ONLY) != 0,
         expires,
         topic: input.text()?,
         forwarded: input.bytes()?,

@@ -13,7 +13,7 @@ use dunlin_router::ports::{
 use dunlin_session::{MessageParts, SessionId};
 use dunlin_topic::{CacheLimits, MatchCache};
 
-use crate::frames::messages::{BatchHeader, Envelope, put_message, without_provenance};
+use crate::frames::messages::{BatchHeader, Envelope, put_message, put_message_before_version_4};
 use crate::messages::groups::RemoteGroup;
 use crate::messages::link::{DeliveryClass, LaneKey, Link};
 use crate::messages::planning::{self, offline_destination};
@@ -68,7 +68,7 @@ impl Forwarder {
             Qos::AtLeastOnce if envelope.recipients == Recipients::RetainedOnly => {
                 DeliveryClass::Awaited
             }
-            Qos::AtLeastOnce if message.retain => DeliveryClass::Retained,
+            Qos::AtLeastOnce if envelope.stamp.is_some() => DeliveryClass::Retained,
             // Nothing is queued for subscribers with QoS 0, so this message is sent directly while
             // others are being queued.
             Qos::AtLeastOnce if qos == Qos::AtMostOnce && link.is_queueing(self.thread) => {
@@ -79,7 +79,7 @@ impl Forwarder {
             Qos::AtMostOnce => DeliveryClass::AtMostOnce,
         };
         let acks = match qos {
-            Qos::AtMostOnce if message.retain => Some(&self.retained_acks),
+            Qos::AtMostOnce if envelope.stamp.is_some() => Some(&self.retained_acks),
             Qos::AtMostOnce => None,
             _ => Some(&*self.acks.get_or_insert_default()),
         };
@@ -91,7 +91,7 @@ impl Forwarder {
             if self.routing.is_version_4() {
                 put_message(message, envelope, now, out);
             } else {
-                put_message(&without_provenance(message), envelope, now, out);
+                put_message_before_version_4(message, envelope, now, out);
             }
         };
         let key = LaneKey {
@@ -99,12 +99,12 @@ impl Forwarder {
             payload_bytes: message.payload.len(),
         };
         let is_accepted = link.add(header, class, Some(key), acks, put);
-        if !is_accepted && message.retain && envelope.shared.is_none() {
+        if !is_accepted && let Some(stamp) = envelope.stamp {
             match envelope.recipients {
                 // Subscribers on the node get a QoS 1 message later from the queue, but the node's
                 // retained message must be updated now.
                 Recipients::All if link.is_up() => {
-                    self.send_retained(link, message, envelope.stamp, Recipients::RetainedOnly);
+                    self.send_retained(link, message, stamp, Recipients::RetainedOnly);
                 }
                 _ => link.mark_retained_missed(),
             }
@@ -130,7 +130,7 @@ impl Forwarder {
         recipients: Recipients,
     ) {
         let envelope = Envelope {
-            stamp,
+            stamp: Some(stamp),
             recipients,
             ..Envelope::default()
         };
@@ -217,11 +217,16 @@ impl ports::Forwarder for Forwarder {
         planning::plan(&self.routing, &mut self.cache, self.thread, &request)
     }
 
-    fn send(&mut self, message: &MessageParts<'_>, stamp: u64, plan: &RemotePlan) -> Forwarded {
+    fn send(
+        &mut self,
+        message: &MessageParts<'_>,
+        stamp: Option<u64>,
+        plan: &RemotePlan,
+    ) -> Forwarded {
         let mut forwarded = Forwarded::default();
         let routing = self.routing.clone();
         let links = routing.links.load();
-        if message.retain {
+        if let Some(stamp) = stamp {
             // Every node keeps retained messages, with or without subscribers.
             for link in links.values().filter(|link| link.is_up()) {
                 let mut stores = plan.stores.iter().filter(|store| store.node == link.node.0);
@@ -238,7 +243,7 @@ impl ports::Forwarder for Forwarder {
         for store in &plan.stores {
             // A retained message keeps the publisher's QoS, even if all subscribers have a lower one.
             let qos = match store.clean.max(store.persistent) {
-                Some(highest) if !message.retain => highest,
+                Some(highest) if stamp.is_none() => highest,
                 _ => message.qos,
             };
             let link = match store.action {

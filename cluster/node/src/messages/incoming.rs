@@ -163,8 +163,10 @@ impl Incoming {
                     && lane.publishers.add_message(message.publisher);
                 let mut published = match envelope.shared {
                     None => {
-                        let recipients = envelope.recipients;
-                        let origin = Origin::Forwarded { recipients };
+                        let origin = Origin::Forwarded {
+                            recipients: envelope.recipients,
+                            is_retained: envelope.stamp.is_some(),
+                        };
                         state.publish(message, envelope.stamp, origin)?
                     }
                     Some((subscription, tries)) => {
@@ -293,12 +295,12 @@ impl DeliveryState {
     fn publish(
         &mut self,
         message: MessageParts<'_>,
-        stamp: u64,
+        stamp: Option<u64>,
         origin: Origin,
     ) -> Result<Published, DecodeError> {
         let topic = TopicName::new_bounded(message.topic, usize::MAX);
         let topic = topic.map_err(|_| DecodeError("invalid topic"))?;
-        let message_copy = if message.retain {
+        let message_copy = if let Some(stamp) = stamp {
             let message_copy = Message::new(message, &mut self.scratch);
             message_copy.set_stamp(stamp);
             message_copy
@@ -307,7 +309,7 @@ impl DeliveryState {
                 topic,
                 publisher: message.publisher,
                 qos: message.qos,
-                retain: false,
+                retain: message.retain,
                 expires: message.expires,
                 forwarded: message.forwarded,
                 provenance: message.provenance,

@@ -70,7 +70,7 @@ impl Rerouter {
         let now = self.dispatch.router().now().wall;
         while !messages.is_empty() {
             let (message, envelope) = read_message(&mut messages, now)?;
-            if message.retain && envelope.shared.is_none() {
+            if envelope.stamp.is_some() && envelope.shared.is_none() {
                 let envelope = Envelope {
                     recipients: Recipients::RetainedOnly,
                     ..envelope

@@ -244,7 +244,7 @@ impl RetainedSync {
 
     fn put(&self, message: &Message, out: &mut Vec<u8>) {
         let envelope = Envelope {
-            stamp: message.stamp(),
+            stamp: Some(message.stamp()),
             ..Envelope::default()
         };
         let mut parts = message.parts();
@@ -261,7 +261,7 @@ impl RetainedSync {
         while !input.is_empty() {
             let (parts, envelope) = read_message(&mut input, now)?;
             let message = Message::new(parts, &mut scratch);
-            message.set_stamp(envelope.stamp);
+            message.set_stamp(envelope.stamp.unwrap_or_default());
             messages.push(message);
         }
         Ok(messages)

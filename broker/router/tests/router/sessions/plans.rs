@@ -136,7 +136,7 @@ impl Forwarder for OtherNodes {
         plan
     }
 
-    fn send(&mut self, _: &MessageParts<'_>, _: u64, plan: &RemotePlan) -> Forwarded {
+    fn send(&mut self, _: &MessageParts<'_>, _: Option<u64>, plan: &RemotePlan) -> Forwarded {
         self.sent.lock().push(plan.clone());
         Forwarded::default()
     }

@@ -123,3 +123,36 @@ async fn mqtt_3_8_3_3_a_client_gets_no_retained_message_of_its_earlier_session()
     let session = broker.attach("a", false).await.unwrap().session;
     assert_eq!(retained_for(&broker, &session, options).await, 1);
 }
+
+#[tokio::test]
+async fn mqtt_3_3_1_13_a_message_that_is_not_retained_keeps_its_flag() {
+    let mut settings = Settings::default();
+    settings.retained.messages = 1;
+    let broker = Broker::new(settings);
+    broker.publish_as(&broker.dispatch, "kept", b"1", true);
+    let session = broker.attach("a", false).await.unwrap().session;
+    let options = SubscriptionOptions {
+        retain_as_published: true,
+        ..SubscriptionOptions::default()
+    };
+    assert_eq!(retained_for(&broker, &session, options).await, 0);
+    let from_node = Origin::Forwarded {
+        recipients: Recipients::All,
+        is_retained: false,
+    };
+    let mut dispatch = broker.dispatch.borrow_mut();
+    for origin in [Origin::Untracked, from_node] {
+        let publication = Publication {
+            qos: Qos::AtMostOnce,
+            retain: true,
+            origin,
+            ..publication("r/1", b"2")
+        };
+        let will = Message::new(publication.parts(), &mut Vec::new());
+        assert!(!dispatch.publish(publication).unwrap().is_retained);
+        assert!(!dispatch.publish_message(&will, origin).is_retained);
+    }
+    let mut batch = VecDeque::new();
+    session.take(usize::MAX, usize::MAX, &mut batch, Waker::noop());
+    assert!(batch.iter().map(|delivery| delivery.retain).eq([true; 4]));
+}

@@ -183,7 +183,15 @@ async fn another_node_chooses_the_recipients_of_its_messages() {
         RoutingPlan::default()
     );
 
-    let forwarded = |recipients| plan(Qos::AtLeastOnce, Origin::Forwarded { recipients });
+    let forwarded = |recipients| {
+        plan(
+            Qos::AtLeastOnce,
+            Origin::Forwarded {
+                recipients,
+                is_retained: true,
+            },
+        )
+    };
     let retained = |plan| RoutingPlan {
         retained: RetainedPlan::Replaced,
         ..plan
