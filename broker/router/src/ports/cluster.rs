@@ -11,6 +11,7 @@ use dunlin_topic::SubscriptionBuf;
 
 use super::acks::PendingAcks;
 use super::forwarder::Forwarder;
+use super::remote_plan::OfflineDestination;
 
 /// Future that runs a worker's connections to other nodes, and completes when this node has closed its links.
 pub type WorkerLinks = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -42,8 +43,8 @@ pub trait Cluster: Send + Sync + 'static {
     /// Reports that a session publishes no more messages, also if the client has a new session on this node.
     fn publisher_ended(&self, client_id: &Arc<str>, publisher: SessionId, is_persistent: bool);
 
-    /// Reports that a message was added to this node's queue for another node's session store.
-    fn message_queued(&self, store_id: u16, publisher: SessionId);
+    /// Reports that a message has got its place in this node's queue for another node's session store.
+    fn message_queued(&self, destination: OfflineDestination, publisher: SessionId);
 
     /// Announces a connected client, and its will if the session isn't stored: if this node fails, another node
     /// publishes this will, if the rules still permit it to the encoded `identity`.

@@ -161,6 +161,9 @@ impl Dispatch {
         let mut parts = publication.parts();
         if !publication.origin.is_node() {
             parts.provenance = acceptor.accept(sender.client_id, sender.user_name);
+        } else if let Origin::Node { .. } = publication.origin {
+            // Earlier messages, which the other node has sent directly, may still be in mailboxes.
+            router.queues.deliver_from(router.settings().workers);
         }
         let mut plan = Plan::new(
             router,
@@ -278,6 +281,8 @@ impl Dispatch {
         let mut published = Published::default();
         self.fan_out
             .queue_for_failed_nodes(&self.router, message, &[offline], &mut published);
+        // Other threads may add newer messages to the queue next.
+        self.router.queues.deliver_from(self.fan_out.outbox.thread);
         published.commit
     }
 

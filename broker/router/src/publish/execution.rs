@@ -149,10 +149,11 @@ impl FanOut {
         origin: Origin,
         published: &mut Published,
     ) {
-        // A message that another node had queued is only queued again, never sent directly.
-        if let Some(remote) = &plan.remote
-            && !matches!(origin, Origin::Node { .. })
-        {
+        if let Origin::Node { .. } = origin {
+            // A message that another node had queued is only queued again, never sent directly. It must leave the
+            // mailboxes before it is acknowledged, because that node's next messages may arrive on another thread.
+            router.queues.deliver_from(self.outbox.thread);
+        } else if let Some(remote) = &plan.remote {
             self.send_to_nodes(router, plan, remote, message, published);
         }
         if published.matched == 0 && published.is_complete() {

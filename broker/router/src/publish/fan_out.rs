@@ -146,7 +146,7 @@ impl FanOut {
             let full_before = published.full;
             self.queue(router, &queue, message, delivery, is_from_node, published);
             if let Some(cluster) = router.cluster().filter(|_| published.full == full_before) {
-                cluster.message_queued(destination.store_id, message.publisher());
+                cluster.message_queued(destination, message.publisher());
             }
         }
     }

@@ -89,7 +89,8 @@ impl Session {
         let has_queued = || {
             let inbox = self.inbox.lock();
             let mut queue = inbox.queue.iter();
-            queue.any(|delivery| delivery.qos == Qos::AtLeastOnce)
+            // The QoS of deliveries that have only reserved their space is unknown.
+            inbox.reserved > 0 || queue.any(|delivery| delivery.qos == Qos::AtLeastOnce)
         };
         let has_acknowledged = |details: ConnectionDetails| details.inflight_qos_1 == 0;
         // The queue is checked twice, because a message may be between queue and connection during the first check.

@@ -76,10 +76,8 @@ fn play(mut nodes: [Daemon; 3], fault: Fault) {
         rounds.len(),
         Figures(&rounds)
     );
-    // The order of messages is not checked here, because of the known bug in broker/docs/concepts/guarantees.md.
-    // The cluster simulator checks it, but without failover instances.
-    let broken = (sum.lost, sum.duplicated, sum.closed);
-    assert_eq!(broken, (0, 0, 0), "{sum:?}");
+    let broken = (sum.lost, sum.duplicated, sum.out_of_order, sum.closed);
+    assert_eq!(broken, (0, 0, 0, 0), "{sum:?}");
     // Other nodes must not wait for [`LEASE`], after which the node counts as failed, before they acknowledge messages.
     assert!(rounds.iter().all(|it| it.slowest_acknowledgement < LEASE));
 }

@@ -263,7 +263,10 @@ impl ports::Forwarder for Forwarder {
             // message is queued.
             let is_up = link.is_some_and(|link| link.is_up());
             match offline_destination(store, is_up) {
-                Some(destination) => forwarded.offline.push(destination),
+                Some(destination) => {
+                    link.inspect(|link| link.wait_for_switch());
+                    forwarded.offline.push(destination);
+                }
                 None => {
                     forwarded.matched += 1;
                     forwarded.full += usize::from(qos != Qos::AtMostOnce);

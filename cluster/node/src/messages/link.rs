@@ -9,6 +9,9 @@
 //!     ▲                                                  │
 //!     └── no QoS 1 queued ─ Draining ◀── queue is short ─┘
 //! ```
+//!
+//! The threads that publish decide about their messages while other threads change the mode. Decision 071 explains how
+//! the order is kept.
 
 #[cfg(test)]
 mod tests;
@@ -68,6 +71,10 @@ pub(crate) struct Link {
     has_missed_retained: AtomicBool,
     /// [`LinkMode`] as a number.
     mode: AtomicU8,
+    /// Held while the mode changes, which includes moving unconfirmed messages to the queue. Locked before any lane.
+    switching: Mutex<()>,
+    /// Number of QoS 1 messages that were added to the queue for the node.
+    queued_count: AtomicU64,
     /// Two lanes (ordered sequences of messages) for each sending thread: one for
     /// [`DeliveryClass::Queued`] and [`DeliveryClass::Retained`], and one for other messages.
     lanes: Vec<Mutex<SplitLane>>,
@@ -88,6 +95,8 @@ impl Link {
             process: AtomicU64::new(0),
             has_missed_retained: AtomicBool::new(false),
             mode: AtomicU8::new(LinkMode::Direct as u8),
+            switching: Mutex::default(),
+            queued_count: AtomicU64::new(0),
             lanes: (0..2 * threads).map(|_| Mutex::default()).collect(),
         }
     }
@@ -277,7 +286,7 @@ impl Link {
 /// Switching between direct and queued delivery to the node.
 impl Link {
     pub fn mode(&self) -> LinkMode {
-        match self.mode.load(Ordering::Relaxed) {
+        match self.mode.load(Ordering::SeqCst) {
             mode if mode == LinkMode::Queued as u8 => LinkMode::Queued,
             mode if mode == LinkMode::Draining as u8 => LinkMode::Draining,
             _ => LinkMode::Direct,
@@ -285,7 +294,7 @@ impl Link {
     }
 
     fn set_mode(&self, mode: LinkMode) {
-        self.mode.store(mode as u8, Ordering::Relaxed);
+        self.mode.store(mode as u8, Ordering::SeqCst);
     }
 
     /// Returns whether QoS 1 messages of this thread must be queued instead of sent to the node.
@@ -297,6 +306,12 @@ impl Link {
             mode if thread == PEER_THREAD => mode == LinkMode::Queued,
             _ => self.lanes[2 * usize::from(thread)].lock().mode() == LinkMode::Queued,
         }
+    }
+
+    /// Waits until earlier messages have been moved to the queue for the node, if another thread is moving them. Call it
+    /// before a QoS 1 message is added to the queue.
+    pub fn wait_for_switch(&self) {
+        drop(self.switching.lock());
     }
 
     /// Returns whether the node is up and its messages are not queued.
@@ -314,7 +329,12 @@ impl Link {
     /// Starts queueing QoS 1 messages for the node. Passes their unconfirmed batches to `keep`.
     /// Returns two lists of publishers: those that wait until the messages are queued, and those
     /// that wait until the node itself has them.
-    pub fn start_queueing(&self, mut keep: impl FnMut(&[u8])) -> (AckWaiters, AckWaiters) {
+    pub fn start_queueing(&self, keep: impl FnMut(&[u8])) -> (AckWaiters, AckWaiters) {
+        let _switching = self.switching.lock();
+        self.switch_to_queued(keep)
+    }
+
+    fn switch_to_queued(&self, mut keep: impl FnMut(&[u8])) -> (AckWaiters, AckWaiters) {
         self.set_mode(LinkMode::Queued);
         let (mut waiters, mut node_waiters) = Default::default();
         for lane in self.lanes.iter().step_by(2) {
@@ -331,9 +351,10 @@ impl Link {
     /// Handles that the node was marked as down, which ends all its clean sessions. Passes
     /// unconfirmed batches to `keep`, and returns the publishers that wait for their confirmation.
     pub fn set_down(&self, mut keep: impl FnMut(&[u8])) -> AckWaiters {
+        let _switching = self.switching.lock();
         self.epoch.store(0, Ordering::Relaxed);
         self.has_missed_retained.store(false, Ordering::Relaxed);
-        let (mut waiters, mut node_waiters) = self.start_queueing(&mut keep);
+        let (mut waiters, mut node_waiters) = self.switch_to_queued(&mut keep);
         for lane in self.lanes.iter().skip(1).step_by(2) {
             let mut lane = lane.lock();
             self.flush_lane(&mut lane);
@@ -369,15 +390,46 @@ impl Link {
 
     /// Holds back new QoS 1 messages until the node has received those in its queue.
     pub fn start_draining(&self) {
+        self.switch_to_draining(LinkMode::Queued);
+    }
+
+    fn switch_to_draining(&self, from: LinkMode) {
+        let _switching = self.switching.lock();
+        if self.mode() != from || !self.is_up() {
+            return;
+        }
         for lane in self.lanes.iter().step_by(2) {
             lane.lock().set_mode(LinkMode::Draining);
         }
         self.set_mode(LinkMode::Draining);
     }
 
-    /// Sends QoS 1 messages directly again after the node has received those in its queue.
-    pub fn finish_draining(&self) {
+    /// Records that a QoS 1 message has got its place in the queue for the node. If the link has returned to direct
+    /// delivery since the message was planned, newer messages are held back again.
+    pub fn message_queued(&self) {
+        self.queued_count.fetch_add(1, Ordering::SeqCst);
+        if self.mode() == LinkMode::Direct {
+            self.switch_to_draining(LinkMode::Direct);
+        }
+    }
+
+    /// Returns the number of calls of [`Link::message_queued`].
+    pub fn queued_count(&self) -> u64 {
+        self.queued_count.load(Ordering::SeqCst)
+    }
+
+    /// Sends QoS 1 messages directly again after the node has received those in its queue. `delivered` is the result of
+    /// [`Link::queued_count`] from before the queue was checked. Does nothing if the check is outdated.
+    pub fn finish_draining(&self, delivered: u64) {
+        let _switching = self.switching.lock();
+        if self.mode() != LinkMode::Draining {
+            return;
+        }
+        // The mode is set before the count is read, so that a concurrent `message_queued` is seen or sees the mode.
         self.set_mode(LinkMode::Direct);
+        if self.queued_count() != delivered {
+            return self.set_mode(LinkMode::Draining);
+        }
         for lane in self.lanes.iter().step_by(2) {
             let mut lane = lane.lock();
             lane.set_mode(LinkMode::Direct);

@@ -63,6 +63,13 @@ impl Links {
         acks
     }
 
+    /// Records that a QoS 1 message has got its place in the queue for a session store, see [`Link::message_queued`].
+    pub fn message_queued(&self, store: u16) {
+        let links = self.load();
+        let links = links.values().filter(|link| link.store.get() == store);
+        links.for_each(|link| link.message_queued());
+    }
+
     pub fn insert(&self, link: Arc<Link>) {
         self.change(|links| drop(links.insert(link.node, link)));
     }

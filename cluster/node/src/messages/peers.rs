@@ -171,8 +171,10 @@ impl Peers {
             Some(next) => {
                 let process = state.member(link.node).map_or(0, |it| it.process);
                 link.set_up(next, process);
+                let queued = link.queued_count();
                 if self.router.node_queue(link.store.get()).is_none() {
-                    link.finish_draining();
+                    link.start_draining();
+                    link.finish_draining(queued);
                 }
                 let sent = link.send_retained_values(self.header(), &values, false);
                 completion.and_after(sent).confirm(waiters);

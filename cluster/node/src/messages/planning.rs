@@ -83,7 +83,10 @@ fn store_action(
     let queued = match request.message.qos {
         Qos::AtMostOnce => None,
         Qos::AtLeastOnce if is_up && !link.is_queueing(thread) => None,
-        Qos::AtLeastOnce => offline_destination(store, is_up),
+        Qos::AtLeastOnce => {
+            link.wait_for_switch();
+            offline_destination(store, is_up)
+        }
         // The message is queued with QoS 2 even if no subscriber has QoS 2, so that the order is
         // kept when subscriptions change.
         Qos::ExactlyOnce => {

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Waker;
 
+use dunlin_codec::Qos;
 use dunlin_meta::Command;
 use dunlin_router::ports::{Barrier, LocalInterest, PendingAcks, RemoteMembers};
-use dunlin_router::{NODE_CLIENT_ID_PREFIX, ports};
+use dunlin_router::{NODE_CLIENT_ID_PREFIX, Recipients, ports};
 use dunlin_session::{SessionId, Will};
 use dunlin_topic::SubscriptionBuf;
 
@@ -53,8 +54,14 @@ impl ports::Cluster for Node {
         }
     }
 
-    fn message_queued(&self, store_id: u16, publisher: SessionId) {
-        self.claims.queued.message_queued(store_id, publisher);
+    fn message_queued(&self, destination: ports::OfflineDestination, publisher: SessionId) {
+        let store = destination.store_id;
+        self.claims.queued.message_queued(store, publisher);
+        // Messages for shared subscriptions have no order, and some are queued for nodes that respond.
+        let is_shared = matches!(destination.recipients, Recipients::GroupMember(_));
+        if destination.qos == Qos::AtLeastOnce && !is_shared {
+            self.routing.links.message_queued(store);
+        }
     }
 
     fn session_ended(&self, client_id: &Arc<str>, is_persistent: bool) {

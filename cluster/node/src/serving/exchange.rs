@@ -80,12 +80,13 @@ async fn catch_up(link: &Link, router: &Router) {
             }
         }
         LinkMode::Draining => {
+            let queued = link.queued_count();
             let is_drained = match queue() {
                 Some(queue) => queue.has_delivered_qos_1().await,
                 None => true,
             };
             if is_drained {
-                link.finish_draining();
+                link.finish_draining(queued);
             }
         }
     }

@@ -81,7 +81,7 @@ impl Cluster for OtherNodes {
 
     fn publisher_ended(&self, _: &Arc<str>, _: SessionId, _: bool) {}
 
-    fn message_queued(&self, _: u16, _: SessionId) {}
+    fn message_queued(&self, _: OfflineDestination, _: SessionId) {}
 
     fn client_connected(
         &self,

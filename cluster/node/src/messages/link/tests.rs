@@ -184,3 +184,42 @@ fn a_reconnecting_client_only_waits_for_its_own_large_messages() {
     link.confirmed(Epoch(1), QOS_0 | LARGE_LANE, 1);
     assert!(first.is_complete());
 }
+
+/// Returns a link that holds back QoS 1 messages until its node has received those in its queue.
+fn draining_link(transport: &Arc<MockTransport>) -> Link {
+    let link = link(transport);
+    link.start_queueing(|_| ());
+    link.start_draining();
+    link
+}
+
+#[test]
+fn a_message_that_is_queued_late_is_not_overtaken() {
+    for is_queued_after_draining in [false, true] {
+        let transport = Arc::default();
+        let link = draining_link(&transport);
+        let checked = link.queued_count();
+        if is_queued_after_draining {
+            link.finish_draining(checked);
+            assert_eq!(link.mode(), LinkMode::Direct);
+        }
+        link.message_queued();
+        publish(&link, 1, Some(&Arc::default()), 10);
+        link.finish_draining(checked);
+        assert_eq!(batches(&transport), []);
+        link.finish_draining(link.queued_count());
+        assert_eq!(batches(&transport), [(QOS_1, 1, 10)]);
+    }
+}
+
+#[test]
+fn an_outdated_check_of_the_queue_does_not_end_queueing() {
+    let link = draining_link(&Arc::default());
+    let checked = link.queued_count();
+    link.start_queueing(|_| ());
+    link.finish_draining(checked);
+    assert!(link.is_queueing(FIRST_WORKER_THREAD));
+    link.set_down(|_| ());
+    link.start_draining();
+    assert!(link.is_queueing(FIRST_WORKER_THREAD));
+}

@@ -1,10 +1,12 @@
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
+use std::thread;
+use std::time::Duration;
 
 use dunlin_meta::{Epoch, Interest, NodeId, StoreId};
 use dunlin_router::group_identifier;
-use dunlin_router::ports::ShareOutcome;
+use dunlin_router::ports::{Forwarder as _, ShareOutcome};
 use dunlin_session::{MessageParts, SessionId};
 use dunlin_time::Clock;
 use dunlin_topic::{CacheLimits, TopicName};
@@ -28,18 +30,24 @@ const SHARED: &str = "$share/g/t";
 const THREAD: u16 = 1;
 
 /// Routes to subscribers on other nodes.
-struct Routes(RoutingTable);
+struct Routes(Arc<RoutingTable>);
 
 impl Routes {
     fn new() -> Self {
-        Routes(RoutingTable::new(Clock::start()))
+        Routes(RoutingTable::new(Clock::start()).into())
     }
 
     /// Subscribes clean and persistent sessions on a node, whose session store has the same number.
-    fn subscribe(&self, number: u8, state: NodeState, filter: &str, qos: [Option<u8>; 2]) {
+    fn subscribe(
+        &self,
+        number: u8,
+        state: NodeState,
+        filter: &str,
+        qos: [Option<u8>; 2],
+    ) -> Arc<Link> {
         let store = StoreId::new(number.into()).unwrap();
         let transport = Arc::<MockTransport>::default();
-        let link = Link::new(node(number), store, transport, 2);
+        let link = Arc::new(Link::new(node(number), store, transport, 2));
         if state != Down {
             link.set_up(Epoch(1), 1);
         }
@@ -48,7 +56,9 @@ impl Routes {
         }
         let [clean, persistent] = qos;
         let interest = Interest { clean, persistent };
-        self.0.set_route(store, &link.into(), filter, interest);
+        self.0.links.insert(link.clone());
+        self.0.set_route(store, &link, filter, interest);
+        link
     }
 
     fn plan(&self, qos: Qos, is_recorded: bool, local: LocalMembers) -> RemotePlan {
@@ -294,7 +304,7 @@ fn a_message_that_no_reachable_member_accepts_is_queued_for_an_unreachable_one()
         routes.subscribe(2, state, SHARED, [None, Some(1)]);
         routes.subscribe(3, Up, SHARED, [None, Some(1)]);
         let group = routes.0.groups.get(SHARED).unwrap();
-        let mut forwarder = Forwarder::new(routes.0.into(), THREAD);
+        let mut forwarder = Forwarder::new(routes.0, THREAD);
         let member = Recipients::GroupMember(group_identifier(SHARED));
         let expected = if is_queued {
             ShareOutcome::Queue(queue(qos, member))
@@ -303,5 +313,38 @@ fn a_message_that_no_reachable_member_accepts_is_queued_for_an_unreachable_one()
         };
         let outcome = forwarder.pass_on(&message(qos), &group, node(1), u8::MAX);
         assert_eq!(outcome, expected, "{state:?}, {qos:?}");
+    }
+}
+
+#[test]
+fn new_messages_for_a_node_that_goes_down_are_queued_after_unconfirmed_ones() {
+    for is_planned_before in [false, true] {
+        let routes = Routes::new();
+        let link = routes.subscribe(2, Up, "t", [None, Some(1)]);
+        let plan = || routes.plan(Qos::AtLeastOnce, false, LocalMembers::None);
+        let send = |thread, plan: &RemotePlan| {
+            let mut forwarder = Forwarder::new(routes.0.clone(), thread);
+            let forwarded = forwarder.send(&message(Qos::AtLeastOnce), None, plan);
+            plan.queued().count() + forwarded.offline.len()
+        };
+        let earlier = plan();
+        // The batch of the first thread is moved first, so the lane of the publisher is still unlocked then.
+        assert_eq!([0, THREAD].map(|thread| send(thread, &earlier)), [0, 0]);
+        let (start, started) = mpsc::channel();
+        let (queue, queued) = mpsc::channel();
+        let (plan, send) = (&plan, &send);
+        thread::scope(|scope| {
+            scope.spawn(move || {
+                started.recv().unwrap();
+                let plan = if is_planned_before { earlier } else { plan() };
+                queue.send(send(THREAD, &plan)).unwrap();
+            });
+            link.set_down(|_| {
+                let _ = start.send(());
+                let overtaken = queued.recv_timeout(Duration::from_millis(100));
+                assert!(overtaken.is_err(), "planned before: {is_planned_before}");
+            });
+        });
+        assert_eq!(queued.recv(), Ok(1));
     }
 }

@@ -205,3 +205,26 @@ async fn another_node_chooses_the_recipients_of_its_messages() {
         retained(RoutingPlan::default())
     );
 }
+
+#[tokio::test]
+async fn direct_and_queued_messages_of_another_node_keep_their_order() {
+    let broker = Broker::new(Settings {
+        workers: 2,
+        ..Settings::default()
+    });
+    let session = broker.attach("a", false).await.unwrap().session;
+    broker.subscribe(&session, "t");
+    let mut direct = broker.router.dispatch_for_peers(Arc::default());
+    let mut from_queue = broker.router.dispatch(Some(1), Arc::default());
+    direct.publish(publication("t", b"1")).unwrap();
+    let second = Publication {
+        origin: Origin::Node {
+            packet_id: None,
+            recipients: Recipients::Unshared,
+        },
+        ..publication("t", b"2")
+    };
+    from_queue.publish(second).unwrap();
+    // The subscriber's worker has not polled its mailboxes.
+    assert_eq!(queued(&session), [b"1", b"2"]);
+}
