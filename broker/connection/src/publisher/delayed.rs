@@ -1,4 +1,4 @@
-//! Message of a client that waits for the store or for the full queue of a subscriber.
+//! Message of a client that waits for the store, the full queue of a subscriber, or another node.
 
 use std::task::{Poll, Waker};
 
@@ -116,6 +116,9 @@ impl DelayedPublish {
             return self.until.is_some();
         }
         self.until = None;
+        if let Obstacle::EarlierMessages(acks) = &self.obstacle {
+            return level.is_some() && acks.wake_on_complete(waker);
+        }
         while router.is_store_busy() {
             let next = router.next_commit();
             if self.requested == next || router.wake_on_commit(next, waker) {

@@ -23,6 +23,14 @@ pub trait Forwarder: Send {
         plan: &RemotePlan,
     ) -> Forwarded;
 
+    /// Returns the confirmations that a QoS 2 message must wait for, because the plan queues it for a node to which
+    /// earlier QoS 2 messages of its publisher are still on their way. `None` if it can't overtake any.
+    fn wait_for_sent_qos_2(
+        &mut self,
+        publisher: SessionId,
+        plan: &RemotePlan,
+    ) -> Option<Arc<PendingAcks>>;
+
     /// Replaces or clears the retained message of a topic on all other nodes, without delivering it to subscribers.
     fn replace_retained(&mut self, message: &MessageParts<'_>, stamp: u64);
 

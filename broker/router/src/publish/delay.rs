@@ -10,7 +10,7 @@ use super::delivery_options::DeliveryOptions;
 use super::fan_out::FanOut;
 use super::plan::{LocalDelivery, Plan};
 use super::shared::has_remote_member;
-use crate::ports::{ReadDecision, ReadRequest};
+use crate::ports::{PendingAcks, ReadDecision, ReadRequest};
 use crate::publication::Origin;
 use crate::queues::overflow::WaitLevel;
 use crate::router::Router;
@@ -35,10 +35,12 @@ pub enum Obstacle {
     Store,
     /// The message is above QoS 0, and the queue of a subscriber is full.
     Queue(FullQueue),
+    /// The message must be queued for another node, which has not confirmed earlier messages that were sent directly.
+    EarlierMessages(Arc<PendingAcks>),
 }
 
 impl FanOut {
-    /// Returns why the message of a plan must wait, if it must. Without a `level`, it doesn't wait for queues.
+    /// Returns why the message of a plan must wait, if it must. Without a `level`, it only waits for the store.
     #[inline(always)]
     pub(super) fn find_obstacle(
         &mut self,
@@ -50,7 +52,14 @@ impl FanOut {
         if plan.must_wait_for(&router.store, origin) {
             return Some(Obstacle::Store);
         }
-        let queue = self.find_full_queue(router, plan, 1, level?);
+        let level = level?;
+        if plan.message.qos == Qos::ExactlyOnce
+            && let (Some(remote), Some(forwarder)) = (&plan.remote, &mut self.forwarder)
+            && let Some(acks) = forwarder.wait_for_sent_qos_2(plan.message.publisher, remote)
+        {
+            return Some(Obstacle::EarlierMessages(acks));
+        }
+        let queue = self.find_full_queue(router, plan, 1, level);
         queue.map(Obstacle::Queue)
     }
 

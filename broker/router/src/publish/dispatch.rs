@@ -145,7 +145,7 @@ impl Dispatch {
     /// Publishes a client's message like [`Dispatch::publish`].
     ///
     /// # Errors
-    /// Returns the message if it must wait for the store or a full queue.
+    /// Returns the message if it must wait, see [`Obstacle`].
     pub fn publish_for(
         &mut self,
         publication: &Publication<'_>,

@@ -62,7 +62,7 @@ pub(crate) struct Claims {
     // Requests of this node about client IDs that wait for a response.
     requests: Mutex<ClaimRequests>,
     pub attaching: Arc<AttachingClients>,
-    pub queued: QueuedClients,
+    pub queued: Arc<QueuedClients>,
     /// Cluster version. Version 2 has added the frames `Contested` and `Kept`, and version 4 `Follow`.
     version: AtomicU16,
 }
@@ -88,7 +88,7 @@ impl Claims {
             coordinator: Mutex::new(coordinator),
             requests: Mutex::default(),
             attaching: Arc::new(AttachingClients::new(evictions)),
-            queued: QueuedClients::default(),
+            queued: Arc::default(),
             version: AtomicU16::new(0),
         }
     }

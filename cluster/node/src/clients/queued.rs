@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use dunlin_session::SessionId;
 use foldhash::fast::RandomState;
@@ -15,8 +16,11 @@ use tokio::sync::Notify;
 #[derive(Default)]
 pub(crate) struct QueuedClients {
     /// Queues by the ID of the session store that they are for.
-    // Locked briefly for each message that is queued for another node, never for messages that are sent directly.
+    // Locked briefly for each message that is queued for another node. Messages that are sent directly only lock it if
+    // they have QoS 2 and `undelivered_count` is not 0.
     queues: Mutex<BTreeMap<u16, QueuePositions>>,
+    /// Number of undelivered messages in all queues.
+    undelivered_count: AtomicU64,
     /// Notified when a queue without undelivered messages gets one.
     has_undelivered: Notify,
 }
@@ -41,6 +45,7 @@ impl QueuedClients {
             self.has_undelivered.notify_one();
         }
         queue.added += 1;
+        self.undelivered_count.fetch_add(1, Ordering::Relaxed);
         queue.sessions.insert(publisher.number(), queue.added);
     }
 
@@ -52,6 +57,16 @@ impl QueuedClients {
                 *last = position.max(*last);
             }
         }
+    }
+
+    /// Returns whether the queue for a session store may have undelivered messages of a publisher's client. They can stem
+    /// from any ended session, because the client ID of the publisher is unknown here.
+    pub fn may_have_messages(&self, store: u16, publisher: SessionId) -> bool {
+        let may_have = |queue: &QueuePositions| {
+            queue.sessions.contains_key(&publisher.number()) || !queue.clients.is_empty()
+        };
+        self.undelivered_count.load(Ordering::Relaxed) > 0
+            && self.queues.lock().get(&store).is_some_and(may_have)
     }
 
     pub fn contains(&self, client_id: &str) -> bool {
@@ -103,6 +118,8 @@ impl QueuedClients {
             position <= queue.added,
             "only queued messages are delivered"
         );
+        self.undelivered_count
+            .fetch_sub(position - queue.delivered, Ordering::Relaxed);
         queue.delivered = position;
         queue.sessions.retain(|_, last| *last > position);
         let done = queue.clients.extract_if(|_, last| *last <= position);

@@ -53,14 +53,17 @@ impl Forwarder {
         }
     }
 
-    /// Adds a message to the next batch for a node. Returns `false` if the link does not accept it.
+    /// Adds a message to the next batch for a node. `subscribed` is the highest QoS with which
+    /// subscribers get it, or `None` if it is only sent to be retained. Returns `false` if the link does
+    /// not accept it.
     fn add(
         &mut self,
         link: &Arc<Link>,
         message: &MessageParts<'_>,
         envelope: Envelope<'_>,
-        qos: Qos,
+        subscribed: Option<Qos>,
     ) -> bool {
+        let qos = subscribed.unwrap_or(message.qos);
         let header = self.header();
         // The delivery class depends on the publisher's QoS, so that messages of a publisher stay
         // in order.
@@ -75,6 +78,9 @@ impl Forwarder {
                 DeliveryClass::Awaited
             }
             Qos::AtLeastOnce => DeliveryClass::Queued,
+            Qos::ExactlyOnce if subscribed.is_some() && envelope.shared.is_none() => {
+                DeliveryClass::ExactlyOnce
+            }
             Qos::ExactlyOnce => DeliveryClass::Awaited,
             Qos::AtMostOnce => DeliveryClass::AtMostOnce,
         };
@@ -134,7 +140,7 @@ impl Forwarder {
             recipients,
             ..Envelope::default()
         };
-        self.add(link, message, envelope, message.qos);
+        self.add(link, message, envelope, None);
     }
 
     /// Sends a message to another node for one member of a shared subscription. `tries` is the
@@ -198,7 +204,7 @@ impl Forwarder {
             ..Envelope::default()
         };
         let link = self.routing.links.get(NodeId(node));
-        if link.is_some_and(|link| self.add(&link, message, envelope, qos)) {
+        if link.is_some_and(|link| self.add(&link, message, envelope, Some(qos))) {
             return ShareOutcome::Sent;
         }
         let groups = &self.routing.groups;
@@ -255,7 +261,7 @@ impl ports::Forwarder for Forwarder {
                 stamp,
                 ..Envelope::default()
             };
-            if link.is_some_and(|link| self.add(link, message, envelope, qos)) {
+            if link.is_some_and(|link| self.add(link, message, envelope, Some(qos))) {
                 forwarded.matched += 1;
                 continue;
             }
@@ -291,6 +297,22 @@ impl ports::Forwarder for Forwarder {
             }
         }
         forwarded
+    }
+
+    fn wait_for_sent_qos_2(
+        &mut self,
+        publisher: SessionId,
+        plan: &RemotePlan,
+    ) -> Option<Arc<PendingAcks>> {
+        let mut acks = None;
+        for store in &plan.stores {
+            if let StoreAction::Queue(_) = store.action
+                && let Some(link) = self.routing.links.load().get(&NodeId(store.node))
+            {
+                link.wait_for_qos_2(self.thread, publisher, &mut acks);
+            }
+        }
+        acks
     }
 
     fn replace_retained(&mut self, message: &MessageParts<'_>, stamp: u64) {

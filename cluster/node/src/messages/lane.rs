@@ -8,6 +8,7 @@ use bytes::Bytes;
 use dunlin_meta::Epoch;
 use dunlin_peer::SendError;
 use dunlin_router::ports::PendingAcks;
+use dunlin_session::SessionId;
 
 use crate::frames::messages::BatchHeader;
 
@@ -73,6 +74,8 @@ pub(super) struct Lane {
     last: u64,
     unconfirmed: VecDeque<Batch>,
     unconfirmed_bytes: usize,
+    /// Publishers of unconfirmed QoS 2 messages, each with the number of the message's batch, oldest first.
+    qos_2_publishers: VecDeque<(SessionId, u64)>,
     /// Number of unconfirmed batches that were sent over the current connection.
     sent: usize,
     /// Number of calls of [`Lane::missing_confirmation`] since the last confirmation.
@@ -165,6 +168,21 @@ impl Lane {
         match waiters.last_mut() {
             Some((last, count)) if Arc::ptr_eq(last, acks) => *count += 1,
             _ => waiters.push((acks.clone(), 1)),
+        }
+    }
+
+    /// Records that the next batch, which must need a confirmation, has a QoS 2 message of `publisher`.
+    pub fn add_qos_2_publisher(&mut self, publisher: SessionId) {
+        let entry = (publisher, self.last + 1);
+        if self.qos_2_publishers.back() != Some(&entry) {
+            self.qos_2_publishers.push_back(entry);
+        }
+    }
+
+    /// Makes `acks` wait for the confirmation of the QoS 2 messages of `publisher`, if any is missing.
+    pub fn wait_for_qos_2(&mut self, publisher: SessionId, acks: &mut Option<Arc<PendingAcks>>) {
+        if self.qos_2_publishers.iter().any(|it| it.0 == publisher) {
+            self.wait_for_all(acks.get_or_insert_default(), Awaited::Node);
         }
     }
 
@@ -287,6 +305,12 @@ impl Lane {
             confirmed.extend(batch.waiters);
             confirmed.extend(batch.node_waiters);
         }
+        let last = self.last_confirmed();
+        while self
+            .qos_2_publishers
+            .pop_front_if(|it| it.1 <= last)
+            .is_some()
+        {}
         self.check();
         confirmed
     }
@@ -348,6 +372,7 @@ impl Lane {
             node_waiters.append(&mut batch.node_waiters);
         }
         self.unconfirmed_bytes = 0;
+        self.qos_2_publishers.clear();
         self.has_unnumbered = false;
         self.sent = 0;
         self.calls_without_confirmation = 0;

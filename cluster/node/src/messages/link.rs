@@ -49,8 +49,11 @@ pub(crate) enum DeliveryClass {
     /// QoS 1 and retained: the message is queued, but its publisher waits until the node has the
     /// retained message.
     Retained,
-    /// QoS 2, or QoS 1 without a subscriber that needs the message from the queue: the message
-    /// waits until the node responds.
+    /// QoS 2 for non-shared subscriptions: the message waits until the node responds, and so do
+    /// newer QoS 2 messages of its publisher that must be queued for the node.
+    ExactlyOnce,
+    /// Other QoS 2 messages, or QoS 1 without a subscriber that needs the message from the queue:
+    /// the message waits until the node responds.
     Awaited,
     /// QoS 0: no publisher waits for the message. It can be lost if the link breaks, and is dropped if
     /// too much is waiting.
@@ -128,7 +131,7 @@ impl Link {
         acks: Option<&Arc<PendingAcks>>,
         put: impl FnOnce(&mut Vec<u8>),
     ) -> bool {
-        let is_other = matches!(class, DeliveryClass::Awaited | DeliveryClass::AtMostOnce);
+        let is_other = !matches!(class, DeliveryClass::Queued | DeliveryClass::Retained);
         let number = 2 * header.thread + u16::from(is_other);
         let mut lanes = self.lanes[usize::from(number)].lock();
         // The node recognises messages that are forwarded again by the number of their lane, so they have only one.
@@ -155,6 +158,9 @@ impl Link {
                 _ => Awaited::Node,
             };
             lane.add_waiter(acks, awaited);
+            if let (DeliveryClass::ExactlyOnce, Some(key)) = (class, key) {
+                lane.add_qos_2_publisher(key.publisher);
+            }
         }
         if lane.add(header, put) {
             self.flush_lane(&mut lanes);
@@ -185,6 +191,21 @@ impl Link {
         self.add_waiters(lanes, |lane, awaited| {
             lane.wait_for_publisher(publisher, acks, awaited)
         });
+    }
+
+    /// Makes `acks` wait until the node has confirmed the messages of [`DeliveryClass::ExactlyOnce`] that `publisher` has
+    /// published on a thread. Creates `acks` only if a confirmation is missing.
+    pub fn wait_for_qos_2(
+        &self,
+        thread: u16,
+        publisher: SessionId,
+        acks: &mut Option<Arc<PendingAcks>>,
+    ) {
+        let mut lane = self.lanes[2 * usize::from(thread) + 1].lock();
+        lane.wait_for_qos_2(publisher, acks);
+        if acks.is_some() {
+            self.flush_lane(&mut lane);
+        }
     }
 
     /// Calls `add` for those of `lanes` whose messages are sent to the node, and flushes them.

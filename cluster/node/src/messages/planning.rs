@@ -40,7 +40,7 @@ pub(crate) fn plan(
                 let qos = |subscribed| delivery_qos(subscribed, request.message.qos);
                 store.clean = store.clean.max(qos(route.interest.clean));
                 store.persistent = store.persistent.max(qos(route.interest.persistent));
-                store.action = store_action(store, &route.link, thread, request);
+                store.action = store_action(routing, store, &route.link, thread, request);
             }
             Route::Store(_) => {}
         }
@@ -74,6 +74,7 @@ fn delivery_qos(subscribed: Option<u8>, published: Qos) -> Option<Qos> {
 
 /// Decides how the subscribers in a session store get a message.
 fn store_action(
+    routing: &RoutingTable,
     store: &StoreDelivery,
     link: &Link,
     thread: u16,
@@ -91,11 +92,19 @@ fn store_action(
         // kept when subscriptions change.
         Qos::ExactlyOnce => {
             let is_persistent = store.persistent > Some(Qos::AtMostOnce);
-            (is_persistent || request.is_recorded && is_up).then_some(OfflineDestination {
-                store_id: store.store_id,
-                qos: Qos::ExactlyOnce,
-                recipients: Recipients::Unshared,
-            })
+            // The message must not overtake earlier ones that were queued for a session that has unsubscribed since.
+            let has_earlier = || {
+                routing
+                    .queued
+                    .may_have_messages(store.store_id, request.message.publisher)
+            };
+            (is_persistent || is_up && (request.is_recorded || has_earlier())).then_some(
+                OfflineDestination {
+                    store_id: store.store_id,
+                    qos: Qos::ExactlyOnce,
+                    recipients: Recipients::Unshared,
+                },
+            )
         }
     };
     match queued {

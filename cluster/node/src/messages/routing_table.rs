@@ -7,6 +7,7 @@ use dunlin_meta::{Interest, StoreId};
 use dunlin_time::Clock;
 use dunlin_topic::SubscriptionIndex;
 
+use crate::clients::queued::QueuedClients;
 use crate::messages::groups::RemoteGroups;
 use crate::messages::link::Link;
 use crate::messages::links::Links;
@@ -19,16 +20,19 @@ pub(crate) struct RoutingTable {
     pub routes: SubscriptionIndex<Route>,
     /// Shared subscriptions with members on other nodes.
     pub groups: RemoteGroups,
+    /// Publishers with messages in the queues for other nodes.
+    pub queued: Arc<QueuedClients>,
     is_version_4: AtomicBool,
 }
 
 impl RoutingTable {
-    pub fn new(clock: Clock) -> Self {
+    pub fn new(clock: Clock, queued: Arc<QueuedClients>) -> Self {
         RoutingTable {
             clock,
             links: Links::default(),
             routes: SubscriptionIndex::new(),
             groups: RemoteGroups::new(clock),
+            queued,
             is_version_4: AtomicBool::new(false),
         }
     }

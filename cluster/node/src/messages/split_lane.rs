@@ -93,6 +93,12 @@ impl SplitLane {
         }
     }
 
+    /// Makes `acks` wait for the confirmation of the QoS 2 messages of `publisher` in both lanes. Flush afterwards.
+    pub fn wait_for_qos_2(&mut self, publisher: SessionId, acks: &mut Option<Arc<PendingAcks>>) {
+        self.small.wait_for_qos_2(publisher, acks);
+        self.large.wait_for_qos_2(publisher, acks);
+    }
+
     pub fn mode(&self) -> LinkMode {
         self.small.mode
     }

@@ -103,7 +103,7 @@ impl NodeBuilder {
         let directory = Arc::new(SessionDirectory::default());
         let interests = Arc::new(InterestTable::new());
         interests.restore(&router);
-        let routing = Arc::new(RoutingTable::new(self.clock));
+        let routing = Arc::new(RoutingTable::new(self.clock, claims.queued.clone()));
         let (incoming, confirmations) = Incoming::new(
             me,
             router.clone(),

@@ -60,6 +60,14 @@ impl Store for CountingStore {
 struct OtherNodes {
     subscribers: RemotePlan,
     sent: Arc<Mutex<Vec<RemotePlan>>>,
+    /// Confirmations that the nodes owe for all messages.
+    acks: Arc<PendingAcks>,
+}
+
+impl OtherNodes {
+    fn missing_acks(&self) -> Option<Arc<PendingAcks>> {
+        Some(self.acks.clone()).filter(|acks| !acks.is_complete())
+    }
 }
 
 impl Cluster for OtherNodes {
@@ -139,6 +147,10 @@ impl Forwarder for OtherNodes {
     fn send(&mut self, _: &MessageParts<'_>, _: Option<u64>, plan: &RemotePlan) -> Forwarded {
         self.sent.lock().push(plan.clone());
         Forwarded::default()
+    }
+
+    fn wait_for_sent_qos_2(&mut self, _: SessionId, _: &RemotePlan) -> Option<Arc<PendingAcks>> {
+        self.missing_acks()
     }
 
     fn replace_retained(&mut self, _: &MessageParts<'_>, _: u64) {}

@@ -44,7 +44,7 @@ fn bootstrap(store: Arc<dyn Store>) -> LocalMember {
     );
     let claims = Claims::new(id(1), transport.clone(), unbounded_channel().0);
     let (claims, directory) = (Arc::new(claims), Arc::new(SessionDirectory::default()));
-    let routing = Arc::new(RoutingTable::new(clock));
+    let routing = Arc::new(RoutingTable::new(clock, claims.queued.clone()));
     let attaching = claims.attaching.clone();
     let effects = Effects {
         me: id(1),

@@ -34,7 +34,7 @@ struct Routes(Arc<RoutingTable>);
 
 impl Routes {
     fn new() -> Self {
-        Routes(RoutingTable::new(Clock::start()).into())
+        Routes(RoutingTable::new(Clock::start(), Arc::default()).into())
     }
 
     /// Subscribes clean and persistent sessions on a node, whose session store has the same number.
@@ -347,4 +347,50 @@ fn new_messages_for_a_node_that_goes_down_are_queued_after_unconfirmed_ones() {
         });
         assert_eq!(queued.recv(), Ok(1));
     }
+}
+
+#[test]
+fn qos_2_messages_follow_queued_ones_after_the_last_persistent_session_has_unsubscribed() {
+    let routes = Routes::new();
+    routes.subscribe(2, Up, "t", [Some(2), None]);
+    let queued = &routes.0.queued;
+    let action = || {
+        routes
+            .plan(Qos::ExactlyOnce, false, LocalMembers::None)
+            .stores[0]
+            .action
+    };
+    let follows = StoreAction::Queue(queue(Qos::ExactlyOnce, Recipients::Unshared));
+    let other = SessionId::new(1, 7);
+    queued.message_queued(2, other);
+    queued.message_queued(3, SessionId::SERVER);
+    assert_eq!(action(), StoreAction::Send);
+    // The publisher may be the same client with a new session.
+    queued.keep(&"switch".into(), other);
+    assert_eq!(action(), follows);
+    queued.message_queued(2, SessionId::SERVER);
+    queued.set_delivered(2, 1);
+    assert_eq!(action(), follows);
+    queued.set_delivered(2, 2);
+    assert_eq!(action(), StoreAction::Send);
+}
+
+#[test]
+fn qos_2_messages_wait_for_sent_ones_after_the_first_persistent_session_has_subscribed() {
+    let routes = Routes::new();
+    let link = routes.subscribe(2, Up, "t", [Some(2), None]);
+    let plan = || routes.plan(Qos::ExactlyOnce, false, LocalMembers::None);
+    let mut forwarder = Forwarder::new(routes.0.clone(), THREAD);
+    let message = message(Qos::ExactlyOnce);
+    forwarder.send(&message, None, &plan());
+    let mut wait = |publisher| forwarder.wait_for_sent_qos_2(publisher, &plan());
+    assert!(wait(message.publisher).is_none());
+    let (clean, persistent) = (Some(2), Some(2));
+    let interest = Interest { clean, persistent };
+    routes.0.set_route(link.store, &link, "t", interest);
+    assert!(wait(SessionId::new(1, 7)).is_none());
+    let acks = wait(message.publisher).unwrap();
+    assert!(!acks.is_complete());
+    link.confirmed(Epoch(0), 2 * THREAD + 1, 1);
+    assert!(acks.is_complete() && wait(message.publisher).is_none());
 }

@@ -1,5 +1,7 @@
 //! Plans that involve other nodes of a cluster.
 
+use dunlin_router::{Obstacle, Sender, WaitLevel};
+
 use super::*;
 
 #[tokio::test]
@@ -227,4 +229,27 @@ async fn direct_and_queued_messages_of_another_node_keep_their_order() {
     from_queue.publish(second).unwrap();
     // The subscriber's worker has not polled its mailboxes.
     assert_eq!(queued(&session), [b"1", b"2"]);
+}
+
+#[tokio::test]
+async fn a_qos_2_message_is_queued_after_earlier_ones_are_confirmed() {
+    let other_nodes = nodes();
+    let (broker, store) = Broker::in_cluster(Settings::default(), &other_nodes);
+    let publication = Publication {
+        qos: Qos::ExactlyOnce,
+        ..publication("t", b"1")
+    };
+    let sender = Sender {
+        waits_at: Some(WaitLevel::Full),
+        ..Sender::default()
+    };
+    other_nodes.acks.add();
+    let mut dispatch = broker.dispatch.borrow_mut();
+    let delayed = dispatch.publish_for(&publication, &sender).err().unwrap();
+    assert!(matches!(delayed.obstacle, Obstacle::EarlierMessages(_)));
+    assert!(store.records.lock().is_empty());
+    other_nodes.acks.confirm(1);
+    let retried = dispatch.retry(&delayed.message, publication.origin, sender.waits_at);
+    assert!(retried.is_ok());
+    assert_eq!(*store.records.lock(), [1]);
 }
