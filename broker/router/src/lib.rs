@@ -56,6 +56,7 @@ mod sessions;
 mod settings;
 mod store_log;
 mod subscriptions;
+mod unconfirmed_wills;
 mod will_access;
 
 pub use availability::{NODE_ISOLATED, ServiceState};

@@ -36,6 +36,7 @@ use crate::settings::{QueueLimits, Settings};
 use crate::store_log::StoreLog;
 use crate::subscriptions::observe::ObserverHandle;
 use crate::subscriptions::subscribe::{SubscribeOutcome, SubscribeRequest, Subscriptions};
+use crate::unconfirmed_wills::UnconfirmedWills;
 use crate::will_access::WillAccess;
 
 /// Shared state of all connections: sessions, subscriptions and retained messages.
@@ -54,6 +55,7 @@ pub struct Router {
     pub(crate) retained: Retained,
     pub(crate) large_fan_outs: LargeFanOuts,
     pub(crate) serials: SerialRanges,
+    pub(crate) unconfirmed_wills: Arc<UnconfirmedWills>,
     /// Check for wills that no connection checks. Without it, they are all published.
     pub(crate) will_access: Mutex<Option<Arc<dyn WillAccess>>>,
 }
@@ -76,6 +78,7 @@ impl Router {
             retained: Retained::new(settings.retained, clock, store.clone()),
             large_fan_outs: LargeFanOuts::default(),
             serials: SerialRanges::new(settings.first_serial),
+            unconfirmed_wills: UnconfirmedWills::new(store.clone()).into(),
             will_access: Mutex::default(),
             store,
             cluster_version: AtomicU16::new(u16::MAX),
@@ -121,6 +124,12 @@ impl Router {
     /// Sets the check for delayed and stored wills, and for the wills of failed nodes.
     pub fn set_will_access(&self, access: Arc<dyn WillAccess>) {
         *self.will_access.lock() = Some(access);
+    }
+
+    /// Returns whether published wills are still in the store, because other nodes have not confirmed them. The next
+    /// owner of the store would publish them again.
+    pub fn has_unconfirmed_wills(&self) -> bool {
+        !self.unconfirmed_wills.is_empty()
     }
 
     /// Returns whether all nodes of the cluster, if there is one, can read the provenance of messages.

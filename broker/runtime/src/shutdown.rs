@@ -124,12 +124,12 @@ async fn close_quic_connections(admin: &Admin) {
     }
 }
 
-/// Waits until no connection is attached to a session.
+/// Waits until no connection is attached to a session, and their published wills have left the store.
 async fn wait_until_detached(router: &Router) {
     let mut sessions = router.list_sessions(usize::MAX);
     wait_until(|| {
         sessions.retain(|session| session.is_connected());
-        sessions.is_empty()
+        sessions.is_empty() && !router.has_unconfirmed_wills()
     })
     .await;
 }

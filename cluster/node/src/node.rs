@@ -337,7 +337,9 @@ impl Node {
         const CONTACT_TIMEOUT: Duration = Duration::from_millis(1_500);
         const PUBLICATION_TIMEOUT: Duration = Duration::from_secs(1);
         let finished = async || {
-            while self.wills.has_unfinished() {
+            let router = self.router.upgrade();
+            let has_unconfirmed = || router.as_ref().is_some_and(|it| it.has_unconfirmed_wills());
+            while self.wills.has_unfinished() || has_unconfirmed() {
                 sleep(Duration::from_millis(5)).await;
             }
         };

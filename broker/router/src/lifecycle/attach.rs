@@ -166,6 +166,9 @@ impl Router {
             session.set_worker(request.worker);
             self.queues.deliver_to(worker);
         }
+        if session.is_stored() {
+            self.unconfirmed_wills.forget(session.id);
+        }
         let change = Change::SessionResumed {
             session: session.id,
             expiry: request.session_expiry,

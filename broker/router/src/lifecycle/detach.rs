@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::cell::RefCell;
 use std::sync::Arc;
+use std::time::Duration;
 
 use dunlin_journal::Change;
 use dunlin_metrics::Counter;
@@ -22,6 +23,8 @@ use crate::sessions::session::Session;
 /// Maximum number of offline sessions whose expiry or delayed will is handled in one call of
 /// [`Router::run_due_timers`]. After a long downtime, all sessions may be due.
 const MAX_DUE_PER_CALL: usize = 256;
+/// Interval between checks whether an expired session can end, because other nodes have confirmed its will.
+const WILL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// State that a closing connection leaves to its session.
 #[derive(Debug)]
@@ -58,8 +61,10 @@ impl Router {
         // If the cluster may have declared this node failed, a stored will waits until it is known which node continues
         // with the session.
         let may_publish = !session.is_stored() || self.may_serve(now.monotonic);
+        let is_due =
+            |will: &Will| will.delay.is_zero() || session.is_stored() && session_expiry == 0;
         let (immediate, delayed) = match will {
-            Some(will) if will.delay.is_zero() && may_publish => (Some(will), None),
+            Some(will) if is_due(&will) && may_publish => (Some(will), None),
             other => (None, other),
         };
         if let Some(will) = &immediate {
@@ -88,7 +93,7 @@ impl Router {
             session,
             at,
             expiry,
-            will: will.is_some(),
+            will: will.is_some() || self.unconfirmed_wills.contains(session),
         };
         let will = will.map(|will| Change::SessionResumed {
             session,
@@ -116,12 +121,25 @@ impl Router {
         let Some(mut detached) = session.hand_over(detached) else {
             return;
         };
-        if session.revocation() == Some(Revocation::Session) || detached.is_expired(now.monotonic) {
+        let is_expired = detached.is_expired(now.monotonic);
+        // The end of the session would delete its will from the store. An expired session can't be resumed meanwhile.
+        let keeps_will =
+            is_expired && session.is_stored() && self.unconfirmed_wills.contains(session.id);
+        if session.revocation() == Some(Revocation::Session) || is_expired && !keeps_will {
             shard.remove();
             drop(shard);
             dispatch.end_with_will(session, *detached);
         } else if let Some(entry) = shard.entry() {
-            self.sessions.directory.schedule(session, &mut detached);
+            let directory = &self.sessions.directory;
+            if keeps_will {
+                directory.schedule_at(
+                    session,
+                    &mut detached,
+                    Some(now.monotonic + WILL_CHECK_INTERVAL),
+                );
+            } else {
+                directory.schedule(session, &mut detached);
+            }
             entry.owner = SessionOwner::Detached(detached);
         }
     }
@@ -233,9 +251,10 @@ impl Router {
             dispatch.publish_delayed_will(&will, session);
             self.sessions.memory.set_will(session, None);
         }
-        if detached.is_expired(now.monotonic) {
+        let is_expired = detached.is_expired(now.monotonic);
+        self.release(session, detached, now, dispatch);
+        if is_expired && session.has_ended() {
             dispatch.counters().add(Counter::SessionsExpired, 1);
         }
-        self.release(session, detached, now, dispatch);
     }
 }

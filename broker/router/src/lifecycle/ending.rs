@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use dunlin_codec::Qos;
 use dunlin_journal::{Change, ClientIdentity};
 use dunlin_metrics::Counter;
 use dunlin_session::{Delivery, SessionId, SessionState, Will};
@@ -37,7 +38,9 @@ impl Dispatch {
                 self.request_all_acks(),
             );
         }
-        let origin = if session.is_stored() {
+        // A QoS 2 will must not be published again, and is in the queues for the persistent sessions of other nodes.
+        let needs_confirmation = router.cluster().is_some() && will.qos != Qos::ExactlyOnce;
+        let origin = if session.is_stored() && !needs_confirmation {
             Origin::Will(session.id)
         } else {
             Origin::Untracked
@@ -46,10 +49,18 @@ impl Dispatch {
         let names = (&*session.client_id, user.as_deref().unwrap_or_default());
         let mut published = self.publish_will_message(will, session.id, names, origin);
         if session.is_stored() {
-            // The caller's next record deletes the will from the store.
+            // The next record may delete the will from the store.
             self.complete_now(&mut published);
         } else if !published.is_complete() {
             self.limit_backlog();
+        }
+        if needs_confirmation {
+            let acks = match will.qos {
+                Qos::AtMostOnce => self.request_all_acks(),
+                _ => self.take_pending_acks(),
+            };
+            let unconfirmed = &router.unconfirmed_wills;
+            unconfirmed.delete_after(session.id, acks.unwrap_or_default());
         }
     }
 

@@ -217,10 +217,20 @@ impl Directory {
 
     /// Sets the timer of an offline session to its expiry or the time of its delayed will, whichever is earlier.
     pub fn schedule(&self, session: &Arc<Session>, detached: &mut DetachedSession) {
-        self.unschedule(detached);
         let will = detached.will.as_ref().map(|(due, _)| *due);
         let due = [detached.expires_at, will].into_iter().flatten().min();
-        let wheel = match will {
+        self.schedule_at(session, detached, due);
+    }
+
+    /// Sets the timer of an offline session to `due`, or only cancels it.
+    pub fn schedule_at(
+        &self,
+        session: &Arc<Session>,
+        detached: &mut DetachedSession,
+        due: Option<Monotonic>,
+    ) {
+        self.unschedule(detached);
+        let wheel = match detached.will {
             Some(_) => 0,
             None => (session.id.number() % u64::from(WHEEL_COUNT)) as u8,
         };

@@ -1,6 +1,7 @@
 //! Routing plans, compared as a whole.
 
 mod other_nodes;
+mod wills;
 
 use dunlin_journal::Change;
 use dunlin_router::ports::{
@@ -17,10 +18,12 @@ use parking_lot::Mutex;
 
 use super::*;
 
-/// Durable store that only counts the deliveries of each record.
+/// Durable store for one session that only counts the deliveries of each record.
 #[derive(Default)]
 struct CountingStore {
     records: Mutex<Vec<usize>>,
+    /// Whether the session has a will, which a test must set.
+    has_will: AtomicBool,
 }
 
 impl Store for CountingStore {
@@ -39,6 +42,17 @@ impl Store for CountingStore {
             _ => None,
         });
         self.records.lock().extend(published);
+        let deletes_will = |change: &Change<'_>| {
+            matches!(
+                change,
+                Change::WillCleared { .. }
+                    | Change::SessionDisconnected { will: false, .. }
+                    | Change::SessionEnded { .. }
+            )
+        };
+        if changes.iter().any(deletes_will) {
+            self.has_will.store(false, Ordering::Relaxed);
+        }
         Commit::default()
     }
 
@@ -164,7 +178,7 @@ impl Forwarder for OtherNodes {
     fn connection_ended(&mut self, _: &Arc<str>, _: dunlin_session::SessionId) {}
 
     fn take_pending_acks(&mut self) -> Option<Arc<PendingAcks>> {
-        None
+        self.missing_acks()
     }
 
     fn has_unsent(&self) -> bool {

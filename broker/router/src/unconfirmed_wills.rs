@@ -1,0 +1,68 @@
+//! Published wills of stored sessions that other nodes have not confirmed yet.
+//!
+//! Such a will stays in the store. If this node fails, the next owner of the store publishes it again.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::task::{Wake, Waker};
+
+use dunlin_journal::Change;
+use dunlin_session::SessionId;
+use parking_lot::Mutex;
+
+use crate::ports::{PendingAcks, Urgency};
+use crate::store_log::StoreLog;
+
+pub(crate) struct UnconfirmedWills {
+    store: StoreLog,
+    /// Missing confirmations, by session. They are complete at the latest when their nodes are marked as down.
+    // Locked while a will is deleted from the store, so that the will of a newer connection is recorded afterwards.
+    sessions: Mutex<HashMap<SessionId, Arc<PendingAcks>>>,
+}
+
+impl UnconfirmedWills {
+    pub fn new(store: StoreLog) -> Self {
+        let sessions = Mutex::default();
+        UnconfirmedWills { store, sessions }
+    }
+
+    /// Deletes the published will of a session from the store once `acks` are complete.
+    pub fn delete_after(self: &Arc<Self>, session: SessionId, acks: Arc<PendingAcks>) {
+        self.sessions.lock().insert(session, acks.clone());
+        let wills = self.clone();
+        let deletion = Waker::from(Arc::new(Deletion { wills, session }));
+        if !acks.wake_on_complete(&deletion) {
+            deletion.wake();
+        }
+    }
+
+    /// Cancels the deletion of a session's will. Call it before a new connection records its own will.
+    pub fn forget(&self, session: SessionId) {
+        self.sessions.lock().remove(&session);
+    }
+
+    pub fn contains(&self, session: SessionId) -> bool {
+        self.sessions.lock().contains_key(&session)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.sessions.lock().is_empty()
+    }
+}
+
+struct Deletion {
+    wills: Arc<UnconfirmedWills>,
+    session: SessionId,
+}
+
+impl Wake for Deletion {
+    fn wake(self: Arc<Self>) {
+        let (session, mut sessions) = (self.session, self.wills.sessions.lock());
+        // The entry may belong to the will of a newer connection.
+        if sessions.get(&session).is_some_and(|it| it.is_complete()) {
+            let cleared = Change::WillCleared { session };
+            self.wills.store.record(&[cleared], Urgency::Now);
+            sessions.remove(&session);
+        }
+    }
+}
