@@ -3,7 +3,7 @@
 //! ```text
 //!  CONNECT ─▶ stored on backup nodes ─▶ CONNACK
 //!  connection ends ─▶ contact to the cluster confirmed ─▶ published ─▶ removed from backup nodes ─▶ client ID released
-//!  node marked as down ─▶ first backup node adopts the will and the client ID, and continues as above
+//!  node marked as down ─▶ first backup node adopts the will and the client ID, adds backup nodes, and continues as above
 //! ```
 //!
 //! Wills of persistent sessions are in the session store, whose owner publishes them. Decision 028 explains the design.
@@ -34,8 +34,8 @@ use crate::frames::clients::{NodeEpoch, WillFrame, WillId};
 
 /// Cluster version from which backup nodes confirm wills.
 const CONFIRMED_SINCE_VERSION: u16 = 2;
-/// Cluster version from which backups contain the identity of the client.
-const IDENTIFIED_SINCE_VERSION: u16 = 4;
+/// Cluster version from which backups contain the identity of the client and the later backup nodes.
+const COMPLETE_BACKUPS_SINCE_VERSION: u16 = 4;
 
 pub(crate) struct Wills {
     state: Mutex<WillState>,
@@ -188,7 +188,7 @@ impl Wills {
         let own = &mut self.state.lock().own;
         for (client_id, will) in self.version_1.node_down(node.node, node.epoch, members) {
             if let Some(id) = own.next_id() {
-                own.adopt(id, client_id.into(), will, None, Vec::new());
+                own.adopt(id, client_id.into(), will, None, Some(Vec::new()));
             }
         }
     }
@@ -199,13 +199,12 @@ impl Wills {
         own.nodes.remove(node);
         own.update_backups();
         for (id, backup) in backups.node_down(node) {
-            // This node doesn't know which backup nodes come after it.
             own.adopt(
                 id,
                 backup.client_id,
                 backup.will,
                 backup.identity,
-                own.nodes.all(),
+                backup.successors,
             );
         }
     }
@@ -218,7 +217,10 @@ impl Wills {
     /// Switches to confirmed backups once the cluster version allows them.
     pub fn set_version(&self, version: u16) {
         let own = &mut self.state.lock().own;
-        own.nodes.take_identities = version >= IDENTIFIED_SINCE_VERSION;
+        if version >= COMPLETE_BACKUPS_SINCE_VERSION && !own.nodes.are_version_4 {
+            own.nodes.are_version_4 = true;
+            own.renew_backups();
+        }
         if version >= CONFIRMED_SINCE_VERSION && !own.nodes.are_confirming {
             own.nodes.are_confirming = true;
             own.update_backups();
@@ -242,9 +244,18 @@ impl Wills {
     pub fn receive(&self, from: NodeId, frame: WillFrame) {
         let WillState { own, backups, .. } = &mut *self.state.lock();
         let response = match frame {
-            WillFrame::Store { request } => backups.store(request, None, &own.nodes),
-            WillFrame::StoreIdentified { request, identity } => {
-                backups.store(request, Some(identity.into()), &own.nodes)
+            WillFrame::Store { request } => {
+                let sender = request.id.owner;
+                backups.store(request, sender, None, None, &own.nodes)
+            }
+            WillFrame::StoreForAdoption {
+                request,
+                identity,
+                sender,
+                later_backups,
+            } => {
+                let identity = (!identity.is_empty()).then(|| identity.into());
+                backups.store(request, sender, identity, Some(later_backups), &own.nodes)
             }
             WillFrame::Remove { id } => backups.remove(from, id, &own.nodes),
             WillFrame::Stored { id, epoch } => {

@@ -235,11 +235,13 @@ fn frames_about_wills_have_the_bytes_of_their_versions() {
         (WillFrame::Remove { id }, "1d 02 ac 02 07"),
         (WillFrame::Forgotten { id }, "1e 02 ac 02 07"),
         (
-            WillFrame::StoreIdentified {
+            WillFrame::StoreForAdoption {
                 request,
                 identity: "u".into(),
+                sender: node(5),
+                later_backups: vec![node(6)],
             },
-            "1f 02 ac 02 07 04 01 03 ac 02 'c' 05 0a 'w' 02 01 01 'gone' 'u'",
+            "1f 02 ac 02 07 04 01 03 ac 02 'c' 05 0a 'w' 02 01 01 'gone' 'u' 05 ac 02 01 06 ac 02",
         ),
     ]);
 }

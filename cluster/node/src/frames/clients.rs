@@ -98,10 +98,15 @@ pub(crate) enum WillFrame {
     Reset { epoch: Epoch },
     /// Requests that the receiver keep a backup of a will.
     Store { request: StoreWill },
-    /// Like `Store`, with the encoded identity of the client, against which the receiver checks the will.
-    StoreIdentified {
+    /// Like `Store`, with all that the receiver needs to take the sender's place.
+    StoreForAdoption {
         request: StoreWill,
+        /// Encoded identity of the client, against which the receiver checks the will. Empty if it is unknown.
         identity: String,
+        /// Node that has accepted the connection, or has adopted the will.
+        sender: NodeEpoch,
+        /// Nodes that get a backup after the receiver.
+        later_backups: Vec<NodeEpoch>,
     },
     /// Response to `Store`, with the epoch of the node that has the backup.
     Stored { id: WillId, epoch: Epoch },
@@ -188,7 +193,7 @@ wire_enum! {
         28 Stored { id epoch } since 2
         29 Remove { id } since 2
         30 Forgotten { id } since 2
-        31 StoreIdentified { request identity } since 4
+        31 StoreForAdoption { request identity sender later_backups } since 4
     }
 }
 

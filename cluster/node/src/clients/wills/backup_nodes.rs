@@ -23,8 +23,8 @@ pub(super) struct BackupNodes {
     peers: BTreeMap<NodeId, Candidate>,
     /// Whether all nodes can confirm backups. Until then, no backup nodes are chosen here.
     pub are_confirming: bool,
-    /// Whether all nodes can read the identity of a client in a backup.
-    pub take_identities: bool,
+    /// Whether all nodes can read [`WillFrame::StoreForAdoption`].
+    pub are_version_4: bool,
 }
 
 struct Candidate {
@@ -42,7 +42,7 @@ impl BackupNodes {
             own_epoch: None,
             peers: BTreeMap::new(),
             are_confirming: false,
-            take_identities: false,
+            are_version_4: false,
         }
     }
 

@@ -7,7 +7,7 @@ use dunlin_meta::NodeId;
 use dunlin_session::Will;
 
 use crate::clients::wills::backup_nodes::BackupNodes;
-use crate::frames::clients::{StoreWill, WillFrame, WillId};
+use crate::frames::clients::{NodeEpoch, StoreWill, WillFrame, WillId};
 
 /// Wills of other nodes. Each of these nodes limits the number and size of its clients' wills.
 #[derive(Default)]
@@ -18,7 +18,9 @@ pub(super) struct Backup {
     pub will: Will,
     /// Encoded identity of the client.
     pub identity: Option<Arc<str>>,
-    /// Nodes that are up and would publish the will before this one: the client's node and earlier backup nodes.
+    /// Nodes that get a backup after this one. `None` before cluster version 4, where they are unknown.
+    pub successors: Option<Vec<NodeEpoch>>,
+    /// Nodes that are up and would publish the will before this one: the sender and earlier backup nodes.
     predecessors: Vec<NodeId>,
 }
 
@@ -28,18 +30,25 @@ impl Backups {
     pub fn store(
         &mut self,
         request: StoreWill,
+        sender: NodeEpoch,
         identity: Option<Arc<str>>,
+        successors: Option<Vec<NodeEpoch>>,
         nodes: &BackupNodes,
     ) -> Option<WillFrame> {
         let (id, epoch) = (request.id, nodes.me()?.epoch);
-        let predecessors = [id.owner].into_iter().chain(request.earlier_backups);
-        if request.receiver_epoch != epoch || !predecessors.clone().all(|it| nodes.is_up(it)) {
+        let predecessors = [sender].into_iter().chain(request.earlier_backups);
+        let is_adopted_early = sender != id.owner && nodes.is_up(id.owner);
+        if request.receiver_epoch != epoch
+            || is_adopted_early
+            || !predecessors.clone().all(|it| nodes.is_up(it))
+        {
             return None;
         }
         let backup = Backup {
             client_id: request.client_id.into(),
             will: request.will.into(),
             identity,
+            successors,
             predecessors: predecessors.map(|it| it.node).collect(),
         };
         self.0.insert(id, backup);

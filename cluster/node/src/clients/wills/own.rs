@@ -142,23 +142,26 @@ impl OwnWills {
         }));
     }
 
-    /// Makes this node responsible for the will of a failed node's client. `backups` are the nodes that may also have it.
+    /// Makes this node responsible for the will of a failed node's client. `successors` are the other nodes that may have
+    /// it, if they are known. They remain its backup nodes, and missing ones are added.
     pub fn adopt(
         &mut self,
         id: WillId,
         client_id: Arc<str>,
         will: Will,
         identity: Option<Arc<str>>,
-        backups: Vec<NodeEpoch>,
+        successors: Option<Vec<NodeEpoch>>,
     ) {
-        let mut entry = OwnWill::new(
-            client_id.clone(),
-            will.clone(),
-            identity.clone(),
-            Stage::Adopted,
-        );
+        let (stage, backups) = match successors {
+            Some(successors) => (Stage::Due, successors),
+            None => (Stage::AdoptedUnordered, self.nodes.all()),
+        };
+        let mut entry = OwnWill::new(client_id.clone(), will.clone(), identity.clone(), stage);
         entry.backups = backups;
+        entry.update_backups(&self.nodes);
         self.wills.insert(id, entry);
+        // `retry` sends the requests in portions, because a failed node leaves all its wills at once.
+        self.unconfirmed.insert(id, self.tick);
         self.hold_client_id(id);
         self.send_event(WillEvent::Due(DueWill {
             id,
@@ -233,6 +236,14 @@ impl OwnWills {
                 // `retry` sends the requests, in portions.
                 self.unconfirmed.insert(*id, self.tick);
             }
+        }
+    }
+
+    /// Sends all wills to their backup nodes again, because the cluster version allows more complete backups.
+    pub fn renew_backups(&mut self) {
+        for (id, will) in &mut self.wills {
+            will.confirmed = 0;
+            self.unconfirmed.insert(*id, self.tick);
         }
     }
 

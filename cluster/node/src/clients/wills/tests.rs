@@ -240,3 +240,49 @@ fn wills_have_one_backup_before_and_after_an_update_of_the_cluster() {
         cluster.take_one_due();
     }
 }
+
+#[test]
+fn an_adopted_will_survives_each_node_that_adopts_it() {
+    for (size, first_version) in [(3, 4), (5, 4), (5, 3)] {
+        let mut cluster = Cluster::new(size, first_version);
+        cluster.first().connected(&meter(), Some(will()), None);
+        cluster.settle();
+        cluster.0.iter().for_each(|it| it.wills.set_version(4));
+        let mut responsible = 0;
+        for _ in 1..size {
+            cluster.settle();
+            cluster.mark_down(responsible);
+            (responsible, _) = cluster.take_one_due();
+        }
+    }
+}
+
+#[test]
+fn a_published_will_leaves_the_backups_that_its_adoption_has_added() {
+    let mut cluster = Cluster::new(5, 4);
+    cluster.first().connected(&meter(), Some(will()), None);
+    cluster.settle();
+    cluster.mark_down(0);
+    let (adopter, id) = cluster.take_one_due();
+    cluster.settle();
+    assert!(cluster.0[adopter].wills.is_confirmed(id));
+    cluster.0[adopter].wills.published(id, &meter());
+    cluster.settle();
+    cluster.expect_no_backups();
+}
+
+#[test]
+fn only_one_node_adopts_a_will_whose_backup_node_was_replaced() {
+    for replaced in 1..6 {
+        let mut cluster = Cluster::new(6, 4);
+        cluster.first().connected(&meter(), Some(will()), None);
+        cluster.settle();
+        cluster.mark_down(replaced);
+        let mut responsible = 0;
+        for _ in 0..3 {
+            cluster.settle();
+            cluster.mark_down(responsible);
+            (responsible, _) = cluster.take_one_due();
+        }
+    }
+}

@@ -14,10 +14,11 @@ use crate::frames::clients::{NodeEpoch, StoreWill, WillFrame, WillId};
 pub(super) enum Stage {
     /// The client is connected, or its will delay has not passed.
     Connected,
-    /// The will of this node's client is being published.
+    /// The will is being published. Its client was connected to this node or to a failed one.
     Due,
-    /// The will of a failed node's client is being published.
-    Adopted,
+    /// The will of a failed node's client is being published, and any other node may have a backup. Only before cluster
+    /// version 4.
+    AdoptedUnordered,
     /// The will was published or discarded, and is being removed from its backup nodes.
     Removing,
 }
@@ -62,10 +63,10 @@ impl OwnWill {
     }
 
     pub fn is_due(&self) -> bool {
-        matches!(self.stage, Stage::Due | Stage::Adopted)
+        matches!(self.stage, Stage::Due | Stage::AdoptedUnordered)
     }
 
-    /// Returns whether all backup nodes have confirmed the will. An adopted will is not confirmed again.
+    /// Returns whether all backup nodes have confirmed the will.
     pub fn is_confirmed(&self) -> bool {
         self.confirmed == self.backups.len()
     }
@@ -84,6 +85,10 @@ impl OwnWill {
             self.backups.reserve_exact(1);
             self.backups.push(node);
             has_changed = true;
+            // The earlier backup nodes must know the new one before it gets the will.
+            if nodes.are_version_4 {
+                self.confirmed = 0;
+            }
         }
         has_changed
     }
@@ -100,16 +105,18 @@ impl OwnWill {
                     client_id: self.client_id.to_string(),
                     will: (&self.will).into(),
                 };
-                let frame = match self.identity.as_deref().filter(|_| nodes.take_identities) {
-                    Some(identity) => WillFrame::StoreIdentified {
+                let frame = match nodes.me().filter(|_| nodes.are_version_4) {
+                    Some(sender) => WillFrame::StoreForAdoption {
                         request,
-                        identity: identity.into(),
+                        identity: self.identity.as_deref().unwrap_or_default().into(),
+                        sender,
+                        later_backups: self.backups[self.confirmed + 1..].to_vec(),
                     },
                     None => WillFrame::Store { request },
                 };
                 Some((receiver.node, frame))
             }
-            Stage::Adopted => None,
+            Stage::AdoptedUnordered => None,
             Stage::Removing => Some((self.backups.last()?.node, WillFrame::Remove { id })),
         }
     }
@@ -131,7 +138,7 @@ impl OwnWill {
         match (self.stage, milestone) {
             (Stage::Connected, Milestone::Accepted) => self.is_confirmed(),
             (Stage::Connected, Milestone::Removed) => true,
-            (Stage::Due | Stage::Adopted | Stage::Removing, _) => false,
+            (Stage::Due | Stage::AdoptedUnordered | Stage::Removing, _) => false,
         }
     }
 
