@@ -112,10 +112,10 @@ const CLAIM: u8 = 16;
 const GRANTED: u8 = 17;
 const YIELDED: u8 = 19;
 const HOLDS: u8 = 21;
-const STORE_WILL: u8 = 27;
 const WILL_STORED: u8 = 28;
 const REMOVE_WILL: u8 = 29;
 const WILL_FORGOTTEN: u8 = 30;
+const STORE_WILL: u8 = 31;
 const INSIST: u8 = 33;
 const KEPT: u8 = 34;
 

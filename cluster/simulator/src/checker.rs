@@ -10,7 +10,7 @@ use dunlin_codec::Qos;
 
 use crate::counts::EventCounts;
 use crate::time::SimTime;
-use records::{Published, Session, Subscription, SubscriptionChange};
+use records::{Published, Session, Subscription};
 pub use records::{Retain, SHARED, SHARED_TOPIC, SessionIndex};
 
 /// Recorded events of all clients, and the state that results from them.
@@ -22,7 +22,6 @@ pub struct Checker {
     /// Recently acknowledged QoS 1 messages with the time of their acknowledgement, oldest first.
     recently_acknowledged: Vec<(SimTime, u64)>,
     sessions: Vec<Session>,
-    changes: Vec<SubscriptionChange>,
     /// Last time at which at least half of the nodes were down, in a cluster of more than three. Nodes may then serve
     /// clients without having all retained messages.
     many_nodes_down_at: u64,
@@ -93,27 +92,8 @@ impl Checker {
             requested_at: self.event_count,
             acknowledged_at: None,
         };
-        self.change_requested(index, filter);
         let subscriptions = &mut self.sessions[index].subscriptions;
         subscriptions.insert(filter, subscription);
-    }
-
-    fn change_requested(&mut self, session: SessionIndex, filter: &'static str) {
-        if self.sessions[session].is_persistent {
-            self.changes.push(SubscriptionChange {
-                session,
-                filter,
-                requested_at: self.event_count,
-                acknowledged_at: u64::MAX,
-            });
-        }
-    }
-
-    fn change_acknowledged(&mut self, session: SessionIndex, filter: &str) {
-        let changes = self.changes.iter_mut();
-        for change in changes.filter(|it| it.session == session && it.filter == filter) {
-            change.acknowledged_at = change.acknowledged_at.min(self.event_count);
-        }
     }
 
     pub fn many_nodes_down(&mut self) {
@@ -126,7 +106,6 @@ impl Checker {
 
     pub fn subscribed(&mut self, index: SessionIndex, filter: &'static str) {
         self.event_count += 1;
-        self.change_acknowledged(index, filter);
         self.counts.add("subscriptions");
         if let Some(subscription) = self.sessions[index].subscriptions.get_mut(filter) {
             subscription.acknowledged_at = Some(self.event_count);
@@ -134,16 +113,10 @@ impl Checker {
     }
 
     pub fn unsubscribing(&mut self, index: SessionIndex, filter: &'static str) {
-        self.change_requested(index, filter);
         if filter == SHARED {
             self.leave_group(index);
         }
         self.sessions[index].subscriptions.remove(filter);
-    }
-
-    /// Records UNSUBACK. Other nodes may have routed messages for the subscription until then.
-    pub fn unsubscribed(&mut self, index: SessionIndex, filter: &'static str) {
-        self.change_acknowledged(index, filter);
     }
 
     /// Records a published message and returns its number.

@@ -40,9 +40,6 @@ pub enum ClientEvent {
         filter: &'static str,
         granted: bool,
     },
-    Unsubscribed {
-        filter: &'static str,
-    },
     Message {
         number: u64,
         qos: Qos,
@@ -339,11 +336,7 @@ impl Client {
                     events.push(ClientEvent::Subscribed { filter, granted });
                 }
             }
-            Event::Unsubscribed(ack) => {
-                if let Some(filter) = self.requests.remove(&ack.packet_id) {
-                    events.push(ClientEvent::Unsubscribed { filter });
-                }
-            }
+            Event::Unsubscribed(ack) => drop(self.requests.remove(&ack.packet_id)),
             // Other events need no action. If the broker has sent DISCONNECT, it also closes the connection.
             _ => {}
         }

@@ -120,19 +120,14 @@ impl Checker {
             .entry((publisher, topic, qos as u8))
             .or_default();
         if number < *newest {
-            // QoS 2 messages are forwarded differently to nodes with a persistent subscriber. The order of messages may
-            // change when the first persistent subscriber subscribes or the last one unsubscribes.
             let between = message.published_at..=self.messages[*newest as usize].published_at;
-            let mut changes = self.changes.iter();
-            let is_allowed =
-                qos == Qos::ExactlyOnce && changes.any(|change| change.may_affect(topic, &between));
             let newest = *newest;
             // A node with a full disk refuses a message. If the refusal is lost, a persistent session sends the message
             // again, after newer ones were accepted.
             let may_be_resent = self.sessions[publisher].is_persistent
                 && self.disk_full_at >= *between.start()
                 && message.acknowledged_at.is_none_or(|at| at > *between.end());
-            return if is_allowed || may_be_resent {
+            return if may_be_resent {
                 Ok(())
             } else {
                 Err(ViolationKind::MessageReordered.because(format!(

@@ -1,7 +1,6 @@
 //! The recorded sessions, subscriptions and messages of clients.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
 
 use dunlin_codec::Qos;
 use dunlin_topic::{TopicFilter, TopicName};
@@ -20,23 +19,6 @@ pub enum Retain {
     No,
     Set,
     Clear,
-}
-
-/// SUBSCRIBE or UNSUBSCRIBE of a persistent session, which takes effect between the request and its acknowledgement.
-pub struct SubscriptionChange {
-    pub session: SessionIndex,
-    pub filter: &'static str,
-    pub requested_at: u64,
-    /// When the broker acknowledged the change. `u64::MAX` if it hasn't.
-    pub acknowledged_at: u64,
-}
-
-impl SubscriptionChange {
-    pub fn may_affect(&self, topic: &str, times: &RangeInclusive<u64>) -> bool {
-        self.requested_at <= *times.end()
-            && self.acknowledged_at >= *times.start()
-            && matches(self.filter, topic)
-    }
 }
 
 pub struct Published {

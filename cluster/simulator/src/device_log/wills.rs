@@ -5,7 +5,7 @@ use std::time::Duration;
 use dunlin_codec::Qos;
 
 use super::records::{Connection, Content, End, Ending, Received, Records};
-use crate::incidents::{GRACE_TIME, IncidentKind, Incidents, MachineIndex};
+use crate::incidents::{GRACE_TIME, Incident, IncidentKind, Incidents, MachineIndex};
 use crate::time::SimTime;
 use crate::violation::{Violation, ViolationKind, Violations};
 
@@ -42,10 +42,7 @@ pub fn check(
         };
         match (end.how, times.is_empty()) {
             (Ending::Vanished | Ending::Closed, true)
-                if connection.is_accepted()
-                    && all_times.is_empty()
-                    && !will.may_be_lost()
-                    && !will.may_be_lost_unconfirmed(message.qos) =>
+                if connection.is_accepted() && all_times.is_empty() && !will.may_be_lost() =>
             {
                 report(ViolationKind::WillLost, "");
             }
@@ -167,7 +164,8 @@ impl EndedConnection<'_> {
     }
 
     /// The will of a clean session may be lost if its node has an outage before the will is safe, and another node,
-    /// which may have the only other copy, has an outage at about the same time or before it could publish the will.
+    /// which may have the only other copy, has an outage at about the same time or before it has adopted the will. An adopted
+    /// will is only lost if a third node, which should keep its new backup, is affected too.
     fn may_be_lost(&self) -> bool {
         let (owner, incidents) = (self.connection.owner, self.incidents);
         let mut outages = incidents.outages(self.connection.opened_at, self.safe_at());
@@ -179,20 +177,14 @@ impl EndedConnection<'_> {
             let until = outage.end.saturating_add(MAX_ADOPTION_TIME);
             let until = until.min(incidents.settled_after(outage.start));
             let mut others = incidents.outages(since.saturating_sub(GRACE_TIME), until);
-            outage.node == owner && others.any(|other| other.node != owner)
+            let is_unprotected = |second: &Incident| {
+                let mut faults = incidents.during(outage.start, second.start.max(outage.start));
+                second.start <= outage.start + MAX_ADOPTION_TIME
+                    || faults.any(|it| it.node != owner && it.node != second.node)
+            };
+            outage.node == owner && others.any(|other| other.node != owner && is_unprotected(other))
         });
         !self.connection.is_persistent && has_second_outage
-    }
-
-    /// The QoS 1 will of a persistent session leaves the store when it is sent. It is lost if its node has an outage before
-    /// the subscriber's node has received it.
-    fn may_be_lost_unconfirmed(&self, qos: Qos) -> bool {
-        let mut outages = self.incidents.outages(self.end.at, self.safe_at());
-        self.connection.is_persistent
-            && qos == Qos::AtLeastOnce
-            && outages.any(|it| {
-                it.node == self.connection.owner && self.end.may_have_published_by(it.start)
-            })
     }
 
     /// A DISCONNECT may have no effect if the client's node has an incident before it can tell the other nodes.

@@ -178,7 +178,6 @@ impl Clients {
                     world.checker.replaced(connection.session);
                 }
             }
-            ClientEvent::Unsubscribed { filter } => world.checker.unsubscribed(session, filter),
             ClientEvent::Refused { .. }
             | ClientEvent::Disconnected(_)
             | ClientEvent::ProtocolError(_) => {}
