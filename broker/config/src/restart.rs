@@ -26,6 +26,7 @@ const AT_START: &[&str] = &[
     "cluster.name",
     "cluster.zone",
     "cluster.machine",
+    "cluster.lease",
     "cluster.copies",
     "cluster.min_copies",
     "cluster.rebuild_after",

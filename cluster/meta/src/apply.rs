@@ -49,6 +49,11 @@ impl ClusterState {
                 sequence,
                 commands,
             } => transition.batch(node, epoch, sequence, commands),
+            Proposal::Expire {
+                node,
+                epoch,
+                lease_ms,
+            } => transition.expire(node, epoch, lease_ms).map(|()| vec![]),
         };
         let made = transition.made;
         debug_assert_eq!(
@@ -129,6 +134,10 @@ impl Transition<'_> {
             Command::Version { version } => self.raise_version(version),
             Command::Digests { digests } => {
                 state.members.get_mut(from)?.digests = digests;
+                Ok(())
+            }
+            Command::Lease { lease_ms } => {
+                state.members.leases_ms.insert(from, lease_ms);
                 Ok(())
             }
             Command::AddToken {

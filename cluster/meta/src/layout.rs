@@ -35,6 +35,7 @@ wire_enum! {
         1 Bootstrap { cluster first_node }
         2 Up { node previous_epoch process }
         3 Batch { node epoch sequence commands }
+        4 Expire { node epoch lease_ms } since 4
     }
     Command {
         1 Join { node token now }
@@ -60,6 +61,7 @@ wire_enum! {
         21 SetFollowers { store incarnation followers are_enough now } since 4
         22 PlaceReplicas { store nodes } since 4
         23 Promote { store node } since 4
+        35 Lease { lease_ms } since 4
     }
     RaftRole { 0 Learner {} 1 Voter {} }
     RetainedState { 0 Loading {} 1 Ready {} 2 Stale {} }

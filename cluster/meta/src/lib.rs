@@ -15,7 +15,7 @@
 //! # Contents of the log
 //!
 //! The log contains facts that every node needs, and decisions that must not differ between nodes:
-//! - the members, with their addresses and status: [`Member`]
+//! - the members, with their addresses and status: [`Member`], and the duration of their leases
 //! - the filters that each session store subscribes to: [`SessionStore::clean_routes`] and
 //!   [`SessionStore::persistent_routes`]. A filter is there once, however many subscribers it has. Shared
 //!   subscriptions are included with their prefix `$share/group/`.
@@ -88,7 +88,7 @@
 //!
 //! # Example: a node fails
 //!
-//! Node 2 loses power. When its lease expires, the leader proposes [`Command::Down`] for the node's epoch. The other
+//! Node 2 loses power. When its lease expires, the leader appends [`Proposal::Expire`] for the node's epoch. The other
 //! nodes see [`Change::Down`], and [`Change::CleanRoutesRemoved`] for `door/+`, because clean sessions end with their
 //! connections. Persistent sessions and their routes remain, and messages for them are queued.
 //!
@@ -134,10 +134,10 @@ pub use ids::{
 pub use proposal::{Command, MAX_BATCH_BYTES, Proposal, next_batch};
 pub use refusal::Refusal;
 pub use snapshot::SnapshotDecoder;
-pub use state::ClusterState;
 pub use state::access::AccessDocument;
 pub use state::members::{Member, MemberStatus, NodeInfo, RaftRole, Versions};
 pub use state::routes::{Interest, Routes};
 pub use state::sessions::PersistentSession;
 pub use state::stores::{OutdatedReplica, RetainedState, SessionStore};
+pub use state::{ClusterState, UNANNOUNCED_LEASE};
 pub use wire::DecodeError;

@@ -47,6 +47,17 @@ pub enum Proposal {
         /// Commands, applied in order. A refused command does not affect the others.
         commands: Vec<Command>,
     },
+    /// Marks a node as down whose lease has expired. The leader appends this entry itself. Unlike a batch, it is never
+    /// passed on to a later leader, which may have renewed the lease.
+    Expire {
+        /// ID of the node.
+        node: NodeId,
+        /// The epoch to end. Later epochs are not affected.
+        epoch: Epoch,
+        /// Duration of the lease that the leader has waited for, in milliseconds. The entry is refused if the node has
+        /// announced a longer lease in the meantime.
+        lease_ms: u64,
+    },
 }
 
 /// Change of the cluster state that a member proposes.
@@ -110,6 +121,12 @@ pub enum Command {
     Digests {
         /// SHA-256 digests of ACL files, password files and plugins, by name.
         digests: BTreeMap<String, [u8; 32]>,
+    },
+    /// Announces the duration of the proposing node's leases, see [`ClusterState::lease`](crate::ClusterState::lease). A
+    /// node must use a shorter duration before it proposes it, and may use a longer one once the command is applied.
+    Lease {
+        /// Duration in milliseconds.
+        lease_ms: u64,
     },
     /// Adds a join token, with which new nodes can join the cluster.
     AddToken {

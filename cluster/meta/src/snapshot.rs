@@ -72,6 +72,11 @@ enum Item {
         store: StoreId,
         client: ClientHash,
     },
+    /// Duration of the leases that a member has announced.
+    Lease {
+        node: NodeId,
+        lease_ms: u64,
+    },
     /// Marks the number of voters in [`Item::Head`] as set by an operator.
     ExplicitVoters,
     /// Version of the managed users and access rules. Their entries follow as [`Item::AccessEntry`].
@@ -101,6 +106,7 @@ wire_enum! {
         41 Access { version importer } since 3
         42 AccessEntry { key value } since 3
         43 Replicas { store followers outdated placement } since 4
+        55 Lease { node lease_ms } since 4
     }
     MemberStatus { 0 Down {} 1 Starting {} 2 Ready {} }
 }
@@ -143,6 +149,7 @@ impl ClusterState {
         let members = self.members().cloned();
         let removed = self.members.removed.iter().copied();
         let failovers = self.members.failover_parents.iter();
+        let leases = self.members.leases_ms.iter();
         let stores = self.stores();
         let ended = self.sessions.ended.iter().map(|(key, ())| *key);
         let end = head.as_ref().map(|_| Item::End);
@@ -151,6 +158,7 @@ impl ClusterState {
             .chain(members.map(|member| Item::Member { member }))
             .chain(removed.map(|node| Item::Removed { node }))
             .chain(failovers.map(|(&node, &parent)| Item::Failover { node, parent }))
+            .chain(leases.map(|(&node, &lease_ms)| Item::Lease { node, lease_ms }))
             .chain(
                 self.tokens()
                     .map(|(token, expires)| Item::Token { token, expires }),
@@ -336,6 +344,9 @@ impl SnapshotDecoder {
             }
             Item::Ended { store, client } => {
                 state.sessions.ended.insert((store, client), ());
+            }
+            Item::Lease { node, lease_ms } => {
+                state.members.leases_ms.insert(node, lease_ms);
             }
             Item::ExplicitVoters => state.has_explicit_voters = true,
             Item::Access { version, importer } => {

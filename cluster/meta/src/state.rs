@@ -9,6 +9,8 @@ pub(crate) mod stores;
 mod table;
 pub(crate) mod tokens;
 
+use std::time::Duration;
+
 use crate::ids::{ClientHash, ClusterIdentity, Epoch, NodeId, StoreId, TokenHash, UnixTime};
 use crate::refusal::Refusal;
 use crate::state::access::{Access, AccessDocument};
@@ -26,6 +28,9 @@ pub(crate) const AUTOMATIC_VOTERS_VERSION: u16 = 2;
 
 /// First cluster version with several followers per session store, outdated replicas and their placement.
 const REPLICA_SETS_VERSION: u16 = 4;
+
+/// Duration of the leases of a member that has announced none. Before cluster version 4, this applies to all members.
+pub const UNANNOUNCED_LEASE: Duration = Duration::from_secs(10);
 
 /// Replicated state of the cluster. Nodes that have applied the same entries have equal states,
 /// whether they applied every entry or started from a [snapshot](ClusterState::snapshot).
@@ -95,6 +100,13 @@ impl ClusterState {
     /// Returns a member, or the reason why this ID is not a member.
     pub fn member(&self, node: NodeId) -> Result<&Member, Refusal> {
         self.members.get(node)
+    }
+
+    /// Returns the longest time for which a member serves clients without contact to the leader. An announced duration
+    /// stays valid when the member restarts.
+    pub fn lease(&self, node: NodeId) -> Duration {
+        let announced = self.members.leases_ms.get(&node).copied();
+        announced.map_or(UNANNOUNCED_LEASE, Duration::from_millis)
     }
 
     /// Returns the node that runs this failover instance, or `None` for a regular member.

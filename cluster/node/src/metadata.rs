@@ -3,6 +3,7 @@
 
 pub(crate) mod consensus;
 pub(crate) mod error;
+pub(crate) mod expiry;
 pub(crate) mod failover_record;
 pub(crate) mod handle;
 pub(crate) mod leader;

@@ -7,7 +7,7 @@ mod start;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime};
@@ -18,6 +18,7 @@ use dunlin_meta::{AccessDocument, Command, NodeId, StoreId, UnixTime};
 use dunlin_peer::exit_notice::ExitSecret;
 use dunlin_peer::{JoinToken, LinkStream, PeerStatus, REMOVED_MESSAGE, Transport};
 use dunlin_router::{NODE_ISOLATED, Router};
+use dunlin_time::Monotonic;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{mpsc, watch};
@@ -50,6 +51,8 @@ pub struct Node {
     transport: Arc<dyn Transport>,
     metadata: MetadataHandle,
     node_state: watch::Receiver<NodeState>,
+    /// Start of this node's lease, in milliseconds of [`Monotonic`].
+    lease_confirmed_at: Arc<AtomicU64>,
     access: watch::Receiver<AccessDocument>,
     credentials: Arc<NodeCredentials>,
     routing: Arc<RoutingTable>,
@@ -107,6 +110,11 @@ impl Node {
             NodeState::Disconnected => Some(NODE_ISOLATED),
             NodeState::Removed => Some("this node was removed from its cluster"),
         }
+    }
+
+    /// Returns whether this node has been in contact with a majority after this time, so that its lease was renewed.
+    pub(crate) fn had_majority_after(&self, time: Monotonic) -> bool {
+        self.lease_confirmed_at.load(Ordering::Relaxed) > time.0
     }
 
     /// Returns whether this node was removed from the cluster.

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use dunlin_meta::{NodeId, NodeInfo, Versions};
 
@@ -20,6 +21,8 @@ pub struct Settings {
     pub addresses: Vec<String>,
     /// Number of the broker's worker threads.
     pub threads: u16,
+    /// Time for which the node serves clients without contact to a majority. Applies from cluster version 4.
+    pub lease: Duration,
     /// Value of `cluster.secret`, if configured. Nodes with the same secret can join without
     /// another join token, see [`join_or_bootstrap`](crate::join_or_bootstrap).
     pub secret: Option<Vec<u8>>,

@@ -46,6 +46,7 @@ fn settings(name: &str, directory: &TempDir, address: SocketAddr) -> Settings {
         zone: String::new(),
         addresses: vec![address.to_string()],
         threads: 1,
+        lease: Duration::from_secs(5),
         secret: None,
         software: "0.2.0".into(),
         oldest_version: 1,

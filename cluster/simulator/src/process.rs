@@ -139,6 +139,14 @@ pub struct Process {
 /// Wall-clock time at the start of the simulation.
 const START_TIME: WallTime = WallTime(1_000_000_000_000);
 
+/// Values of `cluster.lease`. Each process has one of them, so leases differ between nodes and change with restarts.
+const LEASES: [Duration; 4] = [
+    Duration::from_secs(3),
+    Duration::from_secs(5),
+    Duration::from_secs(5),
+    Duration::from_secs(10),
+];
+
 const CLUSTER: ClusterIdentity = ClusterIdentity {
     id: 1,
     client_id_key: [1; 16],
@@ -195,6 +203,7 @@ impl Process {
             known_members: process_options.members,
             credentials: CREDENTIALS.clone(),
             threads: 2,
+            lease: LEASES[process_options.process as usize % LEASES.len()],
             router: router.clone(),
             clock,
             transport,

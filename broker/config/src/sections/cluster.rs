@@ -42,6 +42,11 @@ section! {
         /// Time since the last contact after which another node takes over the sessions of a node
         /// that is down. A node that restarts within this time keeps its sessions.
         pub takeover: Duration = Duration::from_secs(1); 1_000..=86_400_000,
+        /// Time for which this node serves clients without contact to a majority of the cluster. If
+        /// its machine is lost, the other nodes wait slightly longer before they replace it.
+        /// Raise it if the network, the disk or the machine can stall for several seconds. Nodes may
+        /// have different values. Until all nodes run 0.3.0, the lease is 10 seconds.
+        pub lease: Duration = Duration::from_secs(5); 3_000..=60_000,
         /// Address that clients are redirected to when they must leave this node, for example
         /// because it stops, such as `"mqtt.example:1883"`. Use a name that resolves to all nodes.
         pub server_reference: Option<String> = None,

@@ -18,7 +18,7 @@ pub const SETTINGS: &str = "sys.interval = \"0s\"\nbans.connects = 20\n\
     limits.queued_messages = \"unlimited\"\nlimits.queued_bytes = \"unlimited\"\n";
 
 /// Time after which other nodes treat an unreachable node as failed.
-const LEASE: Duration = Duration::from_secs(10);
+const LEASE: Duration = Duration::from_secs(5);
 
 /// A kind of node failure.
 #[derive(Clone, Copy, Debug)]

@@ -11,6 +11,7 @@ mod full_disk;
 mod handover;
 mod history;
 mod kill;
+mod leases;
 mod live;
 mod load;
 mod members;

@@ -106,7 +106,7 @@ fn a_node_that_was_down_passes_on_neither_sessions_nor_wills_of_deleted_users() 
             ..Connect::default()
         })
     });
-    // Other nodes adopt the wills of its clean sessions at once if a node crashes, but only after 10 seconds if it hangs.
+    // Other nodes adopt the wills of its clean sessions at once if a node crashes, but only after its lease if it hangs.
     nodes[2].signal(Signal::STOP);
     let [one, two, _] = &mut nodes;
     // Changes on different nodes don't refuse each other.

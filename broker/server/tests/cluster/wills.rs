@@ -8,7 +8,7 @@ use dunlin_testkit::{Client, Daemon};
 use crate::networks::{self, Networks};
 use crate::nodes::{connect_persistent, three_nodes};
 
-/// Timeout for events that follow when a node is marked as down, after 10 seconds.
+/// Timeout for events that follow when a node is marked as down, after its lease.
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Connects a device whose will is the retained message `offline` on `topic`.

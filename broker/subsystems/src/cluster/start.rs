@@ -62,6 +62,7 @@ pub async fn start(
         zone: config.cluster.zone.clone(),
         addresses: advertised_addresses(loaded, listen.port()),
         threads: router.settings().workers,
+        lease: config.cluster.lease,
         directory,
         secret: secret(config),
         software: version::TEXT.into(),

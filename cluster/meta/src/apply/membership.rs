@@ -113,6 +113,13 @@ impl Transition<'_> {
         self.end_epoch(node)
     }
 
+    pub fn expire(&mut self, node: NodeId, epoch: Epoch, lease_ms: u64) -> Result<(), Refusal> {
+        if self.state.lease(node).as_millis() > lease_ms.into() {
+            return Err(Refusal::WrongStatus);
+        }
+        self.down(node, epoch)
+    }
+
     pub fn remove(&mut self, node: NodeId) -> Result<(), Refusal> {
         self.end_epoch(node)?;
         self.state.members.remove(node);

@@ -100,6 +100,8 @@ pub(crate) struct Members {
     pub removed: BTreeSet<NodeId>,
     /// For each failover instance, the node that runs it as a child process.
     pub failover_parents: BTreeMap<NodeId, NodeId>,
+    /// Duration of the leases of each member that has announced one, in milliseconds.
+    pub leases_ms: BTreeMap<NodeId, u64>,
 }
 
 impl Members {
@@ -158,6 +160,7 @@ impl Members {
         self.by_id.remove(&node);
         self.removed.insert(node);
         self.failover_parents.remove(&node);
+        self.leases_ms.remove(&node);
     }
 
     /// Returns the failover instances that a node has started.

@@ -105,6 +105,7 @@ pub fn commands() -> impl Strategy<Value = Command> {
             .prop_map(|(node, epoch)| Command::Down { node, epoch }),
         1 => nodes().prop_map(|node| Command::Remove { node }),
         1 => (nodes(), roles).prop_map(|(node, role)| Command::Role { node, role }),
+        1 => numbers().prop_map(|lease_ms| Command::Lease { lease_ms }),
         1 => any::<u16>().prop_map(|count| Command::Voters { count }),
         1 => (0..3u16).prop_map(|version| Command::Version { version }),
         1 => btree_map(".{0,9}", any::<[u8; 32]>(), 0..3)
@@ -154,6 +155,8 @@ pub fn proposals() -> impl Strategy<Value = Proposal> {
             .prop_map(|(cluster, first_node)| Proposal::Bootstrap { cluster, first_node }),
         3 => (descriptions(), numbers().prop_map(Epoch), any::<u64>())
             .prop_map(|(node, previous_epoch, process)| Proposal::Up { node, previous_epoch, process }),
+        1 => (nodes(), numbers().prop_map(Epoch), numbers())
+            .prop_map(|(node, epoch, lease_ms)| Proposal::Expire { node, epoch, lease_ms }),
         12 => (nodes(), numbers().prop_map(Epoch), numbers(), vec(commands(), 0..8)).prop_map(
             |(node, epoch, sequence, commands)| Proposal::Batch {
                 node,

@@ -34,6 +34,15 @@ fn proposals_have_the_bytes_of_version_1() {
             },
             "01 02 01 'dunlin-1' 01 'dunlin-1.example:7883' 'north' 01 01 ac 02 07".into(),
         ),
+        // Since version 4.
+        (
+            Proposal::Expire {
+                node: node_id(2),
+                epoch: Epoch(300),
+                lease_ms: 5_000,
+            },
+            "01 04 02 ac 02 88 27".into(),
+        ),
     ];
     let batches = commands().into_iter().map(|(command, written)| {
         let batch = Proposal::Batch {
@@ -54,7 +63,7 @@ fn proposals_have_the_bytes_of_version_1() {
     expect_numbers(kinds.collect(), |kind| {
         Reader(&[kind]).read::<Command>().map(drop)
     });
-    expect_numbers(vec![1, 2, 3], |kind| {
+    expect_numbers(vec![1, 2, 3, 4], |kind| {
         Reader(&[kind]).read::<Proposal>().map(drop)
     });
 }
@@ -163,6 +172,7 @@ fn commands() -> Vec<(Command, &'static str)> {
             },
             "14 07 02 03 01 'a' 'b'",
         ),
+        (Command::Lease { lease_ms: 5_000 }, "23 88 27"),
         (
             Command::StartFailover {
                 node: crate::arbitrary::node(2),
@@ -330,9 +340,9 @@ fn snapshots_of_a_failover_have_the_bytes_of_version_1() {
     let mut restore = SnapshotDecoder::default();
     restore.add(&written).expect("version 1");
     assert_eq!(restore.finish(), Ok(state));
-    // Together with the snapshots in `snapshots_have_the_bytes_of_version_1`, `voters.rs`, `access.rs` and
-    // `rules/replicas.rs`, this one contains all kinds of items.
-    expect_numbers((1..=10).chain(40..=43).collect(), |kind| {
+    // Together with the snapshots in `snapshots_have_the_bytes_of_version_1`, `voters.rs`, `access.rs`, `leases.rs`
+    // and `rules/replicas.rs`, this one contains all kinds of items.
+    expect_numbers((1..=10).chain(40..=43).chain([55]).collect(), |kind| {
         SnapshotDecoder::default().add(&[1, 0, kind])
     });
 }

@@ -5,6 +5,7 @@ mod arbitrary;
 mod bytes;
 #[allow(dead_code, reason = "the tests of dunlin-node use the rest")]
 mod golden;
+mod leases;
 mod replicas;
 mod rules;
 mod voters;

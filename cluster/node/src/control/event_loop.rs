@@ -1,6 +1,7 @@
 //! Event loop of the metadata thread.
 
 mod frames;
+mod leases;
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -19,6 +20,7 @@ use crate::frames::control::ControlFrame;
 use crate::joining::authority::NodeCredentials;
 use crate::metadata::consensus::{Consensus, TICK_MS};
 use crate::metadata::error::MetadataError;
+use crate::metadata::expiry::LeaderContact;
 use crate::metadata::handle::MetadataEvent;
 use crate::metadata::leader::LeaderTasks;
 use crate::metadata::lease::Lease;
@@ -56,8 +58,9 @@ pub struct Metadata {
     events: Receiver<MetadataEvent>,
     /// Raft leader at the last check, to detect changes.
     leader: Option<NodeId>,
-    /// Time of the last Raft message from the leader.
-    leader_heard_at: Option<Instant>,
+    /// Raft term at the last check.
+    term: u64,
+    leader_contact: LeaderContact,
     next_tick: Option<Instant>,
     /// Time at which a stopping node exits even if the metadata log has not marked it as down yet.
     shutdown_deadline: Option<Instant>,
@@ -73,6 +76,7 @@ impl Metadata {
         transport: Arc<dyn Transport>,
         credentials: Arc<NodeCredentials>,
         events: Receiver<MetadataEvent>,
+        lease: Duration,
     ) -> Self {
         let (me, clock) = (member.node_id(), member.effects.routing.clock);
         Metadata {
@@ -86,10 +90,11 @@ impl Metadata {
             transport,
             leader_tasks: LeaderTasks::default(),
             reachability: Reachability::default(),
-            lease: Lease::default(),
+            lease: Lease::new(lease),
             events,
             leader: None,
-            leader_heard_at: None,
+            term: 0,
+            leader_contact: LeaderContact::default(),
             next_tick: None,
             shutdown_deadline: None,
             failed: None,
@@ -104,7 +109,7 @@ impl Metadata {
 
     /// Runs the metadata thread until the node is stopped. After an error, the process must exit.
     pub(crate) fn run(mut self) -> Result<(), MetadataError> {
-        while self.turn(Instant::now())? {
+        while self.turn_with(Instant::now)? {
             let next = self.next_tick.unwrap_or_else(Instant::now);
             let wait = next.saturating_duration_since(Instant::now());
             match self.events.recv_timeout(wait) {
@@ -122,15 +127,22 @@ impl Metadata {
     /// Returns an error if the disk fails or this version cannot decode data of a newer version.
     /// The process must exit.
     pub fn turn(&mut self, now: Instant) -> Result<bool, MetadataError> {
+        self.turn_with(|| now)
+    }
+
+    /// Like [`Metadata::turn`], but reads the time after each event has arrived. With an earlier time, the leader could
+    /// consider a lease expired too early.
+    fn turn_with(&mut self, clock: impl Fn() -> Instant) -> Result<bool, MetadataError> {
         for _ in 0..MAX_EVENTS_PER_TURN {
             match self.events.try_recv() {
-                Ok(event) => self.handle(event, now),
+                Ok(event) => self.handle(event, clock()),
                 Err(_) => break,
             }
         }
         if let Some(error) = self.failed.take() {
             return Err(error);
         }
+        let now = clock();
         if self.next_tick.is_none_or(|next| now >= next) {
             self.next_tick = Some(now + TICK);
             self.tick(now);
@@ -150,11 +162,17 @@ impl Metadata {
     /// Performs due tasks after events have been handled.
     fn run_due_tasks(&mut self, now: Instant) -> Result<(), MetadataError> {
         self.consensus.run(&mut self.member)?;
-        if self.consensus.leader() != self.leader {
-            self.leader = self.consensus.leader();
-            let (term, (voters, _)) = (self.consensus.term(), self.consensus.voters_and_learners());
+        if self.leader == Some(self.member.node_id()) {
+            self.leader_contact.record(self.term, now);
+        }
+        let (leader, term) = (self.consensus.leader(), self.consensus.term());
+        if (leader, term) != (self.leader, self.term) {
+            (self.leader, self.term) = (leader, term);
+            let (voters, _) = self.consensus.voters_and_learners();
             tracing::debug!(leader = ?self.leader, term, ?voters, "leader changed");
             self.member.proposals.resend();
+            self.lease.leader_changed();
+            self.report_leader_silence(now);
             if !self.member.proposals.is_partitioned {
                 self.reachability.reset();
             }
@@ -191,7 +209,10 @@ impl Metadata {
             .tick(&mut self.consensus, state, proposals, now);
         if let Some(leader) = self.leader {
             let others = live_peers(state, proposals.node_id()).collect();
-            self.reachability.check(leader, others, proposals, now);
+            let leases = state.members().map(|member| state.lease(member.node.id));
+            let lease = leases.max().unwrap_or_default();
+            self.reachability
+                .check(leader, others, lease, proposals, now);
         }
         self.request_lease();
         let (voters, _) = self.consensus.voters_and_learners();
@@ -248,6 +269,7 @@ impl Metadata {
             MetadataEvent::ProcessEnded(node, epoch) => {
                 let down = Command::Down { node, epoch };
                 self.member.proposals.push(down, self.exits.add(node));
+                self.consensus.process_exited(node);
             }
             MetadataEvent::WaitUntilLogged(reply) => self.member.barriers.reply_when_logged(reply),
             MetadataEvent::GetView(reply) => {
@@ -282,7 +304,8 @@ impl Metadata {
         let is_recent = |at: Instant| now.saturating_duration_since(at) < MAX_LEADER_SILENCE;
         ClusterView {
             me: self.member.node_id(),
-            hears_leader: self.consensus.is_leader() || self.leader_heard_at.is_some_and(is_recent),
+            hears_leader: self.consensus.is_leader()
+                || self.leader_contact.latest.is_some_and(is_recent),
             conditions: self.conditions.by_node.clone(),
             state: self.cached_state.clone(),
             leader: self.consensus.leader(),
@@ -296,46 +319,6 @@ impl Metadata {
             is_partitioned: self.member.proposals.is_partitioned,
             failover: state_machine.failover(),
             has_full_replica: state_machine.has_full_replica(),
-        }
-    }
-
-    fn request_lease(&mut self) {
-        let (me, epoch) = (self.member.node_id(), self.member.proposals.epoch);
-        let now = self.member.now();
-        if self.member.proposals.is_up
-            && let Some(leader) = self.consensus.leader()
-            && let Some(asked_at) = self.lease.due(now)
-        {
-            if leader == me {
-                let state = self.member.state_machine.state();
-                self.lease.request(me, epoch, asked_at, state);
-            } else {
-                self.channel
-                    .send(leader, &ControlFrame::Renew { epoch, asked_at });
-            }
-        }
-        if self.consensus.is_leader() {
-            self.lease.begin_round(&mut self.consensus);
-        } else {
-            self.lease.clear_requests();
-        }
-    }
-
-    fn renew_leases(&mut self) {
-        let me = self.member.node_id();
-        for round in std::mem::take(&mut self.member.confirmed_rounds) {
-            for (node, epoch, asked_at) in self.lease.confirm_round(round) {
-                if node == me {
-                    self.lease.renew(asked_at);
-                } else {
-                    self.channel
-                        .send(node, &ControlFrame::Renewed { epoch, asked_at });
-                }
-            }
-        }
-        if self.shutdown_deadline.is_none() {
-            let end = self.lease.end(&self.consensus, me, self.member.now());
-            self.member.serve_until(end);
         }
     }
 

@@ -5,7 +5,8 @@ pub(crate) mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Instant;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use dunlin_codec::ReasonCode;
 use dunlin_meta::{
@@ -45,6 +46,8 @@ pub(crate) struct LocalMember {
     pub retained_sync: RetainedSync,
     /// Publishes the managed users and access rules to the broker.
     pub access: watch::Sender<AccessDocument>,
+    /// Publishes [`LeaseEnd::confirmed_at`] to other threads, in milliseconds.
+    pub lease_confirmed_at: Arc<AtomicU64>,
     service: Service,
     pauses: Pauses,
     router: Arc<Router>,
@@ -76,6 +79,7 @@ impl LocalMember {
             effects,
             retained_sync: RetainedSync::new(router.clone(), transport.clone()),
             access: watch::Sender::default(),
+            lease_confirmed_at: Arc::default(),
             service: Service::new(),
             pauses: Pauses::default(),
             router,
@@ -234,8 +238,8 @@ impl LocalMember {
     }
 
     /// Allows this node to serve clients until its lease ends, if the metadata log has marked it
-    /// as ready.
-    pub fn serve_until(&mut self, end: LeaseEnd) {
+    /// as ready. `lease` is the duration of this node's leases.
+    pub fn serve_until(&mut self, end: LeaseEnd, lease: Duration) {
         // A node without a link to another live node must not serve clients, because it may not
         // know that other nodes have taken over its client IDs.
         let may_serve = self.effects.is_ready
@@ -248,14 +252,16 @@ impl LocalMember {
         let until = if may_serve { end.until } else { Monotonic(0) };
         self.router.serve_until(until);
         self.router.pause_at(end.pause_at_ms);
+        self.lease_confirmed_at
+            .store(end.confirmed_at.0, Ordering::Relaxed);
         let now = self.now();
-        self.pauses.update(LeaseEnd { until, ..end }, now);
+        self.pauses.update(LeaseEnd { until, ..end }, lease, now);
         match self.service.update(until > now.monotonic) {
             Some(ServiceChange::Interrupted) => {
                 if !self.proposals.is_partitioned {
                     let state = self.state_machine.state();
                     let missing = unreachable_members(state, &self.transport.status());
-                    self.pauses.log_interruption(&missing, now);
+                    self.pauses.log_interruption(&missing, lease, now);
                 }
                 self.router
                     .close_connections(ReasonCode::UseAnotherServer, NODE_ISOLATED);

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use dunlin_time::{ClockSample, Monotonic};
 
-use crate::metadata::lease::{LEASE_DURATION, LeaseEnd, MAX_CLOCK_DRIFT};
+use crate::metadata::lease::{LeaseEnd, MIN_CLOCK_MARGIN};
 
-/// Time between two turns of the metadata thread above which the process counts as stalled.
-const STALL_MS: u64 = 4_000;
+/// Time between two turns of the metadata thread above which the process counts as stalled, in percent of the lease.
+const STALL_PERCENT: u64 = 40;
 
 #[derive(Default)]
 pub(crate) struct Pauses {
@@ -21,10 +21,11 @@ pub(crate) struct Pauses {
 }
 
 impl Pauses {
-    /// Checks the clocks, and logs the start and the end of a pause.
-    pub fn update(&mut self, end: LeaseEnd, now: ClockSample) {
+    /// Checks the clocks, and logs the start and the end of a pause. `lease` is the duration of this node's leases.
+    pub fn update(&mut self, end: LeaseEnd, lease: Duration, now: ClockSample) {
         let last_ms = self.last_update_ms.replace(now.boot_ms);
-        let has_stalled = last_ms.is_some_and(|last| now.boot_ms.saturating_sub(last) > STALL_MS);
+        let stall_ms = lease.as_millis() as u64 * STALL_PERCENT / 100;
+        let has_stalled = last_ms.is_some_and(|last| now.boot_ms.saturating_sub(last) > stall_ms);
         let remaining = end.until - now.monotonic;
         let is_past_pause = now.system_ms >= end.pause_at_ms;
         let was_paused = self.is_paused;
@@ -32,7 +33,7 @@ impl Pauses {
         let margin = if was_paused {
             Duration::ZERO
         } else {
-            MAX_CLOCK_DRIFT
+            MIN_CLOCK_MARGIN
         };
         self.is_paused = is_past_pause && remaining > margin;
         if has_stalled || self.is_paused {
@@ -50,15 +51,15 @@ impl Pauses {
 
     /// Logs why this node disconnects its clients. `missing` describes the members to which it has
     /// no link.
-    pub fn log_interruption(&self, missing: &[String], now: ClockSample) {
-        let is_recent = |at: Monotonic| now.monotonic - at < LEASE_DURATION;
+    pub fn log_interruption(&self, missing: &[String], lease: Duration, now: ClockSample) {
+        let is_recent = |at: Monotonic| now.monotonic - at < lease;
         if self.stalled_at.is_some_and(is_recent) {
             tracing::warn!(
                 "the lease expired while this process or its machine was suspended or stalled, disconnecting all clients until the lease is renewed"
             );
         } else if missing.is_empty() {
             tracing::warn!(
-                "the cluster has not renewed the lease of this node although all links are up, disconnecting all clients until it does: check the nodes for slow disks and overload"
+                "the cluster has not renewed the lease of this node although all links are up, disconnecting all clients until it does: check the nodes for slow disks and overload, or raise cluster.lease"
             );
         } else {
             tracing::warn!(

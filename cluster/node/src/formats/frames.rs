@@ -61,6 +61,14 @@ fn control_frames_have_the_bytes_of_version_1() {
             },
             "28 'm' 'h' 'full' 01 'typo'",
         ),
+        // Since version 4.
+        (
+            ControlFrame::LeaderSilence {
+                term: 7,
+                silent_ms: 300,
+            },
+            "3c 07 ac 02",
+        ),
     ]);
 }
 

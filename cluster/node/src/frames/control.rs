@@ -60,6 +60,8 @@ pub(crate) enum ControlFrame {
     /// Current condition of the sender. It is not in the metadata log, so that it also arrives
     /// while the cluster has no majority.
     Condition { condition: NodeCondition },
+    /// Tells the new leader of `term` for how long the sender has heard from no leader of an earlier term.
+    LeaderSilence { term: u64, silent_ms: u64 },
 }
 
 /// Large frames that can be delayed: snapshots of the metadata, and retained messages.
@@ -111,6 +113,7 @@ wire_enum! {
         10 Clock { unix_ms }
         11 Member { node addresses }
         40 Condition { condition } since 2
+        60 LeaderSilence { term silent_ms } since 4
     }
     BulkFrame {
         1 SnapshotChunk { chunk }

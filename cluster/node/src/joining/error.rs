@@ -38,8 +38,8 @@ pub(crate) enum AdmissionError {
     AlreadyStarted(String),
     /// A member with this name is up, so it cannot be replaced.
     #[error(
-        "a node named {0} is already a member: if it has lost its disk, it can be replaced 10 seconds after it \
-         has stopped"
+        "a node named {0} is already a member: if it has lost its disk, it can be replaced once the cluster has \
+         marked it as down"
     )]
     NameInUse(String),
     /// The node does not support the version of the metadata log that the cluster uses.

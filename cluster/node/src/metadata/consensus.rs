@@ -11,6 +11,7 @@
 #[cfg(test)]
 mod bytes;
 mod disk;
+mod elections;
 mod entries;
 mod message;
 #[cfg(test)]
@@ -30,6 +31,7 @@ use raft::{Config, RawNode, SnapshotStatus, StateRole};
 use crate::metadata::error::MetadataError;
 
 pub(crate) use disk::{Restored, restore};
+use elections::{ELECTION_TICKS, Succession};
 use entries::Entries;
 pub(crate) use message::Rejected;
 
@@ -37,8 +39,6 @@ pub(crate) use message::Rejected;
 pub(crate) const TICK_MS: u64 = 100;
 /// Ticks between heartbeats of the leader.
 const HEARTBEAT_TICKS: usize = 3;
-/// Minimum election timeout in ticks.
-const ELECTION_TICKS: usize = 12;
 
 /// Committed log entry.
 pub(crate) enum Committed {
@@ -87,6 +87,8 @@ pub(crate) trait ConsensusHandler {
 pub(crate) struct Consensus {
     raw: RawNode<Entries>,
     disk: disk::LogFiles,
+    /// Set while a successor is sought for a leader whose process has exited.
+    succession: Option<Succession>,
 }
 
 impl Consensus {
@@ -111,18 +113,29 @@ impl Consensus {
         Ok(Consensus {
             raw,
             disk: disk::LogFiles::new(log),
+            succession: None,
         })
     }
 
     /// Advances Raft's clock. Must be called every [`TICK_MS`].
     pub fn tick(&mut self) {
-        let raft = &mut self.raw.raft;
-        // Derives the election timeout from node and term, so that two candidates do not collide
-        // repeatedly. Raft's random timeouts would make simulations irreproducible.
-        let scrambled = (raft.id ^ raft.term).wrapping_mul(0x9E37_79B9_7F4A_7C15);
-        let extra_ticks = (scrambled >> 32) as usize % ELECTION_TICKS;
-        raft.set_randomized_election_timeout(ELECTION_TICKS + extra_ticks);
+        let timeout = elections::timeout_ticks(&self.raw);
+        self.raw.raft.set_randomized_election_timeout(timeout);
         self.raw.tick();
+        self.continue_succession();
+    }
+
+    /// Handles that the process of a node has exited. If it was the leader, the voters elect another one without waiting
+    /// for their election timeouts.
+    pub fn process_exited(&mut self, node: NodeId) {
+        if self.leader() == Some(node) && !self.is_leader() && self.succession.is_none() {
+            self.succession = Some(Succession::new(&self.raw));
+            self.continue_succession();
+        }
+    }
+
+    fn continue_succession(&mut self) {
+        self.succession.take_if(|it| !it.tick(&mut self.raw));
     }
 
     /// Starts the log of a new cluster with this node as the only voter.
@@ -251,6 +264,13 @@ impl Consensus {
             [] => nodes(conf.get_voters()),
             before => nodes(before),
         }
+    }
+
+    /// Returns the voters, or `None` during a change of voters.
+    pub fn stable_voters(&self) -> Option<Vec<NodeId>> {
+        let conf = self.raw.store().conf();
+        let is_stable = conf.get_voters_outgoing().is_empty();
+        is_stable.then(|| nodes(conf.get_voters()))
     }
 
     /// Returns whether a node has almost all of the log, as far as this leader knows.

@@ -3,16 +3,13 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use dunlin_meta::{ClusterState, Command, MemberStatus, NodeId, Proposal};
+use dunlin_meta::{ClusterState, Command, NodeId, Proposal};
 
 use crate::metadata::consensus::Consensus;
-use crate::metadata::lease::{LEASE_DURATION, MAX_CLOCK_DRIFT};
+use crate::metadata::expiry::{Expired, LeaseExpiry, down_timeout};
+use crate::metadata::lease::CONFIGURABLE_SINCE_VERSION;
 use crate::metadata::proposals::Proposals;
 use crate::metadata::voters::choose_voters;
-
-/// Time without contact after which the leader marks a node as down. The node's lease has expired
-/// by then, so it no longer serves clients.
-const DOWN_TIMEOUT: Duration = LEASE_DURATION.saturating_add(MAX_CLOCK_DRIFT);
 
 /// Time between two calls of [`LeaderTasks::tick`] above which the process or its disk has stalled.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -25,14 +22,11 @@ const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(Default)]
 pub(crate) struct LeaderTasks {
-    last_contact: HashMap<NodeId, Instant>,
+    pub expiry: LeaseExpiry,
     /// Time since which this node has been the leader without a stall.
     leader_since: Option<Instant>,
     /// Time of the last call of `tick`.
     last_tick: Option<Instant>,
-    /// Nodes for which a proposal to mark them as down was sent, and when. Avoids a new proposal at
-    /// each tick.
-    marked_down: HashMap<NodeId, Instant>,
     /// Voters that are being removed from the cluster, and the time since when.
     leaving: HashMap<NodeId, Instant>,
     /// Proposals to remove nodes, which wait until these nodes are no longer voters.
@@ -41,7 +35,16 @@ pub(crate) struct LeaderTasks {
 
 impl LeaderTasks {
     pub fn record_heard(&mut self, node: NodeId, now: Instant) {
-        self.last_contact.insert(node, now);
+        self.expiry.last_contact.insert(node, now);
+    }
+
+    /// Starts a new term if this node has just been elected. Must be called before the voters change.
+    pub fn note_election(&mut self, consensus: &Consensus) {
+        if consensus.is_leader() && consensus.term() != self.expiry.term() {
+            self.leader_since = None;
+            let voters = consensus.stable_voters().unwrap_or_default();
+            self.expiry.elected(consensus.term(), voters);
+        }
     }
 
     /// Appends a proposal to the log. If there are other voters, the removal of a voter is deferred
@@ -77,7 +80,7 @@ impl LeaderTasks {
     pub fn successor(&self, consensus: &Consensus, leaving: &[NodeId]) -> Option<NodeId> {
         let voters = consensus.voters_and_learners().0.into_iter();
         let others = voters.filter(|node| !leaving.contains(node));
-        others.max_by_key(|node| self.last_contact.get(node))
+        others.max_by_key(|node| self.expiry.last_contact.get(node))
     }
 
     pub fn tick(
@@ -100,14 +103,17 @@ impl LeaderTasks {
             self.deferred.clear();
             return;
         }
-        // A new leader does not know the current leases, so it marks no node as down until all
-        // leases have expired.
+        self.note_election(consensus);
         let leader_since = *self.leader_since.get_or_insert(now);
-        self.mark_unresponsive_down(state, proposals, leader_since, now);
+        let me = proposals.node_id();
+        for expired in self.expiry.take_expired(state, me, leader_since, now) {
+            mark_down(expired, consensus, state, proposals);
+        }
         self.leaving
             .retain(|_, since| now.saturating_duration_since(*since) < REMOVAL_TIMEOUT);
         let is_lost = |node| {
             let last_contact = self
+                .expiry
                 .last_contact
                 .get(&node)
                 .copied()
@@ -115,7 +121,6 @@ impl LeaderTasks {
                 .max(leader_since);
             now.saturating_duration_since(last_contact) > REPLACEMENT_TIMEOUT
         };
-        let me = proposals.node_id();
         let is_leaving = |node| self.leaving.contains_key(&node);
         choose_voters(consensus, state, me, is_leaving, is_lost);
         raise_version(state, proposals);
@@ -123,40 +128,30 @@ impl LeaderTasks {
             self.propose(proposal, consensus, me);
         }
     }
+}
 
-    fn mark_unresponsive_down(
-        &mut self,
-        state: &ClusterState,
-        proposals: &mut Proposals,
-        leader_since: Instant,
-        now: Instant,
-    ) {
-        let me = proposals.node_id();
-        let up = state
-            .members()
-            .filter(|member| member.node.id != me && member.status != MemberStatus::Down);
-        let unresponsive: Vec<_> = up
-            .map(|member| (member.node.id, member.epoch))
-            .filter(|(node, _)| {
-                let last_contact = self
-                    .last_contact
-                    .get(node)
-                    .copied()
-                    .unwrap_or(leader_since)
-                    .max(leader_since);
-                let marked_down = self
-                    .marked_down
-                    .get(node)
-                    .is_some_and(|marked_down| now - *marked_down < DOWN_TIMEOUT);
-                now - last_contact > DOWN_TIMEOUT && !marked_down
-            })
-            .collect();
-        for (node, epoch) in unresponsive {
-            tracing::warn!(%node, "no contact to node for {DOWN_TIMEOUT:?}, marking it as down");
-            self.marked_down.insert(node, now);
-            proposals.push(Command::Down { node, epoch }, None);
-        }
+/// Proposes to mark a node as down whose lease has expired. The caller repeats this until the node is down.
+fn mark_down(
+    Expired { node, epoch, lease }: Expired,
+    consensus: &mut Consensus,
+    state: &ClusterState,
+    proposals: &mut Proposals,
+) {
+    if state.version() >= CONFIGURABLE_SINCE_VERSION {
+        let lease_ms = lease.as_millis() as u64;
+        let expire = Proposal::Expire {
+            node,
+            epoch,
+            lease_ms,
+        };
+        consensus.propose(expire.encode());
+    } else if proposals.is_up {
+        proposals.push(Command::Down { node, epoch }, None);
+    } else {
+        return;
     }
+    let timeout = down_timeout(lease);
+    tracing::warn!(%node, "no contact to node for {timeout:?}, marking it as down");
 }
 
 /// Returns the nodes that a proposal removes from the cluster with [`Command::Remove`].

@@ -2,11 +2,14 @@
 //!
 //! ```text
 //!  node ──Renew, at t──▶ leader ──heartbeats──▶ majority responds ──▶ leader ──Renewed, t──▶ node
-//!                                                             (serves until t + LEASE_DURATION)
+//!                                                             (serves until t + duration)
 //! ```
 //!
 //! The majority only responds if it has not elected another leader. So the next leader is elected
-//! after `t`. It waits for the duration of a lease before it marks any node as down.
+//! after `t`, and waits until the lease has expired before it marks the node as down (`expiry.rs`).
+//!
+//! The leader waits for the duration that the node has announced in the metadata log. So a node uses
+//! the shorter one of this duration and the configured one.
 //!
 //! The monotonic clock stops while a machine is suspended, so a lease also ends by other clocks:
 //!
@@ -18,23 +21,26 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use dunlin_meta::{ClusterState, Epoch, MemberStatus, NodeId};
+use dunlin_meta::{ClusterState, Command, Epoch, NodeId, UNANNOUNCED_LEASE};
 use dunlin_time::{ClockSample, Monotonic};
 
 use crate::metadata::consensus::Consensus;
 
-/// Time after which a node without contact to a majority stops serving clients.
-pub(crate) const LEASE_DURATION: Duration = Duration::from_secs(10);
-/// Maximum difference that develops between the clocks of two nodes over the duration of a lease.
-pub(crate) const MAX_CLOCK_DRIFT: Duration = Duration::from_millis(500);
-/// Interval between requests of a node to renew its lease.
-const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
+/// Cluster version from which nodes announce the duration of their leases.
+pub(crate) const CONFIGURABLE_SINCE_VERSION: u16 = 4;
+/// Difference between the clocks of two nodes that is tolerated over the duration of any lease.
+pub(crate) const MIN_CLOCK_MARGIN: Duration = Duration::from_millis(500);
+/// Number of requests to renew a lease within its duration. A node therefore survives a stall or an interruption of
+/// almost the whole duration.
+const RENEWALS_PER_LEASE: u32 = 10;
+/// Maximum interval between requests of a node to renew its lease.
+const MAX_RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of heartbeat rounds that wait for responses of a majority. The oldest ones are
 /// dropped.
 const MAX_PENDING_ROUNDS: usize = 16;
 
 /// Maximum number of this node's requests that wait for the leader's response. The oldest ones are
-/// dropped. A paused node sends one request per tick, so this number covers the duration of a lease.
+/// dropped. A paused node sends one request per tick, so this number covers 12 seconds.
 const MAX_OWN_REQUESTS: usize = 128;
 
 /// End of this node's lease.
@@ -44,6 +50,8 @@ pub(crate) struct LeaseEnd {
     pub until: Monotonic,
     /// Time of the system clock from which the node pauses, in milliseconds since 1970.
     pub pause_at_ms: u64,
+    /// Time at or after which a majority has confirmed the leader that granted the lease.
+    pub confirmed_at: Monotonic,
 }
 
 impl LeaseEnd {
@@ -51,6 +59,7 @@ impl LeaseEnd {
     pub const NEVER: LeaseEnd = LeaseEnd {
         until: Monotonic(u64::MAX),
         pause_at_ms: u64::MAX,
+        confirmed_at: Monotonic(u64::MAX),
     };
 }
 
@@ -59,8 +68,16 @@ type LeaseRequest = (NodeId, Epoch, u64);
 
 #[derive(Default)]
 pub(crate) struct Lease {
+    /// Value of `cluster.lease`.
+    configured: Duration,
+    /// Duration of this node's leases at the moment.
+    duration: Duration,
+    /// Last epoch in which this process has proposed to announce the configured duration.
+    announced_in: Option<Epoch>,
     /// Time when this node last requested a lease.
     requested_at: Option<Monotonic>,
+    /// Whether the next request must not wait for the usual interval.
+    is_urgent: bool,
     /// Times of this node's requests that were not granted yet, the oldest first.
     own_requests: VecDeque<ClockSample>,
     /// Time of the latest request that the leader has granted, at which this node's lease starts.
@@ -76,15 +93,62 @@ pub(crate) struct Lease {
 }
 
 impl Lease {
+    pub fn new(configured: Duration) -> Self {
+        Lease {
+            // The metadata log contains whole milliseconds.
+            configured: Duration::from_millis(configured.as_millis() as u64),
+            duration: UNANNOUNCED_LEASE,
+            ..Lease::default()
+        }
+    }
+
+    /// Returns the duration of this node's leases.
+    pub fn duration(&self) -> Duration {
+        self.duration
+    }
+
+    /// Adapts the duration, also that of the current lease, to the metadata log.
+    pub fn update_duration(&mut self, state: &ClusterState, me: NodeId) {
+        self.duration = if state.version() < CONFIGURABLE_SINCE_VERSION {
+            UNANNOUNCED_LEASE
+        } else {
+            self.configured.min(state.lease(me))
+        };
+    }
+
+    /// Returns the command that announces the configured duration if the metadata log has another one, once in each
+    /// epoch. Before the command is proposed, clients must be limited to the lease that [`Lease::end`] returns.
+    pub fn announcement(
+        &mut self,
+        state: &ClusterState,
+        me: NodeId,
+        epoch: Epoch,
+    ) -> Option<Command> {
+        let is_due = state.version() >= CONFIGURABLE_SINCE_VERSION
+            && state.lease(me) != self.configured
+            && self.announced_in.replace(epoch) != Some(epoch);
+        debug_assert!(
+            !is_due || self.duration <= self.configured,
+            "a node shortens its lease before the leader does"
+        );
+        let lease_ms = self.configured.as_millis() as u64;
+        is_due.then_some(Command::Lease { lease_ms })
+    }
+
+    /// Makes the next request due, because a former leader may not have granted the last ones.
+    pub fn leader_changed(&mut self) {
+        self.is_urgent = true;
+    }
+
     /// Returns the current time for a new lease request, or `None` if no request is due yet.
     pub fn due(&mut self, now: ClockSample) -> Option<u64> {
         let end = self.own_end(now);
         let is_paused = now.system_ms >= end.pause_at_ms && now.monotonic < end.until;
         // The monotonic time identifies a request, so it must differ from that of the last one.
-        let interval = if is_paused {
+        let interval = if is_paused || self.is_urgent {
             Duration::from_millis(1)
         } else {
-            RENEWAL_INTERVAL
+            MAX_RENEWAL_INTERVAL.min(self.duration / RENEWALS_PER_LEASE)
         };
         if self
             .requested_at
@@ -92,7 +156,7 @@ impl Lease {
         {
             return None;
         }
-        self.requested_at = Some(now.monotonic);
+        (self.requested_at, self.is_urgent) = (Some(now.monotonic), false);
         self.own_requests.push_back(now);
         if self.own_requests.len() > MAX_OWN_REQUESTS {
             self.own_requests.pop_front();
@@ -118,7 +182,7 @@ impl Lease {
     /// monotonic clock. This machine may have been suspended for that long, so the time counts
     /// against the lease until a later request is granted.
     pub fn record_missed_time(&mut self, missed: Duration, now: Monotonic) {
-        if missed > MAX_CLOCK_DRIFT {
+        if missed > MIN_CLOCK_MARGIN {
             let known = self.missed.map_or(Duration::ZERO, |(known, _)| known);
             self.missed = Some((known.max(missed), now));
         }
@@ -139,26 +203,24 @@ impl Lease {
         let Some(start) = self.start else {
             return LeaseEnd {
                 until: Monotonic(0),
+                confirmed_at: Monotonic(0),
                 ..LeaseEnd::NEVER
             };
         };
         let elapsed = Duration::from_millis(now.boot_ms.saturating_sub(start.boot_ms));
         let suspended = elapsed.saturating_sub(now.monotonic - start.monotonic);
         let missed = self.missed.map_or(Duration::ZERO, |(missed, _)| missed);
-        let until_pause = LEASE_DURATION.saturating_sub(missed).as_millis() as u64;
+        let until_pause = self.duration.saturating_sub(missed).as_millis() as u64;
         LeaseEnd {
-            until: start.monotonic + LEASE_DURATION.saturating_sub(suspended),
+            until: start.monotonic + self.duration.saturating_sub(suspended),
             pause_at_ms: start.system_ms.saturating_add(until_pause),
+            confirmed_at: start.monotonic,
         }
     }
 
-    /// Handles a node's lease request on the leader. Ignores the request if the node was marked as
-    /// down, because it must come up again first.
-    pub fn request(&mut self, node: NodeId, epoch: Epoch, at: u64, state: &ClusterState) {
-        let member = state.member(node);
-        if member.is_ok_and(|member| member.epoch == epoch && member.status != MemberStatus::Down) {
-            self.requests.push((node, epoch, at));
-        }
+    /// Handles a node's lease request on the leader.
+    pub fn request(&mut self, node: NodeId, epoch: Epoch, at: u64) {
+        self.requests.push((node, epoch, at));
     }
 
     /// Starts a round of heartbeats. If a majority responds, this node is still the leader and can
@@ -184,7 +246,7 @@ impl Lease {
     }
 
     /// Handles the confirmation of a heartbeat round by a majority, which also confirms earlier
-    /// rounds. Returns the lease requests to grant.
+    /// rounds. Returns the lease requests that have waited for the confirmation.
     pub fn confirm_round(&mut self, round: u64) -> Vec<LeaseRequest> {
         let answered = self.rounds.partition_point(|(number, _)| *number <= round);
         self.rounds
@@ -200,6 +262,7 @@ mod tests {
     use dunlin_time::{Clock, ManualClock, WallTime};
 
     use super::*;
+    use crate::testing::{apply_command, cluster_of_version, id};
 
     const TICK: Duration = Duration::from_millis(100);
     const MINUTE: Duration = Duration::from_secs(60);
@@ -207,7 +270,7 @@ mod tests {
     /// Returns a lease that was just granted, with its clock.
     fn granted() -> (Lease, &'static ManualClock, Clock) {
         let manual = Box::leak(Box::new(ManualClock::at(WallTime(1_000_000))));
-        let (mut lease, clock) = (Lease::default(), Clock::manual(manual));
+        let (mut lease, clock) = (Lease::new(MINUTE), Clock::manual(manual));
         let at = lease.due(clock.sample()).expect("the first request");
         lease.renew(at);
         (lease, manual, clock)
@@ -223,6 +286,50 @@ mod tests {
     }
 
     #[test]
+    fn a_node_never_serves_for_longer_than_the_leader_waits() {
+        let seconds = Duration::from_secs;
+        // Cluster version, configured duration, and the durations before and after the announcement.
+        for (version, configured, before, after) in [
+            (3, 5, 10, None),
+            (3, 30, 10, None),
+            (4, 5, 5, Some(5)),
+            (4, 10, 10, None),
+            (4, 30, 10, Some(30)),
+        ] {
+            let (mut state, mut lease) =
+                (cluster_of_version(version), Lease::new(seconds(configured)));
+            lease.update_duration(&state, id(1));
+            assert_eq!(lease.duration(), seconds(before));
+            let announcement = lease.announcement(&state, id(1), Epoch(2));
+            assert_eq!(lease.announcement(&state, id(1), Epoch(2)), None);
+            // A batch is dropped at the end of its epoch.
+            assert_eq!(lease.announcement(&state, id(1), Epoch(9)), announcement);
+            let announced = announcement.map(|command| {
+                apply_command(&mut state, 1, command);
+                lease.update_duration(&state, id(1));
+                lease.duration()
+            });
+            assert_eq!(announced, after.map(seconds));
+            assert!(lease.duration() <= state.lease(id(1)));
+        }
+    }
+
+    #[test]
+    fn a_lease_is_renewed_ten_times_in_its_duration_and_after_an_election() {
+        let (mut lease, manual, clock) = granted();
+        lease.duration = Duration::from_secs(5);
+        let is_due_after = |lease: &mut Lease, ticks| {
+            manual.advance(TICK * ticks);
+            lease.due(clock.sample()).is_some()
+        };
+        assert!(!is_due_after(&mut lease, 4));
+        assert!(is_due_after(&mut lease, 1));
+        lease.leader_changed();
+        assert!(is_due_after(&mut lease, 1));
+        assert!(!is_due_after(&mut lease, 1));
+    }
+
+    #[test]
     fn a_suspension_counts_against_the_lease() {
         let (lease, manual, clock) = granted();
         manual.suspend(Duration::from_secs(6));
@@ -235,7 +342,7 @@ mod tests {
     fn only_a_request_after_a_clock_jump_ends_the_pause() {
         for is_own_clock in [true, false] {
             let (mut lease, manual, clock) = granted();
-            manual.advance(RENEWAL_INTERVAL);
+            manual.advance(MAX_RENEWAL_INTERVAL);
             let before = lease.due(clock.sample()).expect("a request is due");
             if is_own_clock {
                 manual.set_system_clock(clock.system_ms() + 60_000);
@@ -258,7 +365,7 @@ mod tests {
         let (lease, manual, clock) = granted();
         manual.set_system_clock(0);
         assert_eq!(state(&lease, clock), Serving);
-        manual.advance(LEASE_DURATION);
+        manual.advance(UNANNOUNCED_LEASE);
         assert_eq!(state(&lease, clock), Expired);
     }
 }

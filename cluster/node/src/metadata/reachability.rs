@@ -8,14 +8,11 @@ use std::time::{Duration, Instant};
 
 use dunlin_meta::{Command, NodeId};
 
-use crate::metadata::lease::LEASE_DURATION;
 use crate::metadata::proposals::Proposals;
 
-/// Minimum time without a link to another live node before a node closes its clients. Must be long
-/// enough for a leader to mark unresponsive nodes as down, even after a change of leader.
-const BASE_TIMEOUT: Duration = LEASE_DURATION
-    .saturating_mul(2)
-    .saturating_add(Duration::from_secs(5));
+/// Minimum time without a link to another live node before a node closes its clients, in addition to twice the longest
+/// lease. Must be long enough for a leader to mark unresponsive nodes as down, even after a change of leader.
+const BASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Additional time before a node closes its clients, for each other node that it is connected to.
 const EXTRA_PER_LINK: Duration = Duration::from_secs(5);
 /// Additional time before the node with the lower ID closes its clients, so that only one of two
@@ -46,16 +43,17 @@ impl Reachability {
 
     /// Proposes to mark this node as down if it has had no link to another live node for too long,
     /// which closes its clients. `leader` is the current Raft leader, which never closes its
-    /// clients, and `others` are the other nodes that are up.
+    /// clients, `others` are the other nodes that are up, and `lease` is the longest lease in the cluster.
     pub fn check(
         &mut self,
         leader: NodeId,
         others: Vec<NodeId>,
+        lease: Duration,
         proposals: &mut Proposals,
         now: Instant,
     ) {
         let me = proposals.node_id();
-        let unreachable = self.find_unreachable(me, others, now);
+        let unreachable = self.find_unreachable(me, others, lease, now);
         let unreachable = unreachable.filter(|_| leader != me);
         if let Some(node) = unreachable
             && proposals.is_up
@@ -81,6 +79,7 @@ impl Reachability {
         &mut self,
         me: NodeId,
         others: Vec<NodeId>,
+        lease: Duration,
         now: Instant,
     ) -> Option<NodeId> {
         let is_connected = |node: &NodeId| self.connected.contains(node);
@@ -93,7 +92,7 @@ impl Reachability {
             )
         };
         self.disconnected_since = disconnected_since.into_iter().map(since).collect();
-        let limit = BASE_TIMEOUT + EXTRA_PER_LINK * connected_nodes.len() as u32;
+        let limit = 2 * lease + BASE_TIMEOUT + EXTRA_PER_LINK * connected_nodes.len() as u32;
         let mut disconnected_since = self.disconnected_since.iter();
         let unreachable = disconnected_since.find(|(node, since)| {
             let longer = if **node > me {
@@ -111,6 +110,8 @@ impl Reachability {
 mod tests {
     use super::*;
 
+    const LEASE: Duration = Duration::from_secs(10);
+
     fn node(number: u64) -> NodeId {
         NodeId(number.try_into().expect("not 0"))
     }
@@ -124,7 +125,9 @@ mod tests {
         (0..60).find(|seconds| {
             let others = others.iter().copied().map(node).collect();
             let now = begin + Duration::from_secs(*seconds);
-            reach.find_unreachable(node(me), others, now).is_some()
+            reach
+                .find_unreachable(node(me), others, LEASE, now)
+                .is_some()
         })
     }
 
@@ -146,7 +149,7 @@ mod tests {
                 reach.reset();
             }
             let others = others.iter().copied().map(node).collect();
-            reach.find_unreachable(node(9), others, begin + Duration::from_secs(seconds))
+            reach.find_unreachable(node(9), others, LEASE, begin + Duration::from_secs(seconds))
         };
         assert_eq!(at(0, &[1], false), None);
         assert_eq!(at(20, &[], false), None);

@@ -7,6 +7,7 @@ use std::io;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU16};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use dunlin_log::{Disk, Log, Options};
 use dunlin_meta::{ClusterIdentity, NodeInfo, Proposal};
@@ -52,6 +53,8 @@ pub struct NodeBuilder {
     pub credentials: Arc<NodeCredentials>,
     /// Upper limit for the threads that publish messages.
     pub threads: u16,
+    /// Time for which the node serves clients without contact to a majority.
+    pub lease: Duration,
     /// Router with restored sessions and no connections.
     pub router: Arc<Router>,
     pub clock: Clock,
@@ -178,6 +181,7 @@ impl NodeBuilder {
             transport: transport.clone(),
             metadata,
             node_state,
+            lease_confirmed_at: member.lease_confirmed_at.clone(),
             access: member.access.subscribe(),
             credentials: self.credentials.clone(),
             routing,
@@ -201,7 +205,14 @@ impl NodeBuilder {
         // Until this node has a lease, it must not publish stored wills or let sessions expire. It doesn't know the
         // subscribers on other nodes yet, nor whether another node has taken over its sessions.
         member.stop_serving();
-        let metadata = Metadata::new(consensus, member, transport, self.credentials, inbox.events);
+        let metadata = Metadata::new(
+            consensus,
+            member,
+            transport,
+            self.credentials,
+            inbox.events,
+            self.lease,
+        );
         Ok(NodeParts {
             node,
             metadata,

@@ -81,6 +81,7 @@ impl Node {
             known_members: membership.members,
             credentials,
             threads: settings.threads + OTHER_THREADS,
+            lease: settings.lease,
             router: router.clone(),
             clock,
             transport,

@@ -37,8 +37,8 @@ fn majority(health: ClusterHealth<'_>) -> Vec<ClusterProblem> {
         let text = if left < needed {
             format!(
                 "the cluster has no leader, because this node reaches only {left} of {all} voters, and nodes without a \
-                 leader refuse clients after 10 seconds. Start {}, or check the network. If they are lost for good, use \
-                 `dunlin cluster recover`",
+                 leader refuse clients after `cluster.lease`. Start {}, or check the network. If they are lost for good, \
+                 use `dunlin cluster recover`",
                 lost.join(", ")
             )
         } else {

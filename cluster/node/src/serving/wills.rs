@@ -11,7 +11,6 @@ use tokio::task::{spawn_local, yield_now};
 use tokio::time::{sleep, timeout};
 
 use crate::clients::wills::{DueWill, WillEvent};
-use crate::metadata::lease::LEASE_DURATION;
 use crate::node::Node;
 
 /// Maximum number of wills that are published together.
@@ -84,8 +83,7 @@ impl WillPublisher {
         loop {
             waiting.retain(|will| wills.is_due(will.id));
             let may_serve = self.router.may_serve(self.router.now().monotonic);
-            // A lease that lasts so long was requested after the wills became due.
-            let has_majority = self.router.may_serve(since + LEASE_DURATION);
+            let has_majority = self.node.had_majority_after(since);
             let is_connected = |will: &mut DueWill| {
                 will.earlier_messages.iter().all(|it| it.is_complete())
                     || has_majority && wills.is_confirmed(will.id)

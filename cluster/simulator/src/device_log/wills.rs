@@ -9,7 +9,8 @@ use crate::incidents::{GRACE_TIME, Incident, IncidentKind, Incidents, MachineInd
 use crate::time::SimTime;
 use crate::violation::{Violation, ViolationKind, Violations};
 
-/// Time for which an adopted will can wait for an unresponsive node, until that node is marked as down.
+/// Time for which an adopted will can wait for an unresponsive node, until that node is marked as down. The longest
+/// lease in simulations is 10 seconds.
 const MAX_ADOPTION_TIME: Duration = Duration::from_secs(13);
 
 /// Checks that a watcher has received each will as often as it should, and not after its device was online again.

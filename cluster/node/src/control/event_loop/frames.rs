@@ -21,7 +21,7 @@ impl Metadata {
             ControlFrame::Raft { message } => match self.consensus.receive(from, &message) {
                 Ok(Received::Handled) => {
                     if self.consensus.leader() == Some(from) {
-                        self.leader_heard_at = Some(now);
+                        self.leader_contact.record(self.consensus.term(), now);
                     }
                 }
                 Ok(Received::TransferRequest) => self.transfer_leadership(),
@@ -40,9 +40,9 @@ impl Metadata {
                 let state = self.member.state_machine.state();
                 self.member.reports.record(from, index, routes, state);
             }
-            ControlFrame::Renew { epoch, asked_at } => {
-                let state = self.member.state_machine.state();
-                self.lease.request(from, epoch, asked_at, state);
+            ControlFrame::Renew { epoch, asked_at } => self.lease.request(from, epoch, asked_at),
+            ControlFrame::LeaderSilence { term, silent_ms } => {
+                self.receive_leader_silence(from, term, silent_ms, now);
             }
             ControlFrame::Renewed { epoch, asked_at } => {
                 // A lease that an earlier process requested is ignored, because its start refers to

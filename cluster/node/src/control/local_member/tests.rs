@@ -173,7 +173,7 @@ fn readiness_does_not_carry_over_to_the_next_process() {
     let mut member = bootstrap(Arc::new(NoStore));
     let serves = |member: &mut LocalMember| {
         command(member, 1, Command::Ready);
-        member.serve_until(LeaseEnd::NEVER);
+        member.serve_until(LeaseEnd::NEVER, Duration::from_secs(5));
         *member.service.subscribe().borrow() == NodeState::Ready
     };
     let previous_epoch = member.proposals.epoch;

@@ -6,6 +6,7 @@ use raft::eraftpb::SnapshotMetadata;
 
 use super::*;
 use crate::metadata::error::Unreadable;
+use crate::testing::id;
 
 const NODE: NodeId = NodeId(NonZeroU64::MIN);
 
@@ -153,4 +154,145 @@ fn a_leader_chooses_its_successor_itself() {
         leader.receive(other, &request),
         Ok(Received::TransferRequest)
     );
+}
+
+/// Raft instances whose messages arrive at once.
+struct Voters {
+    nodes: Vec<(NodeId, Consensus)>,
+    handler: Outbox,
+}
+
+#[derive(Default)]
+struct Outbox {
+    state: ClusterState,
+    messages: Vec<(NodeId, Vec<u8>)>,
+}
+
+impl ConsensusHandler for Outbox {
+    fn send(&mut self, to: NodeId, outgoing: Outgoing) {
+        let (Outgoing::Message(message) | Outgoing::Snapshot(message)) = outgoing;
+        self.messages.push((to, message));
+    }
+
+    fn apply(&mut self, _: Committed) -> Result<(), MetadataError> {
+        Ok(())
+    }
+
+    fn leadership_confirmed(&mut self, _: u64) {}
+
+    fn install(&mut self, _: u64) -> Option<ClusterState> {
+        None
+    }
+
+    fn state(&self) -> &ClusterState {
+        &self.state
+    }
+}
+
+impl Voters {
+    /// Starts voters and waits for their first leader.
+    fn new(count: u64) -> Self {
+        let start = |number| {
+            let mut restored = Restored::bootstrap(id(number));
+            let mut conf = restored.entries.conf().clone();
+            conf.set_voters((1..=count).collect());
+            restored.entries.set_conf(conf);
+            let (log, _) = open(&MemoryDisk::default());
+            let consensus = Consensus::new(id(number), restored, log).expect("a new log");
+            (id(number), consensus)
+        };
+        let mut voters = Voters {
+            nodes: (1..=count).map(start).collect(),
+            handler: Outbox::default(),
+        };
+        voters.ticks_until_elected();
+        voters
+    }
+
+    /// Delivers messages until there are no more. Messages for the node `deaf` are lost.
+    fn deliver(&mut self, deaf: Option<NodeId>) {
+        loop {
+            let mut sent = Vec::new();
+            for (from, consensus) in &mut self.nodes {
+                consensus.run(&mut self.handler).expect("there is room");
+                sent.extend(self.handler.messages.drain(..).map(|it| (*from, it)));
+            }
+            if sent.is_empty() {
+                return;
+            }
+            for (from, (to, message)) in sent {
+                let receiver = self.nodes.iter_mut().find(|(node, _)| *node == to);
+                if let Some((_, consensus)) = receiver.filter(|_| deaf != Some(to)) {
+                    consensus.receive(from, &message).expect("a valid message");
+                }
+            }
+        }
+    }
+
+    fn leader(&self) -> Option<usize> {
+        self.nodes.iter().position(|(_, it)| it.is_leader())
+    }
+
+    fn ticks_until_elected(&mut self) -> usize {
+        let elected = (0..100).find(|ticks| {
+            if *ticks > 0 {
+                self.nodes.iter_mut().for_each(|(_, it)| it.tick());
+            }
+            self.deliver(None);
+            self.leader().is_some()
+        });
+        elected.expect("a majority is up")
+    }
+
+    /// Removes the leader after it has appended an entry that the voter at `behind` has missed.
+    fn lose_leader(&mut self, behind: usize) -> NodeId {
+        let leader = self.leader().expect("a leader");
+        let behind = self.nodes[(leader + 1 + behind) % self.nodes.len()].0;
+        assert!(self.nodes[leader].1.propose(vec![0]));
+        self.deliver(Some(behind));
+        self.nodes.remove(leader).0
+    }
+}
+
+#[test]
+fn a_lost_leader_is_replaced_in_one_election() {
+    for (count, behind) in [(3, 0), (3, 1), (5, 0), (5, 1), (5, 2), (5, 3)] {
+        let mut voters = Voters::new(count);
+        let term = voters.nodes[0].1.term();
+        voters.lose_leader(behind);
+        let ticks = voters.ticks_until_elected();
+        assert!((ELECTION_TICKS..=18).contains(&ticks), "{ticks} ticks");
+        assert_eq!(voters.nodes[0].1.term(), term + 1);
+    }
+}
+
+#[test]
+fn a_leader_that_has_exited_is_replaced_at_once() {
+    for (behind, first) in [(0, 0), (0, 1), (1, 0), (1, 1)] {
+        let mut voters = Voters::new(3);
+        let leader = voters.lose_leader(behind);
+        // The first voter that gets the notice may campaign before the other one has it.
+        for at in [first, 1 - first] {
+            voters.nodes[at].1.process_exited(leader);
+            voters.deliver(None);
+        }
+        let ticks = voters.ticks_until_elected();
+        assert!(ticks <= 4, "{ticks} ticks");
+    }
+}
+
+#[test]
+fn the_exit_of_another_node_causes_no_election() {
+    let mut voters = Voters::new(3);
+    let leader = voters.leader().expect("a leader");
+    let expected = (Some(voters.nodes[leader].0), voters.nodes[leader].1.term());
+    let (exited, _) = voters.nodes.remove((leader + 1) % 3);
+    for _ in 0..3 * ELECTION_TICKS {
+        for (_, consensus) in &mut voters.nodes {
+            consensus.process_exited(exited);
+            consensus.tick();
+            assert_eq!((consensus.leader(), consensus.term()), expected);
+        }
+        voters.deliver(None);
+    }
 }

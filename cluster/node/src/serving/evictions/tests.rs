@@ -52,6 +52,7 @@ impl Broker {
                 client_id_key: [1; 16],
             },
             known_members: Vec::new(),
+            lease: Duration::from_secs(5),
             credentials: Arc::new(authority),
             threads: 1,
             router: router.clone(),

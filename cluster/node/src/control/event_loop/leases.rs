@@ -1,0 +1,98 @@
+//! Requests for this node's lease, and grants of leases on the leader.
+
+use std::time::{Duration, Instant};
+
+use dunlin_meta::NodeId;
+use dunlin_meta::wire::Versioned;
+
+use super::Metadata;
+use crate::frames::control::ControlFrame;
+
+impl Metadata {
+    /// Requests this node's lease if that is due. On the leader, starts a round of heartbeats for all waiting requests.
+    pub(super) fn request_lease(&mut self) {
+        let (me, epoch) = (self.member.node_id(), self.member.proposals.epoch);
+        let now = self.member.now();
+        if self.member.proposals.is_up
+            && let Some(leader) = self.consensus.leader()
+            && let Some(asked_at) = self.lease.due(now)
+        {
+            if leader == me {
+                self.lease.request(me, epoch, asked_at);
+            } else {
+                self.channel
+                    .send(leader, &ControlFrame::Renew { epoch, asked_at });
+            }
+        }
+        if self.consensus.is_leader() {
+            self.lease.begin_round(&mut self.consensus);
+        } else {
+            self.lease.clear_requests();
+        }
+    }
+
+    /// Grants the leases that a majority has confirmed, and limits this node's clients to its own lease. Call it after all
+    /// committed entries are applied.
+    pub(super) fn renew_leases(&mut self) {
+        let me = self.member.node_id();
+        let state = self.member.state_machine.state();
+        for round in std::mem::take(&mut self.member.confirmed_rounds) {
+            for (node, epoch, asked_at) in self.lease.confirm_round(round) {
+                if !self.leader_tasks.expiry.may_renew(node, epoch, state) {
+                    continue;
+                }
+                if node == me {
+                    self.lease.renew(asked_at);
+                } else {
+                    self.channel
+                        .send(node, &ControlFrame::Renewed { epoch, asked_at });
+                }
+            }
+        }
+        if self.shutdown_deadline.is_some() {
+            return;
+        }
+        self.lease.update_duration(state, me);
+        let end = self.lease.end(&self.consensus, me, self.member.now());
+        self.member.serve_until(end, self.lease.duration());
+        let (state, proposals) = (
+            self.member.state_machine.state(),
+            &mut self.member.proposals,
+        );
+        if proposals.is_up
+            && let Some(command) = self.lease.announcement(state, me, proposals.epoch)
+        {
+            proposals.push(command, None);
+        }
+    }
+
+    /// Tells a new leader when this node has last heard from an earlier one. Without the report, the leader waits for
+    /// longer before it marks nodes as down.
+    pub(super) fn report_leader_silence(&mut self, now: Instant) {
+        self.leader_tasks.note_election(&self.consensus);
+        let (me, term) = (self.member.node_id(), self.term);
+        let (Some(leader), Some(contact)) = (self.leader, self.leader_contact.before(term)) else {
+            return;
+        };
+        let silent_ms = (now - contact).as_millis() as u64;
+        let frame = ControlFrame::LeaderSilence { term, silent_ms };
+        if leader == me {
+            self.receive_leader_silence(me, term, silent_ms, now);
+        } else if frame.introduced_in() <= self.state().version() {
+            self.channel.send(leader, &frame);
+        }
+    }
+
+    pub(super) fn receive_leader_silence(
+        &mut self,
+        from: NodeId,
+        term: u64,
+        silent_ms: u64,
+        now: Instant,
+    ) {
+        if let Some(contact) = now.checked_sub(Duration::from_millis(silent_ms)) {
+            let expiry = &mut self.leader_tasks.expiry;
+            expiry.record_earlier_contact(from, term, contact);
+        }
+    }
+}

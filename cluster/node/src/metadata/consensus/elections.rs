@@ -1,0 +1,87 @@
+//! Timing of elections.
+//!
+//! Voters campaign in turns instead of after random timeouts. Two candidates at the same time would split the votes, and
+//! leases could expire before the second attempt. Turns also keep simulations reproducible.
+
+use raft::{INVALID_ID, RawNode, StateRole};
+
+use super::entries::Entries;
+
+/// Ticks after a message of the leader for which a voter ignores candidates.
+pub(super) const ELECTION_TICKS: usize = 12;
+/// Election timeout of the first candidate. It is longer than [`ELECTION_TICKS`], because the ticks of the voters aren't
+/// in step.
+const FIRST_TIMEOUT_TICKS: usize = ELECTION_TICKS + 2;
+/// Maximum difference between the election timeouts of the first and the last candidate.
+const TIMEOUT_SPREAD_TICKS: usize = 8;
+/// Ticks between the campaigns of two voters after the exit of the leader.
+const SUCCESSION_TURN_TICKS: usize = 2;
+
+/// Returns the ticks without a message of the leader after which this node campaigns.
+pub(super) fn timeout_ticks(raw: &RawNode<Entries>) -> usize {
+    let Some(Turn { place, candidates }) = Turn::of(raw) else {
+        return FIRST_TIMEOUT_TICKS;
+    };
+    FIRST_TIMEOUT_TICKS + place * (TIMEOUT_SPREAD_TICKS / (candidates - 1).max(2))
+}
+
+/// Election after the process of the leader has exited.
+pub(super) struct Succession {
+    /// Term of the leader that has exited.
+    term: u64,
+    turn: Option<Turn>,
+    ticks: usize,
+}
+
+impl Succession {
+    /// Starts to replace the current leader.
+    pub fn new(raw: &RawNode<Entries>) -> Self {
+        Succession {
+            term: raw.raft.term,
+            turn: Turn::of(raw),
+            ticks: 0,
+        }
+    }
+
+    /// Campaigns if it is this node's turn. Returns `false` once an election has begun, or the usual timeouts are due.
+    ///
+    /// Turns repeat, because a candidate fails if its log is behind, or if the others don't know of the exit yet.
+    pub fn tick(&mut self, raw: &mut RawNode<Entries>) -> bool {
+        if raw.raft.term != self.term || self.ticks >= ELECTION_TICKS {
+            return false;
+        }
+        // A voter that knows a leader ignores candidates. Delayed messages of the leader can make it known again.
+        if raw.raft.state == StateRole::Follower {
+            raw.raft.leader_id = INVALID_ID;
+        }
+        if let Some(Turn { place, candidates }) = self.turn
+            && self.ticks % (candidates * SUCCESSION_TURN_TICKS) == place * SUCCESSION_TURN_TICKS
+        {
+            // Raft refuses no campaign with an error.
+            let _ = raw.campaign();
+        }
+        self.ticks += 1;
+        true
+    }
+}
+
+/// Place of this node among the voters that can replace the leader.
+#[derive(Clone, Copy)]
+struct Turn {
+    place: usize,
+    candidates: usize,
+}
+
+impl Turn {
+    /// Returns `None` for a learner and for the leader. The order changes with each term, so that a voter with a bad link
+    /// doesn't always come first.
+    fn of(raw: &RawNode<Entries>) -> Option<Turn> {
+        let (raft, voters) = (&raw.raft, raw.store().conf().get_voters());
+        let others = voters.iter().filter(|voter| **voter != raft.leader_id);
+        others.clone().find(|voter| **voter == raft.id)?;
+        let candidates = others.clone().count();
+        let lower = others.filter(|voter| **voter < raft.id).count();
+        let place = (lower + (raft.term % candidates as u64) as usize) % candidates;
+        Some(Turn { place, candidates })
+    }
+}

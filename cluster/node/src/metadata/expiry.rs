@@ -1,0 +1,166 @@
+//! Detection of expired leases by the leader, which then marks their nodes as down.
+//!
+//! A lease that this leader has granted began before its last contact to the node. A lease of an earlier leader began
+//! before a majority of the voters last heard from that leader. Each node therefore tells a new leader when this was.
+//! Decision 070 contains the proof.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, HashMap};
+use std::time::{Duration, Instant};
+
+use dunlin_meta::{ClusterState, Epoch, Member, MemberStatus, NodeId};
+
+use crate::metadata::lease::MIN_CLOCK_MARGIN;
+
+/// Time after which the leader tries again to mark a node as down.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Returns the time without contact after which a lease has expired, even if the clocks of the node and of the leader
+/// differ in speed by 5 %.
+pub(crate) fn down_timeout(lease: Duration) -> Duration {
+    lease + MIN_CLOCK_MARGIN.max(lease / 20)
+}
+
+/// Times at which this node has last heard from a leader, or has been the leader itself.
+#[derive(Default)]
+pub(crate) struct LeaderContact {
+    /// Raft term of the leader of `latest`.
+    term: u64,
+    pub latest: Option<Instant>,
+    /// Last contact to a leader of an earlier term.
+    earlier: Option<Instant>,
+}
+
+impl LeaderContact {
+    /// Records a contact to the leader of a term. `now` must not be earlier than the contact.
+    pub fn record(&mut self, term: u64, now: Instant) {
+        if term > self.term {
+            (self.term, self.earlier) = (term, self.latest);
+        } else if term < self.term {
+            self.earlier = Some(now);
+        }
+        self.latest = Some(now);
+    }
+
+    /// Returns the last contact to a leader before the current term. `None` if only earlier processes of this node can
+    /// have had one.
+    pub fn before(&self, term: u64) -> Option<Instant> {
+        if term > self.term {
+            self.latest
+        } else {
+            self.earlier
+        }
+    }
+}
+
+/// Lease that has expired.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Expired {
+    pub node: NodeId,
+    pub epoch: Epoch,
+    /// Duration of the lease.
+    pub lease: Duration,
+}
+
+impl Expired {
+    fn of(member: &Member, state: &ClusterState) -> Self {
+        Expired {
+            node: member.node.id,
+            epoch: member.epoch,
+            lease: state.lease(member.node.id),
+        }
+    }
+}
+
+/// Knowledge of a leader about the leases of the other nodes.
+#[derive(Default)]
+pub(crate) struct LeaseExpiry {
+    /// Time of the last control frame from each node.
+    pub last_contact: HashMap<NodeId, Instant>,
+    /// Last term in which this node was elected.
+    term: u64,
+    /// Voters at the election. Empty if they were changing, so that two majorities were needed.
+    voters: Vec<NodeId>,
+    /// Time at which each of these voters has last heard from a leader of an earlier term.
+    earlier_contacts: BTreeMap<NodeId, Instant>,
+    /// Leases that were found to be expired in this term, and when they were last returned as such.
+    expired: BTreeMap<NodeId, (Expired, Instant)>,
+}
+
+impl LeaseExpiry {
+    /// Handles the election of this node by `voters`.
+    pub fn elected(&mut self, term: u64, voters: Vec<NodeId>) {
+        *self = LeaseExpiry {
+            last_contact: std::mem::take(&mut self.last_contact),
+            term,
+            voters,
+            ..LeaseExpiry::default()
+        };
+    }
+
+    /// Returns the last term in which this node was elected.
+    pub fn term(&self) -> u64 {
+        self.term
+    }
+
+    /// Records that a node has heard from no leader before `term` after the time `at`.
+    pub fn record_earlier_contact(&mut self, node: NodeId, term: u64, at: Instant) {
+        if term == self.term && self.voters.contains(&node) {
+            self.earlier_contacts.insert(node, at);
+        }
+    }
+
+    /// Returns whether the leader may renew a node's lease. A node that is about to be marked as down must come up again
+    /// first.
+    pub fn may_renew(&self, node: NodeId, epoch: Epoch, state: &ClusterState) -> bool {
+        state.member(node).is_ok_and(|member| {
+            member.epoch == epoch
+                && member.status != MemberStatus::Down
+                && self.expired_at(Expired::of(member, state)).is_none()
+        })
+    }
+
+    /// Returns the leases of other nodes that must be marked as down now. `listening_since` is the time since which this
+    /// node has been the leader without a stall.
+    pub fn take_expired(
+        &mut self,
+        state: &ClusterState,
+        me: NodeId,
+        listening_since: Instant,
+        now: Instant,
+    ) -> Vec<Expired> {
+        self.expired.retain(|node, _| state.member(*node).is_ok());
+        let earlier_grants = self.last_earlier_grant().unwrap_or(listening_since);
+        let is_due = |it: &Expired| {
+            if let Some(at) = self.expired_at(*it) {
+                return now - at >= RETRY_INTERVAL;
+            }
+            let contact = self.last_contact.get(&it.node).copied();
+            let last_grant = contact.map_or(earlier_grants, |at| at.max(earlier_grants));
+            let timeout = down_timeout(it.lease);
+            // After an election or a stall, nodes that work get time to reach the leader, even if their leases have expired.
+            now - last_grant > timeout && now - listening_since > timeout / 2
+        };
+        let members = state.members();
+        let up = members.filter(|it| it.node.id != me && it.status != MemberStatus::Down);
+        let due: Vec<_> = up.map(|it| Expired::of(it, state)).filter(is_due).collect();
+        self.expired
+            .extend(due.iter().map(|it| (it.node, (*it, now))));
+        due
+    }
+
+    /// Returns when a lease was last returned as expired. This is void once the node has another epoch or duration.
+    fn expired_at(&self, lease: Expired) -> Option<Instant> {
+        let (known, at) = self.expired.get(&lease.node)?;
+        (*known == lease).then_some(*at)
+    }
+
+    /// Returns the time after which no lease of an earlier leader began, once a majority of the voters has reported.
+    fn last_earlier_grant(&self) -> Option<Instant> {
+        let mut contacts: Vec<_> = self.earlier_contacts.values().copied().collect();
+        contacts.sort_unstable();
+        contacts.get(self.voters.len() / 2).copied()
+    }
+}
