@@ -11,7 +11,7 @@ use dunlin_net::{ByteStream, Peer};
 
 /// Finds the cluster node that has a client's session.
 pub trait SessionLocator: Send + Sync + 'static {
-    /// Returns the location of a client's session.
+    /// Returns the location of a client's session. May wait for other nodes, so the caller must limit the time.
     ///
     /// # Errors
     /// The session isn't available, for example because its node is unreachable. The message is for the log and the
@@ -20,6 +20,11 @@ pub trait SessionLocator: Send + Sync + 'static {
         &'a self,
         request: SessionRequest<'a>,
     ) -> Pin<Box<dyn Future<Output = Result<SessionLocation, LocateError>> + 'a>>;
+
+    /// Returns the reason for a client whose session was not reached in time.
+    fn timeout_error(&self) -> LocateError {
+        LocateError::TimedOut
+    }
 }
 
 /// Client that another node has authenticated and relays to this one.
@@ -111,8 +116,11 @@ pub enum LocateError {
     Placement(Box<dyn Error + Send + Sync>),
     #[error("cannot reach node {0}, which has the client's session: {1}")]
     Unreachable(String, io::Error),
-    #[error("the node with the client's session does not respond")]
-    NoResponse,
+    /// Contains the nodes that the cluster still waits for.
+    #[error(
+        "the cluster has waited for longer than limits.connect_timeout for an unresponsive node: {0}"
+    )]
+    Unresponsive(String),
     #[error("the client's session has moved to another node: try again")]
     Moved,
     #[error("the client's session was not available within limits.connect_timeout")]

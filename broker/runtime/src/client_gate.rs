@@ -46,4 +46,8 @@ impl SessionLocator for ClientGate {
             }
         })
     }
+
+    fn timeout_error(&self) -> LocateError {
+        self.locator.timeout_error()
+    }
 }

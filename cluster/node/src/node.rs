@@ -262,11 +262,12 @@ impl Node {
 /// Clients and their sessions.
 impl Node {
     /// Finds the node that has a client's session or is going to create it. If it is this node,
-    /// other connections with the client ID have ended or are taken over as usual.
+    /// other connections with the client ID have ended or are taken over as usual. Waits for a node
+    /// that hangs until it is marked as down, so the caller must limit the time.
     ///
     /// # Errors
     /// Returns an error if this node accepts no clients, if the node with the session is down, or
-    /// if another node does not release the client ID.
+    /// if a newer connection claims the client ID.
     pub async fn find_session(
         &self,
         request: SessionRequest<'_>,

@@ -42,8 +42,6 @@ pub enum ReachedSession {
     Remote(Relay),
 }
 
-/// Maximum time for the node that has a client's session to respond to the relayed CONNECT.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause before CONNECT is relayed again after the other node has closed the stream. Doubles with each attempt.
 const MIN_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_RETRY_INTERVAL: Duration = Duration::from_millis(400);
@@ -90,7 +88,7 @@ impl ConnectingClient {
         let margin = REFUSAL_MARGIN.min(deadline.saturating_duration_since(connect_at) / 4);
         let reached = timeout_at(deadline - margin, reach(&*sessions, request, to_relay));
         let reached = Box::pin(self.unless_abandoned(connect_at, reached)).await?;
-        let mut reached = reached.unwrap_or(Err(LocateError::TimedOut));
+        let mut reached = reached.unwrap_or_else(|_| Err(sessions.timeout_error()));
         if let Ok(ReachedSession::Remote(relay)) = &mut reached {
             relay.movable = (self.peer.protocol == Protocol::Quic).then(|| RelayedClient {
                 client_id: negotiated.client_id.to_string(),
@@ -174,8 +172,9 @@ async fn reach(
             remote.flush().await?;
             remote.read_buf(&mut response).await
         };
-        match timeout(CONNECT_TIMEOUT, exchange).await {
-            Ok(Ok(1..)) => {
+        // The other node may have to wait for a third one. If it hangs itself, its link and the stream end.
+        match exchange.await {
+            Ok(1..) => {
                 return Ok(ReachedSession::Remote(Relay {
                     remote,
                     response,
@@ -183,8 +182,7 @@ async fn reach(
                 }));
             }
             // A node that is stopping closes the stream before other nodes know that it is down.
-            Ok(_) => drop(remote),
-            Err(_) => return Err(LocateError::NoResponse),
+            Ok(0) | Err(_) => drop(remote),
         }
         sleep(pause).await;
         pause = MAX_RETRY_INTERVAL.min(pause * 2);

@@ -1,13 +1,15 @@
 //! Time until a failed node is marked as down, and clients of other nodes meanwhile.
 
+use std::thread::scope;
 use std::time::{Duration, Instant};
 
-use dunlin_codec::Qos;
-use dunlin_testkit::{Daemon, Wait};
+use dunlin_codec::{Connect, Qos, ReasonCode, Version};
+use dunlin_testkit::{Client, Daemon, Wait};
 use rustix::process::Signal;
 
 use crate::load::lock_load;
-use crate::nodes::{own_status, three_nodes_with};
+use crate::nodes::{ask_for_session_over, connect_persistent, own_status, three_nodes_with};
+use crate::replication::expect_replicas;
 
 /// Starts three nodes that all vote and have announced their leases. The first one is the leader.
 fn led_by_first(settings: &str) -> [Daemon; 3] {
@@ -71,4 +73,79 @@ fn a_node_with_a_long_lease_survives_a_longer_pause() {
     assert_eq!(nodes[0].metric("cluster_members{state=\"down\"}"), 0);
     nodes[2].signal(Signal::CONT);
     client.ping();
+}
+
+/// Connects clients with a clean start at the same time. Returns the reason codes of their CONNACKs.
+fn connect_all(node: &Daemon, client_ids: &[String]) -> Vec<ReasonCode> {
+    scope(|scope| {
+        let connect = |client_id| {
+            let (stream, client_id): (_, &String) = (node.dial(), client_id);
+            let connect = Connect {
+                version: Version::Mqtt5,
+                client_id,
+                clean_start: true,
+                ..Connect::default()
+            };
+            scope.spawn(move || Client::request_over(stream, &connect).1.connack().reason)
+        };
+        let clients: Vec<_> = client_ids.iter().map(connect).collect();
+        let reasons = clients.into_iter().map(|it| it.join().expect("a CONNACK"));
+        reasons.collect()
+    })
+}
+
+/// Returns so many client IDs that each node coordinates some of them.
+fn client_ids(prefix: &str) -> Vec<String> {
+    (0..30).map(|number| format!("{prefix} {number}")).collect()
+}
+
+#[test]
+fn a_hanging_node_fails_no_connect_on_other_nodes() {
+    let _alone = lock_load();
+    let settings =
+        "cluster.lease = \"9s\"\ncluster.takeover = \"1s\"\nlimits.connect_timeout = \"19s\"\n";
+    let nodes = led_by_first(settings);
+    expect_replicas(&nodes[0], 3);
+    let [mut relayed, mut clean] = ["relayed", "clean"].map(client_ids);
+    for client_id in &relayed {
+        connect_persistent(&nodes[0], client_id).0.disconnect();
+    }
+    // One session on the hanging node is resumed, and one is replaced by a clean start.
+    for (client_id, group) in [("resumed", &mut relayed), ("replaced", &mut clean)] {
+        connect_persistent(&nodes[2], client_id).0.disconnect();
+        group.push(client_id.into());
+    }
+    nodes[2].signal(Signal::STOP);
+    scope(|scope| {
+        for client_id in &relayed {
+            let stream = nodes[1].dial();
+            scope.spawn(move || {
+                let (_, reason, is_present) = ask_for_session_over(stream, client_id);
+                assert_eq!(
+                    (reason, is_present),
+                    (ReasonCode::Success, true),
+                    "{client_id}"
+                );
+            });
+        }
+        assert_eq!(
+            connect_all(&nodes[1], &clean),
+            vec![ReasonCode::Success; clean.len()]
+        );
+    });
+}
+
+#[test]
+fn a_client_that_cannot_wait_for_a_hanging_node_is_refused_with_its_name() {
+    let mut nodes = led_by_first("cluster.lease = \"30s\"\nlimits.connect_timeout = \"8s\"\n");
+    let name = own_status(&nodes[2])["name"].clone();
+    nodes[2].signal(Signal::STOP);
+    let reasons = connect_all(&nodes[1], &client_ids("client"));
+    assert!(
+        reasons.contains(&ReasonCode::ServerUnavailable),
+        "{reasons:?}"
+    );
+    assert!(reasons.contains(&ReasonCode::Success), "{reasons:?}");
+    let name = name.as_str().expect("a name");
+    nodes[1].expect_log(&format!("for an unresponsive node: {name}"));
 }

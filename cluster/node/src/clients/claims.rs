@@ -27,7 +27,7 @@ use dunlin_peer::{Channel, SendError, Transport};
 use dunlin_session::SessionId;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use crate::clients::attaching::{AttachingClients, Eviction};
 use crate::clients::coordinator::{ClaimCoordinator, Replies};
@@ -40,9 +40,6 @@ use crate::clients::requests::{
 use crate::frames::clients::ClaimFrame;
 use crate::frames::encode;
 
-/// Timeout for claiming a client ID, or for ending a session on another node. Shorter than the
-/// default timeout for CONNECT, so that clients receive the error.
-const CLAIM_TIMEOUT: Duration = Duration::from_secs(8);
 /// Interval at which a request about a client ID is repeated until there is a response.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -199,11 +196,11 @@ impl Claims {
     }
 
     /// Makes this node the owner of a client ID. Other nodes have then ended their sessions with
-    /// the ID, except persistent ones that still belong to them.
+    /// the ID, except persistent ones that still belong to them. Waits for a node that hangs until
+    /// it is marked as down, so the caller must limit the time.
     ///
     /// # Errors
-    /// Returns an error if another connection did not end, if a newer connection claims the same
-    /// ID, or if the coordinator does not respond.
+    /// Returns an error if a newer connection claims the same ID.
     pub async fn claim(
         &self,
         client_id: &str,
@@ -219,10 +216,11 @@ impl Claims {
             .await
     }
 
-    /// Ends a client's session on another node.
+    /// Ends a client's session on another node. Waits until that node responds, so the caller must
+    /// limit the time.
     ///
     /// # Errors
-    /// Returns an error if the session did not end or the node does not respond.
+    /// Returns an error if the node refuses the request.
     pub async fn end_remote_session(
         &self,
         node: NodeId,
@@ -253,25 +251,18 @@ impl Claims {
             reply: answer,
         };
         let mut request = RequestGuard::new(&self.requests, request);
-        let retrying = async {
-            loop {
-                let change = self.changes.notified();
-                if claimed.is_some() {
-                    request.renew(self.members.load().id);
-                }
-                let _ = self.send(target(), frame(request.number));
-                tokio::select! {
-                    biased;
-                    answer = &mut outcome => return answer,
-                    () = change => {}
-                    () = sleep(RETRY_INTERVAL) => {}
-                }
+        loop {
+            let change = self.changes.notified();
+            if claimed.is_some() {
+                request.renew(self.members.load().id);
             }
-        };
-        match timeout(CLAIM_TIMEOUT, retrying).await {
-            Ok(Ok(claimed)) => Ok(claimed),
-            Ok(Err(_)) => Err(ClaimError::Superseded),
-            Err(_) => Err(ClaimError::NotReleased),
+            let _ = self.send(target(), frame(request.number));
+            tokio::select! {
+                biased;
+                answer = &mut outcome => return answer.map_err(|_| ClaimError::Superseded),
+                () = change => {}
+                () = sleep(RETRY_INTERVAL) => {}
+            }
         }
     }
 

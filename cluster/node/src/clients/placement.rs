@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use dunlin_connection::SessionRequest;
-use dunlin_meta::{ClientHash, Command, Generation, NodeId, PersistentSession};
+use dunlin_meta::{ClientHash, Command, Generation, NodeId, PersistentSession, StoreId};
 
 use crate::clients::attaching::ClaimGuard;
 use crate::clients::claims::Claims;
@@ -32,7 +32,7 @@ pub enum PlacementError {
     /// The node with the client's session is down.
     #[error("the node with the client's session is down")]
     OwnerDown,
-    /// Another connection did not release the client ID.
+    /// A newer connection has the client ID.
     #[error("{0}")]
     Claim(#[from] ClaimError),
     /// This node has no session store yet.
@@ -91,7 +91,10 @@ impl SessionPlacer {
                     Some(owner) if !clean_start => return Ok(SessionPlacement::Remote(owner)),
                     None if !clean_start => return Err(PlacementError::OwnerDown),
                     Some(owner) => {
-                        let ended = self.claims.end_remote_session(owner, client_id).await?;
+                        let ended = self.end_remote_session(owner, session.store, client_id);
+                        let Some(ended) = ended.await? else {
+                            continue;
+                        };
                         self.end_session(client, session).await;
                         if let ClaimOutcome::KeptBy(node) = ended {
                             return Ok(SessionPlacement::Remote(node));
@@ -104,7 +107,8 @@ impl SessionPlacer {
                         // The node may have restarted before the session ended in the metadata log,
                         // and then still has the session.
                         if let Some(owner) = sessions.owner(session.store) {
-                            self.claims.end_remote_session(owner, client_id).await?;
+                            self.end_remote_session(owner, session.store, client_id)
+                                .await?;
                         }
                     }
                 }
@@ -196,6 +200,30 @@ impl SessionPlacer {
         let generation = Generation(0);
         let end = Command::EndSession { client, generation };
         let _ = self.metadata.propose(end).await;
+    }
+
+    /// Ends a client's session on the owner of its store. Returns `None` if that node stops serving the store first, for
+    /// example because it hangs and is marked as down.
+    async fn end_remote_session(
+        &self,
+        owner: NodeId,
+        store: StoreId,
+        client_id: &str,
+    ) -> Result<Option<ClaimOutcome>, ClaimError> {
+        let owner_changed = async {
+            loop {
+                let change = self.directory.members_changed();
+                if self.directory.owner(store) != Some(owner) {
+                    return;
+                }
+                change.await;
+            }
+        };
+        tokio::select! {
+            biased;
+            ended = self.claims.end_remote_session(owner, client_id) => ended.map(Some),
+            () = owner_changed => Ok(None),
+        }
     }
 
     async fn end_session(&self, client: ClientHash, session: PersistentSession) {

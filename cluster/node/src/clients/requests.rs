@@ -124,8 +124,4 @@ pub enum ClaimError {
     /// A newer connection to another node claims the same client ID.
     #[error("a newer connection to another node uses the same client ID")]
     Superseded,
-    /// An older connection with the same client ID did not end in time, or the responsible node
-    /// does not respond.
-    #[error("an older connection with the same client ID on another node did not close in time")]
-    NotReleased,
 }

@@ -20,6 +20,9 @@ use tokio::time::Instant;
 /// Time for which a session store is expected back after its owner has stopped on purpose, or after the store has begun
 /// to move or to start.
 const EXPECTED_BACK_WITHIN: Duration = Duration::from_secs(30);
+/// Time for which a session store is expected back after its owner has failed. With default settings, its failover begins
+/// within this time.
+const FAILOVER_BEGINS_WITHIN: Duration = Duration::from_secs(3);
 /// Time for which a session store is still expected after it is served again, because the link to its owner may be late.
 const LINK_GRACE: Duration = Duration::from_secs(1);
 
@@ -167,6 +170,13 @@ impl SessionDirectory {
         }
     }
 
+    /// Expects a session store back whose owner has just been marked as down. A planned stop keeps its longer time.
+    fn expect_failover(&self, store: StoreId, incarnation: Incarnation) {
+        let until = Instant::now() + FAILOVER_BEGINS_WITHIN;
+        let mut expected = self.expected.entry(store).or_insert((incarnation, until));
+        expected.1 = expected.1.max(until);
+    }
+
     /// Updates the names of the cluster's members and the nodes that serve session stores.
     pub fn update_members(&self, state: &ClusterState) {
         for (store, record) in state.stores() {
@@ -187,6 +197,8 @@ impl SessionDirectory {
                     });
                     if is_arriving {
                         self.expect_back(store, record.incarnation);
+                    } else if self.owners.contains_key(&store) {
+                        self.expect_failover(store, record.incarnation);
                     }
                     self.owners.remove(&store);
                 }

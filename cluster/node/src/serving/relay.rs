@@ -26,6 +26,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, join, split}
 use tokio::time::timeout;
 
 use crate::clients::placement::SessionPlacement;
+use crate::names::name_of_node;
 use crate::node::Node;
 
 /// Maximum size of the description of a relayed client. It contains access rules granted by
@@ -61,6 +62,18 @@ impl SessionLocator for ClusterSessionLocator {
                 split(stream.map_err(|error| LocateError::Unreachable(node.to_string(), error))?);
             Ok(SessionLocation::Remote(Box::new(join(reader, writer))))
         })
+    }
+
+    fn timeout_error(&self) -> LocateError {
+        let up = self.0.live_peers().into_iter().map(|(node, _)| node);
+        let unresponsive = up.filter(|node| !self.0.is_connected(*node));
+        let ids = unresponsive.map(|node| node.to_string());
+        let names: Vec<_> = ids.map(|id| name_of_node(&id).unwrap_or(id)).collect();
+        if names.is_empty() {
+            LocateError::TimedOut
+        } else {
+            LocateError::Unresponsive(names.join(", "))
+        }
     }
 }
 

@@ -1,5 +1,7 @@
 use std::collections::BTreeSet;
 
+use tokio::time::timeout;
+
 use super::*;
 use crate::frames::decode;
 use crate::testing::{MockTransport, id as node};
