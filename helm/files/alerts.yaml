@@ -188,6 +188,15 @@ groups:
           summary: "Persistent sessions are unavailable, because neither their node nor a replica is reachable"
           description: >-
             Their clients are refused. `dunlin cluster status` names the nodes to start.
+      - alert: DunlinNoMemoryForFailover
+        expr: max(dunlin_cluster_troubles{kind="memory",$pods}) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} nodes lack the memory to take over the sessions whose replicas they keep"
+          description: >-
+            After a failure, these nodes would refuse new sessions. `dunlin cluster status` names them and the memory that
+            they need. Raise the memory of the pods, or add nodes.
       - alert: DunlinReplicaOnSameMachine
         expr: max(dunlin_cluster_troubles{kind="machine",$pods}) > 0
         for: 15m

@@ -221,7 +221,7 @@ pub async fn start(
         live_stats: LiveStats::default(),
         is_stopping: Cell::new(false),
         cluster_problems: RefCell::default(),
-        is_last_resort: Cell::new(false),
+        alternatives: Cell::default(),
     });
     if let Some(errors) = rejection {
         admin.config.set_fallback(&errors);

@@ -59,4 +59,4 @@ pub use identity::{is_clustered, node_name};
 pub use members::Member;
 pub use membership::Cluster;
 pub use returning::prepare_data_dir;
-pub use view::{ClusterCommand, ClusterWait, OwnCondition, leader_metric};
+pub use view::{Alternatives, ClusterCommand, ClusterWait, OwnCondition, leader_metric};

@@ -88,7 +88,7 @@ pub use failover::host::{FailoverHost, InstanceOptions, InstanceState, StandbySt
 pub use failover::own_log::{complete_failback, has_log};
 pub use failover::returning::{ReturnStep, Returning};
 pub use failover::stopping::SessionMove;
-pub use frames::control::NodeCondition;
+pub use frames::control::{NodeCondition, NodeMemory};
 pub use joining::authority::{AuthorityError, NodeCredentials};
 pub use joining::bootstrap::join_or_bootstrap;
 pub use joining::join::{bootstrap, is_member, join};

@@ -30,7 +30,7 @@ use crate::clients::placement::{PlacementError, SessionPlacement, SessionPlacer}
 use crate::clients::session_directory::SessionDirectory;
 use crate::clients::wills::{WillEvent, Wills};
 use crate::control::service::{NodeState, ReadyError, wait_until_ready};
-use crate::frames::control::NodeCondition;
+use crate::frames::control::{NodeCondition, NodeMemory};
 use crate::joining::administration::{create_token, replace_authority};
 use crate::joining::authority::{AuthorityError, NodeCredentials};
 use crate::messages::interests::InterestTable;
@@ -388,6 +388,11 @@ impl Node {
     /// Reports the condition of this node to the other nodes.
     pub fn set_condition(&self, condition: NodeCondition) {
         self.metadata.send(MetadataEvent::SetCondition(condition));
+    }
+
+    /// Reports the memory use of this node to the other nodes. Call it periodically, because reports can be lost.
+    pub fn set_memory(&self, memory: NodeMemory) {
+        self.metadata.send(MetadataEvent::SetMemory(memory));
     }
 
     /// Creates a join token that admits `nodes` nodes, from 1 to

@@ -2,6 +2,7 @@
 
 pub(crate) mod health;
 mod members;
+mod memory;
 pub(crate) mod problem;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,6 +36,7 @@ pub(crate) fn find(
     authority_expiry: Option<SystemTime>,
 ) -> Vec<ClusterProblem> {
     let mut problems = members::find(ClusterHealth { view, peers });
+    problems.extend(memory::find(&view.state, &view.memory));
     problems.extend(files(&view.state));
     problems.extend(clocks(view));
     problems.extend(paths(&view.state, peers));

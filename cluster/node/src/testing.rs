@@ -43,6 +43,7 @@ pub(crate) fn view_of(state: &ClusterState, node: u64) -> ClusterView {
         leader: Some(id(node)),
         hears_leader: true,
         conditions: Default::default(),
+        memory: Default::default(),
         term: 1,
         voters: Vec::new(),
         applied: Default::default(),

@@ -11,11 +11,11 @@ use crate::context::Admin;
 
 /// Interval at which the condition of this broker is checked.
 const CONDITION_INTERVAL: Duration = Duration::from_millis(200);
-/// Interval at which the problems of the cluster are collected.
+/// Interval at which the problems of the cluster are collected, and the memory use is reported.
 const PROBLEMS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Reports each change of this broker's condition, and updates [`Admin::cluster_problems`] and
-/// [`Admin::is_last_resort`]. Never returns in a cluster, and returns at once on a single broker.
+/// Reports each change of this broker's condition and its memory use, and updates [`Admin::cluster_problems`] and
+/// [`Admin::alternatives`]. Never returns in a cluster, and returns at once on a single broker.
 pub async fn exchange_conditions(admin: Rc<Admin>) {
     if admin.cluster.sessions().is_none() {
         return;
@@ -24,9 +24,10 @@ pub async fn exchange_conditions(admin: Rc<Admin>) {
         loop {
             let titles = admin.cluster.problem_titles().await;
             admin.cluster_problems.replace(titles);
+            admin.alternatives.set(admin.cluster.alternatives().await);
             admin
-                .is_last_resort
-                .set(admin.cluster.is_last_resort().await);
+                .cluster
+                .report_memory(&admin.config.running().current.config);
             sleep(PROBLEMS_INTERVAL).await;
         }
     };

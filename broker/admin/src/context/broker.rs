@@ -9,7 +9,7 @@ use dunlin_config::{Config, LoadedConfig};
 use dunlin_connection::{Admissions, Traces};
 use dunlin_router::{Dispatch, MemoryPressure, Router, ServiceState};
 use dunlin_subsystems::bridges::Bridges;
-use dunlin_subsystems::cluster::Cluster;
+use dunlin_subsystems::cluster::{Alternatives, Cluster};
 use dunlin_subsystems::listeners::Listeners;
 use dunlin_subsystems::managed_access::store::AccessStore;
 use dunlin_subsystems::process::usage::CpuUsage;
@@ -58,8 +58,8 @@ pub struct Admin {
     pub is_stopping: Cell<bool>,
     /// Short descriptions of the cluster's problems for health checks, updated every second.
     pub cluster_problems: RefCell<Vec<String>>,
-    /// Whether no other node of the cluster is ready and has disk space, updated every second.
-    pub is_last_resort: Cell<bool>,
+    /// What other nodes of the cluster offer to clients, updated every second.
+    pub alternatives: Cell<Alternatives>,
 }
 
 impl Admin {
@@ -97,13 +97,21 @@ impl Admin {
     /// Returns why this node is not ready, so that clients should connect to other nodes; `None` if it is ready.
     pub fn unready_reason(&self) -> Option<&'static str> {
         // If no node has room, clients must still be able to connect and empty their queues.
-        let has_alternative = !self.is_last_resort.get();
+        let alternatives = self.alternatives.get();
+        let has_alternative = !alternatives.is_last_resort;
+        let pressure = self.router.memory_pressure();
+        let is_short_of_memory = match pressure {
+            MemoryPressure::Exhausted => has_alternative,
+            // Other nodes accept the new sessions that this one refuses, and relay the clients of its existing ones.
+            MemoryPressure::Over => alternatives.has_node_with_memory,
+            _ => false,
+        };
         if self.is_stopping.get() {
             Some("stopping")
         } else if self.listeners.borrow().is_draining() {
             Some("drained by an operator")
-        } else if has_alternative && self.router.memory_pressure() == MemoryPressure::Exhausted {
-            Some(MemoryPressure::Exhausted.as_str())
+        } else if is_short_of_memory {
+            Some(pressure.as_str())
         } else if has_alternative && self.router.is_storage_low() {
             Some("the disk of data_dir is full")
         } else if self.router.service_state(self.router.now().monotonic) == ServiceState::Paused {

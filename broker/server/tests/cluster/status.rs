@@ -72,6 +72,44 @@ fn a_healthy_cluster_on_one_machine_raises_no_alarm() {
 }
 
 #[test]
+fn memory_is_reported_before_a_failover_and_a_node_above_its_limit_is_unready() {
+    let mut nodes = three_nodes_with(NAMES);
+    let status = wait_for_status(&nodes[0], |it| members(it).all(|it| it["copy"].is_string()));
+    let name = members(&status).find_map(|it| it["copy"].as_str());
+    let name = name.expect("a node with a replica");
+    nodes.sort_by_cached_key(|node| own_status(node)["name"] != name);
+    let [short, other, _] = &nodes;
+    let settings = std::fs::read_to_string(short.file("dunlin.toml")).expect("its configuration");
+    // Sets the limit so that the node uses this share of it.
+    let set_use = |percent: u64| {
+        let limit = short.metric("resident_memory_bytes") * 100 / percent;
+        short.write(
+            "dunlin.toml",
+            &format!("limits.memory = {limit}\n{settings}"),
+        );
+        short.signal(rustix::process::Signal::HUP);
+    };
+    let title = format!("{name} lacks memory for a failover");
+    set_use(83);
+    expect_problem(other, "memory", &title);
+    short.expect_status("/readyz", 200);
+
+    // The use drifts, and stage 3 is only 12.5 % wide.
+    Wait::seconds(60).every_ms(1_500).ok(|| {
+        let (status, text) = short.http("GET", "/readyz", "");
+        if status == 503 && text.contains("new sessions are refused") {
+            return Ok(());
+        }
+        set_use(106);
+        Err(text)
+    });
+
+    set_use(10);
+    short.expect_status("/readyz", 200);
+    wait_for(other, "/readyz", |text| !text.contains(&title));
+}
+
+#[test]
 fn a_rejected_configuration_is_reported_everywhere_until_it_is_corrected() {
     let mut nodes = three_nodes_with(NAMES);
     let valid = std::fs::read_to_string(nodes[1].file("dunlin.toml")).expect("settings");

@@ -40,6 +40,7 @@ ALERTS = [
     ("DunlinConfigurationFallback", 'dunlin_config_fallback{pod="dunlin-1"}', "0 1x60", "dunlin-1"),
     ("DunlinVotersLost", 'dunlin_cluster_troubles{pod="dunlin-1",kind="voters"}', "0 1x60", None),
     ("DunlinSessionsUnavailable", 'dunlin_cluster_troubles{pod="dunlin-1",kind="sessions"}', "0 1x60", None),
+    ("DunlinNoMemoryForFailover", 'dunlin_cluster_troubles{pod="dunlin-1",kind="memory"}', "0 1x60", None),
     ("DunlinReplicaOnSameMachine", 'dunlin_cluster_troubles{pod="dunlin-1",kind="machine"}', "0 1x60", None),
 ]
 

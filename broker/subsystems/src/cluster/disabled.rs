@@ -33,7 +33,7 @@ pub use commit_error::CommitError;
 use error::NOT_BUILT;
 pub use error::{ClusterError, CommandError};
 use view::ClusterNodes;
-pub use view::{ClusterCommand, ClusterWait, OwnCondition, leader_metric};
+pub use view::{Alternatives, ClusterCommand, ClusterWait, OwnCondition, leader_metric};
 
 /// Maximum number of nodes that one join token admits.
 pub const MAX_TOKEN_NODES: u16 = 100;
@@ -124,8 +124,10 @@ impl Cluster {
         Vec::new()
     }
 
-    pub async fn is_last_resort(&self) -> bool {
-        false
+    pub fn report_memory(&self, _: &Config) {}
+
+    pub async fn alternatives(&self) -> Alternatives {
+        Alternatives::default()
     }
 
     pub async fn stop(&self) {}

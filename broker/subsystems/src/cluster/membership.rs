@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use super::error::{ClusterError, CommandError, NODE_REMOVED};
 use super::members::{self, Member};
-use super::view::{ClusterCommand, ClusterNodes, ClusterWait, OwnCondition};
+use super::view::{Alternatives, ClusterCommand, ClusterNodes, ClusterWait, OwnCondition};
 use super::{commands, metrics, nodes, peers, problems, removal, replication, start, status};
 use crate::internal_connections::ConnectorFactory;
 use crate::listeners::AcceptError;
@@ -206,12 +206,26 @@ impl Cluster {
         }
     }
 
-    /// Returns whether this is a node of a cluster in which no other node accepts clients and has free disk space.
-    pub async fn is_last_resort(&self) -> bool {
-        let Some(node) = &self.0 else { return false };
-        let peers = &node.peers();
-        let view = node.view().await;
-        view.is_some_and(|view| !ClusterHealth { view: &view, peers }.has_other_node_with_room())
+    /// Reports the memory use of this broker to the other nodes. Call it every second.
+    pub fn report_memory(&self, config: &Config) {
+        if let Some(node) = &self.0 {
+            problems::report_memory(node, config);
+        }
+    }
+
+    /// Returns what other nodes offer to clients that this node sends away.
+    pub async fn alternatives(&self) -> Alternatives {
+        let Some(node) = &self.0 else {
+            return Alternatives::default();
+        };
+        let (view, peers) = (node.view().await, &node.peers());
+        view.map_or_else(Alternatives::default, |view| {
+            let health = ClusterHealth { view: &view, peers };
+            Alternatives {
+                is_last_resort: !health.has_other_node_with_room(),
+                has_node_with_memory: health.has_other_node_with_memory(),
+            }
+        })
     }
 
     /// Disconnects from the cluster. The node remains a member.

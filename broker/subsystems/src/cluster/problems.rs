@@ -6,12 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_config::Config;
-use dunlin_node::{ClusterProblem, MISSING_FILE_DIGEST, Node, NodeCondition};
+use dunlin_node::{ClusterProblem, MISSING_FILE_DIGEST, Node, NodeCondition, NodeMemory};
 use sha2::{Digest, Sha256};
 use tokio::time::sleep;
 
 use super::view::OwnCondition;
-use crate::process::machine;
+use crate::process::{machine, usage};
+use crate::wiring;
 
 /// Interval at which the cluster is checked for problems.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -54,6 +55,19 @@ pub fn report_condition(node: &Node, own: OwnCondition) {
         is_disk_full: own.is_disk_full,
         configuration_error: own.configuration_error.unwrap_or_default(),
     });
+}
+
+/// Reports the memory use of this broker to the other nodes, if the system measures it.
+pub fn report_memory(node: &Node, config: &Config) {
+    let own_bytes = usage::private_memory_bytes(std::process::id());
+    if let Some((used_bytes, own_bytes)) = usage::budgeted_memory_bytes().zip(own_bytes) {
+        let limit = wiring::effective_limits(config).memory_bytes;
+        node.set_memory(NodeMemory {
+            used_bytes,
+            own_bytes,
+            limit_bytes: limit.unwrap_or(u64::MAX),
+        });
+    }
 }
 
 /// Returns SHA-256 digests of the files that control client access, by the name of their setting or plugin. Files that

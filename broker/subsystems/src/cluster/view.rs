@@ -42,6 +42,15 @@ pub struct OwnCondition {
     pub configuration_error: Option<String>,
 }
 
+/// What other nodes offer to clients that this node sends away.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Alternatives {
+    /// Whether this is a node of a cluster in which no other node accepts clients and has free disk space.
+    pub is_last_resort: bool,
+    /// Whether another node accepts clients and has enough memory for new sessions.
+    pub has_node_with_memory: bool,
+}
+
 /// Reason why a starting node can't serve clients yet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterWait {

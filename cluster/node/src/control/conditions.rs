@@ -1,4 +1,4 @@
-//! Exchange of [`NodeCondition`]s between nodes.
+//! Exchange of [`NodeCondition`]s and [`NodeMemory`] between nodes.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -7,7 +7,7 @@ use dunlin_meta::wire::Versioned;
 use dunlin_meta::{ClusterState, NodeId};
 
 use crate::control::channel::ControlChannel;
-use crate::frames::control::{ControlFrame, NodeCondition};
+use crate::frames::control::{ControlFrame, NodeCondition, NodeMemory};
 
 /// Interval at which an unchanged condition is sent again, because control frames can be lost.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(5);
@@ -17,6 +17,8 @@ pub(crate) struct Conditions {
     channel: ControlChannel,
     /// Last known condition of each member, including this node.
     pub by_node: BTreeMap<NodeId, NodeCondition>,
+    /// Last reported memory use of this node, and of each member with a link.
+    pub memory: BTreeMap<NodeId, NodeMemory>,
     /// Time when this node's condition was last sent. `None` if another node may not know it.
     sent_at: Option<Instant>,
 }
@@ -27,6 +29,7 @@ impl Conditions {
             me,
             channel,
             by_node: BTreeMap::new(),
+            memory: BTreeMap::new(),
             sent_at: None,
         }
     }
@@ -39,6 +42,15 @@ impl Conditions {
         self.by_node.insert(node, condition);
     }
 
+    /// Records the memory use of this node, and sends it to the other members if all of them can read it.
+    pub fn report_memory(&mut self, memory: NodeMemory, state: &ClusterState) {
+        self.memory.insert(self.me, memory);
+        let frame = ControlFrame::Memory { memory };
+        if frame.introduced_in() <= state.version() {
+            self.channel.send_to_all(state, &frame);
+        }
+    }
+
     /// Causes this node's condition to be sent at the next tick, because there is a new link.
     pub fn connected(&mut self) {
         self.sent_at = None;
@@ -46,6 +58,7 @@ impl Conditions {
 
     /// Forgets the condition of a node without a link, except for its machine.
     pub fn disconnected(&mut self, node: NodeId) {
+        self.memory.remove(&node);
         if let Some(condition) = self.by_node.get_mut(&node) {
             let NodeCondition { machine, host, .. } = std::mem::take(condition);
             (condition.machine, condition.host) = (machine, host);
@@ -56,8 +69,9 @@ impl Conditions {
     /// are not members.
     pub fn tick(&mut self, state: &ClusterState, now: Instant) {
         let me = self.me;
-        self.by_node
-            .retain(|node, _| *node == me || state.member(*node).is_ok());
+        let is_member = |node: &NodeId| *node == me || state.member(*node).is_ok();
+        self.by_node.retain(|node, _| is_member(node));
+        self.memory.retain(|node, _| is_member(node));
         let is_due = self.sent_at.is_none_or(|at| now - at > REPEAT_INTERVAL);
         let Some(condition) = self.by_node.get(&me).filter(|_| is_due).cloned() else {
             return;

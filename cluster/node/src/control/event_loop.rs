@@ -262,6 +262,10 @@ impl Metadata {
             MetadataEvent::SetCondition(condition) => {
                 self.conditions.record(self.member.node_id(), condition);
             }
+            MetadataEvent::SetMemory(memory) => {
+                let state = self.member.state_machine.state();
+                self.conditions.report_memory(memory, state);
+            }
             MetadataEvent::Command(command, reply) => self.member.proposals.push(command, reply),
             MetadataEvent::CommandBatch(commands, reply) => {
                 self.member.proposals.push_together(commands, reply);
@@ -307,6 +311,7 @@ impl Metadata {
             hears_leader: self.consensus.is_leader()
                 || self.leader_contact.latest.is_some_and(is_recent),
             conditions: self.conditions.by_node.clone(),
+            memory: self.conditions.memory.clone(),
             state: self.cached_state.clone(),
             leader: self.consensus.leader(),
             term: self.consensus.term(),

@@ -3,7 +3,7 @@ use dunlin_meta::Epoch;
 use super::golden::expect_kinds;
 use super::id;
 use crate::frames::clients::{ClaimFrame, NodeEpoch, StoreWill, WillContent, WillFrame, WillId};
-use crate::frames::control::{BulkFrame, ControlFrame, NodeCondition};
+use crate::frames::control::{BulkFrame, ControlFrame, NodeCondition, NodeMemory};
 
 #[test]
 fn control_frames_have_the_bytes_of_version_1() {
@@ -68,6 +68,16 @@ fn control_frames_have_the_bytes_of_version_1() {
                 silent_ms: 300,
             },
             "3c 07 ac 02",
+        ),
+        (
+            ControlFrame::Memory {
+                memory: NodeMemory {
+                    used_bytes: 7,
+                    own_bytes: 5,
+                    limit_bytes: 300,
+                },
+            },
+            "3d 07 05 ac 02",
         ),
     ]);
 }

@@ -20,6 +20,27 @@ pub struct NodeCondition {
     pub configuration_error: String,
 }
 
+/// Memory use of a node, which it reports to the other nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NodeMemory {
+    /// Bytes that count towards `limits.memory`, including those of failover instances.
+    pub used_bytes: u64,
+    /// Bytes of the node's own process. A failover instance would need about as much for the node's sessions.
+    pub own_bytes: u64,
+    /// Value of `limits.memory`, or `u64::MAX` without a limit.
+    pub limit_bytes: u64,
+}
+
+impl NodeMemory {
+    /// Share of `limits.memory` above which a node refuses new persistent sessions.
+    pub(crate) const MAX_PERCENT: u64 = 85;
+
+    /// Returns whether the node would still accept new persistent sessions if it used `more_bytes` in addition.
+    pub(crate) fn has_room_for(&self, more_bytes: u64) -> bool {
+        self.used_bytes.saturating_add(more_bytes) <= self.limit_bytes / 100 * Self::MAX_PERCENT
+    }
+}
+
 /// Small frames that must not be delayed, sent over the control channel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ControlFrame {
@@ -62,6 +83,8 @@ pub(crate) enum ControlFrame {
     Condition { condition: NodeCondition },
     /// Tells the new leader of `term` for how long the sender has heard from no leader of an earlier term.
     LeaderSilence { term: u64, silent_ms: u64 },
+    /// Current memory use of the sender.
+    Memory { memory: NodeMemory },
 }
 
 /// Large frames that can be delayed: snapshots of the metadata, and retained messages.
@@ -97,6 +120,7 @@ pub(crate) enum BulkFrame {
 
 wire_struct! {
     NodeCondition { machine host unready_reason is_disk_full configuration_error }
+    NodeMemory { used_bytes own_bytes limit_bytes }
 }
 
 wire_enum! {
@@ -114,6 +138,7 @@ wire_enum! {
         11 Member { node addresses }
         40 Condition { condition } since 2
         60 LeaderSilence { term silent_ms } since 4
+        61 Memory { memory } since 4
     }
     BulkFrame {
         1 SnapshotChunk { chunk }

@@ -8,7 +8,7 @@ use dunlin_meta::{Command, Epoch, NodeId, Refusal};
 use dunlin_peer::Channel;
 use tokio::sync::oneshot;
 
-use crate::frames::control::NodeCondition;
+use crate::frames::control::{NodeCondition, NodeMemory};
 use crate::metadata::proposals::Reply;
 use crate::metadata::view::ClusterView;
 
@@ -23,6 +23,8 @@ pub(crate) enum MetadataEvent {
     SetDigests(BTreeMap<String, [u8; 32]>),
     /// Reports the condition of this node to the other nodes.
     SetCondition(NodeCondition),
+    /// Reports the memory use of this node to the other nodes.
+    SetMemory(NodeMemory),
     Command(Command, Option<Reply>),
     /// Commands that must be in one log entry. The reply contains the result of the first command.
     CommandBatch(Vec<Command>, Reply),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use dunlin_meta::{ClusterState, NodeId};
 
-use crate::frames::control::NodeCondition;
+use crate::frames::control::{NodeCondition, NodeMemory};
 use crate::metadata::failover_record::FailoverRecord;
 
 /// State of the cluster as seen by one node.
@@ -20,6 +20,8 @@ pub struct ClusterView {
     /// Last known condition of this node and of other members. Of nodes without a link, only the
     /// machine is known.
     pub conditions: BTreeMap<NodeId, NodeCondition>,
+    /// Last reported memory use of this node, and of other members with a link.
+    pub memory: BTreeMap<NodeId, NodeMemory>,
     pub term: u64,
     /// Voters in the current Raft configuration.
     pub voters: Vec<NodeId>,

@@ -99,19 +99,33 @@ impl<'a> ClusterHealth<'a> {
 
     /// Returns whether another node accepts clients and has free disk space.
     pub fn has_other_node_with_room(self) -> bool {
-        let ClusterView {
-            state,
-            conditions,
-            me,
-            ..
-        } = self.view;
-        state.members().any(|member| {
-            let node = member.node.id;
-            node != *me
-                && state.failover_parent(node).is_none()
-                && self.state(member) == MemberState::Ready
-                && conditions.get(&node).is_none_or(|it| !it.is_disk_full)
-        })
+        let has_room = |node| {
+            self.view
+                .conditions
+                .get(&node)
+                .is_none_or(|it| !it.is_disk_full)
+        };
+        self.other_ready_nodes().any(has_room)
+    }
+
+    /// Returns whether another node accepts clients and has reported enough memory for new sessions.
+    pub fn has_other_node_with_memory(self) -> bool {
+        let has_memory = |node| {
+            self.view
+                .memory
+                .get(&node)
+                .is_some_and(|it| it.has_room_for(0))
+        };
+        self.other_ready_nodes().any(has_memory)
+    }
+
+    /// Returns the other nodes that accept clients, without failover instances.
+    fn other_ready_nodes(self) -> impl Iterator<Item = NodeId> {
+        let ClusterView { state, me, .. } = self.view;
+        let members = state.members();
+        let ready = members.filter(move |member| self.state(member) == MemberState::Ready);
+        let ready = ready.map(|member| member.node.id);
+        ready.filter(move |node| node != me && state.failover_parent(*node).is_none())
     }
 
     /// Returns why this node has no link to another one. A failover instance that is still starting

@@ -24,6 +24,7 @@ impl ClusterProblem {
             ClusterProblemKind::Files => format!("{subject} differs between nodes"),
             ClusterProblemKind::Leader => "the cluster has no leader".into(),
             ClusterProblemKind::Machine => format!("{subject} and its replica share a machine"),
+            ClusterProblemKind::Memory => format!("{subject} lacks memory for a failover"),
             ClusterProblemKind::Path => format!("large UDP packets do not reach {subject}"),
             ClusterProblemKind::Routes => format!("{subject} has different subscriptions"),
             ClusterProblemKind::Sessions => format!("the sessions of {subject} are unavailable"),
@@ -49,6 +50,9 @@ impl ClusterProblem {
             ClusterProblemKind::Leader => "the cluster has a leader again".into(),
             ClusterProblemKind::Machine => {
                 format!("{subject} no longer has a replica on its own machine")
+            }
+            ClusterProblemKind::Memory => {
+                format!("{subject} no longer reports too little memory for a failover")
             }
             ClusterProblemKind::Path => format!("large UDP packets reach {subject} again"),
             ClusterProblemKind::Routes => {
@@ -81,6 +85,8 @@ pub enum ClusterProblemKind {
     Leader,
     /// A node and its replica are on the same machine.
     Machine,
+    /// A node would run short of memory if it served the stores whose replicas it keeps.
+    Memory,
     /// Large UDP packets do not reach a node.
     Path,
     /// A node knows other subscriptions than this node after the same log entry.
@@ -93,7 +99,7 @@ pub enum ClusterProblemKind {
 
 impl ClusterProblemKind {
     /// All categories of problems, sorted by name.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Authority,
         Self::Clock,
         Self::Configuration,
@@ -101,6 +107,7 @@ impl ClusterProblemKind {
         Self::Files,
         Self::Leader,
         Self::Machine,
+        Self::Memory,
         Self::Path,
         Self::Routes,
         Self::Sessions,
@@ -117,6 +124,7 @@ impl ClusterProblemKind {
             Self::Files => "files",
             Self::Leader => "leader",
             Self::Machine => "machine",
+            Self::Memory => "memory",
             Self::Path => "path",
             Self::Routes => "routes",
             Self::Sessions => "sessions",

@@ -53,6 +53,7 @@ impl Metadata {
                 }
             }
             ControlFrame::Condition { condition } => self.conditions.record(from, condition),
+            ControlFrame::Memory { memory } => drop(self.conditions.memory.insert(from, memory)),
             ControlFrame::Clock { unix_ms } => {
                 let missed = self.peer_info.receive_time(from, unix_ms);
                 self.lease
