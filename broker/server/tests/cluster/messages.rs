@@ -322,7 +322,11 @@ fn mqtt_3_3_1_13_a_message_that_is_not_retained_keeps_its_flag_on_all_nodes() {
         let frame = subscriber.receive();
         let publish = frame.publish();
         assert_eq!((publish.topic, publish.retain), ("t/refused", true));
-        assert_eq!(node.metric("retained_messages"), 1);
+        let mut late = node.client("late");
+        late.subscribe("t/refused", Qos::AtMostOnce);
+        late.subscribe("t/kept", Qos::AtMostOnce);
+        late.expect_message("t/kept", b"1");
+        late.ping();
     }
     assert_eq!(nodes[0].metric("retained_refused_total"), 1);
 }
