@@ -16,7 +16,7 @@ use dunlin_meta::{ClusterState, Command, Member, NodeId, NodeInfo, TokenHash, Un
 
 use crate::bug::Bug;
 use crate::incidents::{Incidents, MachineIndex};
-use crate::network::{Network, NetworkConditions};
+use crate::network::{Departure, Network, NetworkConditions};
 use crate::process::{Disks, Process, ProcessOptions};
 use crate::rng::Rng;
 use crate::time::SimTime;
@@ -172,6 +172,7 @@ impl Cluster {
         machine.apply_capacity();
         let options = ProcessOptions {
             info: machine.info.clone(),
+            machine: index,
             process,
             members: machine.members.clone(),
             disks: machine.disks.clone(),
@@ -235,7 +236,7 @@ impl Cluster {
         self.update_outage(index);
         let machine = &mut self.machines[index];
         machine.has_missed_lease_end = false;
-        self.network.stop(machine.info.id);
+        self.network.stop(machine.info.id, Departure::Vanished);
         if self.bug == Some(Bug::StaleStore) && power_lost {
             machine.disks.store = FaultyDisk::with_content(&machine.old_store, 0);
         }
@@ -368,7 +369,7 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         // Process and network refer to each other, so stop the processes to release their memory.
         for machine in &self.machines {
-            self.network.stop(machine.info.id);
+            self.network.stop(machine.info.id, Departure::Vanished);
         }
     }
 }

@@ -42,6 +42,12 @@ impl Trace {
         }
     }
 
+    /// Adds the length and the start of data that may be large.
+    pub(crate) fn add_start(&mut self, bytes: &[u8]) {
+        self.add(&bytes.len().to_le_bytes());
+        self.add(&bytes[..bytes.len().min(128)]);
+    }
+
     pub(crate) fn merge(&mut self, other: Trace) {
         self.add(&other.0.to_le_bytes());
     }

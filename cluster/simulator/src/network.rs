@@ -14,7 +14,7 @@ mod state;
 mod stream;
 mod transport;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,7 +24,9 @@ use parking_lot::Mutex;
 
 use crate::bug::Bug;
 use crate::counts::Trace;
+use crate::incidents::MachineIndex;
 use crate::time::SimTime;
+pub use links::Departure;
 pub use state::NetworkConditions;
 use state::{Endpoint, NetworkState, Notification};
 use stream::SimulatedStream;
@@ -44,13 +46,21 @@ impl Network {
         })
     }
 
-    /// Connects a new process of `node` to the network.
-    pub fn start(&self, node: NodeId, receiver: Arc<dyn LinkHandler>) -> Arc<dyn Transport> {
+    /// Connects a new process of `node`, which runs on `machine`, to the network.
+    pub fn start(
+        &self,
+        node: NodeId,
+        machine: MachineIndex,
+        receiver: Arc<dyn LinkHandler>,
+    ) -> Arc<dyn Transport> {
         let endpoint = Endpoint {
             receiver,
-            peers: BTreeSet::new(),
+            peers: BTreeMap::new(),
+            removed: BTreeSet::new(),
         };
-        self.state.lock().nodes.insert(node, endpoint);
+        let mut state = self.state.lock();
+        state.nodes.insert(node, endpoint);
+        state.machines.insert(node, machine);
         Arc::new(SimulatedTransport {
             node,
             network: self.state.clone(),
@@ -58,8 +68,8 @@ impl Network {
     }
 
     /// Disconnects the process of `node` from the network. Other nodes notice later that their links have ended.
-    pub fn stop(&self, node: NodeId) {
-        let endpoint = self.state.lock().stop(node);
+    pub fn stop(&self, node: NodeId, departure: Departure) {
+        let endpoint = self.state.lock().stop(node, departure);
         drop(endpoint);
     }
 
@@ -105,6 +115,7 @@ impl Network {
                         receiver.stream_opened(from, Box::new(stream));
                     }
                     Notification::Bytes => {}
+                    Notification::ProcessExited(secret) => receiver.process_exited(&secret),
                     Notification::Connected(peer) => receiver.connected(peer),
                     Notification::Disconnected(peer) => receiver.disconnected(peer, "simulated"),
                 });
@@ -134,37 +145,31 @@ impl Network {
         has_link && works((one, other)) && works((other, one))
     }
 
-    /// Blocks all data that node `from` sends to node `to`, until [`Network::heal`] is called.
-    pub fn block(&self, from: NodeId, to: NodeId) {
+    /// Blocks all data that machine `from` sends to machine `to`, until [`Network::heal`] is called.
+    pub fn block(&self, from: MachineIndex, to: MachineIndex) {
         let mut state = self.state.lock();
         if state.blocked.insert((from, to)) {
-            state.start_idle_timeout((from, to));
+            state.start_idle_timeouts(|machines| machines == (from, to));
         }
     }
 
-    /// Ends all blocks between nodes, and delivers the data that was held back, except to and from suspended nodes.
+    /// Ends all blocks between machines, and delivers the data that was held back, except to and from suspended machines.
     pub fn heal(&self) {
         let mut state = self.state.lock();
         state.blocked.clear();
         state.release_held_events();
     }
 
-    /// Blocks all data that a node sends or receives, until [`Network::resume`] is called.
-    pub fn pause(&self, node: NodeId) {
+    /// Blocks all data that a machine sends or receives, until [`Network::resume`] is called.
+    pub fn pause(&self, machine: MachineIndex) {
         let mut state = self.state.lock();
-        state.paused.insert(node);
-        let directions = state.directions.keys().copied();
-        let directions: Vec<_> = directions
-            .filter(|direction| direction.0 == node || direction.1 == node)
-            .collect();
-        directions
-            .into_iter()
-            .for_each(|direction| state.start_idle_timeout(direction));
+        state.paused.insert(machine);
+        state.start_idle_timeouts(|(from, to)| from == machine || to == machine);
     }
 
-    pub fn resume(&self, node: NodeId) {
+    pub fn resume(&self, machine: MachineIndex) {
         let mut state = self.state.lock();
-        state.paused.remove(&node);
+        state.paused.remove(&machine);
         state.release_held_events();
     }
 

@@ -95,6 +95,7 @@ impl Disks {
 /// Configuration of a simulated node process.
 pub struct ProcessOptions {
     pub info: NodeInfo,
+    pub machine: usize,
     pub process: u64,
     /// Members of the cluster that the node knows at startup. Empty for the node that bootstraps the cluster.
     pub members: Vec<NodeInfo>,
@@ -195,7 +196,11 @@ impl Process {
         let replicas = disks.replicas;
         let log = SavedLog::open(Arc::new(disks.metadata), process_options.process)?;
         let inbox = TransportInbox::new();
-        let transport = network.start(process_options.info.id, inbox.receiver());
+        let transport = network.start(
+            process_options.info.id,
+            process_options.machine,
+            inbox.receiver(),
+        );
         let builder = NodeBuilder {
             info: process_options.info,
             process: process_options.process,

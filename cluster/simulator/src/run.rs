@@ -101,6 +101,7 @@ impl Run {
             } else {
                 &[10_000]
             }),
+            bulk_bytes_per_second: Rng::new(plan.seed ^ 3).pick(&[2 << 20, 10 << 20, 1 << 30]),
         };
         let mut cluster = Cluster::new(plan.seed, machines, conditions, plan.bug);
         cluster.has_replicas = rng.one_in(2);

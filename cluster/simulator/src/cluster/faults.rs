@@ -76,7 +76,7 @@ impl Cluster {
         let machine = &mut self.machines[index];
         if machine.is_running() {
             machine.is_paused = true;
-            self.network.pause(machine.info.id);
+            self.network.pause(index);
             machine.suspended_since = stops_clock.then_some(self.now);
             self.record_fault(index);
             self.log(|| format!("node {index} suspended, clock stopped: {stops_clock}"));
@@ -96,7 +96,7 @@ impl Cluster {
                 }
                 machine.has_missed_lease_end |= machine.is_marked_down;
             }
-            self.network.resume(machine.info.id);
+            self.network.resume(index);
             self.log(|| format!("node {index} resumed"));
         }
     }
@@ -131,8 +131,7 @@ impl Cluster {
     /// Blocks all data that node `from` sends to node `to`, until [`Cluster::heal`] is called.
     pub fn block(&mut self, from: MachineIndex, to: MachineIndex) {
         if from != to {
-            self.network
-                .block(self.machines[from].info.id, self.machines[to].info.id);
+            self.network.block(from, to);
             self.connected_since = SimTime::MAX;
             self.record_fault(from);
             self.record_fault(to);

@@ -75,6 +75,8 @@ impl NetworkState {
                 reverse.pipes.push((out.clone(), Side::Writer));
                 vec![(to, Notification::Stream(from, link, pipes))]
             }
+            Event::ExitNotice(direction, _) if self.is_blocked(direction) => Vec::new(),
+            Event::ExitNotice((_, to), secret) => vec![(to, Notification::ProcessExited(secret))],
             Event::TryLink(one, other) => self.try_link(one, other),
             Event::Connected {
                 direction: (node, peer),
@@ -85,6 +87,9 @@ impl NetworkState {
                     return Vec::new();
                 }
                 direction.is_up = true;
+                if let Some(peer) = self.peer((node, peer)) {
+                    peer.links += 1;
+                }
                 vec![(node, Notification::Connected(peer))]
             }
             Event::Disconnected {
@@ -100,6 +105,7 @@ impl NetworkState {
                     .pipes
                     .drain(..)
                     .for_each(|(pipe, side)| pipe.disconnect(side));
+                self.record_disconnect((node, peer));
                 vec![(node, Notification::Disconnected(peer))]
             }
             Event::IdleTimeout {

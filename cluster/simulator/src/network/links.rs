@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use dunlin_meta::NodeId;
+use dunlin_peer::exit_notice::ExitSecret;
 
+use crate::incidents::MachineIndex;
 use crate::network::state::{
     Direction, DirectionState, Endpoint, Event, NetworkState, Notification,
 };
@@ -13,6 +15,19 @@ use crate::time::SimTime;
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Minimum interval between two attempts to establish a link between two nodes.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// Maximum time for which a process that closes its links waits until its peers have received all data.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The way in which a process leaves the network.
+#[derive(Clone, Copy)]
+pub enum Departure {
+    /// The process closes its links after its peers have received all data.
+    Closed,
+    /// The process has ended, and its machine reports this to the peers with the secret of the process.
+    Exited(ExitSecret),
+    /// The machine has failed, or has killed all its processes.
+    Vanished,
+}
 
 impl NetworkState {
     /// Establishes a link between two nodes that are peers of each other. If they cannot reach each other, schedules
@@ -41,15 +56,17 @@ impl NetworkState {
                 .pipes
                 .drain(..)
                 .for_each(|(pipe, side)| pipe.disconnect(side));
-            if direction.is_up {
-                // Node `at` has not noticed yet that the previous link ended.
-                notifications.push((at, Notification::Disconnected(peer)));
-            }
+            let was_up = direction.is_up;
             *direction = DirectionState {
                 link,
                 ..DirectionState::default()
             };
             let direction = (at, peer);
+            if was_up {
+                // Node `at` has not noticed yet that the previous link ended.
+                self.record_disconnect(direction);
+                notifications.push((at, Notification::Disconnected(peer)));
+            }
             self.schedule(delay, Event::Connected { direction, link });
         }
         notifications
@@ -58,9 +75,17 @@ impl NetworkState {
     fn are_peers(&self, one: NodeId, other: NodeId) -> bool {
         let knows = |node: &NodeId, peer| {
             let endpoint = self.nodes.get(node);
-            endpoint.is_some_and(|endpoint| endpoint.peers.contains(peer))
+            endpoint.is_some_and(|endpoint| endpoint.peers.contains_key(peer))
         };
         knows(&one, &other) && knows(&other, &one)
+    }
+
+    /// Records that the first node has noticed the end of its link to the second one.
+    pub fn record_disconnect(&mut self, direction: Direction) {
+        let now = self.now;
+        if let Some(peer) = self.peer(direction) {
+            peer.disconnected_at = now;
+        }
     }
 
     /// Ends a link. Node `one` notices it immediately, `other` after at most `max_delay`.
@@ -92,19 +117,31 @@ impl NetworkState {
     /// Returns the process's endpoint, which must be dropped after unlocking the network: its handler may still send
     /// frames.
     #[must_use]
-    pub fn stop(&mut self, node: NodeId) -> Option<Endpoint> {
-        let endpoint = self.nodes.remove(&node);
+    pub fn stop(&mut self, node: NodeId, departure: Departure) -> Option<Endpoint> {
+        let endpoint = self.nodes.remove(&node)?;
+        if let Departure::Exited(secret) = departure {
+            for peer in endpoint.peers.keys() {
+                let delay = self.rng.delay(self.conditions.delay);
+                self.schedule(delay, Event::ExitNotice((node, *peer), secret));
+            }
+        }
         self.linked
             .retain(|(one, other)| *one != node && *other != node);
         let directions = self.directions.keys().copied();
         let directions: Vec<_> = directions.filter(|(from, _)| *from == node).collect();
         for (from, to) in directions {
-            // The data that the stopped node sent last is lost. If its traffic to the other node is blocked, all data
-            // in flight is lost.
-            let last_delivered = if self.direction_state((from, to)).held_events.is_empty() {
-                self.now + self.rng.delay(self.conditions.delay)
-            } else {
+            // Unless the node closes its links, the data that it sent last is lost. If its traffic to the other node is
+            // blocked, all data in flight is lost.
+            let is_blocked = self.is_blocked((from, to));
+            let is_closed = matches!(departure, Departure::Closed) && !is_blocked;
+            let (now, direction) = (self.now, self.direction_state((from, to)));
+            let last_delivered = if !direction.held_events.is_empty() {
                 SimTime::ZERO
+            } else if is_closed {
+                let arrivals = direction.connections.values().map(|(last, _)| *last);
+                arrivals.fold(now, SimTime::max).min(now + CLOSE_TIMEOUT)
+            } else {
+                now + self.rng.delay(self.conditions.delay)
             };
             self.events.retain(|(time, _), event| match event {
                 Event::Frame { direction, .. }
@@ -118,9 +155,10 @@ impl NetworkState {
             let link = direction.link;
             direction.is_up = false;
             direction.held_events.clear();
-            // If only the process of the node ended, the operating system notifies the peer immediately. After a power
-            // loss, the peer notices the end of the link only after a timeout.
-            let delay = if self.rng.one_in(2) {
+            // A peer notices the end of a link that was not closed when the machine rejects its packets, or after a timeout.
+            let delay = if is_closed {
+                last_delivered.saturating_sub(now)
+            } else if self.rng.one_in(2) {
                 IDLE_TIMEOUT
             } else {
                 Duration::from_millis(1)
@@ -133,13 +171,23 @@ impl NetworkState {
                 },
             );
         }
-        endpoint
+        Some(endpoint)
     }
 
-    /// Schedules a check that ends the link if `direction` is still blocked after [`IDLE_TIMEOUT`].
-    pub fn start_idle_timeout(&mut self, direction: Direction) {
-        let link = self.direction_state(direction).link;
-        self.schedule(IDLE_TIMEOUT, Event::IdleTimeout { direction, link });
+    /// Schedules checks that end the links between some machines if these are still blocked after [`IDLE_TIMEOUT`].
+    /// `is_affected` gets the machines of the sender and the receiver.
+    pub fn start_idle_timeouts(
+        &mut self,
+        is_affected: impl Fn((MachineIndex, MachineIndex)) -> bool,
+    ) {
+        let directions = self
+            .directions
+            .iter()
+            .map(|(direction, state)| (*direction, state.link));
+        let affected = directions.filter(|(it, _)| self.machines_of(*it).is_some_and(&is_affected));
+        for (direction, link) in affected.collect::<Vec<_>>() {
+            self.schedule(IDLE_TIMEOUT, Event::IdleTimeout { direction, link });
+        }
     }
 
     /// Delivers the data that was held back in directions that are no longer blocked.

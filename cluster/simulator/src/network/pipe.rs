@@ -9,10 +9,15 @@ use tokio::io::ReadBuf;
 
 /// Maximum number of bytes that a stream buffers in each direction.
 const PIPE_BYTES: usize = 64 * 1024;
+/// Maximum number of bytes that a stream for bulk data buffers in each direction.
+const BULK_PIPE_BYTES: usize = 1024 * 1024;
 
 /// One direction of a byte stream.
-#[derive(Default)]
-pub struct Pipe(Mutex<PipeState>);
+pub struct Pipe {
+    /// Whether the stream is for bulk data, whose bandwidth is limited.
+    pub is_bulk: bool,
+    state: Mutex<PipeState>,
+}
 
 #[derive(Default)]
 struct PipeState {
@@ -34,9 +39,14 @@ pub enum Side {
 }
 
 impl Pipe {
+    pub fn new(is_bulk: bool) -> Self {
+        let state = Mutex::default();
+        Pipe { is_bulk, state }
+    }
+
     /// Adds received data for the reader. An empty slice ends the stream.
     pub fn receive(&self, bytes: &[u8]) {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         state.received.extend(bytes);
         state.has_ended |= bytes.is_empty();
         state.wake(Side::Reader);
@@ -44,14 +54,14 @@ impl Pipe {
 
     /// Notifies the reader or the writer that the link between the nodes has ended.
     pub fn disconnect(&self, side: Side) {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         state.is_broken_for[side as usize] = true;
         state.wake(side);
     }
 
     /// Moves received data to `into`. Adds nothing at the end of the stream.
     pub fn poll_read(&self, context: &Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         if state.received.is_empty() {
             if state.is_broken_for[Side::Reader as usize] {
                 return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
@@ -63,9 +73,11 @@ impl Pipe {
             return Poll::Pending;
         }
         let count = state.received.len().min(into.remaining());
-        for byte in state.received.drain(..count) {
-            into.put_slice(&[byte]);
-        }
+        let (front, back) = state.received.as_slices();
+        let from_front = count.min(front.len());
+        into.put_slice(&front[..from_front]);
+        into.put_slice(&back[..count - from_front]);
+        state.received.drain(..count);
         state.bytes -= count;
         state.wake(Side::Writer);
         Poll::Ready(Ok(()))
@@ -73,11 +85,16 @@ impl Pipe {
 
     /// Reserves buffer space for up to `wanted` bytes that the writer sends next. Returns the number of reserved bytes.
     pub fn poll_reserve(&self, context: &Context<'_>, wanted: usize) -> Poll<io::Result<usize>> {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         if state.is_broken_for[Side::Writer as usize] {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
-        let count = wanted.min(PIPE_BYTES - state.bytes);
+        let capacity = if self.is_bulk {
+            BULK_PIPE_BYTES
+        } else {
+            PIPE_BYTES
+        };
+        let count = wanted.min(capacity - state.bytes).min(PIPE_BYTES);
         if count == 0 {
             state.wakers[Side::Writer as usize] = Some(context.waker().clone());
             return Poll::Pending;

@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dunlin_meta::NodeId;
+use dunlin_peer::exit_notice::ExitSecret;
 use dunlin_peer::{Channel, LinkHandler, SendError};
 
 use crate::bug::Bug;
 use crate::counts::Trace;
+use crate::incidents::MachineIndex;
 use crate::network::pipe::{Pipe, Side};
 use crate::rng::Rng;
 use crate::time::SimTime;
@@ -24,6 +26,8 @@ pub struct NetworkConditions {
     pub delay: Duration,
     /// Maximum number of frames in flight per connection. Further frames are refused, except on the control channel.
     pub max_frames_in_flight: usize,
+    /// Bandwidth from one node to another for streams with bulk data, such as replicas.
+    pub bulk_bytes_per_second: u32,
 }
 
 pub struct NetworkState {
@@ -33,11 +37,14 @@ pub struct NetworkState {
     /// Injected bug, if any.
     pub bug: Option<Bug>,
     pub nodes: BTreeMap<NodeId, Endpoint>,
+    /// Machine of each node that has ever had a process.
+    pub machines: BTreeMap<NodeId, MachineIndex>,
     /// State of the traffic between nodes, for each sender and receiver.
     pub directions: BTreeMap<Direction, DirectionState>,
-    pub blocked: BTreeSet<Direction>,
-    /// Nodes whose process is suspended, so that they neither send nor receive.
-    pub paused: BTreeSet<NodeId>,
+    /// Pairs of machines of which the first cannot send to the second.
+    pub blocked: BTreeSet<(MachineIndex, MachineIndex)>,
+    /// Machines whose processes are suspended, so that they neither send nor receive.
+    pub paused: BTreeSet<MachineIndex>,
     /// Pairs of nodes with a link or an attempt to establish one. The lower ID comes first.
     pub linked: BTreeSet<Direction>,
     /// Scheduled events, ordered by time, then by the order in which they were scheduled.
@@ -52,7 +59,17 @@ pub struct NetworkState {
 /// A node process that is connected to the simulated network.
 pub struct Endpoint {
     pub receiver: Arc<dyn LinkHandler>,
-    pub peers: BTreeSet<NodeId>,
+    pub peers: BTreeMap<NodeId, Peer>,
+    /// Former peers, which are told that they were removed from the cluster.
+    pub removed: BTreeSet<NodeId>,
+}
+
+/// History of the links of a process to one of its peers.
+pub struct Peer {
+    /// Number of links so far.
+    pub links: u64,
+    /// When the last link ended, or when the peer was added.
+    pub disconnected_at: SimTime,
 }
 
 /// State of the traffic from one node to another.
@@ -93,6 +110,8 @@ pub enum Event {
         link: u64,
         pipes: [Arc<Pipe>; 2],
     },
+    /// The second node is notified that the process of the first one has exited.
+    ExitNotice(Direction, ExitSecret),
     /// Two nodes try to establish a link.
     TryLink(NodeId, NodeId),
     Connected {
@@ -118,6 +137,7 @@ pub enum Notification {
     Stream(NodeId, u64, [Arc<Pipe>; 2]),
     Connected(NodeId),
     Disconnected(NodeId),
+    ProcessExited(ExitSecret),
     /// Data of a byte stream arrived, and its reader was woken.
     Bytes,
 }
@@ -130,6 +150,7 @@ impl NetworkState {
             conditions,
             bug,
             nodes: BTreeMap::new(),
+            machines: BTreeMap::new(),
             directions: BTreeMap::new(),
             blocked: BTreeSet::new(),
             paused: BTreeSet::new(),
@@ -174,7 +195,7 @@ impl NetworkState {
         };
         let (at, link) = (*last, from.link);
         self.trace.add(&at.as_micros().to_le_bytes());
-        self.trace.add(&frame);
+        self.trace.add_start(&frame);
         let event = Event::Frame {
             direction,
             link,
@@ -187,21 +208,25 @@ impl NetworkState {
         Ok(())
     }
 
-    /// Schedules an event of a byte stream, which arrives after all earlier byte-stream events in the same direction.
+    /// Schedules an event of a byte stream, which arrives after all earlier events of streams of the same kind in this
+    /// direction. `bulk_bytes` is the size of the event if the stream is for bulk data.
     pub fn schedule_in_order(
         &mut self,
         direction: Direction,
+        bulk_bytes: Option<usize>,
         event: impl FnOnce(Direction) -> Event,
     ) {
-        const STREAMS: (u8, u8) = (u8::MAX, 0);
+        let connection = (u8::MAX, u8::from(bulk_bytes.is_some()));
+        let transfer_time = Duration::from_secs(bulk_bytes.unwrap_or(0) as u64)
+            / self.conditions.bulk_bytes_per_second;
         let delay = self.rng.delay(self.conditions.delay);
         let earliest = self.now + delay;
         let (last, _) = self
             .direction_state(direction)
             .connections
-            .entry(STREAMS)
+            .entry(connection)
             .or_default();
-        *last = earliest.max(*last);
+        *last = earliest.max(*last) + transfer_time;
         let at = *last;
         self.events_scheduled += 1;
         self.events
@@ -209,10 +234,24 @@ impl NetworkState {
     }
 
     pub fn is_blocked(&self, direction: Direction) -> bool {
-        let (from, to) = direction;
-        self.blocked.contains(&direction)
-            || self.paused.contains(&from)
-            || self.paused.contains(&to)
+        if self.blocked.is_empty() && self.paused.is_empty() {
+            return false;
+        }
+        self.machines_of(direction).is_some_and(|(from, to)| {
+            self.blocked.contains(&(from, to))
+                || self.paused.contains(&from)
+                || self.paused.contains(&to)
+        })
+    }
+
+    /// Returns the machines of a sender and a receiver, if both have had a process.
+    pub fn machines_of(&self, (from, to): Direction) -> Option<(MachineIndex, MachineIndex)> {
+        Some((*self.machines.get(&from)?, *self.machines.get(&to)?))
+    }
+
+    /// Returns what the process of the first node knows about the second one.
+    pub fn peer(&mut self, (node, peer): Direction) -> Option<&mut Peer> {
+        self.nodes.get_mut(&node)?.peers.get_mut(&peer)
     }
 
     pub fn direction_state(&mut self, direction: Direction) -> &mut DirectionState {
@@ -228,9 +267,10 @@ impl NetworkState {
         bytes: Bytes,
     ) {
         if self.direction_state(direction).link == link {
-            self.trace.add(&bytes);
+            self.trace.add_start(&bytes);
             let pipe = pipe.clone();
-            self.schedule_in_order(direction, |direction| Event::Bytes {
+            let bulk_bytes = pipe.is_bulk.then_some(bytes.len());
+            self.schedule_in_order(direction, bulk_bytes, |direction| Event::Bytes {
                 direction,
                 link,
                 pipe,

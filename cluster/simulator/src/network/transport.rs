@@ -1,16 +1,20 @@
 //! Implements [`Transport`], with which nodes communicate, on the simulated network.
 
 use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use dunlin_meta::NodeId;
-use dunlin_peer::{BoxFuture, Channel, LinkStream, MessagePath, PeerStatus, SendError, Transport};
+use dunlin_peer::{
+    BoxFuture, Channel, LinkStream, MessagePath, PeerStatus, REMOVED_MESSAGE, SendError, Transport,
+};
 use parking_lot::Mutex;
 
 use crate::bug::{Bug, TamperedFrame};
+use crate::network::links::Departure;
 use crate::network::pipe::{Pipe, Side};
-use crate::network::state::{Event, NetworkState};
+use crate::network::state::{Event, NetworkState, Peer};
 use crate::network::stream::SimulatedStream;
 
 /// Connection of a process to the simulated network.
@@ -22,10 +26,15 @@ pub struct SimulatedTransport {
 impl Transport for SimulatedTransport {
     fn set_peer(&self, node: NodeId, _: Vec<String>) {
         let mut state = self.network.lock();
+        let peer = Peer {
+            links: 0,
+            disconnected_at: state.now,
+        };
         let Some(endpoint) = state.nodes.get_mut(&self.node) else {
             return;
         };
-        if node != self.node && endpoint.peers.insert(node) {
+        if node != self.node && !endpoint.peers.contains_key(&node) {
+            endpoint.peers.insert(node, peer);
             let delay = state.conditions.delay;
             state.schedule(delay, Event::TryLink(self.node, node));
         }
@@ -35,6 +44,7 @@ impl Transport for SimulatedTransport {
         let mut state = self.network.lock();
         if let Some(endpoint) = state.nodes.get_mut(&self.node) {
             endpoint.peers.remove(&node);
+            endpoint.removed.insert(node);
             let max_delay = state.conditions.delay;
             state.end_link(self.node, node, max_delay);
         }
@@ -85,6 +95,61 @@ impl Transport for SimulatedTransport {
     }
 
     fn open(&self, to: NodeId) -> BoxFuture<io::Result<LinkStream>> {
+        self.open_stream(to, false)
+    }
+
+    fn open_bulk(&self, to: NodeId) -> BoxFuture<io::Result<LinkStream>> {
+        self.open_stream(to, true)
+    }
+
+    fn status(&self) -> Vec<PeerStatus> {
+        let state = self.network.lock();
+        let peers = state
+            .nodes
+            .get(&self.node)
+            .into_iter()
+            .flat_map(|it| &it.peers);
+        let status = peers.map(|(&node, peer)| {
+            let direction = state.directions.get(&(self.node, node));
+            let is_up = direction.is_some_and(|it| it.is_up);
+            let is_refused = !is_up
+                && state
+                    .nodes
+                    .get(&node)
+                    .is_some_and(|it| it.removed.contains(&self.node))
+                && !state.is_blocked((self.node, node))
+                && !state.is_blocked((node, self.node));
+            PeerStatus {
+                node,
+                address: is_up.then_some(SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0))),
+                software: String::new(),
+                clock_ahead_ms: 0,
+                attempts: peer.links,
+                links: peer.links,
+                disconnected_for: (!is_up).then(|| state.now - peer.disconnected_at),
+                last_error: is_refused.then(|| REMOVED_MESSAGE.into()),
+                channels: Default::default(),
+                packets_sent: 0,
+                packets_lost: 0,
+                round_trip: is_up.then(|| 2 * state.conditions.delay),
+                path_mtu: None,
+                drops_larger_packets: false,
+            }
+        });
+        status.collect()
+    }
+
+    fn shut_down(&self) -> BoxFuture<()> {
+        let (network, node) = (self.network.clone(), self.node);
+        Box::pin(async move {
+            let endpoint = network.lock().stop(node, Departure::Closed);
+            drop(endpoint);
+        })
+    }
+}
+
+impl SimulatedTransport {
+    fn open_stream(&self, to: NodeId, is_bulk: bool) -> BoxFuture<io::Result<LinkStream>> {
         let direction = (self.node, to);
         let mut state = self.network.lock();
         let sender = state.direction_state(direction);
@@ -92,11 +157,11 @@ impl Transport for SimulatedTransport {
         if !sender.is_up {
             return Box::pin(async { Err(io::ErrorKind::NotConnected.into()) });
         }
-        let [outgoing, incoming]: [Arc<Pipe>; 2] = Default::default();
+        let [outgoing, incoming] = [(); 2].map(|()| Arc::new(Pipe::new(is_bulk)));
         sender.pipes.push((outgoing.clone(), Side::Writer));
         sender.pipes.push((incoming.clone(), Side::Reader));
         let pipes = [outgoing.clone(), incoming.clone()];
-        state.schedule_in_order(direction, |direction| Event::Stream {
+        state.schedule_in_order(direction, is_bulk.then_some(0), |direction| Event::Stream {
             direction,
             link,
             pipes,
@@ -110,17 +175,5 @@ impl Transport for SimulatedTransport {
             incoming,
         };
         Box::pin(async move { Ok(Box::new(stream) as LinkStream) })
-    }
-
-    fn status(&self) -> Vec<PeerStatus> {
-        Vec::new()
-    }
-
-    fn shut_down(&self) -> BoxFuture<()> {
-        let (network, node) = (self.network.clone(), self.node);
-        Box::pin(async move {
-            let endpoint = network.lock().stop(node);
-            drop(endpoint);
-        })
     }
 }
