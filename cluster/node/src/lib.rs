@@ -102,7 +102,7 @@ pub use metadata::view::ClusterView;
 pub use names::{name_of_node, with_node_names};
 pub use node::Node;
 pub use node::builder::{NodeBuilder, NodeParts, SavedLog};
-pub use node::inbox::TransportInbox;
+pub use node::inbox::{TransportInbox, process_number};
 pub use problems::MISSING_FILE_DIGEST;
 pub use problems::health::{ClusterHealth, MemberState, UnavailableStore};
 pub use problems::problem::{ClusterProblem, ClusterProblemKind};

@@ -186,7 +186,7 @@ impl LinkHandler for TransportReceiver {
 
 /// Returns the number that identifies a node's process in the metadata log, derived from its
 /// secret.
-pub(crate) fn process_number(secret: &ExitSecret) -> u64 {
+pub fn process_number(secret: &ExitSecret) -> u64 {
     let digest = Sha256::digest(secret);
     let first = digest.iter().take(8);
     first.fold(0, |number, byte| number << 8 | u64::from(*byte))
