@@ -1,5 +1,5 @@
 //! Bugs that tests inject to check that the simulator detects them. They affect only what the simulator provides, such
-//! as disks, clocks, and the frames between nodes. The code of the broker is never changed.
+//! as disks, clocks, processes, and the frames between nodes. The code of the broker is never changed.
 
 use bytes::Bytes;
 use dunlin_meta::wire::{Reader, Wire, put_bytes};
@@ -35,8 +35,22 @@ pub enum Bug {
     ReplicaWriteShort,
     /// A node writes its replicas of several other nodes' session stores to the same files.
     ReplicasMixed,
-    /// After a node has lost its session store, an outdated replica is used instead of the current one.
-    WrongReplicaUsed,
+    /// A standby keeps the content that the replica had when it started, so the failover instance lacks later changes.
+    StandbyNotFollowing,
+    /// A node doesn't find the replicas on its disk, so it takes over no store.
+    ReplicasNotListed,
+    /// A follower deletes its replica when the stream from the owner ends, instead of keeping it.
+    InterruptedReplicaDeleted,
+    /// Nodes acknowledge messages without a current replica although `cluster.min_copies` is 2.
+    MinCopiesIgnored,
+    /// A failover instance acknowledges messages before they are replicated.
+    InstanceIgnoresReplica,
+    /// A node doesn't restart when it learns that a failover instance serves its store.
+    FailoverNotNoticed,
+    /// A returning node receives its store, but then continues with its outdated log.
+    FailbackKeepsOldLog,
+    /// A returning node deletes its intact log, so the whole store is copied back.
+    WholeStoreCopiedBack,
     /// The clock of a node is slow, so it continues to serve clients after its lease has expired.
     SlowClock,
     /// The clock of a node is fast, so it considers other nodes dead too early.
@@ -120,7 +134,7 @@ const INSIST: u8 = 33;
 const KEPT: u8 = 34;
 
 impl Bug {
-    pub const ALL: [Bug; 39] = [
+    pub const ALL: [Bug; 46] = [
         Bug::VotesNotSynced,
         Bug::MessagesNotSynced,
         Bug::DirectoryNotSynced,
@@ -134,7 +148,14 @@ impl Bug {
         Bug::ReplicaWriteShifted,
         Bug::ReplicaWriteShort,
         Bug::ReplicasMixed,
-        Bug::WrongReplicaUsed,
+        Bug::StandbyNotFollowing,
+        Bug::ReplicasNotListed,
+        Bug::InterruptedReplicaDeleted,
+        Bug::MinCopiesIgnored,
+        Bug::InstanceIgnoresReplica,
+        Bug::FailoverNotNoticed,
+        Bug::FailbackKeepsOldLog,
+        Bug::WholeStoreCopiedBack,
         Bug::SlowClock,
         Bug::FastClock,
         Bug::ProcessNumberReused,

@@ -91,9 +91,28 @@ impl Checker {
             qos,
             requested_at: self.event_count,
             acknowledged_at: None,
+            active_at: SimTime::ZERO,
         };
         let subscriptions = &mut self.sessions[index].subscriptions;
         subscriptions.insert(filter, subscription);
+    }
+
+    /// Records that a store may have lost all its changes from `since` on.
+    pub fn roll_back(&mut self, since: SimTime) {
+        for message in &mut self.messages {
+            let is_pending = message.qos != Qos::AtMostOnce && message.acknowledged_at.is_none();
+            message.is_rolled_back |= is_pending || message.active_at >= since;
+        }
+        for index in 0..self.sessions.len() {
+            let session = &self.sessions[index];
+            let recent = session
+                .subscriptions
+                .iter()
+                .filter(|(_, it)| session.is_persistent && it.active_at >= since);
+            for filter in recent.map(|(filter, _)| *filter).collect::<Vec<_>>() {
+                self.unsubscribing(index, filter);
+            }
+        }
     }
 
     pub fn many_nodes_down(&mut self) {
@@ -104,11 +123,12 @@ impl Checker {
         self.disk_full_at = self.event_count;
     }
 
-    pub fn subscribed(&mut self, index: SessionIndex, filter: &'static str) {
+    pub fn subscribed(&mut self, index: SessionIndex, filter: &'static str, now: SimTime) {
         self.event_count += 1;
         self.counts.add("subscriptions");
         if let Some(subscription) = self.sessions[index].subscriptions.get_mut(filter) {
             subscription.acknowledged_at = Some(self.event_count);
+            subscription.active_at = now;
         }
     }
 
@@ -136,6 +156,8 @@ impl Checker {
             published_at: self.event_count,
             retain,
             acknowledged_at: None,
+            active_at: SimTime::ZERO,
+            is_rolled_back: false,
         });
         self.messages.len() as u64 - 1
     }
@@ -146,6 +168,7 @@ impl Checker {
         self.counts.add("messages acknowledged");
         let message = &mut self.messages[number as usize];
         message.acknowledged_at = Some(self.event_count);
+        message.active_at = now;
         if message.qos == Qos::AtLeastOnce {
             self.recently_acknowledged.push((now, number));
         }

@@ -24,6 +24,9 @@ use crate::wake::WakeFlag;
 #[derive(Debug, PartialEq, Eq)]
 pub enum ClientEvent {
     Connected,
+    /// The broker no longer has the client's persistent session, and has started a new one. [`ClientEvent::Connected`]
+    /// follows.
+    SessionLost,
     /// The broker refused the connection, this long after CONNECT. [`ClientEvent::Closed`] follows.
     Refused {
         waited: Duration,
@@ -46,7 +49,7 @@ pub enum ClientEvent {
         /// Whether the RETAIN flag is set, because the message was published before the client subscribed.
         retained: bool,
     },
-    /// The broker violated the MQTT protocol, or lost the client's session.
+    /// The broker violated the MQTT protocol.
     ProtocolError(String),
 }
 
@@ -64,6 +67,8 @@ pub struct Client {
     requests: HashMap<PacketId, &'static str>,
     /// Whether the client has been connected with this session before, so that the broker must still have the session.
     has_session: bool,
+    /// Number of bytes that follow the number in each published message.
+    pub padding_bytes: usize,
 }
 
 /// Client state of a persistent session between two connections.
@@ -122,6 +127,7 @@ impl Client {
             unacknowledged,
             requests: HashMap::new(),
             has_session,
+            padding_bytes: 0,
         }
     }
 
@@ -160,14 +166,16 @@ impl Client {
         self.unacknowledged.is_empty() && self.requests.is_empty()
     }
 
-    /// Publishes a message whose payload is its number, or an empty message to clear the topic.
+    /// Publishes a message whose payload starts with its number, or an empty message to clear the topic.
     pub fn publish(&mut self, now: Now, topic: &str, qos: Qos, retain: Retain, number: u64) {
         let ClientState::Connected(client) = &mut self.state else {
             return;
         };
         let payload = match retain {
-            Retain::Clear => &[][..],
-            Retain::No | Retain::Set => &number.to_be_bytes(),
+            Retain::Clear => Vec::new(),
+            Retain::No | Retain::Set => {
+                [&number.to_be_bytes()[..], &vec![b'.'; self.padding_bytes]].concat()
+            }
         };
         let parts = MessageParts {
             publisher: SessionId::SERVER,
@@ -177,7 +185,7 @@ impl Client {
             topic,
             forwarded: &[],
             provenance: &[],
-            payload,
+            payload: &payload,
         };
         let message = Message::new(parts, &mut Vec::new());
         // If the send quota is used up, the message is not sent.
@@ -270,7 +278,8 @@ impl Client {
                 match connecting.receive(now, packet, &mut self.output) {
                     Ok(ConnectResponse::Connected(connected)) => {
                         if self.has_session && !connected.connack.session_present {
-                            return Err("the session was lost".into());
+                            self.unacknowledged.clear();
+                            events.push(ClientEvent::SessionLost);
                         }
                         self.has_session = true;
                         self.state = ClientState::Connected(Box::new(connected.client));
@@ -317,8 +326,7 @@ impl Client {
             Event::Message(incoming) => {
                 let publish = &incoming.publish;
                 if !publish.payload.is_empty() {
-                    let payload = publish.payload.try_into();
-                    let number = payload.map_err(|_| "unexpected payload")?;
+                    let number = *publish.payload.first_chunk().ok_or("unexpected payload")?;
                     events.push(ClientEvent::Message {
                         number: u64::from_be_bytes(number),
                         qos: publish.qos,

@@ -1,50 +1,48 @@
 //! The simulated machines with their nodes, and the simulated time.
 
+mod copies;
 mod faults;
 mod health;
 mod machine;
+mod membership;
+mod node;
 mod planned_stop;
+mod processes;
 
 use std::collections::BTreeMap;
-use std::num::NonZeroU64;
+use std::rc::Rc;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
-use std::time::{Duration, Instant};
 
-use dunlin_log::{FaultyDisk, MemoryDisk};
-use dunlin_meta::{ClusterState, Command, Member, NodeId, NodeInfo, TokenHash, UnixTime, Versions};
+use dunlin_meta::{ClusterState, Member, NodeId, StoreId};
 
-use crate::bug::Bug;
-use crate::incidents::{Incidents, MachineIndex};
-use crate::network::{Departure, Network, NetworkConditions};
-use crate::process::{Disks, Process, ProcessOptions};
-use crate::rng::Rng;
+use crate::environment::Environment;
+use crate::incidents::{Incidents, MachineIndex, NodeIndex};
+use crate::machine::Machine;
+use crate::network::{Departure, Network};
+use crate::process::Process;
 use crate::time::SimTime;
 use crate::violation::{Violation, ViolationKind};
-use machine::{Machine, Membership};
+use copies::Copies;
+pub use copies::Damage;
+use machine::MachineState;
+pub use node::SimulatedNode;
 use planned_stop::PlannedStop;
-
-/// Each process that is not suspended runs at least once in this interval, even if it has received nothing.
-const TICK: Duration = Duration::from_millis(100);
-
-/// Hash of the join token with which machines join the cluster.
-const TOKEN: TokenHash = TokenHash([7; 32]);
-const NOW: UnixTime = UnixTime(0);
 
 pub struct Cluster {
     pub now: SimTime,
-    pub machines: Vec<Machine>,
+    pub environment: Rc<Environment>,
+    pub machines: Vec<MachineState>,
+    /// The regular node of each machine, followed by all failover instances that have ever been started.
+    pub nodes: Vec<SimulatedNode>,
     pub network: Arc<Network>,
     /// When the network last became fully connected. `SimTime::MAX` while some nodes cannot reach each other.
     pub connected_since: SimTime,
-    rng: Rng,
-    epoch: Instant,
-    pub bug: Option<Bug>,
     pub incidents: Incidents,
     /// The last planned stop, if it began in a healthy cluster and no other fault has followed.
     pub planned_stop: Option<PlannedStop>,
-    /// Whether each node replicates its MQTT sessions to another node.
-    pub has_replicas: bool,
+    /// Node that has crashed in a healthy cluster, until it starts again or another fault follows.
+    pub crashed_alone: Option<NodeIndex>,
+    pub copies: Copies,
     /// Cluster states by index of the Raft log. All nodes must have the same state at the same index.
     history: BTreeMap<u64, ClusterState>,
     pub verbose: bool,
@@ -52,72 +50,27 @@ pub struct Cluster {
 
 impl Cluster {
     /// Creates a cluster of machines on which no process runs yet.
-    pub fn new(
-        seed: u64,
-        machines: usize,
-        conditions: NetworkConditions,
-        bug: Option<Bug>,
-    ) -> Self {
-        let mut cluster = Cluster {
+    pub fn new(machines: usize, environment: Environment) -> Self {
+        let environment = Rc::new(environment);
+        let machines: Vec<_> = (0..machines)
+            .map(|index| Machine::new(index, &environment))
+            .collect();
+        let node =
+            |it: &Machine| SimulatedNode::new(it.data.borrow().own.info.clone(), it.index, None);
+        Cluster {
             now: SimTime::ZERO,
-            machines: Vec::new(),
-            network: Network::new(seed, conditions, bug),
+            nodes: machines.iter().map(node).collect(),
+            machines: machines.into_iter().map(MachineState::new).collect(),
+            network: environment.network.clone(),
+            environment,
             connected_since: SimTime::ZERO,
-            rng: Rng::new(seed ^ 1),
-            epoch: Instant::now(),
-            bug,
             incidents: Incidents::default(),
             planned_stop: None,
-            has_replicas: false,
+            crashed_alone: None,
+            copies: Copies::default(),
             history: BTreeMap::new(),
             verbose: false,
-        };
-        for _ in 0..machines {
-            cluster.add_machine();
         }
-        cluster
-    }
-
-    fn add_machine(&mut self) {
-        let index = self.machines.len();
-        let id = self.rng.next().max(1);
-        let info = NodeInfo {
-            id: NodeId(NonZeroU64::new(id).expect("the ID is not 0")),
-            name: format!("node-{index}"),
-            addresses: Vec::new(),
-            zone: String::new(),
-            versions: Versions::SUPPORTED,
-        };
-        let disks = self.disks();
-        self.machines.push(Machine {
-            info,
-            disks,
-            old_store: MemoryDisk::default(),
-            process: None,
-            is_paused: false,
-            suspended_since: None,
-            has_missed_lease_end: false,
-            is_marked_down: false,
-            has_fault: false,
-            has_outage: false,
-            capacity: None,
-            is_slow: false,
-            healthy_since: SimTime::ZERO,
-            next_tick: SimTime::ZERO,
-            compared: 0,
-            membership: Membership::NotMember,
-            members: Vec::new(),
-        });
-    }
-
-    fn disks(&mut self) -> Disks {
-        let disks = Disks {
-            metadata: FaultyDisk::new(self.rng.next()),
-            store: FaultyDisk::new(self.rng.next()),
-            replicas: Arc::default(),
-        };
-        disks.plant_bug(self.bug);
-        disks
     }
 
     pub fn log(&self, what: impl FnOnce() -> String) {
@@ -126,264 +79,140 @@ impl Cluster {
         }
     }
 
-    /// Bootstraps the cluster on the first machine.
-    pub fn bootstrap(&mut self) -> Result<(), Violation> {
-        self.machines[0].membership = Membership::Member;
-        self.start(0)?;
-        let Some(process) = &self.machines[0].process else {
-            return Ok(());
-        };
-        let node = process.node.clone();
-        let command = Command::AddToken {
-            token: TOKEN,
-            now: NOW,
-            expires: UnixTime(u64::MAX),
-        };
-        let mut added = Box::pin(async move { node.propose(command).await });
-        let mut context = Context::from_waker(Waker::noop());
-        for _ in 0..50 {
-            if let Poll::Ready(outcome) = added.as_mut().poll(&mut context) {
-                return outcome
-                    .map_err(|error| ViolationKind::NodeFailed.because(error.to_string()));
-            }
-            self.run_until(self.now + TICK)?;
-        }
-        Err(ViolationKind::NotRecovered.because("the first node is not the leader after 5 s"))
+    /// Returns the newest cluster state on any node.
+    pub fn state(&self) -> Option<&ClusterState> {
+        self.history.values().next_back()
     }
 
-    /// Starts the process of a machine if the machine is a member of the cluster and no process runs yet.
-    pub fn start(&mut self, index: MachineIndex) -> Result<(), Violation> {
-        let mut process = self.rng.next();
-        let mut clock_rate = self.rng.pick(&[990, 1_000, 1_000, 1_010]);
-        match (self.bug, index) {
-            (Some(Bug::ProcessNumberReused), _) => process = index as u64 + 1,
-            (Some(Bug::SlowClock), 1) => clock_rate = 100,
-            (Some(Bug::FastClock), 0) => clock_rate = 4_000,
-            _ => {}
-        }
-        let (now, epoch) = (self.now, self.epoch);
-        let machine = &mut self.machines[index];
-        if machine.process.is_some() || !matches!(machine.membership, Membership::Member) {
-            return Ok(());
-        }
-        if self.bug == Some(Bug::StaleStore) {
-            machine.old_store = machine.disks.store.after_power_loss();
-        }
-        machine.apply_capacity();
-        let options = ProcessOptions {
-            info: machine.info.clone(),
-            machine: index,
-            process,
-            members: machine.members.clone(),
-            disks: machine.disks.clone(),
-            now,
-            clock_rate,
-            has_replica: self.has_replicas,
-            bug: self.bug,
-        };
-        match Process::start(options, &self.network, epoch) {
-            Ok(process) => {
-                machine.process = Some(process);
-                machine.next_tick = now;
-                machine.update_health(now);
-                self.log(|| format!("node {index} started"));
-                Ok(())
-            }
-            Err(error) if machine.explains(&error) => {
-                self.after_exit(index, true);
-                Ok(())
-            }
-            Err(error) => {
-                Err(ViolationKind::NodeFailed
-                    .because(format!("cannot start node {index}: {error}")))
-            }
-        }
+    /// Returns the nodes that are no failover instances. They have the indexes of their machines.
+    pub fn regular_nodes(&self) -> &[SimulatedNode] {
+        &self.nodes[..self.machines.len()]
     }
 
-    /// Asks node `via` to add another machine to the cluster. That machine is started once it is a member.
-    pub fn join(&mut self, index: MachineIndex, via: MachineIndex) {
-        let node = self.machines[index].info.clone();
-        let Some(process) = &self.machines[via].process else {
-            return;
-        };
-        let via_node = process.node.clone();
-        let command = Command::Join {
-            node,
-            token: TOKEN,
-            now: NOW,
-        };
-        let request = Box::pin(async move { via_node.propose(command).await });
-        self.machines[index].membership = Membership::Joining(via, request);
-        self.log(|| format!("node {index} requests to join through node {via}"));
+    pub fn index_of(&self, id: NodeId) -> Option<NodeIndex> {
+        self.nodes.iter().position(|node| node.id() == id)
     }
 
-    /// Returns whether a machine is neither a member of the cluster nor waiting to become one.
-    pub fn can_join(&self, index: MachineIndex) -> bool {
-        matches!(self.machines[index].membership, Membership::NotMember)
+    /// Returns the store that belongs to a regular node, or that a failover instance serves.
+    pub fn store_of(&self, node: NodeIndex) -> Option<StoreId> {
+        Some(self.state()?.member(self.nodes[node].id()).ok()?.store)
     }
 
-    /// Kills the process of a machine. With `power_lost`, the machine's disks also lose unsynced data.
-    pub fn crash(&mut self, index: MachineIndex, power_lost: bool) {
-        if self.machines[index].process.take().is_some() {
-            self.after_exit(index, power_lost);
-        }
+    /// Returns the node that owns a store.
+    pub fn owner_of(&self, store: StoreId) -> Option<NodeIndex> {
+        self.index_of(self.state()?.store(store)?.owner)
     }
 
-    /// Updates the machine's disks and network after its process has ended.
-    fn after_exit(&mut self, index: MachineIndex, power_lost: bool) {
-        self.resume(index);
-        self.record_fault(index);
-        self.update_outage(index);
-        let machine = &mut self.machines[index];
-        machine.has_missed_lease_end = false;
-        self.network.stop(machine.info.id, Departure::Vanished);
-        if self.bug == Some(Bug::StaleStore) && power_lost {
-            machine.disks.store = FaultyDisk::with_content(&machine.old_store, 0);
-        }
-        let rng = &mut self.rng;
-        machine.disks.restart(power_lost, || rng.next());
-        machine.disks.plant_bug(self.bug);
-        self.log(|| format!("node {index} stopped, power lost: {power_lost}"));
+    /// Returns the machines with a current copy of a store.
+    pub fn machines_with(&self, store: StoreId) -> Vec<MachineIndex> {
+        let current = self.copies.current(store).iter();
+        current.filter_map(|id| self.index_of(*id)).collect()
     }
 
-    /// Runs the simulation until `end`.
-    ///
-    /// # Errors
-    /// Two nodes have different cluster states at the same log index, or a node has failed.
-    pub fn run_until(&mut self, end: SimTime) -> Result<(), Violation> {
-        while self.step(end)? {}
-        Ok(())
+    /// Returns the node that serves a connected client, or that has its persistent session in a store that it owns.
+    pub fn node_with_session(&self, client_id: &str, is_persistent: bool) -> Option<NodeIndex> {
+        let is_owner = |node| self.store_of(node).and_then(|it| self.owner_of(it)) == Some(node);
+        (0..self.nodes.len()).find(|node| {
+            self.nodes[*node].process.as_ref().is_some_and(|process| {
+                if is_persistent {
+                    process.stores(client_id) && is_owner(*node)
+                } else {
+                    process.serves(client_id)
+                }
+            })
+        })
     }
 
     /// Advances the simulated time to the next event, but not beyond `end`. Returns `false` when `end` is reached.
+    ///
+    /// # Errors
+    /// Two nodes have different cluster states at the same log index, or a node has failed.
     pub fn step(&mut self, end: SimTime) -> Result<bool, Violation> {
-        let running = self.machines.iter().filter(|machine| machine.is_running());
-        let ticks = running.map(|machine| match &machine.process {
-            Some(process) if process.is_woken() => self.now,
-            _ => machine.next_tick,
-        });
+        let ticks = self.nodes.iter().filter_map(|node| node.due_at(self.now));
         let next = ticks.chain(self.network.next_event_time()).min();
-        let Some(next) = next.filter(|next| *next <= end) else {
-            self.now = end;
-            return Ok(false);
-        };
-        self.now = self.now.max(next);
-        let receivers = self.network.deliver(self.now, |node| {
-            let machine = self.machines.iter().find(|it| it.info.id == node)?;
-            machine.process.as_ref().map(Process::enter_clock)
+        let next = next.filter(|next| *next <= end);
+        self.now = self.now.max(next.unwrap_or(end));
+        self.environment.now.set(self.now);
+        let receivers = self.network.deliver(self.now, |id| {
+            let node = &self.nodes[self.index_of(id)?];
+            node.process.as_ref().map(Process::enter_clock)
         });
-        for index in 0..self.machines.len() {
-            let machine = &self.machines[index];
-            let has_received = receivers.contains(&machine.info.id);
-            let is_woken = machine.process.as_ref().is_some_and(Process::is_woken);
-            if machine.is_running() && (has_received || is_woken || machine.next_tick <= self.now) {
+        if next.is_none() {
+            return Ok(false);
+        }
+        for index in 0..self.nodes.len() {
+            let node = &self.nodes[index];
+            let has_received = node.is_running() && receivers.contains(&node.id());
+            if has_received || node.due_at(self.now).is_some_and(|at| at <= self.now) {
                 self.run(index)?;
+                self.compare_state(index)?;
                 self.update_outage(index);
             }
-            self.start_admitted(index)?;
         }
+        self.start_admitted();
         self.end_recovered_faults();
         Ok(true)
     }
 
-    fn run(&mut self, index: MachineIndex) -> Result<(), Violation> {
-        let machine = &mut self.machines[index];
-        let Some(process) = &mut machine.process else {
+    /// Compares the cluster state of a node with that of other nodes at the same log index, and records it if it is new.
+    fn compare_state(&mut self, index: NodeIndex) -> Result<(), Violation> {
+        let node = &mut self.nodes[index];
+        let Some(state) = node.process.as_ref().and_then(Process::state) else {
             return Ok(());
         };
-        if machine.next_tick <= self.now {
-            machine.next_tick = self.now + TICK;
-        }
-        let span = tracing::info_span!("node", index).entered();
-        let outcome = process.run(self.now, !machine.is_slow);
-        drop(span);
-        match outcome {
-            Ok(true) => {}
-            Ok(false) => {
-                // The end of the process is part of its planned stop, and not another fault.
-                let planned_stop = self.planned_stop.take();
-                self.crash(index, false);
-                self.planned_stop = planned_stop.filter(|stop| stop.node == index);
-                return Ok(());
-            }
-            Err(error) if machine.explains(&error) => {
-                let power_lost = self.rng.one_in(2);
-                self.crash(index, power_lost);
-                return Ok(());
-            }
-            Err(error) => {
-                return Err(
-                    ViolationKind::NodeFailed.because(format!("node {index} failed: {error}"))
-                );
-            }
-        }
-        let state = process.state();
-        if std::mem::replace(&mut machine.compared, state.last_applied()) == state.last_applied() {
+        let applied = state.last_applied();
+        if std::mem::replace(&mut node.compared, applied) == applied {
             return Ok(());
         }
-        match self.history.get(&state.last_applied()) {
+        match self.history.get(&applied) {
             Some(others) if others != state => Err(ViolationKind::StateDiverged.because(format!(
-                "state of node {index} differs from other nodes at log index {}: {state:#?}\nother nodes: {others:#?}",
-                state.last_applied()
+                "state of node {index} differs from other nodes at log index {applied}: {state:#?}\nother nodes: {others:#?}"
             ))),
             Some(_) => Ok(()),
             None => {
                 let state = state.clone();
-                self.log(|| {
-                    format!(
-                        "metadata log at index {}: {}",
-                        state.last_applied(),
-                        members(&state)
-                    )
-                });
-                self.history.insert(state.last_applied(), state);
+                self.log(|| format!("metadata log at index {applied}: {}", self.describe(&state)));
+                if self.state().is_none_or(|newest| newest.last_applied() < applied) {
+                    self.copies.update(&state, self.now);
+                }
+                self.history.insert(applied, state);
                 self.update_members();
                 Ok(())
             }
         }
     }
 
-    /// Starts the process of a machine if the machine has just become a member of the cluster.
-    fn start_admitted(&mut self, index: MachineIndex) -> Result<(), Violation> {
-        let mut context = Context::from_waker(Waker::noop());
-        let Membership::Joining(via, request) = &mut self.machines[index].membership else {
-            return Ok(());
+    /// Summarises the members and stores of the cluster for the log.
+    fn describe(&self, state: &ClusterState) -> String {
+        let name = |id| {
+            self.index_of(id)
+                .map_or_else(|| id.to_string(), |it| it.to_string())
         };
-        let via = *via;
-        let Poll::Ready(outcome) = request.as_mut().poll(&mut context) else {
-            return Ok(());
-        };
-        self.machines[index].membership = Membership::NotMember;
-        let process = self.machines[via].process.as_ref();
-        if let (Ok(()), Some(process)) = (outcome, process) {
-            let members = process.state().members();
-            self.machines[index].members = members.map(|member| member.node.clone()).collect();
-            self.machines[index].membership = Membership::Member;
-            self.start(index)?;
-        }
-        Ok(())
+        let member = |it: &Member| format!("{} {:?} {}", name(it.node.id), it.status, it.epoch.0);
+        let stores = state.stores().map(|(id, store)| {
+            let followers: Vec<_> = store.followers.iter().copied().map(name).collect();
+            let outdated: Vec<_> = store.outdated.iter().map(|it| name(it.node)).collect();
+            format!(
+                "store {id} on {} +[{}] ~[{}]",
+                name(store.owner),
+                followers.join(" "),
+                outdated.join(" ")
+            )
+        });
+        state
+            .members()
+            .map(member)
+            .chain(stores)
+            .collect::<Vec<_>>()
+            .join(", ")
     }
 }
 
 impl Drop for Cluster {
     fn drop(&mut self) {
         // Process and network refer to each other, so stop the processes to release their memory.
-        for machine in &self.machines {
-            self.network.stop(machine.info.id, Departure::Vanished);
+        for node in &self.nodes {
+            self.network.stop(node.id(), Departure::Vanished);
         }
     }
-}
-
-/// Summarises the members of the cluster for the log.
-fn members(state: &ClusterState) -> String {
-    let member = |member: &Member| {
-        let Member {
-            node,
-            status,
-            epoch,
-            ..
-        } = member;
-        format!("{} {status:?} {}", node.name, epoch.0)
-    };
-    state.members().map(member).collect::<Vec<_>>().join(", ")
 }

@@ -9,7 +9,11 @@ pub struct EventCounts(BTreeMap<&'static str, u64>);
 
 impl EventCounts {
     pub(crate) fn add(&mut self, what: &'static str) {
-        *self.0.entry(what).or_default() += 1;
+        self.add_many(what, 1);
+    }
+
+    pub(crate) fn add_many(&mut self, what: &'static str, count: u64) {
+        *self.0.entry(what).or_default() += count;
     }
 
     /// Returns each kind of event with its count.

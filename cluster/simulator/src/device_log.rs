@@ -10,7 +10,7 @@ mod wills;
 
 use dunlin_codec::Qos;
 
-use crate::incidents::{Incidents, MachineIndex};
+use crate::incidents::{Incidents, NodeIndex};
 use crate::time::SimTime;
 use crate::violation::{Violation, ViolationKind, Violations};
 pub use records::{Connection, ConnectionIndex, Content, Ending};
@@ -32,7 +32,7 @@ impl DeviceLog {
     }
 
     /// Records that a device received CONNACK, and that its session is on node `owner`.
-    pub fn accepted(&mut self, index: ConnectionIndex, owner: Option<MachineIndex>, now: SimTime) {
+    pub fn accepted(&mut self, index: ConnectionIndex, owner: Option<NodeIndex>, now: SimTime) {
         let connection = &mut self.0.connections[index];
         connection.accepted_at = Some(now);
         connection.owner = owner.unwrap_or(connection.node);
@@ -74,13 +74,31 @@ impl DeviceLog {
             qos,
             published_at: now,
             is_acknowledged: false,
+            active_at: now,
+            is_rolled_back: false,
         });
         self.0.messages.len() as u64 - 1
     }
 
     /// Records that a device received PUBACK or PUBREC for a message.
-    pub fn acknowledged(&mut self, number: u64) {
-        self.0.messages[number as usize].is_acknowledged = true;
+    pub fn acknowledged(&mut self, number: u64, now: SimTime) {
+        let message = &mut self.0.messages[number as usize];
+        (message.is_acknowledged, message.active_at) = (true, now);
+    }
+
+    /// Records that a store may have lost all its changes from `since` on.
+    pub fn roll_back(&mut self, since: SimTime) {
+        for message in &mut self.0.messages {
+            let connection = &self.0.connections[message.connection];
+            let is_pending = match (message.content, connection.end) {
+                (Content::Will, Some(end)) => {
+                    end.at >= since || connection.is_left_open && message.active_at <= end.at
+                }
+                (Content::Will, None) => true,
+                _ => connection.is_persistent && !message.is_acknowledged,
+            };
+            message.is_rolled_back |= is_pending || message.active_at >= since;
+        }
     }
 
     /// Records a message that a watcher received.
@@ -92,6 +110,7 @@ impl DeviceLog {
             let description = format!("watcher-{watcher} received an unknown message");
             return Err(ViolationKind::ProtocolError.because(description));
         }
+        self.0.messages[number as usize].active_at = now;
         let deliveries = self.0.deliveries.entry(watcher).or_default();
         deliveries.push((number as usize, now));
         Ok(())
@@ -117,7 +136,7 @@ impl DeviceLog {
     ///
     /// # Errors
     /// The message is a will, but the "online" message of a later connection was acknowledged.
-    pub fn check_retained(&self, node: MachineIndex, number: u64) -> Result<(), Violation> {
+    pub fn check_retained(&self, node: NodeIndex, number: u64) -> Result<(), Violation> {
         wills::check_retained(&self.0, node, number as usize)
     }
 

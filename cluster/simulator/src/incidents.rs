@@ -4,8 +4,11 @@ use std::time::Duration;
 
 use crate::time::SimTime;
 
-/// Index of a simulated machine. Each machine runs one node, whose process may be restarted.
+/// Index of a simulated machine. Each machine runs one regular node, whose process may be restarted.
 pub type MachineIndex = usize;
+
+/// Index of a node. A regular node has the index of its machine, and failover instances have higher ones.
+pub type NodeIndex = usize;
 
 /// Time that nodes without faults get to tell each other about a change, such as a published will.
 pub const GRACE_TIME: Duration = Duration::from_secs(3);
@@ -15,7 +18,8 @@ pub enum IncidentKind {
     /// An injected fault affects the node or one of its links. It ends when the node serves clients and has links to
     /// all running nodes.
     Fault,
-    /// The node has no process, has no lease, or is marked as down.
+    /// The node has no process, has no lease, or is marked as down. For a failover instance that was removed from the
+    /// cluster, the outage lasts until another node serves its store.
     Outage,
     /// The node sends its clients to other nodes for a planned stop. An outage follows.
     Stopping,
@@ -24,7 +28,7 @@ pub enum IncidentKind {
 }
 
 pub struct Incident {
-    pub node: MachineIndex,
+    pub node: NodeIndex,
     pub kind: IncidentKind,
     pub start: SimTime,
     /// `SimTime::MAX` while the incident lasts.
@@ -35,7 +39,7 @@ pub struct Incident {
 pub struct Incidents(Vec<Incident>);
 
 impl Incidents {
-    pub fn begin(&mut self, node: MachineIndex, kind: IncidentKind, now: SimTime) {
+    pub fn begin(&mut self, node: NodeIndex, kind: IncidentKind, now: SimTime) {
         self.0.push(Incident {
             node,
             kind,
@@ -45,9 +49,16 @@ impl Incidents {
     }
 
     /// Ends all incidents of one kind on a node.
-    pub fn end(&mut self, node: MachineIndex, kind: IncidentKind, now: SimTime) {
+    pub fn end(&mut self, node: NodeIndex, kind: IncidentKind, now: SimTime) {
         let incidents = self.0.iter_mut();
         for incident in incidents.filter(|it| it.node == node && it.kind == kind) {
+            incident.end = incident.end.min(now);
+        }
+    }
+
+    /// Ends all incidents on a node.
+    pub fn end_all(&mut self, node: NodeIndex, now: SimTime) {
+        for incident in self.0.iter_mut().filter(|it| it.node == node) {
             incident.end = incident.end.min(now);
         }
     }
@@ -82,5 +93,20 @@ impl Incidents {
                 settled
             }
         })
+    }
+
+    /// Returns the time from which messages may still have waited for an incident to end at `until`. This is the inverse
+    /// of [`Incidents::settled_after`].
+    pub fn unsettled_since(&self, until: SimTime) -> SimTime {
+        let mut since = until.saturating_sub(GRACE_TIME);
+        loop {
+            let starts = self
+                .during(since, until)
+                .map(|it| it.start.saturating_sub(GRACE_TIME));
+            match starts.min().filter(|start| *start < since) {
+                Some(start) => since = start,
+                None => return since,
+            }
+        }
     }
 }

@@ -3,26 +3,26 @@
 //! ```text
 //!           Run: clients, faults, time              Checker: delivery guarantees
 //!                        │
-//!  Cluster ── Process ── Process ── Process         real broker and node code
+//!  Cluster ── Process ── Process ── Process         real broker and node code: nodes, failover instances, copiers
 //!                │          │          │
-//!             Network   FaultyDisk  ManualClock     simulated, with a seeded Rng
+//!             Network    Machine   ManualClock      simulated, with a seeded Rng
 //! ```
 //!
 //! A [`Plan`] bootstraps a cluster on 3 to 7 machines and connects MQTT clients. In three of four runs, it injects
-//! faults into processes, disks and the network. All nodes that have applied the same entries of the Raft log must
-//! always have the same cluster state. After all faults are repaired, all delivery guarantees must have been met. In
-//! half of the runs, each node replicates its MQTT sessions to another node, and some nodes may lose their own copy
-//! permanently.
+//! faults into processes, disks and the network, and destroys whole machines. All nodes that have applied the same entries
+//! of the Raft log must always have the same cluster state. After all faults are repaired, all delivery guarantees must
+//! have been met. The seed also chooses the number of copies of each session store, and the size of the stores. Takeover,
+//! handover and failback run as in the server, and copying or loading a store takes simulated time.
 //!
 //! Faults overlap in some runs, and follow each other in others. The exceptions of the guarantees mostly concern
 //! overlapping faults, so the checks are strictest in runs with one fault at a time.
 //!
 //! Each run is determined by its seed and can be repeated. `tests/seeds.rs` explains how to run one or many seeds. The
-//! simulator doesn't test the real transport, file system or clocks, and starts no failover processes.
+//! simulator doesn't test the real transport, file system, processes or clocks.
 //!
 //! Start reading at `run.rs`. [`ViolationKind`] lists the checks. `checker.rs` checks clients that subscribe and
-//! publish at random, and `device_log.rs` checks devices that have wills and change nodes. `run/full_disks.rs` and
-//! `cluster/planned_stop.rs` check how nodes behave during these two faults.
+//! publish at random, and `device_log.rs` checks devices that have wills and change nodes. `run/stores.rs` checks
+//! failovers and replicas. `run/full_disks.rs` and `cluster/planned_stop.rs` check how nodes behave during these two faults.
 #![forbid(unsafe_code)]
 
 mod bug;
@@ -31,11 +31,12 @@ mod client;
 mod cluster;
 mod counts;
 mod device_log;
+mod environment;
 mod incidents;
+mod machine;
 mod network;
 mod panics;
 mod process;
-mod replicas;
 mod rng;
 mod run;
 mod time;

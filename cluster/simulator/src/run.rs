@@ -4,19 +4,23 @@ mod clients;
 mod device;
 mod faults;
 mod full_disks;
+mod stores;
 mod watchers;
 mod world;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::bug::Bug;
 use crate::checker::Checker;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, SimulatedNode};
 use crate::counts::{EventCounts, Trace};
 use crate::device_log::DeviceLog;
+use crate::environment::{Environment, Settings};
 use crate::incidents::IncidentKind;
 use crate::network::NetworkConditions;
 use crate::panics;
+use crate::process::Process;
 use crate::rng::Rng;
 use crate::time::SimTime;
 use crate::violation::{Violation, ViolationKind, Violations};
@@ -24,8 +28,9 @@ use clients::{Clients, TOPICS};
 use device::Device;
 use faults::Faults;
 use full_disks::FullDisks;
-use watchers::{WATCHERS, Watchers};
-use world::World;
+use stores::Stores;
+use watchers::Watchers;
+use world::{WATCHERS, World};
 
 /// Parameters of a simulation run. Everything else is determined by the seed.
 #[derive(Clone, Copy, Debug)]
@@ -87,6 +92,7 @@ struct Run {
     devices: Vec<Device>,
     watchers: Watchers,
     faults: Faults,
+    stores: Stores,
 }
 
 impl Run {
@@ -101,11 +107,15 @@ impl Run {
             } else {
                 &[10_000]
             }),
-            bulk_bytes_per_second: Rng::new(plan.seed ^ 3).pick(&[2 << 20, 10 << 20, 1 << 30]),
+            bulk_bytes_per_second: rng.pick(&[2 << 20, 10 << 20, 1 << 30]),
         };
-        let mut cluster = Cluster::new(plan.seed, machines, conditions, plan.bug);
-        cluster.has_replicas = rng.one_in(2);
+        let settings = Settings::random(&mut rng);
+        let mut cluster = Cluster::new(
+            machines,
+            Environment::new(plan.seed, settings, conditions, plan.bug),
+        );
         cluster.verbose = plan.verbose;
+        cluster.log(|| format!("{machines} machines, {settings:?}, {conditions:?}"));
         let max_members = machines - usize::from(rng.one_in(3));
         let faults = Faults::new(plan.seed, has_faults, rng.one_in(2));
         let mut world = World {
@@ -117,6 +127,9 @@ impl Run {
             violations: Violations::default(),
             trace: Trace::default(),
             max_members,
+            watchers_subscribed_at: [SimTime::MAX; WATCHERS],
+            sessions_begun_at: BTreeMap::new(),
+            rolled_back_sessions: BTreeSet::new(),
         };
         Run {
             devices: (0..DEVICES)
@@ -126,6 +139,7 @@ impl Run {
             clients: Clients::default(),
             watchers: Watchers::default(),
             faults,
+            stores: Stores::default(),
         }
     }
 
@@ -141,7 +155,7 @@ impl Run {
         };
         for _ in 0..min_steps + self.world.rng.below(200) {
             let world = &mut self.world;
-            self.faults.run_due_repairs(world)?;
+            self.faults.run_due_repairs(world);
             for _ in 0..world.rng.below(4) {
                 self.clients.random_action(world);
             }
@@ -163,6 +177,7 @@ impl Run {
             self.run_for(Duration::from_millis(millis))?;
         }
         self.recover()?;
+        stores::check_transfers(&mut self.world);
         let world = &mut self.world;
         world
             .devices
@@ -174,8 +189,13 @@ impl Run {
 
     /// Checks that all nodes have the same retained messages, and that these are the newest.
     fn check_retained(&self) -> Result<(), Violation> {
-        let nodes = self.world.cluster.machines.iter();
-        let nodes = nodes.filter_map(|machine| machine.process.as_ref());
+        let nodes = self
+            .world
+            .cluster
+            .nodes
+            .iter()
+            .filter_map(SimulatedNode::running);
+        let nodes = nodes.filter(|process| process.may_serve());
         for topic in TOPICS {
             let mut values = nodes.clone().map(|process| process.retained(topic));
             let first = values.next().flatten();
@@ -195,9 +215,9 @@ impl Run {
         if !world.cluster.is_healthy() {
             return;
         }
-        for (node, machine) in world.cluster.machines.iter().enumerate() {
+        for (node, member) in world.cluster.nodes.iter().enumerate() {
             for device in &self.devices {
-                if let Some(process) = &machine.process
+                if let Some(process) = member.running().filter(|it| it.may_serve())
                     && let Some(number) = process.retained(&device.status_topic)
                     && let Err(violation) = world.devices.check_retained(node, number)
                 {
@@ -220,7 +240,7 @@ impl Run {
                 return Err(ViolationKind::NotRecovered
                     .because("joining nodes are not ready after a minute"));
             }
-            self.faults.run_due_repairs(world)?;
+            self.faults.run_due_repairs(world);
             world.join_machines();
             self.clients.random_action(world);
             self.run_for(Duration::from_millis(200))?;
@@ -234,6 +254,7 @@ impl Run {
         loop {
             let has_advanced = self.world.cluster.step(end)?;
             self.faults.break_partly_confirmed_link(&mut self.world);
+            self.faults.aim_at_steps(&mut self.world);
             let mut has_progress = self.watchers.poll(&mut self.world)?;
             for device in &mut self.devices {
                 has_progress |= device.poll(&mut self.world)?;
@@ -248,9 +269,11 @@ impl Run {
     /// Checks the delivery guarantees that must hold at any time, even during faults.
     fn check_invariants(&mut self) -> Result<(), Violation> {
         let world = &mut self.world;
-        let machines = &world.cluster.machines;
-        let members = machines[..world.max_members].iter();
-        let nodes_down = members.filter(|machine| !machine.is_running()).count();
+        let nodes = world.cluster.regular_nodes();
+        let members = nodes[..world.max_members].iter();
+        let nodes_down = members
+            .filter(|it| it.running().is_none_or(Process::is_copier))
+            .count();
         // In a cluster of up to three nodes, a single remaining node has no majority and doesn't serve clients.
         if world.max_members > 3 && nodes_down * 2 >= world.max_members {
             world.checker.many_nodes_down();
@@ -264,13 +287,16 @@ impl Run {
         {
             world.checker.disk_full();
         }
-        let machines = machines.iter().map(|machine| {
-            if machine.is_running() {
-                machine.healthy_since
-            } else {
-                SimTime::MAX
-            }
-        });
+        let machines = nodes
+            .iter()
+            .zip(&world.cluster.machines)
+            .map(|(node, machine)| {
+                if node.is_running() {
+                    machine.healthy_since
+                } else {
+                    SimTime::MAX
+                }
+            });
         // While a node doesn't respond, other nodes queue acknowledged messages for it. Only messages since the last
         // fault must arrive in time.
         let since = machines.max().max(Some(world.cluster.connected_since));
@@ -281,6 +307,7 @@ impl Run {
         if let Err(violation) = world.full_disks.check_reports(&world.cluster) {
             world.violations.add(violation);
         }
+        self.stores.check(world);
         self.clients.forget_closed();
         self.check_retained_wills();
         Ok(())
@@ -289,7 +316,7 @@ impl Run {
     /// Repairs all faults and waits until the cluster has recovered.
     fn recover(&mut self) -> Result<(), Violation> {
         self.world.cluster.log(|| "repairing all faults".into());
-        self.faults.end(&mut self.world)?;
+        self.faults.end(&mut self.world);
         // A node that was suspended must first notice that the other nodes consider it down.
         self.run_for(Duration::from_secs(2))?;
         let end = self.world.cluster.now + RECOVERY_TIMEOUT;
@@ -313,7 +340,7 @@ impl Run {
                 )));
             }
             for node in 0..world.max_members {
-                world.cluster.start(node)?;
+                world.cluster.start(node);
             }
             world.join_machines();
             self.clients.reconnect(world);
@@ -337,6 +364,7 @@ impl Run {
             None => self
                 .clients
                 .recovery_problem()
+                .or_else(|| stores::recovery_problem(&self.world))
                 .or_else(|| self.watchers.recovery_problem())
                 .or_else(|| self.devices.iter().find_map(Device::recovery_problem)),
         }

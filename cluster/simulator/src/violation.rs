@@ -65,6 +65,10 @@ pub enum ViolationKind {
     DiskStatusWrong,
     /// A client was refused although the node with its session had only stopped on purpose.
     RefusedDuringStop,
+    /// No node served the store of a crashed node in time, although it had a current replica and there was no other fault.
+    FailoverLate,
+    /// A node received a part of a store that it already had on its disk.
+    NeedlessCopy,
 }
 
 impl ViolationKind {
@@ -96,6 +100,8 @@ impl ViolationKind {
             Self::FullDiskAccepts => "full-disk-accepts",
             Self::DiskStatusWrong => "disk-status-wrong",
             Self::RefusedDuringStop => "refused-during-stop",
+            Self::FailoverLate => "failover-late",
+            Self::NeedlessCopy => "needless-copy",
         }
     }
 

@@ -52,6 +52,8 @@ fn is_symptom(bug: Bug, kind: ViolationKind) -> bool {
         Bug::SystemClockStops => kind == SuspendedNodeServes,
         Bug::FullDiskNotReported => kind == DiskStatusWrong,
         Bug::DiskReserveIgnored => kind == FullDiskAccepts,
+        Bug::ReplicasNotListed => kind == FailoverLate,
+        Bug::WholeStoreCopiedBack => kind == NeedlessCopy,
         Bug::ConnectNotHeld | Bug::StopNotAnnounced => kind == RefusedDuringStop,
         _ => matches!(
             kind,
@@ -104,6 +106,20 @@ fn important_bugs_are_detected() {
         Bug::StaleOwner,
         Bug::ReplicaNotAwaited,
         Bug::WillBackupCorrupted,
+    ]);
+}
+
+#[test]
+fn failover_bugs_are_detected() {
+    assert_detected(&[
+        Bug::StandbyNotFollowing,
+        Bug::ReplicasNotListed,
+        Bug::InterruptedReplicaDeleted,
+        Bug::MinCopiesIgnored,
+        Bug::InstanceIgnoresReplica,
+        Bug::FailoverNotNoticed,
+        Bug::FailbackKeepsOldLog,
+        Bug::WholeStoreCopiedBack,
     ]);
 }
 

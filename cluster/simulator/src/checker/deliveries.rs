@@ -59,7 +59,11 @@ impl Checker {
         number: u64,
         qos: Qos,
         retained: bool,
+        now: SimTime,
     ) -> Result<(), Violation> {
+        if let Some(message) = self.messages.get_mut(number as usize).filter(|_| !retained) {
+            message.active_at = now;
+        }
         let message = self.messages.get(number as usize);
         let message = message.ok_or_else(|| {
             ViolationKind::ProtocolError
@@ -77,6 +81,10 @@ impl Checker {
             };
         }
         self.counts.add("messages delivered");
+        if message.is_rolled_back {
+            session.received.insert(number);
+            return Ok(());
+        }
         let granted_qos = session.granted_qos(message);
         if !session.received.insert(number) {
             // The session received the message twice. This is allowed for QoS 1, because the publisher or the

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use dunlin_codec::Qos;
 use dunlin_topic::{TopicFilter, TopicName};
 
+use crate::time::SimTime;
+
 /// Index of a client's MQTT session, in the order in which the sessions of a run were created.
 pub type SessionIndex = usize;
 
@@ -29,6 +31,10 @@ pub struct Published {
     pub retain: Retain,
     /// When the broker acknowledged the message. `None` if it hasn't.
     pub acknowledged_at: Option<u64>,
+    /// When the message was last acknowledged or delivered.
+    pub active_at: SimTime,
+    /// Whether the promotion of an outdated replica may have lost the message, or the record of its delivery.
+    pub is_rolled_back: bool,
 }
 
 pub struct Session {
@@ -48,6 +54,8 @@ pub struct Subscription {
     pub requested_at: u64,
     /// When the broker acknowledged the subscription. `None` if it hasn't.
     pub acknowledged_at: Option<u64>,
+    /// Simulated time of `acknowledged_at`.
+    pub active_at: SimTime,
 }
 
 impl Session {
@@ -56,7 +64,10 @@ impl Session {
     pub fn missing_qos(&self, number: u64, message: &Published) -> Option<Qos> {
         // Messages that clear a topic have no payload, so they contain no number by which a receiver could identify
         // them.
-        if message.retain == Retain::Clear || self.received.contains(&number) {
+        if message.retain == Retain::Clear
+            || message.is_rolled_back
+            || self.received.contains(&number)
+        {
             return None;
         }
         let granted_qos = self.granted_qos(message)?;

@@ -61,7 +61,10 @@ impl Checker {
         let messages = self.messages.iter().zip(0..);
         let shared = messages.filter(|(message, _)| {
             let is_kept = message.qos != Qos::AtMostOnce && message.retain != Retain::Clear;
-            message.topic == SHARED_TOPIC && message.acknowledged_at.is_some() && is_kept
+            message.topic == SHARED_TOPIC
+                && message.acknowledged_at.is_some()
+                && is_kept
+                && !message.is_rolled_back
         });
         for (message, number) in shared {
             let receivers = self

@@ -1,49 +1,79 @@
 //! Observes when faults and outages of nodes begin and end.
 
-use dunlin_meta::MemberStatus;
+use dunlin_meta::{MemberStatus, Refusal, StoreId};
 
 use super::Cluster;
-use super::machine::Membership;
-use crate::incidents::{IncidentKind, MachineIndex};
+use super::node::Phase;
+use crate::incidents::{GRACE_TIME, IncidentKind, MachineIndex, NodeIndex};
 use crate::process::Process;
 use crate::time::SimTime;
 
 impl Cluster {
-    /// Returns whether no node has a fault or an outage.
+    /// Returns whether no node has a fault or an outage, and no failover instance is starting.
     pub fn is_healthy(&self) -> bool {
-        let mut machines = self.machines.iter();
-        machines.all(|machine| !machine.has_fault && !machine.has_outage)
+        let mut nodes = self.nodes.iter();
+        nodes.all(|node| !node.has_fault && !node.has_outage && !node.is_in(Phase::Starting))
     }
 
-    pub(super) fn record_fault(&mut self, index: MachineIndex) {
-        self.planned_stop = None;
-        let machine = &mut self.machines[index];
-        if matches!(machine.membership, Membership::Member) {
-            machine.has_fault = true;
+    /// Returns whether no node has had an incident for a while.
+    pub fn is_settled(&self) -> bool {
+        let since = self.now.saturating_sub(GRACE_TIME);
+        self.is_healthy() && self.incidents.during(since, self.now).next().is_none()
+    }
+
+    /// Returns whether the owner of a store serves clients.
+    pub fn is_served(&self, store: StoreId) -> bool {
+        let owner = self.owner_of(store).map(|owner| &self.nodes[owner]);
+        owner.is_some_and(|it| !it.has_outage && it.running().is_some_and(Process::may_serve))
+    }
+
+    /// Records that a fault affects all nodes on a machine.
+    pub(super) fn record_fault(&mut self, machine: MachineIndex) {
+        (self.planned_stop, self.crashed_alone) = (None, None);
+        if self.machines[machine].is_member() {
+            for index in self.nodes_on(machine) {
+                self.record_node_fault(index);
+            }
+        }
+    }
+
+    pub(super) fn record_node_fault(&mut self, index: NodeIndex) {
+        let node = &mut self.nodes[index];
+        if !node.is_in(Phase::Over) {
+            (self.planned_stop, self.crashed_alone) = (None, None);
+            node.has_fault = true;
             self.incidents.begin(index, IncidentKind::Fault, self.now);
         }
     }
 
-    /// Returns whether a node serves clients, has a working disk, and has links to all running nodes.
-    fn has_recovered(&self, index: MachineIndex) -> bool {
-        let machine = &self.machines[index];
-        let mut others = self.machines.iter().filter(|it| it.is_running());
-        machine.is_running()
-            && !machine.has_outage
-            && machine.healthy_since != SimTime::MAX
-            && !machine.process.as_ref().is_some_and(Process::is_stopping)
+    /// Returns whether a node serves clients, has a working disk, and has links to all running members.
+    fn has_recovered(&self, index: NodeIndex) -> bool {
+        let node = &self.nodes[index];
+        let mut others = self
+            .nodes
+            .iter()
+            .filter(|it| it.is_running() && !it.is_in(Phase::Over));
+        node.running().is_some_and(|process| !process.is_stopping())
+            && !node.has_outage
+            && !node.is_in(Phase::Starting)
+            && self.machines[node.machine].healthy_since != SimTime::MAX
             && others.all(|other| {
-                let (one, other) = (machine.info.id, other.info.id);
-                one == other || self.network.is_linked(one, other)
+                node.id() == other.id() || self.network.is_linked(node.id(), other.id())
             })
     }
 
     /// Records the beginning or end of a node's outage.
-    pub(super) fn update_outage(&mut self, index: MachineIndex) {
-        let machine = &mut self.machines[index];
-        let may_serve = machine.process.as_ref().is_some_and(Process::may_serve);
-        let has_outage = machine.is_marked_down || !may_serve;
-        if std::mem::replace(&mut machine.has_outage, has_outage) == has_outage {
+    pub(super) fn update_outage(&mut self, index: NodeIndex) {
+        let node = &mut self.nodes[index];
+        let may_serve = node.process.as_ref().is_some_and(Process::may_serve);
+        let has_outage = node.is_marked_down || !may_serve;
+        if node.is_in(Phase::Starting) && !has_outage {
+            node.set_phase(Phase::Started);
+        }
+        if node.is_in(Phase::Starting)
+            || node.is_in(Phase::Over)
+            || std::mem::replace(&mut node.has_outage, has_outage) == has_outage
+        {
             return;
         }
         self.incidents.end(index, IncidentKind::Stopping, self.now);
@@ -57,24 +87,47 @@ impl Cluster {
 
     /// Updates which nodes are marked as down, after a node has applied a new entry of the Raft log.
     pub(super) fn update_members(&mut self) {
-        for index in 0..self.machines.len() {
-            let machine = &mut self.machines[index];
-            let newest = self.history.values().next_back();
-            if let Some(member) = newest.and_then(|state| state.member(machine.info.id).ok()) {
-                machine.is_marked_down = member.status == MemberStatus::Down;
-                machine.has_missed_lease_end &= machine.is_marked_down;
-                self.update_outage(index);
+        for index in 0..self.nodes.len() {
+            let is_down = match self
+                .state()
+                .map(|state| state.member(self.nodes[index].id()))
+            {
+                Some(Ok(member)) => member.status == MemberStatus::Down,
+                Some(Err(Refusal::Removed)) => true,
+                _ => continue,
+            };
+            let node = &mut self.nodes[index];
+            node.is_marked_down = is_down;
+            node.has_missed_lease_end &= is_down;
+            self.update_outage(index);
+        }
+    }
+
+    /// Records the end of the faults from which nodes have recovered, and of all incidents of replaced instances.
+    pub(super) fn end_recovered_faults(&mut self) {
+        for index in 0..self.nodes.len() {
+            if self.is_replaced(index) {
+                let node = &mut self.nodes[index];
+                node.set_phase(Phase::Over);
+                (node.has_fault, node.has_outage) = (false, false);
+                self.incidents.end_all(index, self.now);
+            } else if self.nodes[index].has_fault && self.has_recovered(index) {
+                self.nodes[index].has_fault = false;
+                self.incidents.end(index, IncidentKind::Fault, self.now);
             }
         }
     }
 
-    /// Records the end of the faults from which nodes have recovered.
-    pub(super) fn end_recovered_faults(&mut self) {
-        for index in 0..self.machines.len() {
-            if self.machines[index].has_fault && self.has_recovered(index) {
-                self.machines[index].has_fault = false;
-                self.incidents.end(index, IncidentKind::Fault, self.now);
-            }
-        }
+    /// Returns whether a failover instance has just been removed for good: another node serves its store, or the store
+    /// was deleted.
+    fn is_replaced(&self, index: NodeIndex) -> bool {
+        let node = &self.nodes[index];
+        let instance = node
+            .instance
+            .filter(|it| it.phase != Phase::Over && node.is_marked_down);
+        instance.zip(self.state()).is_some_and(|(instance, state)| {
+            state.member(node.id()).is_err()
+                && (state.store(instance.store).is_none() || self.is_served(instance.store))
+        })
     }
 }

@@ -19,6 +19,8 @@ pub struct PlannedStop {
     pub started_at: SimTime,
     /// Client IDs of the persistent sessions on the node when the stop began.
     pub client_ids: BTreeSet<Arc<str>>,
+    /// Number of machines. Nodes with higher indexes are failover instances, whose stops are part of the planned one.
+    pub machines: usize,
 }
 
 impl PlannedStop {
@@ -38,7 +40,7 @@ impl PlannedStop {
         // The remaining nodes may have lost their majority, or may have joined after the stop.
         if !self.client_ids.contains(client_id)
             || now - self.started_at > EXPECTED_BACK_WITHIN
-            || since_stop.any(|it| it.node != self.node)
+            || since_stop.any(|it| it.node != self.node && it.node < self.machines)
         {
             return Ok(());
         }

@@ -21,7 +21,9 @@ pub fn check(
 
 fn check_counts(records: &Records, received: &Received, violations: &mut Violations) {
     let messages = records.messages.iter().enumerate();
-    for (number, message) in messages.filter(|(_, it)| it.content != Content::Will) {
+    for (number, message) in
+        messages.filter(|(_, it)| it.content != Content::Will && !it.is_rolled_back)
+    {
         let times = &received.times[number];
         let kind = match times.len() {
             0 if message.is_acknowledged => ViolationKind::MessageLost,
@@ -45,7 +47,7 @@ fn check_order(
     let mut streams: BTreeMap<_, Vec<usize>> = BTreeMap::new();
     for number in received.order.iter().copied() {
         let (message, connection) = (&records.messages[number], records.connection_of(number));
-        if !message.is_acknowledged {
+        if !message.is_acknowledged || message.is_rolled_back {
             continue;
         }
         let key = (connection.device, message.content, message.qos as u8);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use dunlin_codec::Qos;
 
-use crate::incidents::MachineIndex;
+use crate::incidents::NodeIndex;
 use crate::time::SimTime;
 
 /// Index of a connection or connection attempt of any device, in the order in which they were opened.
@@ -23,9 +23,9 @@ pub struct Connection {
     pub device: usize,
     pub is_persistent: bool,
     /// Node to which the device has connected.
-    pub node: MachineIndex,
+    pub node: NodeIndex,
     /// Node with the session. It differs from `node` if the connection is relayed.
-    pub owner: MachineIndex,
+    pub owner: NodeIndex,
     /// Whether `owner` is certain. It isn't without CONNACK, or if the session ended before CONNACK arrived.
     pub is_owner_known: bool,
     pub opened_at: SimTime,
@@ -63,6 +63,10 @@ pub struct Message {
     pub qos: Qos,
     pub published_at: SimTime,
     pub is_acknowledged: bool,
+    /// When the message was last acknowledged or delivered.
+    pub active_at: SimTime,
+    /// Whether the promotion of an outdated replica may have lost the message, or the record of its delivery.
+    pub is_rolled_back: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -82,7 +86,7 @@ pub struct Received {
 }
 
 impl Connection {
-    pub fn new(device: usize, is_persistent: bool, node: MachineIndex, now: SimTime) -> Self {
+    pub fn new(device: usize, is_persistent: bool, node: NodeIndex, now: SimTime) -> Self {
         Connection {
             device,
             is_persistent,
@@ -101,7 +105,7 @@ impl Connection {
     }
 
     /// Returns whether `node` may have had the session. A connection can be relayed to any node.
-    pub fn may_be_owned_by(&self, node: MachineIndex) -> bool {
+    pub fn may_be_owned_by(&self, node: NodeIndex) -> bool {
         node == self.owner || !self.is_owner_known
     }
 }

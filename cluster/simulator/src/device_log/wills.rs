@@ -5,7 +5,7 @@ use std::time::Duration;
 use dunlin_codec::Qos;
 
 use super::records::{Connection, Content, End, Ending, Received, Records};
-use crate::incidents::{GRACE_TIME, Incident, IncidentKind, Incidents, MachineIndex};
+use crate::incidents::{GRACE_TIME, Incident, IncidentKind, Incidents, NodeIndex};
 use crate::time::SimTime;
 use crate::violation::{Violation, ViolationKind, Violations};
 
@@ -21,7 +21,9 @@ pub fn check(
     violations: &mut Violations,
 ) {
     let messages = records.messages.iter().enumerate();
-    for (number, message) in messages.filter(|(_, it)| it.content == Content::Will) {
+    for (number, message) in
+        messages.filter(|(_, it)| it.content == Content::Will && !it.is_rolled_back)
+    {
         let (connection, all_times) = (records.connection_of(number), &received.times[number]);
         let times = &all_times[copies_of_failed_relays(records, received, incidents, number)..];
         let mut report = |kind: ViolationKind, detail: &str| {
@@ -77,13 +79,9 @@ pub fn check(
 }
 
 /// Checks that the message that a node retains is no will that an acknowledged "online" message should have replaced.
-pub fn check_retained(
-    records: &Records,
-    node: MachineIndex,
-    number: usize,
-) -> Result<(), Violation> {
+pub fn check_retained(records: &Records, node: NodeIndex, number: usize) -> Result<(), Violation> {
     let message = records.messages.get(number);
-    if message.is_none_or(|message| message.content != Content::Will) {
+    if message.is_none_or(|message| message.content != Content::Will || message.is_rolled_back) {
         return Ok(());
     }
     let mut later = number..records.messages.len();

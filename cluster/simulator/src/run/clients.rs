@@ -8,7 +8,7 @@ use tokio::io::DuplexStream;
 
 use crate::checker::{Retain, SHARED, SHARED_TOPIC, SessionIndex};
 use crate::client::{Client, ClientEvent, SavedSession, read_available};
-use crate::incidents::MachineIndex;
+use crate::incidents::{MachineIndex, NodeIndex};
 use crate::run::faults::Faults;
 use crate::run::world::World;
 use crate::time::SimTime;
@@ -179,6 +179,7 @@ impl Clients {
                 }
             }
             ClientEvent::Refused { .. }
+            | ClientEvent::SessionLost
             | ClientEvent::Disconnected(_)
             | ClientEvent::ProtocolError(_) => {}
             ClientEvent::Closed => return Ok(false),
@@ -195,14 +196,16 @@ impl Clients {
             }
             ClientEvent::Subscribed { filter, granted } => {
                 if granted {
-                    world.checker.subscribed(session, filter);
+                    world.checker.subscribed(session, filter, world.cluster.now);
                 }
             }
             ClientEvent::Message {
                 number,
                 qos,
                 retained,
-            } => world.checker.received(session, number, qos, retained)?,
+            } => world
+                .checker
+                .received(session, number, qos, retained, world.cluster.now)?,
         }
         Ok(true)
     }
@@ -235,7 +238,7 @@ impl Clients {
             is_persistent,
         } = &mut self.connected[index];
         let (node, session, is_persistent) = (*node, *session, *is_persistent);
-        let Some(process) = &world.cluster.machines[node].process else {
+        let Some(process) = &world.cluster.nodes[node].process else {
             return;
         };
         if !client.is_connected() {
@@ -302,7 +305,7 @@ impl Clients {
         client_id: String,
         saved_session: Option<(SessionIndex, SavedSession)>,
     ) {
-        let Some(process) = &world.cluster.machines[node].process else {
+        let Some(process) = &world.cluster.nodes[node].process else {
             return;
         };
         let (session, saved) = match saved_session {
@@ -313,11 +316,18 @@ impl Clients {
         world.cluster.log(|| {
             format!("{client_id} connects to node {node} with session {session}, persistent: {is_persistent}")
         });
-        let stream = process.accept();
+        let mut client = Client::connect(
+            client_id.clone(),
+            saved,
+            None,
+            process.now(),
+            process.accept(),
+        );
+        client.padding_bytes = world.cluster.environment.settings.padding_bytes;
         self.connected.push(ConnectedClient {
             node,
             session,
-            client: Client::connect(client_id.clone(), saved, None, process.now(), stream),
+            client,
             client_id,
             is_persistent,
         });
@@ -340,18 +350,15 @@ impl Clients {
     /// Checks that at most one node serves each client ID.
     pub fn check_owners(&self, world: &World) -> Result<(), Violation> {
         for ConnectedClient { client_id, .. } in &self.connected {
-            let machines = world.cluster.machines.iter().zip(0..);
-            let owners = machines.filter(|(machine, _)| {
-                let process = machine.process.as_ref().filter(|_| machine.is_running());
-                process.is_some_and(|process| process.serves(client_id))
-            });
-            let owners: Vec<MachineIndex> = owners.map(|(_, node)| node).collect();
+            let nodes = &world.cluster.nodes;
+            let serves = |node: &NodeIndex| {
+                nodes[*node]
+                    .running()
+                    .is_some_and(|it| it.serves(client_id))
+            };
+            let owners: Vec<_> = (0..nodes.len()).filter(serves).collect();
             if owners.len() > 1 {
-                let machines = &world.cluster.machines;
-                let kind = if owners
-                    .iter()
-                    .any(|node| machines[*node].has_missed_lease_end)
-                {
+                let kind = if owners.iter().any(|node| nodes[*node].has_missed_lease_end) {
                     ViolationKind::SuspendedNodeServes
                 } else {
                     ViolationKind::TwoOwners

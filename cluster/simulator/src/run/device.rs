@@ -99,7 +99,7 @@ impl Device {
             State::Open(..) => {
                 world.checker.counts.add("connection attempts abandoned");
                 let stream = self.end(world, Ending::Vanished);
-                if world.cluster.bug == Some(Bug::CloseNotNoticed) {
+                if world.cluster.environment.bug == Some(Bug::CloseNotNoticed) {
                     self.unclosed.extend(stream);
                 }
             }
@@ -115,7 +115,7 @@ impl Device {
 
     /// Connects to another node than last time, if possible. The node may be suspended or cut off.
     fn connect(&mut self, world: &mut World, timeout: Duration) {
-        let machines = &world.cluster.machines;
+        let machines = world.cluster.regular_nodes();
         let nodes = (0..machines.len()).filter(|node| {
             let process = machines[*node].process.as_ref();
             process.is_some_and(|process| process.is_listening())
@@ -158,7 +158,7 @@ impl Device {
             return;
         };
         let node = world.devices.connection(*index).node;
-        let Some(process) = &world.cluster.machines[node].process else {
+        let Some(process) = &world.cluster.nodes[node].process else {
             return;
         };
         let (topic, retain) = match content {
@@ -184,11 +184,11 @@ impl Device {
         let (now, client_id) = (world.cluster.now, &self.client_id);
         let cluster = &world.cluster;
         cluster.log(|| format!("{client_id} ends connection {index}: {how:?}"));
-        let owner = &cluster.machines[world.devices.connection(index).owner];
+        let owner = &cluster.nodes[world.devices.connection(index).owner];
         let owner_serves = owner.is_running() && !owner.has_outage;
         world.devices.ended(index, how, now, owner_serves);
         if how == Ending::DisconnectSent {
-            client.send_disconnect(match cluster.bug {
+            client.send_disconnect(match cluster.environment.bug {
                 Some(Bug::DisconnectKeepsWill) => ReasonCode::DisconnectWithWillMessage,
                 _ => ReasonCode::Success,
             });
@@ -243,24 +243,16 @@ impl Device {
         match *event {
             ClientEvent::Connected => {
                 world.checker.counts.add("connections with a will");
-                let mut machines = world.cluster.machines.iter();
-                let owner = machines.position(|machine| {
-                    let process = machine.process.as_ref();
-                    process.is_some_and(|it| {
-                        if self.is_persistent {
-                            it.stores(&self.client_id)
-                        } else {
-                            it.serves(&self.client_id)
-                        }
-                    })
-                });
+                let owner = world
+                    .cluster
+                    .node_with_session(&self.client_id, self.is_persistent);
                 world.devices.accepted(index, owner, world.cluster.now);
                 self.publish(world, Content::Online, self.status_qos);
             }
             ClientEvent::Acknowledged {
                 number,
                 accepted: true,
-            } => world.devices.acknowledged(number),
+            } => world.devices.acknowledged(number, world.cluster.now),
             ClientEvent::Disconnected(ReasonCode::SessionTakenOver) => {
                 world.violations.add(world.devices.taken_over(index));
             }

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use crate::incidents::{GRACE_TIME, MachineIndex};
-use crate::replicas::DISK_RESERVE_BYTES;
+use crate::environment::Step;
+use crate::incidents::MachineIndex;
+use crate::machine::DISK_RESERVE_BYTES;
 use crate::rng::Rng;
 use crate::run::world::World;
 use crate::time::SimTime;
-use crate::violation::Violation;
 
 /// The faults of a simulation run.
 pub struct Faults {
@@ -17,7 +17,9 @@ pub struct Faults {
     pub may_overlap: bool,
     /// Active faults, with the time at which they are repaired.
     repairs: Vec<(SimTime, Repair)>,
-    /// Decides which links break after a confirmation.
+    /// Faults that are aimed at a step in the move of a store, with their time and their machine.
+    aimed: Vec<(SimTime, MachineIndex)>,
+    /// Decides which links break after a confirmation, and at which steps faults are aimed.
     rng: Rng,
 }
 
@@ -26,6 +28,12 @@ enum Repair {
     Start(MachineIndex),
     /// Not a repair, but another fault: crashes a process shortly after its restart.
     Crash(MachineIndex),
+    /// Not a repair, but another fault: destroys a machine while one of its followers is suspended.
+    Lose(MachineIndex),
+    /// A machine with empty disks takes the place of a lost one.
+    Provide(MachineIndex),
+    /// An operator promotes the outdated replicas of stores that have no other copy.
+    Promote,
     Resume(MachineIndex),
     RestoreDiskSpeed(MachineIndex),
     FreeDiskSpace(MachineIndex),
@@ -38,6 +46,7 @@ impl Faults {
             are_enabled,
             may_overlap,
             repairs: Vec::new(),
+            aimed: Vec::new(),
             rng: Rng::new(seed ^ 2),
         }
     }
@@ -49,15 +58,13 @@ impl Faults {
 
     /// Returns whether a fault may be injected now.
     pub fn may_inject(&self, world: &World) -> bool {
-        let (now, incidents) = (world.cluster.now, &world.cluster.incidents);
-        let mut recent = incidents.during(now.saturating_sub(GRACE_TIME), now);
-        self.are_enabled && (self.may_overlap || !self.are_active() && recent.next().is_none())
+        self.are_enabled && (self.may_overlap || !self.are_active() && world.cluster.is_settled())
     }
 
     /// Injects a random fault.
     pub fn inject(&mut self, world: &mut World) {
         let (node, other) = (world.random_machine(), world.random_machine());
-        match world.rng.below(13) {
+        match world.rng.below(16) {
             0 | 1 => self.crash(world, node),
             2 => {
                 world.checker.counts.add("disk failures");
@@ -112,6 +119,8 @@ impl Faults {
                 world.cluster.set_free_space(node, Some(free_bytes));
                 self.schedule_repair(world, Repair::FreeDiskSpace(node));
             }
+            12 => self.lose_machine(world, node),
+            13 | 14 => self.pause_follower(world, node),
             _ => {
                 world.checker.counts.add("broken links");
                 world
@@ -132,8 +141,7 @@ impl Faults {
             .checker
             .counts
             .add("confirmations with a batch in flight");
-        let machines = &world.cluster.machines;
-        let index = |id| machines.iter().position(|machine| machine.info.id == id);
+        let index = |id| world.cluster.index_of(id);
         if self.may_inject(world)
             && self.rng.one_in(2)
             && let (Some(sender), Some(receiver)) = (index(sender), index(receiver))
@@ -149,22 +157,110 @@ impl Faults {
         }
     }
 
-    /// Kills the process of a node. The node may also lose unsynced data, or all MQTT sessions if it has a replica.
-    pub fn crash(&mut self, world: &mut World, node: MachineIndex) {
-        let has_replicas = world.cluster.has_replicas;
-        if has_replicas && world.rng.one_in(3) && world.cluster.lose_store(node) {
-            world.checker.counts.add("stores lost permanently");
-            self.schedule_repair(world, Repair::Start(node));
-            return;
+    /// Counts the steps in moves of stores that have begun, and sometimes injects a fault into a machine that takes part.
+    pub fn aim_at_steps(&mut self, world: &mut World) {
+        let now = world.cluster.now;
+        for Step {
+            name,
+            machine,
+            store,
+        } in world.cluster.environment.steps.take()
+        {
+            world.checker.counts.add(name);
+            world
+                .cluster
+                .log(|| format!("machine {machine}, store {store}: {name}"));
+            // Without an earlier fault, the step is part of the start of the cluster.
+            let is_aimed = self.may_overlap && self.are_active() && self.rng.one_in(16);
+            if self.are_enabled && is_aimed {
+                let mut machines = world.cluster.machines_with(store);
+                machines.push(machine);
+                let delay = Duration::from_micros(self.rng.pick(&[1, 500, 10_000, 200_000]));
+                self.aimed
+                    .push((now + self.rng.delay(delay), self.rng.pick(&machines)));
+            }
         }
-        let power_lost = world.rng.one_in(2);
+        while let Some(due) = self.aimed.iter().position(|(at, _)| *at <= now) {
+            let (_, machine) = self.aimed.swap_remove(due);
+            world.checker.counts.add("faults during moves of stores");
+            let mut nodes = world.cluster.nodes.iter();
+            let instance = nodes
+                .position(|it| it.machine == machine && it.instance.is_some() && it.is_started());
+            match (self.rng.below(4), instance) {
+                (0, _) => {
+                    world.cluster.pause(machine, self.rng.one_in(2));
+                    self.schedule_repair(world, Repair::Resume(machine));
+                }
+                (1, Some(instance)) => {
+                    world.checker.counts.add("failover instances killed");
+                    world.cluster.kill_instance(instance);
+                }
+                _ => self.crash(world, machine),
+            }
+        }
+    }
+
+    /// Kills the processes on a machine, which may also lose unsynced data, or all its data.
+    pub fn crash(&mut self, world: &mut World, machine: MachineIndex) {
+        if world.rng.one_in(5) {
+            self.lose_machine(world, machine);
+        } else {
+            let power_lost = world.rng.one_in(2);
+            self.kill(world, machine, power_lost);
+        }
+    }
+
+    fn kill(&mut self, world: &mut World, machine: MachineIndex, power_lost: bool) {
         world.checker.counts.add(if power_lost {
             "power losses"
         } else {
             "crashes"
         });
-        world.cluster.crash(node, power_lost);
-        self.schedule_repair(world, Repair::Start(node));
+        let cluster = &mut world.cluster;
+        let is_alone = cluster.is_settled() && cluster.voters().is_some_and(|it| it.len() >= 3);
+        cluster.crash(machine, power_lost);
+        if is_alone {
+            cluster.crashed_alone = Some(machine);
+        }
+        self.schedule_repair(world, Repair::Start(machine));
+    }
+
+    /// Destroys a machine if the cluster must survive that, and else only cuts its power.
+    fn lose_machine(&mut self, world: &mut World, machine: MachineIndex) {
+        let store = world.cluster.store_of(machine);
+        let others = store.map_or_else(Vec::new, |store| world.cluster.machines_with(store));
+        if !world.lose_machine(machine) {
+            return self.kill(world, machine, true);
+        }
+        self.schedule_repair(world, Repair::Provide(machine));
+        self.schedule_repair(world, Repair::Promote);
+        // Replicas must be synced, which only matters if their machines lose power too.
+        if self.may_overlap && world.rng.one_in(2) {
+            for other in others.into_iter().filter(|other| *other != machine) {
+                self.kill(world, other, true);
+            }
+        }
+    }
+
+    /// Suspends a follower of a machine's store for so long that its replica becomes outdated, and sometimes destroys
+    /// that machine meanwhile.
+    fn pause_follower(&mut self, world: &mut World, owner: MachineIndex) {
+        let (now, store) = (world.cluster.now, world.cluster.store_of(owner));
+        let machines = store.map_or_else(Vec::new, |store| world.cluster.machines_with(store));
+        let Some(follower) = machines.into_iter().find(|it| *it != owner) else {
+            return;
+        };
+        world.checker.counts.add("suspended followers");
+        let millis = 1_000 + world.rng.below(4_000);
+        world.cluster.pause(follower, false);
+        self.repairs.push((
+            now + Duration::from_millis(millis),
+            Repair::Resume(follower),
+        ));
+        if world.rng.one_in(2) {
+            let at = now + Duration::from_millis(800 + world.rng.below(millis));
+            self.repairs.push((at, Repair::Lose(owner)));
+        }
     }
 
     fn schedule_repair(&mut self, world: &mut World, repair: Repair) {
@@ -178,32 +274,33 @@ impl Faults {
         self.repairs.push((at, repair));
     }
 
-    pub fn run_due_repairs(&mut self, world: &mut World) -> Result<(), Violation> {
+    pub fn run_due_repairs(&mut self, world: &mut World) {
         let now = world.cluster.now;
         let due = self.repairs.extract_if(.., |(at, _)| *at <= now);
         let due: Vec<_> = due.map(|(_, repair)| repair).collect();
         due.into_iter()
-            .try_for_each(|repair| self.repair(world, repair))
+            .for_each(|repair| self.repair(world, repair));
     }
 
     /// Repairs all faults, and injects no more.
-    pub fn end(&mut self, world: &mut World) -> Result<(), Violation> {
+    pub fn end(&mut self, world: &mut World) {
         self.are_enabled = false;
+        self.aimed.clear();
         let all = std::mem::take(&mut self.repairs);
         all.into_iter()
-            .try_for_each(|(_, repair)| self.repair(world, repair))
+            .for_each(|(_, repair)| self.repair(world, repair));
     }
 
-    fn repair(&mut self, world: &mut World, repair: Repair) -> Result<(), Violation> {
+    fn repair(&mut self, world: &mut World, repair: Repair) {
         match repair {
             Repair::Start(node) => {
-                let process = world.cluster.machines[node].process.as_ref();
+                let process = world.cluster.nodes[node].process.as_ref();
                 if self.are_enabled && process.is_some_and(|process| process.is_stopping()) {
                     // The next process starts as soon as the planned shutdown is complete.
                     self.repairs.push((world.cluster.now, repair));
-                    return Ok(());
+                    return;
                 }
-                world.cluster.start(node)?;
+                world.cluster.start(node);
                 if self.are_enabled && self.may_overlap && world.rng.one_in(3) {
                     let millis = world.rng.pick(&[5, 100, 500, 2_000]);
                     let at = world.cluster.now + Duration::from_millis(millis);
@@ -211,15 +308,24 @@ impl Faults {
                 }
             }
             Repair::Crash(node) if self.are_enabled => self.crash(world, node),
-            Repair::Crash(_) => {}
+            Repair::Lose(node) if self.are_enabled => self.lose_machine(world, node),
+            Repair::Crash(_) | Repair::Lose(_) => {}
+            Repair::Provide(node) => world.cluster.provide_machine(node),
+            Repair::Promote => {
+                let via = world.random_ready_machine();
+                let count = via.map_or(0, |via| world.cluster.promote(via));
+                world
+                    .checker
+                    .counts
+                    .add_many("promotions by an operator", count as u64);
+            }
             Repair::Resume(node) => world.cluster.resume(node),
             Repair::RestoreDiskSpeed(node) => world.cluster.set_slow(node, false),
             Repair::FreeDiskSpace(node) => {
                 world.cluster.set_free_space(node, None);
-                world.cluster.start(node)?;
+                world.cluster.start(node);
             }
             Repair::Heal => world.cluster.heal(),
         }
-        Ok(())
     }
 }

@@ -49,10 +49,14 @@ impl FullDisks {
     /// A node has reported the wrong state for too long.
     pub fn check_reports(&mut self, cluster: &Cluster) -> Result<(), Violation> {
         let before = std::mem::take(&mut self.wrong_since);
-        let serving = cluster.machines.iter().zip(0..).filter_map(|(it, node)| {
-            let process = it.process.as_ref().filter(|it| it.is_listening())?;
-            (it.is_running() && !it.has_outage).then_some((node, &it.info, process))
-        });
+        let serving = cluster
+            .regular_nodes()
+            .iter()
+            .zip(0..)
+            .filter_map(|(it, node)| {
+                let process = it.process.as_ref().filter(|it| it.is_listening())?;
+                (it.is_running() && !it.has_outage).then_some((node, &it.info, process))
+            });
         for (observer, observer_info, process) in serving.clone() {
             for (node, info, _) in serving.clone() {
                 let is_known =

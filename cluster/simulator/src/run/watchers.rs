@@ -6,11 +6,9 @@ use dunlin_codec::Qos;
 
 use crate::client::{Client, ClientEvent, SavedSession};
 use crate::incidents::MachineIndex;
-use crate::run::world::World;
+use crate::run::world::{WATCHERS, World};
 use crate::time::SimTime;
 use crate::violation::Violation;
-
-pub const WATCHERS: usize = 2;
 
 /// Filter for the topics of all devices. It starts with `$`, so the filter `#` of other clients doesn't match them.
 const FILTER: &str = "$device/#";
@@ -41,7 +39,7 @@ impl Watchers {
             if watcher.connection.is_none()
                 && watcher.offline_until <= world.cluster.now
                 && let Some(node) = world.random_ready_machine()
-                && let Some(process) = &world.cluster.machines[node].process
+                && let Some(process) = &world.cluster.nodes[node].process
             {
                 let client_id = format!("watcher-{index}");
                 let cluster = &world.cluster;
@@ -68,11 +66,18 @@ impl Watchers {
                 world.observe(format_args!("{client_id}"), &client_id, true, *node, event)?;
                 match *event {
                     ClientEvent::Connected if !watcher.is_subscribed => {
-                        if let Some(process) = &world.cluster.machines[*node].process {
+                        if let Some(process) = &world.cluster.nodes[*node].process {
                             client.subscribe(process.now(), FILTER, Qos::ExactlyOnce);
                         }
                     }
-                    ClientEvent::Subscribed { granted, .. } => watcher.is_subscribed = granted,
+                    ClientEvent::Subscribed { granted, .. } => {
+                        watcher.is_subscribed = granted;
+                        world.watchers_subscribed_at[index] = if granted {
+                            world.cluster.now
+                        } else {
+                            SimTime::MAX
+                        };
+                    }
                     ClientEvent::Message { number, .. } => {
                         world.devices.received(index, number, world.cluster.now)?;
                     }

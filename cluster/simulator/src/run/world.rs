@@ -1,16 +1,20 @@
 //! The simulated cluster, with the state that clients and faults share.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use crate::checker::Checker;
 use crate::client::{Client, ClientEvent};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Damage};
 use crate::counts::Trace;
 use crate::device_log::DeviceLog;
 use crate::incidents::MachineIndex;
 use crate::rng::Rng;
 use crate::run::full_disks::FullDisks;
+use crate::time::SimTime;
 use crate::violation::{Violation, ViolationKind, Violations};
+
+pub const WATCHERS: usize = 2;
 
 pub struct World {
     pub cluster: Cluster,
@@ -24,6 +28,12 @@ pub struct World {
     pub trace: Trace,
     /// Number of machines that may join the cluster. The other machines join later or never.
     pub max_members: usize,
+    /// When each watcher received its SUBACK. `SimTime::MAX` before.
+    pub watchers_subscribed_at: [SimTime; WATCHERS],
+    /// When each persistent session received its first CONNACK.
+    pub sessions_begun_at: BTreeMap<String, SimTime>,
+    /// Persistent sessions that began too late to be in an outdated replica that is promoted.
+    pub rolled_back_sessions: BTreeSet<String>,
 }
 
 impl World {
@@ -34,7 +44,7 @@ impl World {
         client: &mut Client,
         events: &mut Vec<ClientEvent>,
     ) -> bool {
-        let machine = &self.cluster.machines[node];
+        let machine = &self.cluster.nodes[node];
         match &machine.process {
             Some(_) if machine.is_paused => false,
             Some(process) => client.poll(process.now(), events),
@@ -62,8 +72,15 @@ impl World {
         self.cluster.log(|| description.clone());
         if is_persistent {
             self.check_holding(client_id, node, event);
+            if *event == ClientEvent::SessionLost {
+                self.sessions_begun_at.remove(client_id);
+            } else if *event == ClientEvent::Connected {
+                self.sessions_begun_at
+                    .entry(client_id.into())
+                    .or_insert(self.cluster.now);
+            }
         }
-        let machine = &self.cluster.machines[node];
+        let machine = &self.cluster.nodes[node];
         // A node that relays a connection only passes on what the node with the session has sent.
         let is_relayed = || {
             let process = machine.process.as_ref();
@@ -71,6 +88,9 @@ impl World {
         };
         match event {
             ClientEvent::ProtocolError(_) => Err(ViolationKind::ProtocolError.because(description)),
+            ClientEvent::SessionLost if !self.rolled_back_sessions.remove(client_id) => {
+                Err(ViolationKind::ProtocolError.because(description))
+            }
             ClientEvent::Connected
             | ClientEvent::Acknowledged { accepted: true, .. }
             | ClientEvent::Message { .. }
@@ -93,6 +113,41 @@ impl World {
         }
     }
 
+    /// Destroys a machine with all its data, unless the guarantees make no promise for that case. Returns whether it did.
+    pub fn lose_machine(&mut self, machine: MachineIndex) -> bool {
+        let damage = self.cluster.damage_without(machine);
+        match damage {
+            Damage::Fatal => return false,
+            // Nothing is acknowledged without a current replica, so the outdated one lacks nothing.
+            Damage::ChangesSince(_)
+                if self.cluster.environment.settings.replication.min_copies > 1 => {}
+            Damage::ChangesSince(degraded_at) => {
+                // The store also acknowledges older messages that other nodes have queued for it.
+                let since = self.cluster.incidents.unsettled_since(degraded_at);
+                if self.watchers_subscribed_at.iter().any(|at| *at >= since) {
+                    return false;
+                }
+                self.cluster
+                    .log(|| format!("changes since {since:.3?} may be lost"));
+                self.checker.roll_back(since);
+                self.devices.roll_back(since);
+                let recent = self
+                    .sessions_begun_at
+                    .iter()
+                    .filter(|(_, at)| **at >= since);
+                self.rolled_back_sessions
+                    .extend(recent.map(|(client_id, _)| client_id.clone()));
+            }
+            Damage::None => {}
+        }
+        self.checker.counts.add(match damage {
+            Damage::None => "machines lost",
+            _ => "machines lost without a current replica",
+        });
+        self.cluster.lose_machine(machine, self.rng.one_in(4));
+        true
+    }
+
     /// Lets machines join the cluster through a node that is ready.
     pub fn join_machines(&mut self) {
         for node in 0..self.max_members {
@@ -105,8 +160,7 @@ impl World {
     }
 
     pub fn is_ready(&self, node: MachineIndex) -> bool {
-        let machine = &self.cluster.machines[node];
-        let process = machine.process.as_ref().filter(|_| !machine.is_paused);
+        let process = self.cluster.nodes[node].running();
         process.is_some_and(|process| process.is_ready())
     }
 

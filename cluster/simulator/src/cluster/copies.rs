@@ -1,0 +1,91 @@
+//! Tracks which machines have the acknowledged changes of each session store, according to the metadata log.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dunlin_meta::{ClusterState, NodeId, StoreId};
+
+use crate::time::SimTime;
+
+/// The copies of all stores. Machines are identified by the ID of their regular node.
+#[derive(Default)]
+pub struct Copies {
+    by_store: BTreeMap<StoreId, StoreCopies>,
+    /// Machines that were destroyed with their disks.
+    pub lost: BTreeSet<NodeId>,
+}
+
+#[derive(Default)]
+struct StoreCopies {
+    /// Machines of the owner and of the followers.
+    current: Vec<NodeId>,
+    /// While the store has no follower: the machine that was the last other one with all changes, and until when.
+    last_replica: Option<(NodeId, SimTime)>,
+}
+
+/// What the loss of a machine means for the session stores.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Damage {
+    /// A store would have no copy, or only one that lacks changes which were acknowledged with a current replica.
+    Fatal,
+    /// A store would only have an outdated replica, and has had no current one since this time.
+    ChangesSince(SimTime),
+    None,
+}
+
+impl Copies {
+    /// Records a new state of the cluster.
+    pub fn update(&mut self, state: &ClusterState, now: SimTime) {
+        self.by_store.retain(|id, _| state.store(*id).is_some());
+        for (id, store) in state.stores() {
+            let holder = state.failover_parent(store.owner).unwrap_or(store.owner);
+            let mut current = store.followers.clone();
+            current.push(holder);
+            let copies = self.by_store.entry(id).or_default();
+            let is_kept = |node: &NodeId| store.outdated_on(*node).is_some() && *node != holder;
+            if current.len() > 1 {
+                copies.last_replica = None;
+            } else if current != copies.current {
+                let mut dropped = copies.current.iter().copied().filter(is_kept);
+                copies.last_replica = dropped
+                    .find(|it| !self.lost.contains(it))
+                    .map(|it| (it, now));
+            }
+            copies.last_replica = copies.last_replica.filter(|(node, _)| is_kept(node));
+            copies.current = current;
+        }
+    }
+
+    /// Returns the worst effect that the loss of a further machine would have on a store.
+    pub fn damage_without(&self, machine: NodeId) -> Damage {
+        let is_left = |node: &NodeId| *node != machine && !self.lost.contains(node);
+        let damage = |copies: &StoreCopies| match copies.last_replica {
+            _ if copies.current.iter().any(is_left) => Damage::None,
+            // The damage of an earlier loss is already known.
+            Some((node, _)) if is_left(&node) && !copies.current.contains(&machine) => Damage::None,
+            Some((node, since)) if is_left(&node) => Damage::ChangesSince(since),
+            _ => Damage::Fatal,
+        };
+        self.by_store
+            .values()
+            .map(damage)
+            .min()
+            .unwrap_or(Damage::Fatal)
+    }
+
+    /// Returns the stores whose current copies are all lost, with the machine that has the best outdated replica.
+    pub fn to_promote(&self) -> impl Iterator<Item = (StoreId, NodeId)> {
+        let is_lost = |copies: &StoreCopies| copies.current.iter().all(|it| self.lost.contains(it));
+        let lost = self
+            .by_store
+            .iter()
+            .filter(move |(_, copies)| is_lost(copies));
+        lost.filter_map(|(id, copies)| Some((*id, copies.last_replica?.0)))
+    }
+
+    /// Returns the machines of the followers of a store, and then that of its owner.
+    pub fn current(&self, store: StoreId) -> &[NodeId] {
+        self.by_store
+            .get(&store)
+            .map_or(&[], |copies| &copies.current)
+    }
+}

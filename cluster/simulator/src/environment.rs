@@ -1,0 +1,126 @@
+//! The settings of a simulation run, and the state that all its machines share.
+
+use std::cell::{Cell, RefCell};
+use std::num::NonZeroU64;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use dunlin_log::FaultyDisk;
+use dunlin_meta::{NodeId, NodeInfo, StoreId, Versions};
+use dunlin_node::ReplicationSettings;
+
+use crate::bug::Bug;
+use crate::incidents::MachineIndex;
+use crate::network::{Network, NetworkConditions};
+use crate::rng::Rng;
+use crate::time::SimTime;
+
+/// Configuration of all nodes in a run, and the properties of their session stores.
+#[derive(Clone, Copy, Debug)]
+pub struct Settings {
+    pub replication: ReplicationSettings,
+    /// Value of `cluster.takeover`.
+    pub takeover: Duration,
+    /// Size of the files of a session store. Small files make compaction drop them before an absent replica has them.
+    pub segment_bytes: u64,
+    /// Time that a process needs to load one MiB of a session store.
+    pub load_time_per_mib: Duration,
+    /// Number of bytes that clients add to each message, so that stores grow.
+    pub padding_bytes: usize,
+}
+
+impl Settings {
+    pub fn random(rng: &mut Rng) -> Self {
+        let (copies, min_copies) = rng.pick(&[
+            (1, 1),
+            (2, 1),
+            (2, 1),
+            (2, 1),
+            (2, 2),
+            (2, 2),
+            (3, 1),
+            (3, 1),
+            (3, 2),
+        ]);
+        let (segment_bytes, load_millis, padding_bytes) = match rng.below(8) {
+            0..2 => (16 << 20, 20, 0),
+            2..7 => (rng.pick(&[2 << 10, 8 << 10]), rng.pick(&[100, 30_000]), 0),
+            _ => (rng.pick(&[256 << 10, 16 << 20]), 1_000, 24 << 10),
+        };
+        Settings {
+            replication: ReplicationSettings {
+                copies,
+                min_copies,
+                rebuild_after: Duration::from_secs(60),
+                syncs: true,
+            },
+            takeover: Duration::from_secs(rng.pick(&[1, 1, 1, 5])),
+            segment_bytes,
+            load_time_per_mib: Duration::from_millis(load_millis),
+            padding_bytes,
+        }
+    }
+
+    /// Returns the time that a process needs to load the session store on a disk.
+    pub fn load_time(&self, store: &FaultyDisk) -> Duration {
+        self.load_time_per_mib * store.used_bytes().div_ceil(1024) as u32 / 1024
+    }
+}
+
+/// A step in the move of a session store or replica. Steps are short, so faults have to be aimed at them.
+pub struct Step {
+    /// Name of the step in the statistics.
+    pub name: &'static str,
+    pub machine: MachineIndex,
+    pub store: StoreId,
+}
+
+pub struct Environment {
+    pub settings: Settings,
+    pub bug: Option<Bug>,
+    pub network: Arc<Network>,
+    /// Start of the simulation as an [`Instant`], which the Raft code needs.
+    pub epoch: Instant,
+    pub now: Cell<SimTime>,
+    pub rng: RefCell<Rng>,
+    /// Steps that have begun since the faults last looked.
+    pub steps: RefCell<Vec<Step>>,
+}
+
+impl Environment {
+    pub fn new(
+        seed: u64,
+        settings: Settings,
+        conditions: NetworkConditions,
+        bug: Option<Bug>,
+    ) -> Self {
+        Environment {
+            settings,
+            bug,
+            network: Network::new(seed, conditions, bug),
+            epoch: Instant::now(),
+            now: Cell::default(),
+            rng: RefCell::new(Rng::new(seed ^ 1)),
+            steps: RefCell::default(),
+        }
+    }
+
+    pub fn random(&self) -> u64 {
+        self.rng.borrow_mut().next()
+    }
+
+    pub fn has_bug(&self, bug: Bug) -> bool {
+        self.bug == Some(bug)
+    }
+
+    /// Describes a new node with a random ID.
+    pub fn new_node(&self, name: String) -> NodeInfo {
+        NodeInfo {
+            id: NodeId(NonZeroU64::new(self.random()).unwrap_or(NonZeroU64::MIN)),
+            name,
+            addresses: Vec::new(),
+            zone: String::new(),
+            versions: Versions::SUPPORTED,
+        }
+    }
+}

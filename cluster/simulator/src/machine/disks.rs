@@ -1,0 +1,88 @@
+//! The disks of a simulated machine, which outlive its processes.
+
+use std::collections::BTreeMap;
+
+use dunlin_log::{FaultyDisk, SyncPoint};
+use dunlin_meta::{NodeId, NodeInfo, StoreId};
+use dunlin_node::FailoverRecord;
+
+use crate::bug::Bug;
+use crate::environment::Environment;
+
+/// Free space below which a node considers its disk full, like the server's `limits.disk_reserve`.
+pub const DISK_RESERVE_BYTES: u64 = 64 << 20;
+
+/// The data of a node or a failover instance.
+#[derive(Clone)]
+pub struct NodeDisks {
+    pub info: NodeInfo,
+    /// Members of the cluster when the node joined. Empty for the node that bootstraps the cluster.
+    pub members: Vec<NodeInfo>,
+    /// Disk with the Raft log of the cluster metadata.
+    pub metadata: FaultyDisk,
+    /// Disk with the node's MQTT sessions.
+    pub store: FaultyDisk,
+}
+
+/// All data on a machine. Each log has its own disk, and `own.store` determines the free space of the machine. Moves of
+/// a log between the fields are atomic and durable.
+pub struct DataDirectory {
+    pub own: NodeDisks,
+    /// Set while a failover instance serves the store of the machine's node.
+    pub failover: Option<FailoverRecord>,
+    pub replicas: BTreeMap<StoreId, FaultyDisk>,
+    pub instances: BTreeMap<NodeId, (StoreId, NodeDisks)>,
+}
+
+impl DataDirectory {
+    pub fn new(info: NodeInfo, environment: &Environment) -> Self {
+        let data = DataDirectory {
+            own: NodeDisks {
+                info,
+                members: Vec::new(),
+                metadata: FaultyDisk::new(environment.random()),
+                store: FaultyDisk::new(environment.random()),
+            },
+            failover: None,
+            replicas: BTreeMap::new(),
+            instances: BTreeMap::new(),
+        };
+        data.plant_bug(environment.bug);
+        data
+    }
+
+    /// Returns the disks of the machine's node or of one of its failover instances.
+    pub fn of(&self, node: NodeId) -> &NodeDisks {
+        self.instances
+            .get(&node)
+            .map_or(&self.own, |(_, disks)| disks)
+    }
+
+    /// Prepares the disks for the next process of the node. With `power_lost`, unsynced data is lost.
+    pub fn restart(&mut self, power_lost: bool, environment: &Environment) {
+        let instances = self.instances.values_mut().map(|(_, disks)| disks);
+        let nodes = instances.chain([&mut self.own]);
+        let disks = nodes.flat_map(|disks| [&mut disks.metadata, &mut disks.store]);
+        for disk in disks.chain(self.replicas.values_mut()) {
+            if power_lost {
+                *disk = FaultyDisk::with_content(&disk.after_power_loss(), environment.random())
+            } else {
+                disk.restart()
+            }
+        }
+        self.plant_bug(environment.bug);
+    }
+
+    /// Injects `bug` into the disks, if it is one that affects their syncs.
+    pub fn plant_bug(&self, bug: Option<Bug>) {
+        let in_replicas = |point| self.replicas.values().for_each(|it| it.ignore_sync(point));
+        match bug {
+            Some(Bug::VotesNotSynced) => self.own.metadata.ignore_sync(SyncPoint::Batch),
+            Some(Bug::MessagesNotSynced) => self.own.store.ignore_sync(SyncPoint::Batch),
+            Some(Bug::DirectoryNotSynced) => self.own.store.ignore_sync(SyncPoint::Created),
+            Some(Bug::ReplicaNotSynced) => in_replicas(SyncPoint::Batch),
+            Some(Bug::ReplicaDirectoryNotSynced) => in_replicas(SyncPoint::Created),
+            _ => {}
+        }
+    }
+}

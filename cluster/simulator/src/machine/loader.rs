@@ -1,0 +1,59 @@
+//! A process that loads a session store, which takes simulated time.
+
+use std::time::Duration;
+
+use dunlin_log::FaultyDisk;
+use dunlin_node::StandbyState;
+use dunlin_store::Preload;
+
+use crate::environment::Environment;
+use crate::time::SimTime;
+
+/// Time that a process needs before it can join the cluster, apart from loading its store.
+const START_TIME: Duration = Duration::from_millis(5);
+/// Number of times that a standby may fail to read its replica, as in the server.
+const MAX_FAILURES: u32 = 5;
+
+pub struct Loader {
+    /// Disk with the log of the store.
+    pub disk: FaultyDisk,
+    /// Time at which the store is loaded.
+    pub ready_at: SimTime,
+    /// Part of the log that was read in advance.
+    pub preload: Preload,
+    /// Time for which the process keeps the store if it becomes a failover instance.
+    pub min_service: Duration,
+    failures: u32,
+}
+
+impl Loader {
+    pub fn new(disk: FaultyDisk, environment: &Environment) -> Self {
+        Loader {
+            ready_at: environment.now.get() + START_TIME + environment.settings.load_time(&disk),
+            disk,
+            preload: Preload::default(),
+            min_service: Duration::ZERO,
+            failures: 0,
+        }
+    }
+
+    /// Makes the process start at once, because it doesn't load the store.
+    pub fn without_loading(self, now: SimTime) -> Self {
+        let ready_at = now + START_TIME;
+        Loader { ready_at, ..self }
+    }
+
+    /// Reads what another process has added to the log since the last call.
+    pub fn follow(&mut self, now: SimTime) -> StandbyState {
+        while self.failures <= MAX_FAILURES && self.preload.advance(&self.disk).is_err() {
+            (self.preload, self.failures) = (Preload::default(), self.failures + 1);
+        }
+        if self.failures > MAX_FAILURES {
+            StandbyState::NotRunning
+        } else if now < self.ready_at {
+            StandbyState::Loading
+        } else {
+            StandbyState::Loaded
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! Disks of replicas, which count what is sent to them, and the bugs that can be injected into them.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use dunlin_log::{Disk, DiskFile, FaultyDisk, SyncPoint};
+use parking_lot::Mutex;
+
+use crate::bug::Bug;
+
+/// The data that one stream has written to a replica.
+#[derive(Default)]
+pub struct Transfer {
+    pub bytes: u64,
+    /// Number of bytes that the replica already had when the stream began.
+    pub repeated_bytes: u64,
+    writes: u64,
+    /// Previous content of the files that the stream has truncated or removed.
+    discarded: BTreeMap<String, Vec<u8>>,
+}
+
+/// Disk of a replica while one stream writes it.
+#[derive(Clone)]
+pub struct ReplicaDisk {
+    pub disk: FaultyDisk,
+    /// Disk that determines the free space.
+    pub space: FaultyDisk,
+    pub transfer: Arc<Mutex<Transfer>>,
+    pub bug: Option<Bug>,
+}
+
+impl ReplicaDisk {
+    fn file(&self, name: &str, file: Box<dyn DiskFile>) -> Box<dyn DiskFile> {
+        let (replica, name) = (self.clone(), name.to_owned());
+        Box::new(ReplicaFile {
+            replica,
+            name,
+            file,
+        })
+    }
+
+    /// Remembers the content of a file that is about to shrink.
+    fn discard(&self, name: &str) -> io::Result<()> {
+        let file = self.disk.open(name)?;
+        let mut content = vec![0; file.len()? as usize];
+        file.read_at(0, &mut content)?;
+        self.transfer
+            .lock()
+            .discarded
+            .entry(name.into())
+            .or_insert(content);
+        Ok(())
+    }
+}
+
+impl Disk for ReplicaDisk {
+    fn list(&self) -> io::Result<Vec<String>> {
+        self.disk.list()
+    }
+
+    fn create(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
+        Ok(self.file(name, self.disk.create(name)?))
+    }
+
+    fn open(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
+        Ok(self.file(name, self.disk.open(name)?))
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        self.discard(name)?;
+        self.disk.remove(name)
+    }
+
+    fn sync_names(&self, point: SyncPoint) -> io::Result<()> {
+        self.disk.sync_names(point)
+    }
+
+    fn free_bytes(&self) -> io::Result<u64> {
+        self.space.free_bytes()
+    }
+}
+
+struct ReplicaFile {
+    replica: ReplicaDisk,
+    name: String,
+    file: Box<dyn DiskFile>,
+}
+
+impl ReplicaFile {
+    /// Counts a write, and returns its number.
+    fn count(&self, offset: u64, bytes: &[u8]) -> io::Result<u64> {
+        let transfer = &mut *self.replica.transfer.lock();
+        let mut overwritten = Vec::new();
+        let before = match transfer.discarded.get(&self.name) {
+            Some(content) => content.get(offset as usize..).unwrap_or_default(),
+            None => {
+                overwritten.resize(self.file.len()?.saturating_sub(offset) as usize, 0);
+                self.file.read_at(offset, &mut overwritten)?;
+                &overwritten
+            }
+        };
+        let repeated = before.iter().zip(bytes).take_while(|(old, new)| old == new);
+        transfer.repeated_bytes += repeated.count() as u64;
+        transfer.bytes += bytes.len() as u64;
+        transfer.writes += 1;
+        Ok(transfer.writes)
+    }
+}
+
+impl DiskFile for ReplicaFile {
+    fn len(&self) -> io::Result<u64> {
+        self.file.len()
+    }
+
+    fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize> {
+        self.file.read_at(offset, into)
+    }
+
+    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        let is_twentieth = self.count(offset, bytes)? % 20 == 0;
+        match self.replica.bug.filter(|_| is_twentieth) {
+            Some(Bug::ReplicaWriteLost) => Ok(()),
+            Some(Bug::ReplicaWriteShifted) => self.file.write_at(offset + 1, bytes),
+            Some(Bug::ReplicaWriteShort) => self.file.write_at(offset, &bytes[..bytes.len() / 2]),
+            _ => self.file.write_at(offset, bytes),
+        }
+    }
+
+    fn set_len(&self, bytes: u64) -> io::Result<()> {
+        self.replica.discard(&self.name)?;
+        self.file.set_len(bytes)
+    }
+
+    fn reserve(&self, bytes: u64) -> io::Result<()> {
+        self.file.reserve(bytes)
+    }
+
+    fn sync(&self, point: SyncPoint) -> io::Result<()> {
+        self.file.sync(point)
+    }
+}

@@ -1,0 +1,209 @@
+//! Assembles the real broker and cluster code for a simulated process.
+
+use std::cell::{Cell, RefCell};
+use std::io;
+use std::num::NonZeroU64;
+use std::path::PathBuf;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::{Arc, LazyLock};
+use std::time::{Duration, SystemTime};
+
+use dunlin_connection::{SessionLocator, Worker, WorkerSettings};
+use dunlin_log::Options;
+use dunlin_meta::{ClusterIdentity, NodeId};
+use dunlin_metrics::Registry;
+use dunlin_node::{
+    ClusterSessionLocator, FailoverCoordinator, FailoverRecord, HoldingSessionLocator, Metadata,
+    Node, NodeBuilder, NodeCredentials, NodeParts, SavedLog, TransportInbox, process_number,
+};
+use dunlin_peer::exit_notice::ExitSecret;
+use dunlin_peer::{Identity, MIN_SECRET_BYTES, derive_authority};
+use dunlin_router::ports::{NoStore, Store};
+use dunlin_router::{Dispatch, Router, Settings};
+use dunlin_store::{DiskStore, Preload};
+use dunlin_time::Clock;
+use tokio::sync::Notify;
+
+use super::server::Server;
+use crate::bug::Bug;
+use crate::machine::host::SimulatedHost;
+use crate::machine::{Loader, Machine};
+
+/// Values of `cluster.lease`. Each process has one of them, so leases differ between nodes and change with restarts.
+const LEASES: [Duration; 4] = [
+    Duration::from_secs(3),
+    Duration::from_secs(5),
+    Duration::from_secs(5),
+    Duration::from_secs(10),
+];
+
+const CLUSTER: ClusterIdentity = ClusterIdentity {
+    id: 1,
+    client_id_key: [1; 16],
+};
+
+/// Credentials of all nodes. They can be the same, because the simulated network doesn't check them.
+static CREDENTIALS: LazyLock<Arc<NodeCredentials>> = LazyLock::new(|| {
+    // Nodes exchange data about the certificate authority (CA), so it must be the same each time for runs to be
+    // reproducible.
+    let (ca, _) = derive_authority(&[0; MIN_SECRET_BYTES]).expect("the secret is long enough");
+    let identity = Identity::generate(&ca, NodeId(NonZeroU64::MIN), SystemTime::now());
+    let identity = identity.expect("the CA has not expired");
+    Arc::new(NodeCredentials::new(PathBuf::new(), identity, Some(ca)))
+});
+
+/// The purpose of a process.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    /// The regular node of a machine.
+    Node,
+    /// A failover instance, which keeps its store at least for this time.
+    Instance(Duration),
+    /// The process that copies the store of the machine's node back from a failover instance.
+    Copier(FailoverRecord),
+}
+
+/// The way in which a process has ended by itself.
+pub enum Exit {
+    /// The process has stopped, and waits for somebody to start it again.
+    Stopped,
+    /// The node starts again at once, with the store that it has loaded in advance, if any.
+    Restart(Option<Box<Loader>>),
+}
+
+/// The parts of a process that its tasks share.
+pub struct Broker {
+    pub role: Role,
+    pub machine: Machine,
+    pub node: Arc<Node>,
+    pub router: Arc<Router>,
+    /// The session store. A copier has none.
+    pub store: Option<Arc<DiskStore>>,
+    /// Publishes messages that don't come from a client connection, such as delayed wills.
+    pub dispatch: Rc<RefCell<Dispatch>>,
+    pub server: Server,
+    pub coordinator: FailoverCoordinator<SimulatedHost>,
+    /// Whether the node has been ready once.
+    pub has_started: Cell<bool>,
+    /// Whether a planned shutdown has closed the listener for clients.
+    pub is_stopping: Cell<bool>,
+    /// Notified when the process is told to stop.
+    pub stop: Notify,
+}
+
+/// A broker, with the parts that its process must run for the broker to work.
+pub struct BrokerParts {
+    pub broker: Broker,
+    pub metadata: Metadata,
+    pub confirmations: Pin<Box<dyn Future<Output = ()> + Send>>,
+}
+
+impl Broker {
+    /// Opens the disks of the node `id` on a machine, and connects the node to the network.
+    pub fn open(
+        machine: &Machine,
+        (id, role): (NodeId, Role),
+        secret: &ExitSecret,
+        preload: Preload,
+        clock: Clock,
+    ) -> io::Result<BrokerParts> {
+        let (environment, process) = (&machine.environment, process_number(secret));
+        let disks = machine.data.borrow().of(id).clone();
+        let options = Options {
+            segment_bytes: environment.settings.segment_bytes,
+            low_space_bytes: 0,
+            seed: environment.random(),
+            ..Options::default()
+        };
+        let is_copier = matches!(role, Role::Copier(_));
+        let open =
+            || DiskStore::open_preloaded(Arc::new(disks.store), options, preload, &mut |_| ());
+        let store = (!is_copier)
+            .then(open)
+            .transpose()
+            .map_err(io::Error::other)?
+            .map(Arc::new);
+        let port: Arc<dyn Store> = match &store {
+            Some(store) => store.clone(),
+            None => Arc::new(NoStore),
+        };
+        let metrics = Arc::new(Registry::default());
+        let router = Router::new(Settings::default(), clock, port, metrics.clone());
+        if let Some(store) = &store {
+            store.restore(&router, clock.now(), &metrics.register_thread());
+        }
+
+        let log = SavedLog::open(Arc::new(disks.metadata), process)?;
+        let inbox = TransportInbox::new();
+        let transport = environment
+            .network
+            .start(id, machine.index, inbox.receiver());
+        let builder = NodeBuilder {
+            info: disks.info,
+            process,
+            new_cluster: CLUSTER,
+            known_members: disks.members,
+            credentials: CREDENTIALS.clone(),
+            threads: 2,
+            lease: LEASES[process as usize % LEASES.len()],
+            router: router.clone(),
+            clock,
+            transport,
+        };
+        let NodeParts {
+            node,
+            mut metadata,
+            confirmations,
+        } = builder.build(inbox, log)?;
+        assert!(
+            !router.may_serve(router.now().monotonic),
+            "a node serves only with a lease"
+        );
+        if is_copier {
+            metadata.stay_down();
+        }
+
+        let locator = ClusterSessionLocator(node.clone());
+        let locator: Arc<dyn SessionLocator> = match environment.bug {
+            Some(Bug::ConnectNotHeld) => Arc::new(locator),
+            _ => Arc::new(HoldingSessionLocator(locator)),
+        };
+        let worker = Worker::new(WorkerSettings {
+            number: 0,
+            clock,
+            router: router.clone(),
+            counters: metrics.register_thread(),
+            session_locator: Some(locator),
+            traces: Arc::default(),
+            spans: None,
+        });
+        let broker = Broker {
+            role,
+            machine: machine.clone(),
+            coordinator: FailoverCoordinator::new(
+                node.clone(),
+                SimulatedHost::new(machine.clone()),
+            ),
+            node,
+            dispatch: Rc::new(RefCell::new(
+                router.dispatch(None, metrics.register_thread()),
+            )),
+            router,
+            store,
+            server: Server::new(worker),
+            has_started: Cell::new(false),
+            is_stopping: Cell::new(false),
+            stop: Notify::new(),
+        };
+        Ok(BrokerParts {
+            broker,
+            metadata,
+            confirmations,
+        })
+    }
+
+    pub fn has_bug(&self, bug: Bug) -> bool {
+        self.machine.environment.has_bug(bug)
+    }
+}

@@ -1,0 +1,107 @@
+//! A simulated node that gets its store back, with the steps of the server's `copier.rs` and `returning.rs`.
+
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+
+use dunlin_connection::PreAuthenticated;
+use dunlin_log::{FaultyDisk, trim_replica};
+use dunlin_node::{
+    FailoverRecord, NodeCondition, REPLICATION_LISTENER, ReturnStep, Returning, StandbyState,
+    accept_relayed_clients,
+};
+use tokio::task::spawn_local;
+use tokio::time::sleep;
+
+use super::broker::{Broker, Exit};
+use super::status::condition;
+use crate::bug::Bug;
+use crate::machine::Loader;
+use crate::machine::receiving::receive_replica;
+
+/// Interval at which the copier checks whether the failback is complete.
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Receives the node's store until the node owns it again, or is told to stop.
+///
+/// # Errors
+/// The log on the node's disk is damaged.
+pub async fn run(broker: Rc<Broker>, record: FailoverRecord) -> io::Result<Exit> {
+    let log = broker.machine.data.borrow().own.store.clone();
+    let receiving = if broker.has_bug(Bug::FailbackKeepsOldLog) {
+        FaultyDisk::new(0)
+    } else {
+        log.clone()
+    };
+    let (machine, node) = (broker.machine.clone(), broker.node.clone());
+    let accept = move |stream, client: PreAuthenticated| {
+        // Other nodes repeat their other requests when this node is ready.
+        if *client.listener == *REPLICATION_LISTENER {
+            spawn_local(receive_replica(
+                machine.clone(),
+                node.clone(),
+                stream,
+                Some(receiving.clone()),
+            ));
+        }
+        io::Result::Ok(())
+    };
+    spawn_local(accept_relayed_clients(broker.node.clone(), Rc::new(accept)));
+    broker.machine.begin_step("copiers started", record.store);
+    tokio::select! {
+        biased;
+        () = broker.stop.notified() => Ok(Exit::Stopped),
+        exit = wait_for_store(&broker, record, log) => exit,
+    }
+}
+
+async fn wait_for_store(
+    broker: &Broker,
+    record: FailoverRecord,
+    log: FaultyDisk,
+) -> io::Result<Exit> {
+    let Broker { node, machine, .. } = broker;
+    let (mut returning, mut was_loaded) = (Returning::new(record), None);
+    let (mut loader, mut requested_loads) = (None::<Box<Loader>>, 0);
+    while let Some(view) = node.view().await {
+        let state = loader
+            .as_mut()
+            .map(|it| it.follow(machine.environment.now.get()));
+        let loads = requested_loads - u64::from(state == Some(StandbyState::Loading));
+        let is_loaded = match returning.poll(&view, node.replica_streams().truncations(), loads) {
+            ReturnStep::Returned {
+                is_complete,
+                is_unchanged,
+            } => {
+                machine.begin_step("stores returned", record.store);
+                if !is_complete {
+                    machine.begin_step("stores returned without catching up", record.store);
+                    trim_replica(&log).map_err(io::Error::other)?;
+                }
+                machine.data.borrow_mut().failover = None;
+                let is_valid = is_unchanged && state != Some(StandbyState::NotRunning);
+                return Ok(Exit::Restart(loader.filter(|_| is_valid)));
+            }
+            ReturnStep::Load => {
+                machine.begin_step("loads by returning nodes", record.store);
+                loader = Some(Box::new(Loader::new(log.clone(), &machine.environment)));
+                requested_loads += 1;
+                false
+            }
+            ReturnStep::Wait { is_loaded } => is_loaded,
+        };
+        if was_loaded.replace(is_loaded) != Some(is_loaded) {
+            let reason = if is_loaded {
+                ""
+            } else {
+                "copying its sessions back"
+            };
+            node.set_condition(NodeCondition {
+                unready_reason: reason.into(),
+                ..condition(machine.index)
+            });
+        }
+        sleep(CHECK_INTERVAL).await;
+    }
+    Ok(Exit::Stopped)
+}

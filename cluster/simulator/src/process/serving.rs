@@ -1,0 +1,180 @@
+//! The life of a simulated node or failover instance, with the steps of the server's `start.rs` and `main_loop.rs`.
+
+use std::future::pending;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dunlin_connection::{PreAuthenticated, serve};
+use dunlin_net::ByteStream;
+use dunlin_node::{
+    Failback, HANDOVER_LISTENER, NODE_LISTENER, REPLICATION_LISTENER, Replication, exchange_queues,
+    replicate, run_evictions, serve_peers,
+};
+use tokio::task::spawn_local;
+use tokio::time::{Instant, sleep};
+
+use super::broker::{Broker, Exit, Role};
+use super::replicator::PolledReplicator;
+use super::server::PIPE_BYTES;
+use super::shutdown::shut_down;
+use crate::bug::Bug;
+use crate::machine::receiving::receive_replica;
+
+/// Interval at which a node checks whether it still has its store.
+const FAILOVER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Interval at which a failover instance checks whether it was removed from the cluster.
+const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Makes the commits of the broker's store wait for its followers. Returns the task that replicates the store.
+pub fn start_replication(broker: &Broker) -> Option<impl Future<Output = ()> + use<>> {
+    let (log, environment) = (broker.store.as_ref()?.log(), &broker.machine.environment);
+    let mut settings = environment.settings.replication;
+    let mut bug = environment.bug;
+    match (bug, broker.role) {
+        (Some(Bug::MinCopiesIgnored), _) => settings.min_copies = 1,
+        (Some(Bug::InstanceIgnoresReplica), Role::Instance(_)) => {
+            bug = Some(Bug::ReplicaNotAwaited)
+        }
+        _ => {}
+    }
+    let replication = Arc::new(Replication::default());
+    log.set_replicator(Arc::new(PolledReplicator::new(replication.clone(), bug)));
+    Some(replicate(
+        broker.node.clone(),
+        log.clone(),
+        replication,
+        settings,
+    ))
+}
+
+/// Serves the broker's store until the process has to end.
+pub async fn run(broker: Rc<Broker>) -> Exit {
+    let Broker {
+        node,
+        router,
+        dispatch,
+        ..
+    } = &*broker;
+    spawn_local(broker.server.worker.clone().run());
+    spawn_local(run_evictions(
+        node.clone(),
+        router.clone(),
+        dispatch.clone(),
+    ));
+    if broker.role == Role::Node {
+        let (broker, delay) = (broker.clone(), broker.machine.environment.settings.takeover);
+        spawn_local(async move { broker.coordinator.run(delay).await });
+    }
+    tokio::select! {
+        biased;
+        () = serve_until_stopped(&broker) => Exit::Stopped,
+        () = wait_for_failover(&broker) => Exit::Restart(None),
+    }
+}
+
+async fn serve_until_stopped(broker: &Rc<Broker>) {
+    let Broker { node, router, .. } = &**broker;
+    // A process that is told to stop before it is ready exits at once.
+    tokio::select! {
+        biased;
+        () = wait_for_stop(broker) => return,
+        ready = node.wait_until_ready() => if ready.is_err() { return },
+    }
+    broker.has_started.set(true);
+    serve_other_nodes(broker);
+    let failback = async {
+        let Role::Instance(min_service) = broker.role else {
+            return pending().await;
+        };
+        Failback::new(Instant::now() + min_service)
+            .wait(node, router)
+            .await;
+    };
+    tokio::select! {
+        biased;
+        () = wait_for_stop(broker) => {}
+        () = failback => {}
+    }
+    shut_down(broker).await;
+}
+
+/// Waits until the process is told to stop, or is a failover instance that was removed from the cluster.
+async fn wait_for_stop(broker: &Broker) {
+    let removed = async {
+        while !broker.node.is_removed() {
+            sleep(REMOVAL_CHECK_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = broker.stop.notified() => {}
+        () = removed, if broker.role != Role::Node => {}
+    }
+}
+
+/// Waits until a regular node has learned that a failover instance serves its store, and has recorded this on disk.
+async fn wait_for_failover(broker: &Broker) {
+    let is_watching = broker.role == Role::Node && !broker.has_bug(Bug::FailoverNotNoticed);
+    while is_watching && let Some(view) = broker.node.view().await {
+        if let Some(record) = view.failover.filter(|_| !broker.coordinator.is_stopping()) {
+            broker
+                .machine
+                .begin_step("restarts after a failover", record.store);
+            broker.machine.data.borrow_mut().failover = Some(record);
+            return;
+        }
+        sleep(FAILOVER_CHECK_INTERVAL).await;
+    }
+    pending().await
+}
+
+/// Starts the tasks that serve requests of other nodes, and that exchange queued MQTT messages with them.
+fn serve_other_nodes(broker: &Rc<Broker>) {
+    let Broker {
+        node,
+        router,
+        dispatch,
+        ..
+    } = &**broker;
+    let own = broker.clone();
+    serve_peers(node, router, dispatch, move |stream, client| {
+        accept(&own, stream, client)
+    });
+    let own = broker.clone();
+    let connect = move || {
+        let (near, far) = tokio::io::duplex(PIPE_BYTES);
+        let connection = own.server.connection_of_node(Box::new(near));
+        spawn_local(serve(own.server.worker.clone(), connection));
+        Ok(far)
+    };
+    spawn_local(exchange_queues(node.clone(), router.clone(), connect));
+}
+
+/// Serves a stream that another node has opened.
+fn accept(
+    broker: &Rc<Broker>,
+    stream: Box<dyn ByteStream>,
+    client: PreAuthenticated,
+) -> Result<(), &'static str> {
+    let Broker {
+        node,
+        server,
+        machine,
+        ..
+    } = &**broker;
+    let serve = |connection| spawn_local(serve(server.worker.clone(), connection));
+    match &*client.listener {
+        NODE_LISTENER => serve(server.connection_of_node(stream)),
+        REPLICATION_LISTENER => {
+            spawn_local(receive_replica(machine.clone(), node.clone(), stream, None))
+        }
+        HANDOVER_LISTENER => {
+            let broker = broker.clone();
+            spawn_local(async move { broker.coordinator.serve_handover(stream).await })
+        }
+        _ if broker.is_stopping.get() => return Err("the listener is closed"),
+        _ => serve(server.connection(stream, Some(Box::new(client)))),
+    };
+    Ok(())
+}

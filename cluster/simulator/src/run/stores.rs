@@ -1,0 +1,93 @@
+//! Checks that stores fail over in time and return, and that replicas receive only what they lack.
+
+use std::time::Duration;
+
+use crate::run::world::World;
+use crate::time::SimTime;
+use crate::violation::ViolationKind;
+
+/// Time that a takeover may need in addition to `cluster.takeover` and to loading the store.
+const TAKEOVER_MARGIN: Duration = Duration::from_secs(5);
+/// Number of bytes that one stream may send although the replica has them, because new data can equal old data by chance.
+const MAX_REPEATED_BYTES: u64 = 1024;
+
+#[derive(Default)]
+pub struct Stores {
+    /// Time by which the store of a node that has crashed alone must be served again.
+    takeover_due_at: Option<SimTime>,
+}
+
+impl Stores {
+    /// Checks that a follower takes over soon after a node is marked as down, if its crash is the only fault.
+    pub fn check(&mut self, world: &mut World) {
+        let cluster = &world.cluster;
+        let crashed = cluster
+            .crashed_alone
+            .filter(|node| cluster.nodes[*node].is_marked_down);
+        let crashed = crashed.and_then(|node| Some((node, cluster.store_of(node)?)));
+        let Some((node, store)) = crashed.filter(|(node, store)| {
+            !cluster.is_served(*store) && cluster.machines_with(*store).iter().any(|it| it != node)
+        }) else {
+            self.takeover_due_at = None;
+            return;
+        };
+        let settings = cluster.environment.settings;
+        let load_time = settings.load_time(&cluster.machines[node].machine.data.borrow().own.store);
+        // The follower also waits for as long as the node would need to load its store after a restart.
+        let limit = settings.takeover + 2 * load_time + TAKEOVER_MARGIN;
+        if cluster.now > *self.takeover_due_at.get_or_insert(cluster.now + limit) {
+            let description = format!(
+                "store {store} is not served {limit:?} after node {node} was marked as down"
+            );
+            world
+                .violations
+                .add(ViolationKind::FailoverLate.because(description));
+        }
+    }
+}
+
+/// Returns which store has not returned to its node or lacks a replica after a recovery, or `None` if there is none.
+pub fn recovery_problem(world: &World) -> Option<String> {
+    let (cluster, state) = (&world.cluster, world.cluster.state()?);
+    let wanted = cluster
+        .environment
+        .settings
+        .replication
+        .copies
+        .min(world.max_members);
+    state.stores().find_map(|(id, store)| {
+        let problem = if !cluster.is_served(id) {
+            "is not served"
+        } else if state
+            .preferred_owner(id)
+            .is_some_and(|it| it.node.id != store.owner)
+        {
+            "has not returned to its node"
+        } else if store.followers.len() + 1 < wanted {
+            "has too few replicas"
+        } else {
+            return None;
+        };
+        Some(format!("store {id} {problem}"))
+    })
+}
+
+/// Counts the replicated bytes, and checks that no stream has sent data that was on the receiver's disk.
+pub fn check_transfers(world: &mut World) {
+    for (index, state) in world.cluster.machines.iter().enumerate() {
+        for (store, transfer) in state.machine.transfers.take() {
+            let transfer = transfer.lock();
+            let (bytes, repeated) = (transfer.bytes, transfer.repeated_bytes);
+            world.checker.counts.add_many("bytes replicated", bytes);
+            world
+                .checker
+                .counts
+                .add_many("bytes replicated again", repeated);
+            if repeated > MAX_REPEATED_BYTES {
+                world.violations.add(ViolationKind::NeedlessCopy.because(format!(
+                    "machine {index} received {bytes} bytes of store {store} in one stream, of which it had {repeated}"
+                )));
+            }
+        }
+    }
+}
