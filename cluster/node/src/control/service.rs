@@ -79,7 +79,9 @@ impl Service {
             NodeState::Ready | NodeState::Disconnected => NodeState::Disconnected,
             NodeState::Starting => NodeState::Starting,
         };
-        self.0.send_replace(state);
+        if state != before {
+            self.0.send_replace(state);
+        }
         match (before, state) {
             (NodeState::Ready, NodeState::Disconnected) => Some(ServiceChange::Interrupted),
             (NodeState::Disconnected, NodeState::Ready) => Some(ServiceChange::Resumed),
