@@ -5,14 +5,15 @@ use std::collections::BTreeMap;
 use dunlin_log::{LogOffset, Replicator};
 use dunlin_meta::NodeId;
 use parking_lot::{Condvar, Mutex};
-use tokio::sync::watch;
+use tokio::sync::Notify;
 
 /// Progress of replicating this node's log, shared between the log and the threads that replicate
 /// it.
 #[derive(Default)]
 pub struct Replication {
-    /// Offset at which this node's log ends.
-    pub(super) end: watch::Sender<LogOffset>,
+    /// Notified when this node's log has grown. Unlike a `watch`, it wakes its waiters in a fixed order, which keeps
+    /// simulations reproducible.
+    pub(super) grown: Notify,
     required: Mutex<RequiredFollowers>,
     caught_up: Condvar,
 }
@@ -82,8 +83,8 @@ impl Replication {
 }
 
 impl Replicator for Replication {
-    fn appended(&self, end: LogOffset) {
-        self.end.send_replace(end);
+    fn appended(&self, _: LogOffset) {
+        self.grown.notify_waiters();
     }
 
     fn wait_replicated(&self, end: LogOffset) -> bool {

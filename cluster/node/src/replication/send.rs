@@ -204,13 +204,12 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
 
     /// Sends new log data to the follower as it is written.
     pub async fn follow_log(&mut self) -> io::Result<Infallible> {
-        let mut end = self.replication.end.subscribe();
         loop {
             self.drop_old().await?;
-            end.mark_unchanged();
+            let grown = self.replication.grown.notified();
             let written = self.written();
             if written <= self.sent {
-                let _ = timeout(BATCH_TIMEOUT, end.changed()).await;
+                let _ = timeout(BATCH_TIMEOUT, grown).await;
                 continue;
             }
             self.send_written(written).await?;
