@@ -27,6 +27,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 const BACKGROUND_PAUSE: Duration = Duration::from_millis(5);
 /// Size of the log data missing on a follower below which commits start to wait for the follower.
 const MAX_MISSING_BYTES: u64 = 1 << 20;
+/// Upper limit for the preallocated space at the end of a segment.
+const MAX_PADDING_BYTES: u64 = 2 << 20;
 
 /// Replication of the log to one follower.
 pub(super) struct ReplicaSender<'a, S> {
@@ -92,13 +94,14 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
         }
         let mut kept = BTreeMap::new();
         for &(segment, bytes) in &own {
-            let offset = if segment < newest_common && has(segment) == bytes {
-                bytes
-            } else if segment <= newest_common {
-                self.common_bytes(segment, has(segment).min(bytes)).await?
-            } else {
-                0
-            };
+            let offset =
+                if segment < newest_common && self.is_whole(segment, has(segment), bytes)? {
+                    bytes
+                } else if segment <= newest_common {
+                    self.common_bytes(segment, has(segment).min(bytes)).await?
+                } else {
+                    0
+                };
             kept.insert(segment, offset);
             self.sent = LogOffset { segment, offset };
             if offset < bytes {
@@ -115,6 +118,17 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether a replica with the first `has` bytes of a finished segment has all its data. After a power failure,
+    /// the local file can end with preallocated space, which the replica lacks.
+    fn is_whole(&self, segment: u64, has: u64, bytes: u64) -> io::Result<bool> {
+        if has >= bytes || has < LogReplica::HEADER_BYTES || bytes - has > MAX_PADDING_BYTES {
+            return Ok(has == bytes);
+        }
+        let mut rest = vec![0; (bytes - has) as usize];
+        let read = self.log.open_segment(segment)?.read_at(has, &mut rest)?;
+        Ok(read == rest.len() && rest.iter().all(|byte| *byte == 0))
     }
 
     /// Returns the number of bytes at the start of a segment that are the same in the local log and
