@@ -11,7 +11,7 @@ mod status;
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::io;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Waker};
@@ -294,8 +294,11 @@ impl Process {
         let (waker, instant) = (Waker::from(woken.clone()), self.epoch + passed);
         let store = broker.store.as_ref().filter(|_| commits);
         self.runtime.block_on(async {
-            if passed > before {
-                tokio::time::advance(passed - before).await;
+            // The first poll moves tokio's clock. Due timers fire when this task yields below.
+            let mut must_yield = passed > before;
+            if must_yield {
+                let advance = pin!(tokio::time::advance(passed - before));
+                let _ = advance.poll(&mut Context::from_waker(Waker::noop()));
             }
             if is_housekeeping_due {
                 let mut dispatch = broker.dispatch.borrow_mut();
@@ -306,12 +309,11 @@ impl Process {
                 // Compaction fails while the followers lack its last step, which it repeats later.
                 while store.is_some_and(|store| store.compact().unwrap_or(false)) {}
             }
-            let mut has_polled = false;
             loop {
                 while woken.take() {
                     // The result doesn't matter, because some tasks never end.
                     let _ = Pin::new(&mut *tasks).poll(&mut Context::from_waker(&waker));
-                    has_polled = true;
+                    must_yield = true;
                     if let Some(exit) = exit.take() {
                         return exit.map(Some);
                     }
@@ -324,8 +326,8 @@ impl Process {
                 {
                     *metadata = None;
                 }
-                if !woken.is_set() && std::mem::take(&mut has_polled) {
-                    // Lets tokio wake the tasks that have yielded, or have used up their cooperative budget.
+                if !woken.is_set() && std::mem::take(&mut must_yield) {
+                    // Lets tokio fire timers, and wake the tasks that have yielded or used up their cooperative budget.
                     yield_now().await;
                 }
                 if !woken.is_set() {
