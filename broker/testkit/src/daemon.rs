@@ -149,6 +149,10 @@ impl Daemon {
         if line.contains(" failover_instance=") {
             return String::new();
         }
+        // A node restarts itself if it learns that another one has taken over its sessions.
+        if line.contains("starting dunlin") {
+            self.listeners.clear();
+        }
         if let Some(address) = after(&line, "listening address=\"") {
             self.listeners.push(address.parse().expect("an address"));
         }

@@ -25,6 +25,7 @@ mod nodes;
 mod one_machine;
 mod real_clients;
 mod reference;
+mod replicas;
 mod replication;
 mod secret;
 mod sessions;

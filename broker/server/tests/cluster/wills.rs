@@ -86,7 +86,8 @@ fn wills_on_an_isolated_node_are_published_once() {
         "wills::wills_on_an_isolated_node_are_published_once",
         || {
             let networks = Networks::new();
-            let nodes = networks.three("");
+            // Without a failover, the process that still has the wills continues after the partition.
+            let nodes = networks.three("cluster.takeover = \"1h\"\n");
             let mut watcher = connect_watcher(&nodes[0]);
             // A persistent subscriber with QoS 1 would also get a second will from the queue of the isolated node.
             watcher.subscribe("status/#", Qos::AtLeastOnce);

@@ -96,7 +96,16 @@ async fn request_handover(node: &Node) -> Result<Option<OutgoingHandover>, Strin
                     node.transfer_leadership();
                 }
                 let prepared = OutgoingHandover::prepare(node, store, follower).await;
-                return prepared.map(Some).map_err(|error| error.to_string());
+                // The replica may have been on its way to another node when this one began to stop.
+                let view = node.view().await.ok_or("the metadata log has stopped")?;
+                if view
+                    .state
+                    .store(store)
+                    .is_none_or(|it| it.followers.contains(&follower))
+                {
+                    return prepared.map(Some).map_err(|error| error.to_string());
+                }
+                "the replica has moved to another node"
             }
             Err(HandoverObstacle::NoSessions) => return Ok(None),
             Err(HandoverObstacle::Impossible(reason)) => return Err(reason.into()),

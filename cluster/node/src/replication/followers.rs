@@ -52,6 +52,8 @@ pub(super) struct Situation<'a> {
     /// Nodes to which the owner has a link.
     pub connected: &'a BTreeSet<NodeId>,
     pub log_bytes: u64,
+    /// Whether the owner is about to hand its store over to a follower, which must then stay one.
+    pub is_stopping: bool,
 }
 
 /// Decision of [`Followers::plan`].
@@ -275,6 +277,7 @@ impl Followers {
             let replicas = state.stores().filter(|(_, it)| it.followers.contains(node));
             (
                 returning != Some(*node),
+                situation.is_stopping && !store.followers.contains(node),
                 place(&store.placement),
                 place(&store.followers),
                 store.outdated_on(*node).is_none(),
@@ -349,6 +352,7 @@ mod tests {
                 store: (StoreId::new(1).expect("not 0"), &self.store),
                 connected: &[id(2), id(3)].into(),
                 log_bytes: self.log_bytes,
+                is_stopping: false,
             };
             let plan = self
                 .followers

@@ -127,6 +127,7 @@ impl Replicator {
                 .filter_map(|peer| peer.address.map(|_| peer.node))
                 .collect(),
             log_bytes: self.sources.log.bytes(),
+            is_stopping: self.sources.node.is_draining(),
         };
         let plan = self.followers.plan(&situation, Instant::now());
         self.end_streams(&plan.streams);
