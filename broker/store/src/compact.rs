@@ -50,7 +50,13 @@ impl DiskStore {
         if self.log.committed() < obsolete_at {
             return Ok(false);
         }
+        let pins = self.pins.lock();
+        // A backup must not fill the disk. It fails instead.
+        if pins.contain(oldest) && self.log.low_space_reason().is_none() {
+            return Ok(false);
+        }
         self.log.drop_before(oldest + 1)?;
+        drop(pins);
         let mut journal = self.journal.lock();
         journal.state.forget_segment(oldest);
         journal.obsolete_at = None;

@@ -13,6 +13,7 @@ use dunlin_router::ports::{Commit, Durability, Store, StoreError, Urgency};
 use dunlin_time::ClockReading;
 use parking_lot::Mutex;
 
+use crate::pin::{Pins, SegmentPin};
 use crate::preload::Preload;
 
 /// A store that keeps sessions, queues and retained messages through restarts and power loss.
@@ -24,6 +25,8 @@ pub struct DiskStore {
     // Locked to write a record, for a step of compaction, or to read the state. The lock ensures that changes are
     // applied to the state in the order in which they are in the log.
     pub(crate) journal: Mutex<Journal>,
+    // Locked to add a pin, and while segments are removed.
+    pub(crate) pins: Mutex<Pins>,
 }
 
 pub(crate) struct Journal {
@@ -103,6 +106,7 @@ impl DiskStore {
             })?;
         Ok(DiskStore {
             log: Arc::new(log),
+            pins: Mutex::default(),
             journal: Mutex::new(Journal {
                 state,
                 obsolete_at: None,
@@ -132,6 +136,11 @@ impl DiskStore {
     /// Returns the log that contains the store's data.
     pub fn log(&self) -> &Arc<Log> {
         &self.log
+    }
+
+    /// Keeps compaction from removing segments of the log. Blocks while a segment is being removed.
+    pub fn pin_segments(&self) -> SegmentPin {
+        self.pins.lock().add()
     }
 
     /// Makes [`DiskStore::run`] commit the remaining changes and return.

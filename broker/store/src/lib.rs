@@ -17,6 +17,7 @@
 mod compact;
 mod disk;
 mod inspect;
+mod pin;
 mod preload;
 mod restore;
 #[cfg(test)]
@@ -24,5 +25,6 @@ mod tests;
 
 pub use disk::DiskStore;
 pub use inspect::{StoreContents, StoreTotals, inspect};
+pub use pin::SegmentPin;
 pub use preload::Preload;
 pub use restore::RestoreSummary;

@@ -443,6 +443,26 @@ fn subscription_identifiers_count_as_live_data() {
 }
 
 #[test]
+fn pinned_segments_stay_until_they_are_released() {
+    let disk = open(&MemoryDisk::default());
+    for number in 1..1000 {
+        let session = begin(&disk, number);
+        disk.record(&[Change::SessionEnded { session }], Urgency::Now);
+        commit(&disk);
+    }
+    let oldest_after_compaction = || {
+        while disk.compact().unwrap() {}
+        disk.log().segment_range().0
+    };
+    let pin = disk.pin_segments();
+    assert_eq!(oldest_after_compaction(), 1);
+    pin.release_before(3);
+    assert_eq!(oldest_after_compaction(), 3);
+    drop(pin);
+    assert!(oldest_after_compaction() > 3);
+}
+
+#[test]
 fn a_full_disk_is_reported() {
     let files = FaultyDisk::new(1);
     let disk = DiskStore::open(Arc::new(files.clone()), Options::default(), &mut |_| ()).unwrap();
