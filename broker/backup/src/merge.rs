@@ -1,0 +1,182 @@
+//! Merges stores into one.
+//!
+//! The logs of running nodes don't end at the same moment, and messages and sessions move between stores. The states at
+//! the ends of the logs can therefore lack a message that has left one store and has not reached the other one yet. For
+//! this reason, a backup first notes a *begin* in every log, and only then takes their ends:
+//!
+//! ```text
+//!  store 1  ─────── begin ───────────┊─── end
+//!  store 2  ──────────────── begin ──┊────────── end
+//!                                    ┊ at this moment, everything is in at least one store
+//! ```
+//!
+//! The merge uses every session and every message in a queue between nodes that a store had at any time between its
+//! begin and its end, and removes the duplicates.
+//!
+//! Each log is read twice. The first pass (`scan.rs`) keeps everything in memory except payloads, and `sessions.rs`
+//! selects the sessions. The second pass copies the needed messages to the new log (`output.rs`), and notes which of the
+//! messages between nodes have arrived. `transit.rs` delivers the others.
+
+mod output;
+mod scan;
+mod sessions;
+mod transit;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use dunlin_journal::{Change, MissingMessage};
+use dunlin_log::Disk;
+use dunlin_session::{Message, MessageId, MessageParts};
+use dunlin_time::{ClockReading, WallTime};
+
+use self::output::Output;
+use self::scan::{Scan, replay};
+use self::sessions::Sessions;
+use self::transit::Arrivals;
+use crate::error::MergeError;
+use crate::locations::Locations;
+use crate::part::Part;
+use crate::source::Source;
+
+/// Stores to merge, and what to keep of them.
+pub struct Merge<'a> {
+    /// The stores. If `locations` doesn't decide between copies of a session, the one in an earlier store is used.
+    pub sources: &'a [Source],
+    pub locations: &'a Locations,
+    /// Sessions to keep. Every part has all retained messages.
+    pub part: Part,
+    /// Whether to keep the records of deleted retained messages, because nodes with older data may still join.
+    pub keeps_tombstones: bool,
+}
+
+/// Content of a merged store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MergeSummary {
+    pub sessions: usize,
+    /// Number of queued messages. A message in several queues counts several times.
+    pub queued: usize,
+    pub retained: usize,
+    /// Number of messages that are left out, because they were queued for stores that are not among the sources.
+    pub undeliverable: usize,
+}
+
+/// A message of a source that the new store needs.
+#[derive(Default)]
+struct Needed {
+    is_retained: bool,
+    /// ID in the new store, once the message is written.
+    id: Option<MessageId>,
+}
+
+/// The needed messages of one source, by their ID there.
+type NeededMessages = HashMap<MessageId, Needed>;
+
+impl Merge<'_> {
+    /// Writes the merged store to an empty directory, or only checks that this is possible if `target` is `None`.
+    /// `progress` gets the length of each record that is read. Each record is read twice.
+    ///
+    /// # Errors
+    /// A store is damaged or too new, or the new one cannot be written.
+    pub fn run(
+        &self,
+        target: Option<Arc<dyn Disk>>,
+        progress: &mut dyn FnMut(u64),
+    ) -> Result<MergeSummary, MergeError> {
+        let scans = self.sources.iter().map(|it| Scan::read(it, progress));
+        let scans = scans.collect::<Result<Vec<_>, _>>()?;
+        let mut sessions = Sessions::select(&scans, self.locations);
+        let mut summary = MergeSummary::default();
+        let mut needed = self.needed_messages(&scans, &sessions, &mut summary);
+        let mut arrivals = Arrivals::expect(&scans, &sessions);
+        let mut output = Output::open(target)?;
+        for (index, (source, scan)) in self.sources.iter().zip(&scans).enumerate() {
+            replay(source, progress, &mut |change| {
+                arrivals.note(index, &change, &sessions);
+                if let Change::Published { message, .. } | Change::MessageSnapshot { message, .. } =
+                    &change
+                    && let Some(needed) = message.id().and_then(|id| needed[index].get_mut(&id))
+                    && needed.id.is_none()
+                {
+                    let parts = MessageParts {
+                        publisher: sessions.publisher(index, message.publisher()),
+                        expires: message.expires().map(|at| scan.system_time(at)),
+                        ..message.parts()
+                    };
+                    let copy = Message::new(parts, &mut Vec::new());
+                    copy.set_stamp(message.stamp());
+                    needed.id = Some(output.add_message(copy, needed.is_retained)?);
+                }
+                Ok(())
+            })?;
+            if let Some((id, _)) = needed[index].iter().find(|(_, it)| it.id.is_none()) {
+                let missing = MissingMessage(*id);
+                return Err(MergeError::Incomplete(source.name.clone(), missing));
+            }
+        }
+        let new_id = |source: usize, id: MessageId| needed[source].get(&id)?.id;
+        transit::add_shared_elsewhere(&mut sessions, &mut arrivals, new_id);
+        summary.undeliverable = transit::deliver(&scans, &mut sessions, arrivals, new_id);
+        for session in sessions.list {
+            if !self.part.contains(session.id, &session.record.client_id) {
+                continue;
+            }
+            let mut record = session.record.clone();
+            for entry in &mut record.queue {
+                entry.message = entry.message.and_then(|id| new_id(session.source, id));
+            }
+            record.queue.extend(session.delivered);
+            let scan = &scans[session.source];
+            record.disconnected_at = record.disconnected_at.map(|at| scan.system_time(at));
+            summary.sessions += 1;
+            summary.queued += record.queue.len();
+            output.add_session(session.id, record)?;
+        }
+        let clocks = scans.iter().filter_map(|scan| scan.state.clock());
+        let clock = clocks.map(|clock| clock.system_ms).max();
+        output.finish(clock.map(|system_ms| ClockReading {
+            wall: WallTime(system_ms),
+            system_ms,
+        }))?;
+        Ok(summary)
+    }
+
+    /// Returns the messages of each source that are queued for this part, between nodes, or retained.
+    fn needed_messages(
+        &self,
+        scans: &[Scan],
+        sessions: &Sessions<'_>,
+        summary: &mut MergeSummary,
+    ) -> Vec<NeededMessages> {
+        let mut needed: Vec<_> = scans.iter().map(|_| NeededMessages::new()).collect();
+        for session in &sessions.list {
+            if self.part.contains(session.id, &session.record.client_id) {
+                let queued = session.record.queue.iter().filter_map(|it| it.message);
+                needed[session.source].extend(queued.map(|id| (id, Needed::default())));
+            }
+        }
+        for (source, id) in sessions.shared_elsewhere() {
+            needed[source].entry(id).or_default();
+        }
+        let mut newest = HashMap::<&str, (usize, MessageId, &Message)>::new();
+        for (source, scan) in scans.iter().enumerate() {
+            let in_transit = scan.in_transit.iter();
+            needed[source].extend(in_transit.map(|it| (it.message, Needed::default())));
+            for (topic, &id) in &scan.state.retained {
+                if let Some(message) = scan.state.message(id)
+                    && (newest.get(&**topic)).is_none_or(|(.., it)| it.stamp() < message.stamp())
+                {
+                    newest.insert(topic, (source, id, message));
+                }
+            }
+        }
+        for (source, id, message) in newest.into_values() {
+            let is_tombstone = message.payload().is_empty();
+            summary.retained += usize::from(!is_tombstone);
+            if !is_tombstone || self.keeps_tombstones {
+                needed[source].entry(id).or_default().is_retained = true;
+            }
+        }
+        needed
+    }
+}

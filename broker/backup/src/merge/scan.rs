@@ -1,0 +1,176 @@
+//! Reads the log of a store that is merged.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, HashMap};
+use std::error::Error;
+
+use dunlin_journal::{Change, QueueEntry, QueuedDelivery, RecordReader, SessionRecord, StoreState};
+use dunlin_log::LogCursor;
+use dunlin_router::NODE_CLIENT_ID_PREFIX;
+use dunlin_session::{Message, MessageId, MessageParts, SessionId};
+use dunlin_time::WallTime;
+
+use crate::error::MergeError;
+use crate::source::Source;
+
+/// Content of a store, without payloads.
+pub(super) struct Scan {
+    /// ID of the store in its cluster.
+    pub store: u16,
+    /// State at the end of the log. It also has the messages that are no longer needed.
+    pub state: StoreState,
+    /// Last state of the sessions that have ended after the begin of the backup, possibly because they have moved.
+    pub ended: BTreeMap<SessionId, SessionRecord>,
+    /// Messages that were queued for other nodes at the begin of the backup or later, in the order of their queues.
+    pub in_transit: Vec<InTransit>,
+    /// Maps each queue for another node to the ID of that node's store. `None` before the begin of the backup.
+    node_queues: Option<HashMap<SessionId, u16>>,
+}
+
+/// A message in the queue for another node.
+pub(super) struct InTransit {
+    /// ID of the other node's store.
+    pub target: u16,
+    pub message: MessageId,
+    /// The entry as it was at the begin of the backup, or when it was added later.
+    pub entry: QueueEntry,
+}
+
+impl Scan {
+    pub fn read(source: &Source, progress: &mut dyn FnMut(u64)) -> Result<Self, MergeError> {
+        let mut scan = Scan {
+            store: source.store,
+            state: StoreState::recovering(),
+            ended: BTreeMap::new(),
+            in_transit: Vec::new(),
+            node_queues: None,
+        };
+        let (mut cursor, mut scratch) = (LogCursor::default(), Vec::new());
+        let at_begin = source.log_at_begin.as_ref().unwrap_or(&source.log);
+        for log in [at_begin, &source.log] {
+            let read = cursor.advance(&**log, &mut |segment, record| {
+                progress(record.len() as u64);
+                let mut reader = RecordReader(record);
+                while !reader.0.is_empty() {
+                    scan.apply(Change::read(&mut reader, &mut scratch)?, segment);
+                }
+                Ok(())
+            });
+            read.map_err(|error| MergeError::Read(source.name.clone(), error))?;
+            if scan.node_queues.is_none() {
+                scan.begin();
+            }
+        }
+        Ok(scan)
+    }
+
+    /// Converts a time of this store's clock into one of the system clock, which all stores have in common.
+    pub fn system_time(&self, at: WallTime) -> WallTime {
+        let clock = self.state.clock().unwrap_or_default();
+        let ahead = clock.system_ms.wrapping_sub(clock.wall.0).cast_signed();
+        WallTime(at.0.saturating_add_signed(ahead))
+    }
+
+    fn begin(&mut self) {
+        let node_queues = self.node_queues.insert(HashMap::new());
+        for (id, session) in &self.state.sessions {
+            let Some(target) = queue_target(&session.client_id) else {
+                continue;
+            };
+            node_queues.insert(*id, target);
+            let in_transit = session.queue.iter().filter_map(|entry| {
+                Some(InTransit {
+                    target,
+                    message: entry.message?,
+                    entry: entry.clone(),
+                })
+            });
+            self.in_transit.extend(in_transit);
+        }
+    }
+
+    fn apply(&mut self, mut change: Change<'_>, segment: u64) {
+        if let Change::Published { message, .. } | Change::MessageSnapshot { message, .. } =
+            &mut change
+        {
+            *message = Cow::Owned(outline(message));
+        }
+        if let Some(node_queues) = &mut self.node_queues {
+            match &change {
+                Change::SessionCreated {
+                    session, client_id, ..
+                } => node_queues.extend(queue_target(client_id).map(|target| (*session, target))),
+                Change::SessionEnded { session } => {
+                    let record = self.state.sessions.get(session);
+                    self.ended.extend(record.map(|it| (*session, it.clone())));
+                }
+                _ => {}
+            }
+            if let Some((message, queued)) = queued(&change) {
+                let in_transit = queued.iter().filter_map(|queued| {
+                    Some(InTransit {
+                        target: *node_queues.get(&queued.session)?,
+                        message,
+                        entry: queued.entry.clone(),
+                    })
+                });
+                self.in_transit.extend(in_transit);
+            }
+        }
+        self.state.apply([change], segment);
+    }
+}
+
+/// Passes all changes in a log to `visit`, and checks the log like a starting broker does.
+pub(super) fn replay(
+    source: &Source,
+    progress: &mut dyn FnMut(u64),
+    visit: &mut dyn FnMut(Change<'_>) -> Result<(), MergeError>,
+) -> Result<(), MergeError> {
+    let (mut scratch, mut failure) = (Vec::new(), None);
+    let mut read_record = |_, record: &[u8]| -> Result<(), Box<dyn Error + Send + Sync>> {
+        progress(record.len() as u64);
+        let mut reader = RecordReader(record);
+        while !reader.0.is_empty() {
+            if let Err(error) = visit(Change::read(&mut reader, &mut scratch)?) {
+                return Err(failure.insert(error).to_string().into());
+            }
+        }
+        Ok(())
+    };
+    let read = dunlin_log::inspect(&*source.log, &mut read_record, &mut |_| ());
+    let unreadable = |error| MergeError::Read(source.name.clone(), error);
+    read.map(drop)
+        .map_err(|error| failure.unwrap_or_else(|| unreadable(error)))
+}
+
+/// Returns the message that a change adds to queues, and its entries in them.
+pub(super) fn queued<'c>(change: &'c Change<'_>) -> Option<(MessageId, &'c [QueuedDelivery])> {
+    match change {
+        Change::Published {
+            message, queued, ..
+        } => Some((message.id()?, queued)),
+        Change::Enqueued { message, queued } => Some((*message, queued)),
+        _ => None,
+    }
+}
+
+/// Returns the ID of the store for which a session queues messages, or `None` if it is the session of a client.
+pub(super) fn queue_target(client_id: &str) -> Option<u16> {
+    client_id.strip_prefix(NODE_CLIENT_ID_PREFIX)?.parse().ok()
+}
+
+/// Returns a message without its properties. One byte of the payload remains, because empty ones clear retained messages.
+fn outline(message: &Message) -> Message {
+    let parts = MessageParts {
+        forwarded: &[],
+        payload: message.payload().get(..1).unwrap_or_default(),
+        ..message.parts()
+    };
+    let outline = Message::new(parts, &mut Vec::new());
+    outline.set_stamp(message.stamp());
+    if let Some(id) = message.id() {
+        outline.set_id(id);
+    }
+    outline
+}

@@ -1,0 +1,111 @@
+//! Selects one copy of each client's session, and numbers the sessions anew.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap};
+
+use dunlin_journal::{DeliveryState, QueueEntry, SessionRecord};
+use dunlin_session::{MessageId, SessionId};
+
+use super::scan::{Scan, queue_target};
+use crate::locations::Locations;
+
+/// Publisher of messages whose session is not in the new store. It matches no session, like publishers on other nodes.
+const OTHER_PUBLISHER: SessionId = SessionId::new(u16::MAX, 0);
+
+/// The sessions of all parts, sorted by client ID.
+pub(super) struct Sessions<'a> {
+    pub list: Vec<Selected<'a>>,
+    /// Maps the index of a source and the ID of a selected session there to the position in `list`.
+    positions: HashMap<(usize, SessionId), usize>,
+}
+
+/// The selected copy of a session.
+pub(super) struct Selected<'a> {
+    /// ID in the new store.
+    pub id: SessionId,
+    pub record: &'a SessionRecord,
+    /// Index of the source with this copy.
+    pub source: usize,
+    /// Whether the source still had the session at the end of its log.
+    pub is_at_end: bool,
+    /// IDs of all stores with a copy of the session. Messages that are queued for these stores can be meant for it.
+    pub stores: Vec<u16>,
+    /// Unsent messages of shared subscriptions in the copies of other sources, with the index of the source. While a
+    /// session moves, each of these messages goes to only one of its copies.
+    pub shared_elsewhere: Vec<(usize, &'a QueueEntry)>,
+    /// Messages from other stores that follow those in `record`, with their IDs in the new store.
+    pub delivered: Vec<QueueEntry>,
+}
+
+/// A copy of a session in a source.
+struct Candidate<'a> {
+    source: usize,
+    id: SessionId,
+    record: &'a SessionRecord,
+    is_at_end: bool,
+}
+
+impl<'a> Sessions<'a> {
+    pub fn select(scans: &'a [Scan], locations: &Locations) -> Self {
+        let mut by_client = BTreeMap::<&str, Vec<Candidate<'a>>>::new();
+        for (source, scan) in scans.iter().enumerate() {
+            for (records, is_at_end) in [(&scan.state.sessions, true), (&scan.ended, false)] {
+                for (&id, record) in records {
+                    let copies = by_client.entry(&record.client_id).or_default();
+                    copies.push(Candidate {
+                        source,
+                        id,
+                        record,
+                        is_at_end,
+                    });
+                }
+            }
+        }
+        by_client.retain(|client_id, _| queue_target(client_id).is_none());
+        let (mut list, mut positions) = (Vec::new(), HashMap::new());
+        for (client_id, copies) in by_client {
+            let store = |copy: &Candidate<'_>| scans[copy.source].store;
+            let located = (copies.len() > 1).then(|| locations.store_of(client_id));
+            let best = copies.iter().max_by_key(|copy| {
+                let is_located = located == Some(Some(store(copy)));
+                (is_located, copy.is_at_end, Reverse(copy.source), copy.id)
+            });
+            let Some(best) = best else { continue };
+            let others = copies.iter().filter(|copy| copy.source != best.source);
+            let entries =
+                others.flat_map(|copy| copy.record.queue.iter().map(|it| (copy.source, it)));
+            let shared = entries.filter(|(_, it)| it.shared && it.state == DeliveryState::Pending);
+            positions.insert((best.source, best.id), list.len());
+            list.push(Selected {
+                id: SessionId::new(0, list.len() as u64 + 1),
+                record: best.record,
+                source: best.source,
+                is_at_end: best.is_at_end,
+                stores: copies.iter().map(store).collect(),
+                shared_elsewhere: shared.collect(),
+                delivered: Vec::new(),
+            });
+        }
+        Sessions { list, positions }
+    }
+
+    /// Returns source and ID of all messages in [`Selected::shared_elsewhere`].
+    pub fn shared_elsewhere(&self) -> impl Iterator<Item = (usize, MessageId)> {
+        let entries = self.list.iter().flat_map(|it| &it.shared_elsewhere);
+        entries.filter_map(|(source, entry)| Some((*source, entry.message?)))
+    }
+
+    /// Returns the position in `list` of a session of a source, or `None` if that copy was not selected.
+    pub fn position(&self, source: usize, id: SessionId) -> Option<usize> {
+        self.positions.get(&(source, id)).copied()
+    }
+
+    /// Returns the ID that the publisher of a source's message has in the new store, so that No Local still works.
+    pub fn publisher(&self, source: usize, id: SessionId) -> SessionId {
+        match self.position(source, id) {
+            Some(position) => self.list[position].id,
+            None if id == SessionId::SERVER => id,
+            None => OTHER_PUBLISHER,
+        }
+    }
+}

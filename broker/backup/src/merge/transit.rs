@@ -1,0 +1,254 @@
+//! Delivers the messages in the queues between nodes to the sessions that don't have them yet.
+
+use std::collections::{BTreeMap, HashSet};
+use std::num::NonZeroU32;
+
+use dunlin_codec::{PacketId, Qos};
+use dunlin_journal::{Change, DeliveryState, QueueEntry, SubscriptionState};
+use dunlin_router::{Recipients, group_identifier};
+use dunlin_session::{Message, MessageId, Provenance, SessionId};
+use dunlin_topic::{
+    CacheLimits, LEVELS_CEILING, MatchCache, Subscription, SubscriptionIndex, Target, TopicName,
+};
+
+use super::scan::{InTransit, Scan, queue_target, queued};
+use super::sessions::Sessions;
+
+/// Time and serial number of a message, which it keeps on all nodes.
+type GlobalId = (u64, u64);
+
+/// The sessions that have already received messages that are also in a queue between nodes, or in another copy of a
+/// session.
+pub(super) struct Arrivals<'a> {
+    scans: &'a [Scan],
+    in_transit: HashSet<GlobalId>,
+    /// Message, position of the session, and whether the message came through a shared subscription.
+    arrived: HashSet<(GlobalId, usize, bool)>,
+}
+
+impl<'a> Arrivals<'a> {
+    pub fn expect(scans: &'a [Scan], sessions: &Sessions<'_>) -> Self {
+        let in_transit = scans.iter().flat_map(|scan| {
+            let messages = scan.in_transit.iter();
+            messages.filter_map(|it| global_id(scan.state.message(it.message)?))
+        });
+        let shared = sessions.shared_elsewhere();
+        let shared = shared.filter_map(|(source, id)| global_id(scans[source].state.message(id)?));
+        Arrivals {
+            scans,
+            in_transit: in_transit.chain(shared).collect(),
+            arrived: HashSet::new(),
+        }
+    }
+
+    /// Notes the messages that a change in the log of a source adds to queues, even if they are delivered later.
+    pub fn note(&mut self, source: usize, change: &Change<'_>, sessions: &Sessions<'_>) {
+        let mut add = |message: MessageId, session: SessionId, shared: bool| {
+            let id = self.scans[source]
+                .state
+                .message(message)
+                .and_then(global_id);
+            if let Some(id) = id.filter(|id| self.in_transit.contains(id))
+                && let Some(position) = sessions.position(source, session)
+            {
+                self.arrived.insert((id, position, shared));
+            }
+        };
+        if let Some((message, queued)) = queued(change) {
+            for one in queued {
+                add(message, one.session, one.entry.shared);
+            }
+        } else if let Change::SessionSnapshot { session, record } = change {
+            for entry in &record.queue {
+                if let Some(message) = entry.message {
+                    add(message, *session, entry.shared);
+                }
+            }
+        }
+    }
+
+    fn has(&self, id: Option<GlobalId>, position: usize, shared: bool) -> bool {
+        id.is_some_and(|id| self.arrived.contains(&(id, position, shared)))
+    }
+}
+
+/// A subscription of a selected session.
+#[derive(Clone)]
+struct Subscriber {
+    /// Position of the session.
+    position: usize,
+    /// Identifier of the shared subscription, if it is one.
+    group: Option<NonZeroU32>,
+    options: SubscriptionState,
+}
+
+impl Target for Subscriber {
+    type Key = (usize, Option<NonZeroU32>);
+
+    fn key(&self) -> Self::Key {
+        (self.position, self.group)
+    }
+}
+
+/// Adds the messages of shared subscriptions that only another copy of a session has.
+pub(super) fn add_shared_elsewhere(
+    sessions: &mut Sessions<'_>,
+    arrivals: &mut Arrivals<'_>,
+    new_id: impl Fn(usize, MessageId) -> Option<MessageId>,
+) {
+    for (position, session) in sessions.list.iter_mut().enumerate() {
+        for &(source, entry) in &session.shared_elsewhere {
+            let Some(message) = entry.message else {
+                continue;
+            };
+            let id = arrivals.scans[source]
+                .state
+                .message(message)
+                .and_then(global_id);
+            // A move stores the messages of the original as unshared ones.
+            if !arrivals.has(id, position, true) && !arrivals.has(id, position, false) {
+                let message = new_id(source, message);
+                session.delivered.push(QueueEntry {
+                    message,
+                    ..entry.clone()
+                });
+                arrivals.arrived.extend(id.map(|id| (id, position, true)));
+            }
+        }
+    }
+}
+
+/// Adds the messages in transit to the sessions that they are meant for. `new_id` returns the ID that a message of a
+/// source has in the new store. Returns the number of messages for stores that are not among the sources.
+pub(super) fn deliver(
+    scans: &[Scan],
+    sessions: &mut Sessions<'_>,
+    mut arrivals: Arrivals<'_>,
+    new_id: impl Fn(usize, MessageId) -> Option<MessageId>,
+) -> usize {
+    if scans.iter().all(|scan| scan.in_transit.is_empty()) {
+        return 0;
+    }
+    let (index, unreleased) = (subscribers(sessions), unreleased_packets(scans));
+    let mut cache = MatchCache::new(CacheLimits::default());
+    let mut undeliverable = 0;
+    for (source, scan) in scans.iter().enumerate() {
+        for (turn, transit) in scan.in_transit.iter().enumerate() {
+            let Some(message) = scan.state.message(transit.message) else {
+                continue;
+            };
+            let Ok(topic) = TopicName::new_bounded(message.topic(), usize::MAX) else {
+                continue;
+            };
+            let (id, group) = (global_id(message), group_of(transit));
+            let (publisher, shared) = (
+                sessions.position(source, message.publisher()),
+                group.is_some(),
+            );
+            let mut matching = BTreeMap::<usize, Vec<SubscriptionState>>::new();
+            for it in index.lookup(topic, &mut cache).iter() {
+                let is_own = it.options.flags.no_local() && publisher == Some(it.position);
+                // Any member can take the message of a shared subscription.
+                let is_meant =
+                    shared || sessions.list[it.position].stores.contains(&transit.target);
+                if it.group == group && is_meant && !is_own {
+                    matching.entry(it.position).or_default().push(it.options);
+                }
+            }
+            // The packet ID proves the arrival of a message that has no global ID, or whose record was compacted.
+            let is_unreleased = matches!(transit.entry.state, DeliveryState::Sent(packet_id)
+                if unreleased.contains(&(scan.store, transit.target, packet_id)));
+            let has_arrived = |position: &usize| {
+                let session = &sessions.list[*position];
+                let is_in_target =
+                    session.is_at_end && scans[session.source].store == transit.target;
+                arrivals.has(id, *position, shared) || is_unreleased && is_in_target
+            };
+            let mut recipients: Vec<_> = matching.keys().copied().collect();
+            if !shared {
+                recipients.retain(|position| !has_arrived(position));
+            } else if is_unreleased || recipients.iter().any(has_arrived) {
+                continue;
+            } else if !recipients.is_empty() {
+                recipients = vec![recipients[turn % recipients.len()]];
+            }
+            if recipients.is_empty() && scans.iter().all(|it| it.store != transit.target) {
+                undeliverable += 1;
+            }
+            for position in recipients {
+                let entry = QueueEntry {
+                    message: new_id(source, transit.message),
+                    shared,
+                    ..entry_for(transit, &matching[&position])
+                };
+                // Offline sessions get no messages with QoS 0.
+                if entry.qos != Qos::AtMostOnce {
+                    sessions.list[position].delivered.push(entry);
+                    arrivals.arrived.extend(id.map(|id| (id, position, shared)));
+                }
+            }
+        }
+    }
+    undeliverable
+}
+
+/// Returns the delivery through all matching subscriptions of a session [MQTT-3.3.4-2] [MQTT-3.3.4-4].
+fn entry_for(transit: &InTransit, subscriptions: &[SubscriptionState]) -> QueueEntry {
+    let flags = || subscriptions.iter().map(|it| it.flags);
+    let qos = flags().map(|it| it.delivery_qos(transit.entry.qos)).max();
+    let identifiers = subscriptions.iter().filter_map(|it| it.identifier);
+    QueueEntry {
+        identifiers: identifiers.collect::<Vec<_>>().into(),
+        state: DeliveryState::Pending,
+        qos: qos.unwrap_or(Qos::AtMostOnce),
+        retain: transit.entry.retain && flags().any(|it| it.retain_as_published()),
+        ..transit.entry.clone()
+    }
+}
+
+fn subscribers(sessions: &Sessions<'_>) -> SubscriptionIndex<Subscriber> {
+    let index = SubscriptionIndex::new();
+    for (position, session) in sessions.list.iter().enumerate() {
+        for (text, options) in &session.record.subscriptions {
+            // All filters were validated when the client subscribed.
+            if let Ok(subscription) = Subscription::new_bounded(text, LEVELS_CEILING) {
+                let subscriber = Subscriber {
+                    position,
+                    group: subscription.share.map(|_| group_identifier(text)),
+                    options: *options,
+                };
+                index.insert(subscription.filter, subscriber);
+            }
+        }
+    }
+    index
+}
+
+/// Returns sending store, receiving store and packet ID of the QoS 2 messages between nodes that wait for PUBREL.
+fn unreleased_packets(scans: &[Scan]) -> HashSet<(u16, u16, PacketId)> {
+    let mut packets = HashSet::new();
+    for scan in scans {
+        for session in scan.state.sessions.values() {
+            if let Some(sender) = queue_target(&session.client_id) {
+                packets.extend(session.received.iter().map(|id| (sender, scan.store, *id)));
+            }
+        }
+    }
+    packets
+}
+
+/// Returns the identifier of the shared subscription for which a message was queued.
+fn group_of(transit: &InTransit) -> Option<NonZeroU32> {
+    let identifier = transit.entry.identifiers.as_slice().first();
+    match Recipients::from_identifier(identifier.map(|it| it.get())) {
+        Recipients::GroupMember(group) => Some(group),
+        Recipients::All
+        | Recipients::Persistent
+        | Recipients::Unshared
+        | Recipients::RetainedOnly => None,
+    }
+}
+
+fn global_id(message: &Message) -> Option<GlobalId> {
+    Provenance::decode(message.provenance()).map(|it| (it.accepted_ms, it.serial))
+}

@@ -1,0 +1,69 @@
+//! Division of the sessions in a backup among several nodes.
+
+use std::fmt;
+use std::str::FromStr;
+
+use dunlin_router::BRIDGE_CLIENT_ID_PREFIX;
+use dunlin_session::SessionId;
+
+/// File in a data directory that names the restored [`Part`], until the nodes with all parts have formed a cluster.
+pub const PART_FILE: &str = "restored-part";
+
+/// One of several parts of about the same number of sessions. Written as `2/5`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Part {
+    number: u16,
+    count: u16,
+}
+
+/// Text that is not a [`Part`].
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "expected the number of the part and the number of all parts, from 1/3 to 3/3 for three nodes"
+)]
+pub struct InvalidPart;
+
+impl Part {
+    /// All sessions.
+    pub const WHOLE: Part = Part {
+        number: 1,
+        count: 1,
+    };
+
+    /// Returns whether this is the part that has the sessions of bridges, webhooks and connectors.
+    pub fn is_first(self) -> bool {
+        self.number == 1
+    }
+
+    /// Returns the number of all parts.
+    pub fn count(self) -> u16 {
+        self.count
+    }
+
+    /// Returns whether a client's session belongs to this part. All sessions of the backup have consecutive IDs.
+    pub(crate) fn contains(self, session: SessionId, client_id: &str) -> bool {
+        // The first node of a cluster starts its bridges at once, which would replace sessions in other parts.
+        if client_id.starts_with(BRIDGE_CLIENT_ID_PREFIX) {
+            return self.is_first();
+        }
+        session.number() % u64::from(self.count) == u64::from(self.number - 1)
+    }
+}
+
+impl FromStr for Part {
+    type Err = InvalidPart;
+
+    fn from_str(text: &str) -> Result<Self, InvalidPart> {
+        let (number, count) = text.trim().split_once('/').ok_or(InvalidPart)?;
+        match (number.parse(), count.parse()) {
+            (Ok(number @ 1..), Ok(count)) if number <= count => Ok(Part { number, count }),
+            _ => Err(InvalidPart),
+        }
+    }
+}
+
+impl fmt::Display for Part {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.number, self.count)
+    }
+}

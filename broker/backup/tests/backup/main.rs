@@ -1,0 +1,6 @@
+//! Tests of backup files, of the merge of stores, and of the replacement of a data directory.
+
+mod file;
+mod merge;
+mod staging;
+mod stores;

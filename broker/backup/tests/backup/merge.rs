@@ -1,0 +1,266 @@
+//! Merges of stores whose logs end at different moments.
+
+use std::borrow::Cow;
+use std::num::{NonZeroU16, NonZeroU32};
+
+use dunlin_backup::{Locations, Part};
+use dunlin_journal::{Change, RetainedChange};
+use dunlin_router::group_identifier;
+use dunlin_session::{Identifiers, Message, MessageParts, SessionId};
+use dunlin_time::{ClockReading, WallTime};
+use proptest::prelude::*;
+use sha2::{Digest, Sha256};
+
+use crate::stores::{Store, message, queue_of, restore, restore_part};
+
+#[test]
+fn sessions_and_messages_with_the_same_ids_stay_separate() {
+    let (mut one, mut two) = (Store::new(1), Store::new(2));
+    let (a, b) = (one.session("a", &["t"]), two.session("b", &["t"]));
+    assert_eq!(
+        one.queue(a, 1),
+        two.queue_as(b, &message(2, b), Identifiers::None, false)
+    );
+    let (entry, packet_id) = (two.queue(b, 3), NonZeroU16::MIN);
+    two.record(Change::Sent {
+        session: b,
+        entry,
+        packet_id,
+    });
+    two.record(Change::PublishReceived {
+        session: b,
+        packet_id,
+    });
+    let state = restore(&[&one, &two]);
+    assert_eq!(
+        (queue_of(&state, "a"), queue_of(&state, "b")),
+        (vec![1], vec![2, 3])
+    );
+    let (id, b) = state.sessions.last_key_value().expect("two sessions");
+    assert_eq!(
+        b.queue[1].state,
+        dunlin_journal::DeliveryState::Sent(packet_id)
+    );
+    assert!(b.received.contains(&packet_id));
+    let own = b.queue[0].message.and_then(|id| state.message(id));
+    assert_eq!(own.map(Message::publisher), Some(*id));
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
+
+    /// Each message takes three steps: it is queued for the other node, arrives there, and leaves the queue.
+    #[test]
+    fn a_message_between_nodes_is_restored_once_wherever_the_logs_end(
+        begins in [0u64..12, 0u64..12],
+        ends in [12u64..24, 12u64..24],
+    ) {
+        let (mut from, mut to) = (Store::new(1), Store::new(2));
+        let (queue, client) = (from.session("$node.2", &[]), to.session("client", &["t", "#"]));
+        from.session("elsewhere", &["t"]);
+        let mut entry = None;
+        for step in 0..24 {
+            for (store, begin) in [&mut from, &mut to].into_iter().zip(begins) {
+                if step == begin {
+                    store.begin();
+                }
+            }
+            match step % 3 {
+                0 if step < ends[0] => entry = Some(from.queue(queue, step / 3 + 1)),
+                1 if step < ends[1] => drop(to.queue(client, step / 3 + 1)),
+                2 if step < ends[0] => from.dequeue(queue, entry.expect("it was queued")),
+                _ => {}
+            }
+        }
+        let state = restore(&[&from, &to]);
+        let last = ends[0].div_ceil(3).max((ends[1] - 1).div_ceil(3));
+        prop_assert_eq!(queue_of(&state, "client"), Vec::from_iter(1..=last));
+        prop_assert!(queue_of(&state, "elsewhere").is_empty());
+        prop_assert_eq!(state.sessions.len(), 2);
+    }
+}
+
+#[test]
+fn a_message_between_nodes_that_its_client_already_has_is_not_delivered_again() {
+    let (mut from, mut to) = (Store::new(1), Store::new(2));
+    let (queue, client) = (
+        from.session("$node.2", &[]),
+        to.session("client", &["t", "+"]),
+    );
+    from.queue(queue, 1);
+    to.dequeue(client, to.queue(client, 1));
+    // This message has no global ID, but its packet ID is known to the other node.
+    let (entry, packet_id) = (from.queue(queue, 0), NonZeroU16::MIN);
+    from.record(Change::Sent {
+        session: queue,
+        entry,
+        packet_id,
+    });
+    let session = to.session("$node.1", &[]);
+    to.record(Change::PublishReceived { session, packet_id });
+    from.queue(queue, 2);
+    let state = restore(&[&from, &to]);
+    assert_eq!(queue_of(&state, "client"), [2]);
+    let entry = &state.sessions.values().next().expect("a session").queue[0];
+    assert_eq!(entry.identifiers.as_slice().len(), 2);
+}
+
+#[test]
+fn a_message_for_a_shared_subscription_goes_to_one_member() {
+    let (mut from, mut to) = (Store::new(1), Store::new(2));
+    let (queue, group) = (from.session("$node.2", &[]), "$share/g/t");
+    let a = to.session("a", &[group]);
+    to.session("b", &[group]);
+    to.session("other", &["t", "$share/other/t"]);
+    for number in 1..=5 {
+        let identifier = Identifiers::One(group_identifier(group));
+        from.queue_as(
+            queue,
+            &message(number, SessionId::SERVER),
+            identifier,
+            false,
+        );
+    }
+    to.queue_as(a, &message(1, SessionId::SERVER), Identifiers::None, true);
+    let unshared = Identifiers::One(NonZeroU32::MIN);
+    from.queue_as(queue, &message(1, SessionId::SERVER), unshared, false);
+    let state = restore(&[&from, &to]);
+    let queues = ["a", "b", "other"].map(|client| queue_of(&state, client));
+    assert_eq!(queues, [vec![1, 3, 5], vec![2, 4], vec![1]]);
+}
+
+#[test]
+fn messages_for_a_missing_store_are_counted() {
+    let mut store = Store::new(1);
+    let queue = store.session("$node.2", &[]);
+    store.queue(queue, 1);
+    let (state, summary) = restore_part(&[&store], &Locations::default(), Part::WHOLE);
+    assert_eq!((state.sessions.len(), summary.undeliverable), (0, 1));
+}
+
+#[test]
+fn a_session_that_moves_between_two_ends_is_kept_with_the_messages_for_it() {
+    let (mut old, mut new, mut third) = (Store::new(1), Store::new(2), Store::new(3));
+    let (ended, moved) = (old.session("ended", &[]), old.session("moved", &["t"]));
+    old.queue(moved, 1);
+    old.record(Change::SessionEnded { session: ended });
+    let queue = third.session("$node.1", &[]);
+    third.queue(queue, 2);
+    [&mut old, &mut new, &mut third]
+        .into_iter()
+        .for_each(Store::begin);
+    old.record(Change::SessionEnded { session: moved });
+    let state = restore(&[&old, &new, &third]);
+    assert_eq!(
+        (queue_of(&state, "moved"), state.sessions.len()),
+        (vec![1, 2], 1)
+    );
+}
+
+#[test]
+fn the_metadata_log_decides_between_two_copies_of_a_session() {
+    let mut stores = [Store::new(1), Store::new(2)];
+    for (store, number) in stores.iter_mut().zip(1..) {
+        let session = store.session("client", &[]);
+        store.queue(session, number);
+    }
+    let key = [7; 16];
+    let hash = Sha256::digest([&key[..], b"client"].concat());
+    for store in [1, 2] {
+        let client = *hash.first_chunk().expect("32 bytes");
+        let locations = Locations {
+            key,
+            stores: [(client, store)].into(),
+        };
+        let (state, _) = restore_part(&stores.each_ref(), &locations, Part::WHOLE);
+        assert_eq!(queue_of(&state, "client"), [u64::from(store)]);
+    }
+}
+
+#[test]
+fn a_moving_session_keeps_the_shared_messages_of_both_copies() {
+    let mut stores = [Store::new(1), Store::new(2)];
+    for (store, numbers) in stores.iter_mut().zip([[1, 2], [2, 3]]) {
+        let session = store.session("client", &["$share/g/t"]);
+        for number in numbers {
+            store.queue_as(
+                session,
+                &message(number, SessionId::SERVER),
+                Identifiers::None,
+                true,
+            );
+        }
+    }
+    assert_eq!(queue_of(&restore(&stores.each_ref()), "client"), [1, 2, 3]);
+}
+
+fn retain(store: &Store, topic: &str, payload: &[u8], stamp: u64, expires: Option<WallTime>) {
+    let template = message(0, SessionId::SERVER);
+    let parts = MessageParts {
+        topic,
+        payload,
+        expires,
+        retain: true,
+        ..template.parts()
+    };
+    let message = Message::new(parts, &mut Vec::new());
+    message.set_stamp(stamp);
+    store.record(Change::Published {
+        message: Cow::Owned(message),
+        retained: RetainedChange::Set,
+        queued: Cow::default(),
+    });
+}
+
+#[test]
+fn the_newest_retained_message_of_any_store_wins_and_keeps_its_lifetime() {
+    let (one, two) = (Store::new(1), Store::new(2));
+    let large = vec![7; 600_000];
+    retain(&one, "a", b"old", 1, None);
+    retain(&two, "a", &large, 2, Some(WallTime(1_500)));
+    retain(&one, "cleared", b"", 4, None);
+    retain(&two, "cleared", b"old", 3, None);
+    // The clock of this store lags behind the system clock.
+    two.record(Change::Clock(ClockReading {
+        wall: WallTime(1_000),
+        system_ms: 9_000,
+    }));
+    let state = restore(&[&one, &two]);
+    let kept = state.message(state.retained["a"]).expect("a message");
+    assert!(kept.payload() == large);
+    assert_eq!((state.retained.len(), kept.stamp()), (1, 2));
+    let now = state.clock().expect("a time").wall;
+    assert_eq!(
+        (now, kept.expires()),
+        (WallTime(9_000), Some(WallTime(9_500)))
+    );
+}
+
+#[test]
+fn each_session_is_in_one_part_and_each_part_has_the_retained_messages() {
+    let mut store = Store::new(1);
+    for number in 0..500 {
+        let session = store.session(&format!("sensor-{number}"), &[]);
+        store.queue(session, number);
+    }
+    let bridge = format!("{}cloud", dunlin_router::BRIDGE_CLIENT_ID_PREFIX);
+    store.session(&bridge, &[]);
+    retain(&store, "a", b"1", 1, None);
+    let mut clients = Vec::new();
+    for number in 1..=5 {
+        let part = format!("{number}/5").parse().expect("a part");
+        let (state, summary) = restore_part(&[&store], &Locations::default(), part);
+        assert!((100..=101).contains(&summary.sessions), "{summary:?}");
+        assert_eq!(
+            (summary.retained, state.messages.len()),
+            (1, summary.queued + 1)
+        );
+        clients.extend(state.sessions.into_values().map(|it| it.client_id));
+        assert!(clients.contains(&bridge.as_str().into()));
+    }
+    assert_eq!(clients.len(), 501);
+    assert_eq!(std::collections::BTreeSet::from_iter(clients).len(), 501);
+    for invalid in ["0/3", "4/3", "1", "1/0", "a/b"] {
+        assert!(invalid.parse::<Part>().is_err(), "{invalid}");
+    }
+}

@@ -1,0 +1,223 @@
+//! Stores with chosen contents, and their backups.
+
+use std::borrow::Cow;
+use std::fs::File;
+use std::io::{Seek, Write};
+use std::num::NonZeroU32;
+use std::sync::Arc;
+
+use dunlin_backup::{
+    Archive, CHUNK_BYTES, Encoder, Locations, Manifest, Merge, MergeSummary, Part, SavedStore,
+};
+use dunlin_codec::Qos;
+use dunlin_journal::{
+    Change, DeliveryState, EntryKey, FormatVersion, QueueEntry, QueuedDelivery, RetainedChange,
+    StoreState, SubscriptionFlags, SubscriptionState,
+};
+use dunlin_log::{MemoryDisk, Options};
+use dunlin_router::ports::{Store as _, Urgency};
+use dunlin_session::{Identifiers, Message, MessageParts, Provenance, SessionId};
+use dunlin_store::{DiskStore, inspect};
+
+/// The store of a node, with segments so small that most tests have several.
+pub struct Store {
+    saved: SavedStore,
+    files: MemoryDisk,
+    disk: DiskStore,
+    sessions: u64,
+}
+
+impl Store {
+    pub fn new(id: u16) -> Self {
+        let files = MemoryDisk::default();
+        let options = Options {
+            segment_bytes: 512,
+            low_space_bytes: 0,
+            ..Options::default()
+        };
+        let disk =
+            DiskStore::open(Arc::new(files.clone()), options, &mut |_| ()).expect("a new store");
+        disk.allow_format(FormatVersion::NEWEST);
+        let (node, begin) = (format!("n{id}"), None);
+        Store {
+            saved: SavedStore { id, node, begin },
+            files,
+            disk,
+            sessions: 0,
+        }
+    }
+
+    pub fn record(&self, change: Change<'_>) {
+        self.disk.record(&[change], Urgency::Now);
+        while self.disk.commit().expect("there is room") {}
+    }
+
+    /// Notes the begin of the backup.
+    pub fn begin(&mut self) {
+        self.saved.begin = self.disk.log().extents().pop();
+    }
+
+    /// Creates a session with subscriptions that have QoS 2 and, unless they are shared, No Local.
+    pub fn session(&mut self, client_id: &str, filters: &[&str]) -> SessionId {
+        self.sessions += 1;
+        let session = SessionId::new(0, self.sessions);
+        self.record(Change::SessionCreated {
+            session,
+            client_id: client_id.into(),
+            expiry: u32::MAX,
+            will: None,
+        });
+        for (&filter, identifier) in filters.iter().zip(1..) {
+            let subscription = SubscriptionState {
+                flags: SubscriptionFlags::new(
+                    Qos::ExactlyOnce,
+                    !filter.starts_with('$'),
+                    false,
+                    false,
+                ),
+                identifier: NonZeroU32::new(identifier),
+            };
+            self.record(Change::Subscribed {
+                session,
+                filter: filter.into(),
+                subscription,
+            });
+        }
+        session
+    }
+
+    /// Adds the message with this number to the queue of a session.
+    pub fn queue(&self, session: SessionId, number: u64) -> EntryKey {
+        self.queue_as(
+            session,
+            &message(number, SessionId::SERVER),
+            Identifiers::None,
+            false,
+        )
+    }
+
+    pub fn queue_as(
+        &self,
+        session: SessionId,
+        message: &Message,
+        identifiers: Identifiers,
+        shared: bool,
+    ) -> EntryKey {
+        let entry = QueueEntry {
+            message: None,
+            identifiers,
+            state: DeliveryState::Pending,
+            qos: Qos::ExactlyOnce,
+            retain: false,
+            shared,
+        };
+        self.record(Change::Published {
+            message: Cow::Borrowed(message),
+            retained: RetainedChange::Untouched,
+            queued: vec![QueuedDelivery { session, entry }].into(),
+        });
+        let message = message.id();
+        EntryKey { message, shared }
+    }
+
+    pub fn dequeue(&self, session: SessionId, entry: EntryKey) {
+        self.record(Change::Dequeued { session, entry });
+    }
+}
+
+/// Returns a message on the topic `t` whose payload and global ID are `number`. It has no global ID if that is 0.
+pub fn message(number: u64, publisher: SessionId) -> Message {
+    let mut provenance = Vec::new();
+    if number > 0 {
+        let id = Provenance {
+            accepted_ms: 1,
+            serial: number,
+            client_id: "",
+            user_name: "",
+        };
+        id.encode(&mut provenance);
+    }
+    let parts = MessageParts {
+        publisher,
+        qos: Qos::ExactlyOnce,
+        retain: false,
+        expires: None,
+        topic: "t",
+        forwarded: &[],
+        provenance: &provenance,
+        payload: &number.to_be_bytes(),
+    };
+    Message::new(parts, &mut Vec::new())
+}
+
+/// Encodes a backup whose entries have these contents.
+pub fn encode(manifest: &Manifest, contents: &[Vec<u8>]) -> Vec<u8> {
+    let (mut encoder, mut bytes) = Encoder::start(manifest);
+    for chunk in contents.iter().flat_map(|it| it.chunks(CHUNK_BYTES)) {
+        bytes.extend(encoder.data(chunk));
+    }
+    [bytes, encoder.end()].concat()
+}
+
+pub fn file_with(bytes: &[u8]) -> File {
+    let mut file = tempfile::tempfile().expect("a file");
+    file.write_all(bytes).expect("there is room");
+    file.rewind().expect("a file");
+    file
+}
+
+/// Makes a backup of the stores, restores a part of it, and reads the result like a broker.
+pub fn restore_part(
+    stores: &[&Store],
+    locations: &Locations,
+    part: Part,
+) -> (StoreState, MergeSummary) {
+    let (mut entries, mut contents) = (Vec::new(), Vec::new());
+    for store in stores {
+        for (name, bytes) in store.files.files() {
+            entries.push(store.saved.file(&name, bytes.len() as u64));
+            contents.push(bytes);
+        }
+    }
+    let manifest = Manifest {
+        began_at: 0,
+        software: String::new(),
+        stores: stores.iter().map(|store| store.saved.clone()).collect(),
+        entries,
+    };
+    let archive = Archive::open(file_with(&encode(&manifest, &contents)), &mut |_, _| ());
+    let merge = Merge {
+        sources: &archive.expect("a backup").sources(),
+        locations,
+        part,
+        keeps_tombstones: false,
+    };
+    let target = MemoryDisk::default();
+    let summary = merge.run(Some(Arc::new(target.clone())), &mut |_| ());
+    let summary = summary.expect("intact stores");
+    assert_eq!(
+        merge.run(None, &mut |_| ()).expect("intact stores"),
+        summary
+    );
+    (
+        inspect(&target, &mut |_| ()).expect("a store").state,
+        summary,
+    )
+}
+
+pub fn restore(stores: &[&Store]) -> StoreState {
+    restore_part(stores, &Locations::default(), Part::WHOLE).0
+}
+
+/// Returns the numbers of the messages in a client's queue.
+pub fn queue_of(state: &StoreState, client_id: &str) -> Vec<u64> {
+    let sessions = state.sessions.values();
+    let sessions: Vec<_> = sessions.filter(|it| *it.client_id == *client_id).collect();
+    assert_eq!(sessions.len(), 1, "{client_id}");
+    let messages = sessions[0]
+        .queue
+        .iter()
+        .filter_map(|it| state.message(it.message?));
+    let number = |message: &Message| message.payload().try_into().map(u64::from_be_bytes);
+    messages.map(|it| number(it).expect("a number")).collect()
+}
