@@ -1,5 +1,6 @@
-//! API routes for the configuration, and for listeners, bridges and plugins.
+//! API routes for the configuration and backups, and for listeners, bridges and plugins.
 
+pub mod backup;
 pub mod bridges;
 pub mod listeners;
 pub mod plugins;

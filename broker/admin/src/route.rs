@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use crate::call::Call;
 use crate::http::parameter::Parameter;
 use crate::http::reply::{self, Answer, Reply};
-use crate::http::stream::{self, Stream};
+use crate::http::stream::{self, Download, Stream};
 use crate::peers::replies::NodeReplies;
 
 /// Function that handles the requests of a route, and whose result is the type of the route's response.
@@ -205,6 +205,15 @@ impl<T: Serialize + JsonSchema + 'static> Response for T {
 impl<E: JsonSchema + 'static> Response for Stream<E> {
     const CONTENT: Option<(&str, Describe)> =
         Some((stream::MEDIA_TYPE, SchemaGenerator::subschema_for::<E>));
+
+    fn into_reply(self) -> Reply {
+        self.0
+    }
+}
+
+impl Response for Download {
+    const CONTENT: Option<(&str, Describe)> =
+        Some((stream::DOWNLOAD_MEDIA_TYPE, |_| Schema::default()));
 
     fn into_reply(self) -> Reply {
         self.0

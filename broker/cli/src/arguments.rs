@@ -2,6 +2,7 @@
 
 mod access;
 mod api;
+mod backup;
 mod cluster;
 mod diagnose;
 mod hidden_token;
@@ -19,6 +20,7 @@ use dunlin_load::scenario::Scenario;
 
 pub use self::access::{AclCommand, ChangeOptions, ListOptions, PasswordOptions, UsersCommand};
 pub use self::api::ApiOptions;
+pub use self::backup::{BackupOptions, RestoreOptions};
 pub use self::cluster::ClusterCommand;
 pub use self::diagnose::{DropFilter, ExplainQuestion};
 pub use self::hidden_token::hide_token;
@@ -67,6 +69,10 @@ pub enum Command {
         #[command(subcommand)]
         command: StoreCommand,
     },
+    /// Save the sessions, messages, managed users and bans of a running broker or cluster in a file
+    Backup(BackupOptions),
+    /// Verify a backup, and restore it into the data directory of a stopped broker
+    Restore(RestoreOptions),
     /// Create and manage a cluster
     Cluster {
         /// Cluster command

@@ -2,6 +2,7 @@
 
 mod api_client;
 mod api_connection;
+mod backup;
 mod bridges;
 mod check;
 mod clients;
@@ -16,13 +17,16 @@ mod output;
 pub(crate) mod owner;
 mod passwd;
 mod plugin;
+mod progress;
 mod reference;
+mod restore;
 mod screen;
 mod store;
 mod table;
 mod top;
 pub(crate) mod topics;
 
+pub(crate) use backup::backup;
 pub(crate) use bridges::bridges;
 pub(crate) use check::check;
 pub use check::{Findings, report};
@@ -33,5 +37,6 @@ pub(crate) use output::print;
 pub(crate) use passwd::passwd;
 pub(crate) use plugin::plugin;
 pub(crate) use reference::reference;
+pub(crate) use restore::restore;
 pub(crate) use store::store;
 pub(crate) use top::top;

@@ -19,6 +19,8 @@ const GROUPS: &[(&str, &[&str])] = &[
             "passwd",
             "import-mosquitto",
             "store",
+            "backup",
+            "restore",
         ],
     ),
     (

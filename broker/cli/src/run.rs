@@ -5,8 +5,8 @@ use dunlin_config::ConfigRequest;
 
 use crate::arguments::{Command, ConfigCommand, hide_token};
 use crate::commands::{
-    bridges, check, cluster, drops, history, import, live, operator, passwd, plugin, reference,
-    store, top, topics,
+    backup, bridges, check, cluster, drops, history, import, live, operator, passwd, plugin,
+    reference, restore, store, top, topics,
 };
 use crate::help;
 
@@ -55,6 +55,8 @@ pub fn run<E: std::error::Error>(
         Command::Passwd(options) => passwd(&options),
         Command::ImportMosquitto(options) => import(&options),
         Command::Store { command } => store(&command),
+        Command::Backup(options) => backup(&options),
+        Command::Restore(options) => restore(options),
         Command::Cluster { command } => cluster(command),
         Command::Users { command } => operator::access::users(&command),
         Command::Acl { command } => operator::access::acl(&command),

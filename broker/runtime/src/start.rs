@@ -17,6 +17,7 @@ use dunlin_metrics::{Registry, WorkerCounters};
 use dunlin_net::{AcceptedConnection, ByteStream};
 use dunlin_router::{Dispatch, Router};
 use dunlin_store::Preload;
+use dunlin_subsystems::backup::{LocalStore, is_backup_request};
 use dunlin_subsystems::bridges::{self, Bridges};
 use dunlin_subsystems::clients::bans;
 use dunlin_subsystems::cluster::{self, Cluster, Failover};
@@ -32,7 +33,7 @@ use dunlin_subsystems::process::pid_file::PidFile;
 use dunlin_subsystems::process::supervisor::Supervisor;
 use dunlin_subsystems::process::usage::{CpuUsage, resident_memory_bytes};
 use dunlin_subsystems::process::workers::{Heartbeat, Workers};
-use dunlin_subsystems::storage::restore::{Restored, restore};
+use dunlin_subsystems::storage::restore::{Restored, complete_staging, restore};
 use dunlin_subsystems::storage::{Storage, StoreThreads};
 use dunlin_subsystems::telemetry::{self, Collector, Resource};
 use dunlin_subsystems::topic_history::TopicHistory;
@@ -94,6 +95,7 @@ pub async fn start(
     } = initial;
     let config = &loaded.config;
     log_start(config);
+    complete_staging(config)?;
     let startup = Rc::new(Startup::new(config));
     let address = open_admin(&loaded, startup.clone()).await?;
     let report_wait = |wait| startup.set_stage(StartupStage::Waiting(wait));
@@ -193,7 +195,11 @@ pub async fn start(
     if let Some(gate) = &gate {
         gate.open(access.barrier());
     }
-    let accept = accept_from_nodes(listeners.clone(), startup.clone(), failover.clone());
+    let store = LocalStore {
+        storage: storage.clone(),
+        router: router.clone(),
+    };
+    let accept = accept_from_nodes(listeners.clone(), startup.clone(), failover.clone(), store);
     cluster.serve_nodes(&router, &dispatch, &node_connectors, config, accept);
     cluster.publish_file_digests(config);
     let (sender, reloads) = mpsc::channel(MAX_QUEUED_RELOADS);
@@ -348,15 +354,20 @@ fn follow_logins(admin: &Rc<Admin>) {
     });
 }
 
-/// Returns a function that serves the API requests, relayed clients and handovers of other nodes.
+/// Returns a function that serves the API requests, backups, relayed clients and handovers of other nodes.
 fn accept_from_nodes(
     listeners: Rc<RefCell<Listeners>>,
     startup: Rc<Startup>,
     failover: Option<Rc<Failover>>,
+    store: LocalStore,
 ) -> impl Fn(Box<dyn ByteStream>, PreAuthenticated) -> Result<(), AcceptError> + 'static {
     move |stream, client| {
         if dunlin_admin::is_api_request(&client) {
             spawn_local(dunlin_admin::serve_node(stream, client, startup.clone()));
+            return Ok(());
+        }
+        if is_backup_request(&client) {
+            spawn_local(store.clone().serve(stream));
             return Ok(());
         }
         if let Some(failover) = failover.as_ref().filter(|it| it.is_handover(&client)) {

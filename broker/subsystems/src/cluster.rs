@@ -8,9 +8,12 @@
 //!    replication                   replicas of sessions, here and on other nodes
 //!    port                          UDP port of a node without a configured address
 //!    bootstrap   join   identity   creates and joins clusters
+//!    restored                      first start with data from a backup
+//!    stores                        lists the stores for a backup
 //!    status   nodes   metrics      describe the cluster to operators
 //!  failover                        `Failover`, the interface for moving sessions between machines
 //!    instances   instance          child processes that serve the sessions of other nodes
+//!  recover   remains               new cluster from the stores and replicas on a surviving node
 //!  access_log                      managed users and rules in the metadata log
 //!  returning   copier              take the sessions of this node back before it starts
 //! ```
@@ -39,16 +42,20 @@ mod nodes;
 mod peers;
 mod port;
 mod problems;
+mod recover;
+mod remains;
 mod removal;
 mod replication;
+mod restored;
 mod returning;
 mod start;
 mod status;
+mod stores;
 mod view;
 mod waiting;
 
 pub use access_log::AccessLog;
-pub use bootstrap::{init, recover};
+pub use bootstrap::init;
 pub use commit_error::CommitError;
 pub use copier::{is_copier, run as run_copier};
 pub use dunlin_node::{MAX_TOKEN_NODES, name_of_node, with_node_names};
@@ -58,5 +65,8 @@ pub use failover::Failover;
 pub use identity::{is_clustered, node_name};
 pub use members::Member;
 pub use membership::Cluster;
+pub use recover::recover;
 pub use returning::prepare_data_dir;
-pub use view::{Alternatives, ClusterCommand, ClusterWait, OwnCondition, leader_metric};
+pub use view::{
+    Alternatives, ClusterCommand, ClusterWait, OwnCondition, Recovery, ServedStore, leader_metric,
+};

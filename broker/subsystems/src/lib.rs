@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!  referenced_files                             validates the files that a configuration refers to
+//!  backup                                       collects the stores of all nodes
 //!  managed_access                               users and rules that operators edit while the broker runs
 //!  housekeeping  bridges  listeners  cluster
 //!  clients  storage  internal_connections  telemetry
@@ -15,6 +16,7 @@
 //! Modules use only modules below them or next to them. `dunlin-runtime` starts the parts in the right order, and
 //! `dunlin-admin` shows and controls them. Start reading at [`listeners`].
 
+pub mod backup;
 pub mod bridges;
 pub mod clients;
 #[cfg(not(feature = "cluster"))]

@@ -77,7 +77,9 @@ pub use clients::placement::{PlacementError, SessionPlacement};
 pub use clients::requests::ClaimError;
 pub use control::event_loop::Metadata;
 pub use control::service::ReadyError;
-pub use dunlin_meta::{AccessDocument, Command, MemberStatus, NodeId, Refusal, StoreId, Versions};
+pub use dunlin_meta::{
+    AccessDocument, ClusterState, Command, MemberStatus, NodeId, Refusal, StoreId, Versions,
+};
 pub use dunlin_peer::{JoinToken, TokenError, exit_notice};
 pub use failover::coordinator::FailoverCoordinator;
 pub use failover::directories::{FailoverDirectories, replica_directory};
@@ -90,9 +92,9 @@ pub use failover::returning::{ReturnStep, Returning};
 pub use failover::stopping::SessionMove;
 pub use frames::control::{NodeCondition, NodeMemory};
 pub use joining::authority::{AuthorityError, NodeCredentials};
-pub use joining::bootstrap::join_or_bootstrap;
+pub use joining::bootstrap::{InitialData, join_or_bootstrap};
 pub use joining::join::{bootstrap, is_member, join};
-pub use joining::recover::{other_members, recover};
+pub use joining::recover::saved_state;
 pub use joining::retired::{archive_retired, is_other_instance, record_instance, retire};
 pub use joining::tokens::{MAX_TOKEN_NODES, TOKEN_LIFETIME};
 pub use metadata::error::{MetadataError, Unreadable};

@@ -12,7 +12,9 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::{Instant, Sleep, sleep};
 
 /// Maximum duration of an event stream. API clients have to reconnect afterwards.
-pub const MAX_STREAM_DURATION: Duration = Duration::from_secs(60 * 60);
+const MAX_STREAM_DURATION: Duration = Duration::from_secs(60 * 60);
+/// Maximum duration of the download of a file.
+const MAX_DOWNLOAD_DURATION: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 /// Time without events after which a comment is sent on an event stream, to keep the connection alive.
 const HEARTBEAT: Duration = Duration::from_secs(15);
 
@@ -41,6 +43,8 @@ pub enum EventSource {
     Local(mpsc::Receiver<Bytes>),
     /// Event stream of another node.
     Remote(Incoming),
+    /// Pieces of a file. The stream has no heartbeats, and lasts until the file is complete.
+    File(mpsc::Receiver<Bytes>),
 }
 
 impl hyper::body::Body for Body {
@@ -73,7 +77,7 @@ impl hyper::body::Body for Body {
 impl EventSource {
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<Option<Bytes>> {
         match self {
-            EventSource::Local(events) => events.poll_recv(context),
+            EventSource::Local(events) | EventSource::File(events) => events.poll_recv(context),
             EventSource::Remote(events) => {
                 let frame = ready!(Pin::new(events).poll_frame(context));
                 // If the other node or the connection to it fails, the event stream simply ends.
@@ -99,11 +103,22 @@ impl EventStream {
         }
     }
 
+    /// Returns the time for which the stream may keep its connection open.
+    pub fn max_duration(&self) -> Duration {
+        match self.source {
+            EventSource::Local(_) | EventSource::Remote(_) => MAX_STREAM_DURATION,
+            EventSource::File(_) => MAX_DOWNLOAD_DURATION,
+        }
+    }
+
     fn next(&mut self, context: &mut Context<'_>) -> Poll<Option<Bytes>> {
         if let Some(revocation) = &mut self.revocation
             && revocation.as_mut().poll(context).is_ready()
         {
             return Poll::Ready(None);
+        }
+        if matches!(self.source, EventSource::File(_)) {
+            return self.source.poll(context);
         }
         let now = Instant::now();
         let event = match self.source.poll(context) {

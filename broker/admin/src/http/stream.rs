@@ -1,4 +1,4 @@
-//! Server-sent events: HTTP responses that stream events.
+//! HTTP responses that stream server-sent events or a file.
 
 use std::marker::PhantomData;
 
@@ -14,11 +14,18 @@ use super::reply::{self, Reply};
 
 /// Media type of server-sent events.
 pub const MEDIA_TYPE: &str = "text/event-stream";
+/// Media type of a [`Download`].
+pub const DOWNLOAD_MEDIA_TYPE: &str = "application/octet-stream";
+/// Maximum number of pieces of a file that wait for the client.
+const MAX_BUFFERED_PIECES: usize = 4;
 /// Maximum number of events that wait for the client of an event stream.
 const MAX_BUFFERED: usize = 64;
 
 /// Response that streams events. `E` is an enum whose JSON has the fields `event` and `data`.
 pub struct Stream<E>(pub Reply, PhantomData<E>);
+
+/// Response that streams a file.
+pub struct Download(pub Reply);
 
 /// Sending end of an event stream.
 pub struct Sender<E>(mpsc::Sender<Bytes>, PhantomData<E>);
@@ -46,6 +53,16 @@ pub fn from_task<E: 'static>(write: impl AsyncFnOnce(Sender<E>) + 'static) -> St
         }
     });
     Stream(from(EventSource::Local(events)), PhantomData)
+}
+
+/// Builds a response with the bytes that `write` sends. `write` runs in a separate task.
+pub fn download<W: Future<Output = ()> + 'static>(
+    write: impl FnOnce(mpsc::Sender<Bytes>) -> W,
+) -> Download {
+    let (sender, pieces) = mpsc::channel(MAX_BUFFERED_PIECES);
+    tokio::task::spawn_local(write(sender));
+    let body = Body::Stream(Box::new(EventStream::new(EventSource::File(pieces))));
+    Download(reply::with_body(StatusCode::OK, DOWNLOAD_MEDIA_TYPE, body))
 }
 
 /// Builds a response that passes on the event stream of another node.

@@ -24,7 +24,7 @@ use tokio::time::{sleep, timeout};
 use super::requests::{ConnectionContext, handle};
 use super::startup::Startup;
 use crate::api::dispatch;
-use crate::http::body::{Body, MAX_STREAM_DURATION};
+use crate::http::body::Body;
 use crate::http::reply::{self, Reply};
 use crate::peers::identity;
 
@@ -116,10 +116,12 @@ async fn accept(listener: TcpListener, startup: Rc<Startup>) {
 }
 
 async fn connection(stream: TcpStream, context: &ConnectionContext, streams: Arc<Semaphore>) {
-    let is_stream = Cell::new(false);
+    let stream_duration = Cell::new(Duration::ZERO);
     let answer = service_fn(|request| async {
         let reply = limit_streams(handle(context, request).await, &streams);
-        is_stream.set(matches!(reply.body(), Body::Stream(_)));
+        if let Body::Stream(stream) = reply.body() {
+            stream_duration.set(stream.max_duration());
+        }
         Ok::<_, Infallible>(reply)
     });
     let connection = http1::Builder::new()
@@ -132,7 +134,7 @@ async fn connection(stream: TcpStream, context: &ConnectionContext, streams: Arc
         outcome = connection.as_mut() => Ok(outcome),
         () = sleep(LIFETIME) => {
             connection.as_mut().graceful_shutdown();
-            let last = if is_stream.get() { MAX_STREAM_DURATION + LAST_RESPONSE_TIMEOUT } else { LAST_RESPONSE_TIMEOUT };
+            let last = stream_duration.get() + LAST_RESPONSE_TIMEOUT;
             timeout(last, connection).await
         }
     };

@@ -59,9 +59,15 @@ pub enum ClusterCommand {
     },
     /// After the permanent loss of most nodes, create a new cluster from this stopped node
     Recover {
-        /// Perform the recovery instead of only showing what would get lost
+        /// Perform the recovery instead of only showing what would be kept
         #[arg(long)]
         yes: bool,
+        /// Prepare this node to join the cluster that another surviving node has created
+        #[arg(long, conflicts_with = "nodes")]
+        rejoin: bool,
+        /// Leave out the replica of this node, which rejoins with its own data; can be repeated
+        #[arg(long, value_name = "NODE")]
+        without: Vec<String>,
         #[command(flatten)]
         token_options: TokenOptions,
         #[command(flatten)]

@@ -11,13 +11,13 @@ use dunlin_config::{
     AdminConfig, AdminToken, Config, ConfigRequest, ConfigSource, Diagnostic, INSTALLED_CONFIG,
     InvalidConfig, Secret, StoreKind,
 };
-use dunlin_subsystems::{local_nodes, local_token};
+use dunlin_subsystems::local_token;
 use dunlin_text::percent::encode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::arguments::{ApiOptions, CONFIG_VARIABLE};
-use crate::commands::api_connection::{self, ApiConnection};
+use crate::commands::api_connection::{ApiConnection, answering_node};
 use crate::commands::credentials::Credentials;
 
 /// Time limit for probes during an event stream, which should outlast a reload that compiles a plugin.
@@ -252,6 +252,22 @@ impl ApiClient {
         Ok((status, answer))
     }
 
+    /// Sends a request for a path below `/api/v1/`, and returns a reader for the body of the response.
+    ///
+    /// # Errors
+    /// The broker cannot be reached or returned an error.
+    pub fn stream(&self, method: &str, path: &str) -> Result<BufReader<ApiConnection>, String> {
+        let (status, answer) = self.send(method, path, None)?;
+        if !status.contains(" 200") {
+            let mut text = String::new();
+            // A truncated response is good enough for an error message.
+            let _ = answer.take(RESPONSE_BYTES_MAX).read_to_string(&mut text);
+            let error = error_of(&serde_json::from_str(&text).unwrap_or_default());
+            return Err(error.unwrap_or_else(|| self.unexpected_response(&status, &text)));
+        }
+        Ok(answer)
+    }
+
     /// Returns the server-sent events of a path below `/api/v1/`, until the broker closes the
     /// stream. Each one is an object with the fields `event` and `data`.
     ///
@@ -261,14 +277,7 @@ impl ApiClient {
         &self,
         path: &str,
     ) -> Result<impl Iterator<Item = Result<Value, String>>, String> {
-        let (status, mut answer) = self.send("GET", path, None)?;
-        if !status.contains(" 200") {
-            let mut text = String::new();
-            // A truncated response is good enough for an error message.
-            let _ = answer.take(RESPONSE_BYTES_MAX).read_to_string(&mut text);
-            let error = error_of(&serde_json::from_str(&text).unwrap_or_default());
-            return Err(error.unwrap_or_else(|| self.unexpected_response(&status, &text)));
-        }
+        let mut answer = self.stream("GET", path)?;
         let mut name = String::new();
         answer.get_mut().probe_timeout = Some(STREAM_PROBE_TIMEOUT);
         Ok(answer.lines().filter_map(move |line| {
@@ -384,18 +393,6 @@ impl ApiClient {
 /// Returns the message in a response, if it is an error.
 fn error_of(answer: &Value) -> Option<String> {
     Some(Error::deserialize(answer).ok()?.error)
-}
-
-/// Returns the default address, or that of another node on this machine if only that one answers.
-fn answering_node(default: SocketAddr) -> SocketAddr {
-    let others = local_nodes::others(default);
-    if others.is_empty() || api_connection::answers(default) {
-        return default;
-    }
-    let other = others.into_iter().find(|it| api_connection::answers(*it));
-    other
-        .inspect(|other| eprintln!("No answer from {default}, asking the node at {other}."))
-        .unwrap_or(default)
 }
 
 /// Loads a configuration to find its broker and admin token. Errors in unrelated keys are only printed, because a running

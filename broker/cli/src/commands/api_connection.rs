@@ -7,6 +7,8 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
+use dunlin_subsystems::local_nodes;
+
 /// Time limit for establishing a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time without data after which the broker is probed.
@@ -80,8 +82,20 @@ impl Read for ApiConnection {
     }
 }
 
+/// Returns the default address, or that of another node on this machine if only that one answers.
+pub fn answering_node(default: SocketAddr) -> SocketAddr {
+    let others = local_nodes::others(default);
+    if others.is_empty() || answers(default) {
+        return default;
+    }
+    let other = others.into_iter().find(|it| answers(*it));
+    other
+        .inspect(|other| eprintln!("No answer from {default}, asking the node at {other}."))
+        .unwrap_or(default)
+}
+
 /// Returns whether a broker answers at this address within a few seconds.
-pub fn answers(address: SocketAddr) -> bool {
+fn answers(address: SocketAddr) -> bool {
     probe(address, PROBE_TIMEOUT).is_ok()
 }
 

@@ -7,7 +7,7 @@ use std::time::SystemTime;
 
 use dunlin_api::cluster::{Cluster, Member, Node, Nodes, Token};
 use dunlin_config::{Config, ConfigSource};
-use dunlin_subsystems::cluster::{init, recover};
+use dunlin_subsystems::cluster::{Recovery, init, recover};
 use dunlin_text::percent::encode;
 use dunlin_text::timestamps::unix_seconds;
 
@@ -55,12 +55,20 @@ pub fn cluster(command: ClusterCommand) -> Result<(), String> {
         }
         ClusterCommand::Recover {
             yes,
+            rejoin,
+            without,
             token_options,
             options,
         } => {
             let (config, start) = config_of_stopped_broker(options)?;
             become_owner(&config.data_dir)?;
-            recover(&config, &start, yes, token_options.nodes).map_err(|error| error.to_string())?
+            let recovery = Recovery {
+                is_confirmed: yes,
+                rejoins: rejoin,
+                without,
+                nodes: token_options.nodes,
+            };
+            recover(&config, &start, &recovery).map_err(|error| error.to_string())?
         }
         ClusterCommand::Status(api) => {
             let status = ApiClient::despite_invalid_config(&api)?.get("cluster")?;
@@ -116,7 +124,7 @@ pub fn cluster(command: ClusterCommand) -> Result<(), String> {
 
 /// Returns the configuration of a stopped broker and the command that starts it. Without options
 /// that select a configuration, this is the broker of the installed service, if there is one.
-fn config_of_stopped_broker(options: ServeOptions) -> Result<(Config, String), String> {
+pub fn config_of_stopped_broker(options: ServeOptions) -> Result<(Config, String), String> {
     let mut request = options.into_request(std::env::vars_os());
     if request.source == ConfigSource::Defaults && request.key_options.is_empty() {
         request.source = installed_config().map_or(ConfigSource::Defaults, ConfigSource::Toml);

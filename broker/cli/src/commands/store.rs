@@ -62,7 +62,7 @@ fn read(path: &Path) -> Result<StoreContents, String> {
 
 /// Checks that the directory contains a store. Opening it would otherwise create the directory and
 /// a lock file.
-fn expect_store(path: &Path) -> Result<(), String> {
+pub fn expect_store(path: &Path) -> Result<(), String> {
     let shown = path.display();
     let entries = fs::read_dir(path).map_err(|error| match error.kind() {
         ErrorKind::NotFound => format!(

@@ -1,6 +1,7 @@
 //! Tests of the admin server over real sockets: metrics, health checks, the API and the dashboard.
 
 mod alarms;
+mod backup;
 mod bans;
 mod client_rates;
 mod clients;

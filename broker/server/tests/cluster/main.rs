@@ -3,6 +3,7 @@
 mod access;
 mod api;
 mod back_pressure;
+mod backup;
 mod bridges;
 mod error_messages;
 mod failover;
@@ -24,6 +25,7 @@ mod networks;
 mod nodes;
 mod one_machine;
 mod real_clients;
+mod recovery;
 mod reference;
 mod replicas;
 mod replication;

@@ -26,7 +26,7 @@ pub fn bootstrapped(settings: &str) -> [Daemon; 3] {
     nodes
 }
 
-fn configuration(seeds: &[u16], place: usize) -> String {
+pub fn configuration(seeds: &[u16], place: usize) -> String {
     joining(seeds, seeds[place], place)
 }
 

@@ -79,9 +79,7 @@ pub async fn save_on_change(path: PathBuf, admissions: Arc<Admissions>, router: 
     let path = Arc::new(path);
     loop {
         admissions.bans().changed().await;
-        let bans = admissions.bans().list_with_lifted(router.now().wall);
-        let entries = bans.iter().map(|(who, ban)| to_record(who, ban));
-        let entries: Vec<_> = entries.collect();
+        let entries = records(&admissions, router.now().wall);
         let target = path.clone();
         let written = spawn_blocking(move || write(&target, &entries)).await;
         if let Ok(Err(error)) = written {
@@ -93,6 +91,17 @@ pub async fn save_on_change(path: PathBuf, admissions: Arc<Admissions>, router: 
         }
         sleep(WRITE_INTERVAL).await;
     }
+}
+
+/// Returns the content of the file with the stored bans.
+pub fn encode(admissions: &Admissions, now: WallTime) -> Vec<u8> {
+    serde_json::to_vec_pretty(&records(admissions, now))
+        .expect("strings and numbers are valid JSON")
+}
+
+fn records(admissions: &Admissions, now: WallTime) -> Vec<BanRecord> {
+    let bans = admissions.bans().list_with_lifted(now);
+    bans.iter().map(|(who, ban)| to_record(who, ban)).collect()
 }
 
 fn write(path: &Path, entries: &[BanRecord]) -> io::Result<()> {

@@ -33,7 +33,9 @@ pub use commit_error::CommitError;
 use error::NOT_BUILT;
 pub use error::{ClusterError, CommandError};
 use view::ClusterNodes;
-pub use view::{Alternatives, ClusterCommand, ClusterWait, OwnCondition, leader_metric};
+pub use view::{
+    Alternatives, ClusterCommand, ClusterWait, OwnCondition, Recovery, ServedStore, leader_metric,
+};
 
 /// Maximum number of nodes that one join token admits.
 pub const MAX_TOKEN_NODES: u16 = 100;
@@ -265,6 +267,14 @@ impl Cluster {
         false
     }
 
+    pub async fn served_stores(&self) -> Result<Option<Vec<ServedStore>>, CommandError> {
+        Ok(None)
+    }
+
+    pub async fn session_locations(&self) -> Result<Option<Vec<u8>>, CommandError> {
+        Ok(None)
+    }
+
     pub async fn other_members(&self) -> Vec<Member> {
         Vec::new()
     }
@@ -286,7 +296,7 @@ impl Cluster {
     }
 }
 
-pub fn recover(_: &Config, _: &str, _: bool, _: u16) -> Result<String, CommandError> {
+pub fn recover(_: &Config, _: &str, _: &Recovery) -> Result<String, CommandError> {
     Err(CommandError::NotBuilt)
 }
 

@@ -82,6 +82,23 @@ pub enum CommandError {
     UnknownNode(String),
     #[error("several nodes are named {0}; use an ID from `dunlin cluster status --json`")]
     AmbiguousNode(String),
+    #[error("this node is not ready ({0}); ask another node with --admin")]
+    NotReady(&'static str),
+    #[error("some nodes run a release before 0.3.0; update them first")]
+    OlderNodes,
+    #[error(
+        "no node serves the sessions of {0}; try again when that node is ready or has failed over, see `dunlin cluster \
+         status`"
+    )]
+    StoreUnavailable(String),
+    #[error("--without: this node has no copy of the sessions of another node named {0}")]
+    NoCopy(String),
+    #[error("{0}. Nothing was changed; --without NODE leaves out the replica of a node")]
+    Merge(#[from] dunlin_backup::MergeError),
+    #[error(transparent)]
+    Staging(#[from] dunlin_backup::StagingError),
+    #[error(transparent)]
+    Lock(#[from] dunlin_log::DirectoryError),
     #[error(transparent)]
     DataDir(#[from] io::Error),
     #[cfg(feature = "cluster")]

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use dunlin_config::schema::text_file::read_secret_file;
 use dunlin_config::schema::tree::Origin;
 use dunlin_config::{ClusterConfig, Config, LoadedConfig};
-use dunlin_node::{JoinToken, Settings};
+use dunlin_node::{InitialData, JoinToken, Settings};
 use tokio::time::sleep;
 
 use super::error::ClusterError;
@@ -17,11 +17,15 @@ const REPEAT_LOG_INTERVAL: Duration = Duration::from_secs(60);
 ///
 /// # Errors
 /// The token or the secret of the cluster is missing or invalid.
-pub async fn join(loaded: &LoadedConfig, settings: &Settings) -> Result<(), ClusterError> {
+pub async fn join(
+    loaded: &LoadedConfig,
+    settings: &Settings,
+    data: InitialData,
+) -> Result<(), ClusterError> {
     let config = &loaded.config;
     let seeds = &config.cluster.join;
     if let Some(secret) = &settings.secret {
-        let joined = dunlin_node::join_or_bootstrap(settings, seeds, secret).await;
+        let joined = dunlin_node::join_or_bootstrap(settings, seeds, secret, data).await;
         return joined.map_err(ClusterError::JoinWithSecret);
     }
     let mut token = token(config)?;

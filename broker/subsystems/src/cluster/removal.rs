@@ -40,6 +40,11 @@ pub fn rejoin(loaded: &LoadedConfig) -> Result<(), ClusterError> {
     Ok(())
 }
 
+/// Ends a failover instance, which its parent then starts again.
+pub fn exit_for_restart() {
+    std::process::exit(1);
+}
+
 /// Replaces this process with a new instance of the same program.
 pub fn restart() {
     let error = Command::new("/proc/self/exe")

@@ -16,7 +16,7 @@ use super::identity::{advertised_addresses, directory, node_name};
 use super::join::{join, secret};
 use super::port::{self, ReservedPort};
 use super::view::ClusterWait;
-use super::{exit_notifier, failover_port, removal, waiting};
+use super::{exit_notifier, failover_port, removal, restored, waiting};
 use crate::version;
 
 /// Number of times that a node without a configured address tries another port.
@@ -67,13 +67,18 @@ pub async fn start(
         secret: secret(config),
         software: version::TEXT.into(),
         oldest_version: stored.number(),
+        restart: if loaded.is_failover {
+            removal::exit_for_restart
+        } else {
+            removal::restart
+        },
     };
     if settings.secret.is_some() {
         // Nodes with a common secret already listen on their port while they join.
         reserved = None;
     }
     if !is_member {
-        join(loaded, &settings).await?;
+        join(loaded, &settings, restored::initial_data(config, router)).await?;
         port::remember(&settings.directory, wanted.port(), listen.port())
             .map_err(ClusterError::DataDir)?;
     }
@@ -110,9 +115,11 @@ pub async fn wait_until_ready(
             ready => ready.map_err(ClusterError::NotReady)?,
         },
         () = removal::wait_until_removed(node) => return removal::rejoin(loaded),
-        never = waiting::report_changes(node, "catching up with the cluster", report) => match never {},
+        never = waiting::report_changes(node, "catching up with the cluster", &report) => match never {},
     }
     let config = &loaded.config;
+    let all_parts = restored::wait_for_other_parts(node, &config.data_dir, report).await;
+    all_parts.map_err(ClusterError::DataDir)?;
     match &config.cluster.instance {
         Some(instance) => {
             record_instance(&config.data_dir, instance).map_err(ClusterError::DataDir)

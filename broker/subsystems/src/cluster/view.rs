@@ -29,6 +29,31 @@ pub enum ClusterCommand<'a> {
     Remove(&'a str),
 }
 
+/// Options of `dunlin cluster recover`.
+#[derive(Clone, Debug)]
+pub struct Recovery {
+    /// Whether to perform the recovery instead of only describing it.
+    pub is_confirmed: bool,
+    /// Whether the node is going to join a cluster that another surviving node has created.
+    pub rejoins: bool,
+    /// Names of the nodes whose replicas are not used.
+    pub without: Vec<String>,
+    /// Number of other nodes that may join with the token of the new cluster.
+    pub nodes: u16,
+}
+
+/// A session store, and the process that serves it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ServedStore {
+    pub id: u16,
+    /// Name of the node or failover instance.
+    pub node: String,
+    /// ID of the node or failover instance, or `None` for this process.
+    pub other_node: Option<String>,
+    /// Number that changes when another process serves the store.
+    pub incarnation: u64,
+}
+
 /// Condition of this broker, which it reports to the other nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnCondition {

@@ -40,17 +40,24 @@ pub fn read(path: &Path) -> io::Result<Document> {
         }
         _ => {}
     }
-    let bytes = fs::read(path)?;
+    decode(&fs::read(path)?)
+}
+
+/// Parses the content of the file.
+///
+/// # Errors
+/// The content is invalid, or has a newer format.
+pub fn decode(bytes: &[u8]) -> io::Result<Document> {
     // The messages of the parser can quote values, which may be password hashes.
     let invalid =
         |error: serde_json::Error| invalid_data(format!("line {} is invalid", error.line()));
     let Contents::<serde::de::IgnoredAny> { format, .. } =
-        serde_json::from_slice(&bytes).map_err(invalid)?;
+        serde_json::from_slice(bytes).map_err(invalid)?;
     if format != FORMAT {
         let problem = format!("format {format} needs a newer version of Dunlin");
         return Err(invalid_data(problem));
     }
-    let contents: Contents<Document> = serde_json::from_slice(&bytes).map_err(invalid)?;
+    let contents: Contents<Document> = serde_json::from_slice(bytes).map_err(invalid)?;
     Ok(contents.document)
 }
 
@@ -74,9 +81,14 @@ pub fn check(config: &Config) -> Result<ManagedAccess, AccessError> {
 /// # Errors
 /// The file cannot be written.
 pub fn write(path: &Path, document: &Document) -> io::Result<()> {
+    dunlin_log::replace_file(path, &encode(document))
+}
+
+/// Returns the content of the file for a document.
+pub fn encode(document: &Document) -> Vec<u8> {
     let format = FORMAT;
-    let bytes = serde_json::to_vec_pretty(&Contents { format, document })?;
-    dunlin_log::replace_file(path, &bytes)
+    serde_json::to_vec_pretty(&Contents { format, document })
+        .expect("strings and numbers are valid JSON")
 }
 
 fn invalid_data(problem: impl Into<String>) -> io::Error {

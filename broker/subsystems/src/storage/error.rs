@@ -13,6 +13,8 @@ pub enum StorageError {
     /// The store is damaged or too new. The text is the explanation for operators.
     #[error("data_dir {0}: {1}")]
     Open(PathBuf, String),
+    #[error("cannot complete an interrupted restore: {0}")]
+    Staging(dunlin_backup::StagingError),
     #[error("cannot start to read data_dir: {0}")]
     Thread(io::Error),
     #[error("the thread that reads data_dir has crashed; see the log")]

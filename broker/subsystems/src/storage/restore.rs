@@ -62,6 +62,14 @@ pub async fn restore(
     result.await.unwrap_or(Err(StorageError::Crashed))
 }
 
+/// Completes a `dunlin restore` or `dunlin cluster recover` that a crash has interrupted while it moved files.
+///
+/// # Errors
+/// The command is still running, or the data directory cannot be written.
+pub fn complete_staging(config: &Config) -> Result<(), StorageError> {
+    dunlin_backup::complete_staging(&config.data_dir).map_err(StorageError::Staging)
+}
+
 /// Blocks until a data directory is not in use, or for a few seconds.
 pub fn wait_until_unlocked(data_dir: &Path) {
     let started = Instant::now();

@@ -108,7 +108,7 @@ impl Metadata {
     }
 
     /// Runs the metadata thread until the node is stopped. After an error, the process must exit.
-    pub(crate) fn run(mut self) -> Result<(), MetadataError> {
+    pub(crate) fn run(&mut self) -> Result<(), MetadataError> {
         while self.turn_with(Instant::now)? {
             let next = self.next_tick.unwrap_or_else(Instant::now);
             let wait = next.saturating_duration_since(Instant::now());

@@ -4,7 +4,7 @@
 //!  empty directory ──▶ ask every seed ──▶ a member admits this node
 //!                         │  ▲
 //!                         │  └── a seed does not respond, or another node bootstraps
-//!                         └────▶ all seeds are new, and this node is the first of them: bootstrap
+//!                         └────▶ all seeds are new, and this node is the first of them with data: bootstrap
 //! ```
 //!
 //! No node bootstraps before all seeds have responded, because a seed without a response may belong
@@ -38,6 +38,20 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// temporary ID. Other nodes parse this text, so it must not change.
 const NEW_NODE_RESPONSE: &str = "in no cluster yet: ";
 
+/// Text after the ID in that response, followed by the number of the node's [`InitialData`]. Missing before 0.3.0.
+const DATA_PREFIX: &str = ", data ";
+
+/// Data that a node has before it is in a cluster. A node with data creates the cluster, because clients would otherwise
+/// find a cluster without their sessions and users.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InitialData {
+    /// Sessions, retained messages or users.
+    Main = 0,
+    /// Sessions that supplement the main data of another node.
+    Supplement = 1,
+    Empty = 2,
+}
+
 /// Joins the cluster of all nodes that share this secret, or creates it. `seeds` are the addresses
 /// of these nodes, as `host:port`. The directory of the local node must be empty. Waits without a
 /// time limit.
@@ -48,11 +62,12 @@ pub async fn join_or_bootstrap(
     settings: &Settings,
     seeds: &[String],
     secret: &[u8],
+    data: InitialData,
 ) -> io::Result<()> {
     let (authority, token) = derive_authority(secret)?;
     let id = new_node_id()?;
     let identity = Identity::generate(&authority, id, SystemTime::now())?;
-    let new_node = Arc::new(NewNode(id));
+    let new_node = Arc::new(NewNode(id, data));
     let software = settings.software.clone();
     let quic = QuicTransport::start(
         settings.listen,
@@ -120,8 +135,8 @@ fn needs_dns(address: &str) -> bool {
 
 /// Response of a seed node that has not admitted this node.
 enum SeedResponse {
-    /// The seed is in no cluster yet. Contains its temporary ID.
-    NewNode(String),
+    /// The seed is in no cluster yet. Contains its temporary ID, and the number of its [`InitialData`].
+    NewNode(String, Option<u8>),
     /// The seed refused this node or does not respond. Contains the reason.
     Failed(String),
 }
@@ -129,29 +144,45 @@ enum SeedResponse {
 impl SeedResponse {
     fn parse(error: String) -> Self {
         match error.split_once(NEW_NODE_RESPONSE) {
-            Some((_, id)) => SeedResponse::NewNode(id.into()),
+            Some((_, text)) => match text.split_once(DATA_PREFIX) {
+                Some((id, data)) => SeedResponse::NewNode(id.into(), data.parse().ok()),
+                None => SeedResponse::NewNode(text.into(), None),
+            },
             None => SeedResponse::Failed(error),
         }
     }
 
     fn new_id(&self) -> Option<&str> {
         match self {
-            SeedResponse::NewNode(id) => Some(id),
+            SeedResponse::NewNode(id, _) => Some(id),
             SeedResponse::Failed(_) => None,
         }
     }
 }
 
 /// Returns whether this node creates the cluster: no seed is in a cluster yet, and this node is the
-/// first seed. Returns false if two addresses belong to the same node, because another seed may
+/// [`creator`]. Returns false if two addresses belong to the same node, because another seed may
 /// then have been missed.
 fn is_first_of_new_nodes(id: NodeId, responses: &BTreeMap<&str, SeedResponse>) -> bool {
     let ids: BTreeSet<_> = responses
         .values()
         .filter_map(SeedResponse::new_id)
         .collect();
-    let first = responses.first_key_value().and_then(|(_, it)| it.new_id());
+    let first = creator(responses).and_then(|seed| responses[seed].new_id());
     first == Some(&id.to_string()) && ids.len() == responses.len()
+}
+
+/// Returns the seed that creates the cluster: the first one among those with the most important data. If a seed doesn't
+/// report its data, it is the first of all seeds, which is what that node expects.
+fn creator<'a>(responses: &BTreeMap<&'a str, SeedResponse>) -> Option<&'a str> {
+    let ranked = responses.iter().map(|(seed, response)| match response {
+        SeedResponse::NewNode(_, data) => Some(((*data)?, *seed)),
+        SeedResponse::Failed(_) => None,
+    });
+    match ranked.collect::<Option<BTreeSet<_>>>() {
+        Some(ranked) => ranked.first().map(|(_, seed)| *seed),
+        None => responses.keys().next().copied(),
+    }
 }
 
 /// Returns what this node is waiting for, as text for the log: the errors of seeds, a hint that two
@@ -159,7 +190,7 @@ fn is_first_of_new_nodes(id: NodeId, responses: &BTreeMap<&str, SeedResponse>) -
 fn missing_seeds(responses: &BTreeMap<&str, SeedResponse>) -> Vec<String> {
     let failed = responses.values().filter_map(|response| match response {
         SeedResponse::Failed(reason) => Some(reason.clone()),
-        SeedResponse::NewNode(_) => None,
+        SeedResponse::NewNode(..) => None,
     });
     let failed: Vec<_> = failed.collect();
     let ids: BTreeSet<_> = responses
@@ -171,16 +202,16 @@ fn missing_seeds(responses: &BTreeMap<&str, SeedResponse>) -> Vec<String> {
     } else if ids.len() < responses.len() {
         vec!["two addresses in cluster.join belong to the same node".into()]
     } else {
-        responses.keys().take(1).map(ToString::to_string).collect()
+        creator(responses).into_iter().map(Into::into).collect()
     }
 }
 
 /// Tells joining nodes that this node is in no cluster yet. Contains its temporary ID.
-struct NewNode(NodeId);
+struct NewNode(NodeId, InitialData);
 
 impl CertificateIssuer for NewNode {
     fn issue(&self, _: CertificateRequest) -> BoxFuture<Result<CertificateResponse, IssueError>> {
-        let response = format!("{NEW_NODE_RESPONSE}{}", self.0);
+        let response = format!("{NEW_NODE_RESPONSE}{}{DATA_PREFIX}{}", self.0, self.1 as u8);
         Box::pin(async { Err(response.into()) })
     }
 }
@@ -207,6 +238,18 @@ mod tests {
             "localhost:7883",
         ];
         assert_eq!(seeds.map(needs_dns), [true, false, false, false]);
+    }
+
+    #[test]
+    fn a_node_with_data_bootstraps_unless_a_seed_is_too_old_to_know_this() {
+        let new =
+            |number, data| SeedResponse::parse(format!("in no cluster yet: {}{data}", id(number)));
+        let mut all = BTreeMap::from([("a:1", new(7, ", data 2")), ("b:1", new(5, ", data 1"))]);
+        assert!(is_first_of_new_nodes(id(5), &all) && !is_first_of_new_nodes(id(7), &all));
+        all.insert("c:1", new(6, ", data 0"));
+        assert!(is_first_of_new_nodes(id(6), &all));
+        all.insert("d:1", new(8, ""));
+        assert!(is_first_of_new_nodes(id(7), &all) && !is_first_of_new_nodes(id(6), &all));
     }
 
     #[test]

@@ -51,11 +51,11 @@ impl Membership {
     }
 }
 
-/// Stores the list of the cluster's members for the first start of a failover instance.
+/// Stores the list of the cluster's members for a node that starts without a metadata log.
 pub(crate) fn save_members(directory: &Path, members: &Vec<NodeInfo>) -> io::Result<()> {
     let mut bytes = Vec::new();
     members.put(&mut bytes);
-    std::fs::write(directory.join(MEMBERS_FILE), bytes)
+    dunlin_log::replace_file(&directory.join(MEMBERS_FILE), &bytes)
 }
 
 /// Returns whether the node in this directory belongs to a cluster.

@@ -1,49 +1,57 @@
-//! Recovery after the permanent loss of a majority of voters: a remaining node creates a new
-//! cluster.
+//! The metadata log of a node that cannot continue with it: after the permanent loss of a majority of voters, or because
+//! the cluster has continued from an older state.
 //!
-//! The old metadata log is not needed, because each node knows its own addresses, subscriptions and
-//! sessions. The new cluster has its own certificate authority and therefore rejects nodes of the
-//! old one.
+//! A session store doesn't depend on the metadata log, because a node registers its sessions whenever it comes up.
 
-use std::io;
+use std::fs;
+use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
 
 use dunlin_log::{Directory, Options};
-use dunlin_meta::NodeInfo;
-use dunlin_peer::{Identity, JoinToken};
+use dunlin_meta::{ClusterState, Incarnation, NodeId, NodeInfo};
+use dunlin_peer::Identity;
 
-use crate::joining::join::bootstrap;
-use crate::joining::tokens::unix_time;
-use crate::metadata::consensus::restore;
+use crate::joining::join::save_members;
+use crate::metadata::consensus::{create_empty, restore};
+use crate::metadata::failover_record::FailoverRecord;
 
-/// Returns the other members of the cluster that a stopped node belonged to.
+/// Subdirectory of a node's directory with the last metadata log that the node has given up.
+const DIVERGED_LOG: &str = "log-diverged";
+
+/// Returns the ID of a stopped node, and the state of its cluster as far as the node knows it.
 ///
 /// # Errors
 /// Returns an error if the directory belongs to no cluster or the node is running.
-pub fn other_members(directory: &Path) -> io::Result<Vec<NodeInfo>> {
+pub fn saved_state(directory: &Path) -> io::Result<(NodeId, ClusterState)> {
     let Some(identity) = Identity::load(directory)? else {
         let message = format!(
             "{}: this node does not belong to a cluster",
             directory.display()
         );
-        return Err(io::Error::new(io::ErrorKind::NotFound, message));
+        return Err(io::Error::new(ErrorKind::NotFound, message));
     };
     let files = Directory::open(directory.join("log")).map_err(io::Error::other)?;
     let (_, restored) = restore(Arc::new(files), Options::default()).map_err(io::Error::other)?;
     let state = restored.into_committed_state().map_err(io::Error::other)?;
-    let members = state.members().map(|member| member.node.clone());
-    Ok(members.filter(|node| node.id != identity.node()).collect())
+    Ok((identity.node(), state))
 }
 
-/// Renames the directory of a stopped node and creates a new cluster in its place. Returns a join
-/// token that admits `nodes` other nodes.
-///
-/// # Errors
-/// Returns an error if the directory cannot be written.
-pub fn recover(directory: &Path, nodes: u16) -> io::Result<JoinToken> {
-    let mut renamed = directory.as_os_str().to_owned();
-    renamed.push(format!("-until-{}", unix_time().0));
-    std::fs::rename(directory, renamed)?;
-    bootstrap(directory, nodes)
+/// Replaces a metadata log that contradicts the leader of this term with an empty one. The next process then gets the
+/// cluster's log from the `others`, like a node that has just joined.
+pub(crate) fn discard_log(directory: &Path, term: u64, others: &Vec<NodeInfo>) -> io::Result<()> {
+    // A node without a log and without members would create a new cluster.
+    save_members(directory, others)?;
+    // An incarnation is an index of the old log, which the new one may never reach.
+    if let Some(record) = FailoverRecord::load(directory)? {
+        let since = Incarnation::default();
+        FailoverRecord { since, ..record }.save(directory)?;
+    }
+    if directory.join(DIVERGED_LOG).exists() {
+        fs::remove_dir_all(directory.join(DIVERGED_LOG))?;
+    }
+    fs::rename(directory.join("log"), directory.join(DIVERGED_LOG))?;
+    let files = Directory::open(directory.join("log")).map_err(io::Error::other)?;
+    // The higher term causes an election, after which no leader counts on entries that this node has confirmed before.
+    create_empty(Arc::new(files), term + 1)
 }

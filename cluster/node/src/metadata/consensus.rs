@@ -11,6 +11,7 @@
 #[cfg(test)]
 mod bytes;
 mod disk;
+mod divergence;
 mod elections;
 mod entries;
 mod message;
@@ -30,7 +31,7 @@ use raft::{Config, RawNode, SnapshotStatus, StateRole};
 
 use crate::metadata::error::MetadataError;
 
-pub(crate) use disk::{Restored, restore};
+pub(crate) use disk::{Restored, create_empty, restore};
 use elections::{ELECTION_TICKS, Succession};
 use entries::Entries;
 pub(crate) use message::Rejected;
@@ -181,6 +182,15 @@ impl Consensus {
             MessageType::MsgHeartbeat if self.lacks_confirmed_entries(&message) => {
                 return Err(Rejected::OutdatedLog);
             }
+            _ if divergence::contradicts(&self.raw.raft, &message) => {
+                return Err(Rejected::Diverged(message.term));
+            }
+            MessageType::MsgAppend => {
+                let last_index = message.index + message.entries.len() as u64;
+                let earlier = self.raw.raft.msgs.len();
+                drop(self.raw.step(message));
+                divergence::confirm_only_compared(&mut self.raw.raft.msgs[earlier..], last_index);
+            }
             // Errors are ignored, because Raft tolerates lost messages.
             _ => drop(self.raw.step(message)),
         }
@@ -204,6 +214,9 @@ impl Consensus {
         message: &[u8],
     ) -> Result<Option<u64>, Rejected> {
         let message = message::decode(from, self.raw.raft.id, message)?;
+        if divergence::contradicts(&self.raw.raft, &message) {
+            return Err(Rejected::Diverged(message.term));
+        }
         let index = message.get_snapshot().get_metadata().index;
         // Raft only refuses outdated messages, so errors are ignored.
         let _ = self.raw.step(message);

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use dunlin_meta::DecodeError;
+use dunlin_meta::{DecodeError, NodeInfo};
 
 /// Error after which the process must exit, because this node cannot follow the metadata log any
 /// further.
@@ -21,6 +21,17 @@ pub enum MetadataError {
          node with `dunlin cluster remove` and start it with an empty data directory"
     )]
     OutdatedLog,
+    /// This node has committed entries that the leader's log lacks.
+    #[error(
+        "the metadata log of this node has entries that the cluster's log lacks, because a majority of the nodes was \
+         restored from older copies of their data directories"
+    )]
+    Diverged {
+        /// Term of the leader.
+        term: u64,
+        /// The other members of the cluster, as far as this node knows them.
+        others: Vec<NodeInfo>,
+    },
 }
 
 /// Part of the metadata log that this version cannot decode.
@@ -52,7 +63,9 @@ impl MetadataError {
     pub fn exit_code(&self) -> i32 {
         match self {
             MetadataError::Disk(_) => DISK_ERROR_CODE,
-            MetadataError::Unreadable(_) | MetadataError::OutdatedLog => OUTDATED_CODE,
+            MetadataError::Unreadable(_)
+            | MetadataError::OutdatedLog
+            | MetadataError::Diverged { .. } => OUTDATED_CODE,
         }
     }
 }

@@ -18,7 +18,9 @@ use crate::joining::admission::AdmissionRegistrar;
 use crate::joining::authority::NodeCredentials;
 use crate::joining::certificate;
 use crate::joining::join::Membership;
+use crate::joining::recover::discard_log;
 use crate::joining::tokens::add_permanent_token;
+use crate::metadata::error::MetadataError;
 use crate::metadata::failover_record::FailoverRecord;
 use crate::metadata::handle::MetadataHandle;
 use crate::node::builder::{NodeBuilder, NodeParts, SavedLog};
@@ -97,8 +99,8 @@ impl Node {
         let named = |name: &str| std::thread::Builder::new().name(name.into());
         let confirm = Builder::new_current_thread().enable_time().build()?;
         named("confirm").spawn(move || confirm.block_on(confirmations))?;
-        let files = directory.join("log");
-        let thread = named("metadata").spawn(move || run_metadata(metadata, &files))?;
+        let (files, restart) = (directory.clone(), settings.restart);
+        let thread = named("metadata").spawn(move || run_metadata(metadata, &files, restart))?;
         *node.thread.lock() = Some(thread);
         // The `OnceLock` is still empty, so setting it cannot fail.
         let _ = node.process_secret.set(process_secret);
@@ -118,10 +120,20 @@ fn client_id_key() -> io::Result<[u8; 16]> {
     Ok(key)
 }
 
-fn run_metadata(metadata: Metadata, directory: &Path) {
-    if let Err(error) = metadata.run() {
-        let directory = directory.display();
-        tracing::error!(%directory, %error, "cannot read or write the cluster's metadata log, stopping the broker");
-        std::process::exit(error.exit_code());
+/// Keeps `metadata` until the process ends after an error, because the other threads would exit without the reason.
+fn run_metadata(mut metadata: Metadata, directory: &Path, restart: fn()) {
+    let Err(mut error) = metadata.run() else {
+        return;
+    };
+    if let MetadataError::Diverged { term, others } = &error {
+        tracing::warn!(%error, "restarting with the cluster's metadata log; this node keeps its sessions");
+        match discard_log(directory, *term, others) {
+            Ok(()) => restart(),
+            Err(failure) => error = failure.into(),
+        }
     }
+    let directory = directory.join("log");
+    let directory = directory.display();
+    tracing::error!(%directory, %error, "cannot read or write the cluster's metadata log, stopping the broker");
+    std::process::exit(error.exit_code());
 }

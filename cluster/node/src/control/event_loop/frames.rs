@@ -30,6 +30,7 @@ impl Metadata {
                     self.failed = Some(self.member.unreadable("new entries".into(), cause));
                 }
                 Err(Rejected::OutdatedLog) => self.failed = Some(MetadataError::OutdatedLog),
+                Err(Rejected::Diverged(term)) => self.report_divergence(term),
             },
             ControlFrame::Propose { proposal } => {
                 if self.consensus.is_leader() {
@@ -84,6 +85,15 @@ impl Metadata {
         }
     }
 
+    /// Stops this node, because its log contradicts that of the leader with this term.
+    fn report_divergence(&mut self, term: u64) {
+        let members = self.state().members().map(|member| member.node.clone());
+        let others = members
+            .filter(|it| it.id != self.member.node_id())
+            .collect();
+        self.failed = Some(MetadataError::Diverged { term, others });
+    }
+
     fn apply_bulk(
         &mut self,
         from: NodeId,
@@ -105,6 +115,7 @@ impl Metadata {
                 match self.consensus.receive_snapshot(from, &message) {
                     Ok(Some(index)) => self.member.snapshots.keep(index, state),
                     Ok(None) | Err(Rejected::OutdatedLog) => {}
+                    Err(Rejected::Diverged(term)) => self.report_divergence(term),
                     Err(Rejected::Message(cause) | Rejected::Entries(cause)) => return Err(cause),
                 }
                 Ok(())

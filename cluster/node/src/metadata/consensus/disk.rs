@@ -120,6 +120,19 @@ pub(crate) fn restore(
     Ok((log, restored))
 }
 
+/// Creates a Raft log without entries for a node that is in this term, and has not voted in it.
+pub(crate) fn create_empty(
+    disk: std::sync::Arc<dyn dunlin_log::Disk>,
+    term: u64,
+) -> io::Result<()> {
+    let (log, _) = restore(disk, Options::default()).map_err(io::Error::other)?;
+    let hard_state = HardState {
+        term,
+        ..HardState::default()
+    };
+    LogFiles::new(log).write(&hard_state, &[], true)
+}
+
 pub(super) struct LogFiles {
     log: Log,
     scratch: Vec<u8>,

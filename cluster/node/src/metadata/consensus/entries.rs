@@ -138,7 +138,8 @@ impl Entries {
         self.entry(index).map(|entry| entry.term)
     }
 
-    fn entry(&self, index: u64) -> Option<&Entry> {
+    /// Returns the log entry at this index, if it is in memory.
+    pub fn entry(&self, index: u64) -> Option<&Entry> {
         let at = index.checked_sub(self.previous.0 + 1)?;
         self.entries.get(at as usize)
     }

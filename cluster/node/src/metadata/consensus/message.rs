@@ -19,6 +19,8 @@ pub(crate) enum Rejected {
     Entries(DecodeError),
     /// This node's log lacks entries that the node has confirmed before.
     OutdatedLog,
+    /// The log of the leader with this term contradicts entries that this node has committed.
+    Diverged(u64),
 }
 
 impl From<DecodeError> for Rejected {

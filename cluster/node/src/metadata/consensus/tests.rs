@@ -296,3 +296,62 @@ fn the_exit_of_another_node_causes_no_election() {
         voters.deliver(None);
     }
 }
+
+/// Passes entries with these terms and one byte of data to a follower. They follow the entry `previous`, which is given
+/// by its index and term. Returns the index that the follower confirms.
+fn append(
+    follower: &mut Consensus,
+    term: u64,
+    previous: (u64, u64),
+    entries: &[(u64, u8)],
+) -> Result<u64, Rejected> {
+    let mut message = Message {
+        term,
+        index: previous.0,
+        log_term: previous.1,
+        commit: previous.0 + entries.len() as u64,
+        ..Message::default()
+    };
+    message.set_msg_type(MessageType::MsgAppend);
+    for (index, &(term, byte)) in (previous.0 + 1..).zip(entries) {
+        message.mut_entries().push(Entry {
+            index,
+            term,
+            data: vec![0, byte].into(),
+            ..Entry::default()
+        });
+    }
+    follower.receive(NodeId(NonZeroU64::MAX), &message::encode(&message))?;
+    let confirmed = follower.raw.raft.msgs.last().expect("a response").index;
+    let mut handler = OldHandler::default();
+    follower.run(&mut handler).expect("there is room");
+    Ok(confirmed)
+}
+
+#[test]
+fn a_leader_without_the_committed_entries_of_a_node_is_detected() {
+    let mut node = follower();
+    assert_eq!(
+        append(&mut node, 2, (0, 0), &[(1, 1), (2, 2), (2, 3)]),
+        Ok(3)
+    );
+    // Repeated entries are confirmed only as far as they were compared.
+    assert_eq!(append(&mut node, 2, (0, 0), &[(1, 1)]), Ok(1));
+    // A later leader has continued after the first entry.
+    assert_eq!(
+        append(&mut node, 3, (1, 1), &[(3, 9)]),
+        Err(Rejected::Diverged(3))
+    );
+    assert_eq!(
+        append(&mut node, 3, (3, 3), &[]),
+        Err(Rejected::Diverged(3))
+    );
+    // The other history has had a leader in the same term.
+    assert_eq!(
+        append(&mut node, 2, (1, 1), &[(2, 2), (2, 9)]),
+        Err(Rejected::Diverged(2))
+    );
+    // A former leader may have had other entries that were never committed.
+    assert_eq!(append(&mut node, 1, (1, 1), &[(1, 9)]), Ok(0));
+    assert_eq!(append(&mut node, 3, (2, 2), &[(2, 3), (3, 4)]), Ok(4));
+}

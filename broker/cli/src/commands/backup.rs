@@ -1,0 +1,184 @@
+//! `dunlin backup`: saves a running broker or cluster, or the data directory of a stopped broker.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, ErrorKind, IsTerminal, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::time::{Instant, SystemTime};
+
+use dunlin_backup::{
+    ACCESS_ENTRY, BANS_ENTRY, CHUNK_BYTES, Encoder, Entry, FileError, Manifest, SavedStore, chunks,
+    complete_staging, verify,
+};
+use dunlin_log::{Directory, Disk, is_segment};
+use dunlin_subsystems::version;
+use dunlin_text::display::format_bytes;
+use dunlin_text::timestamps::unix_millis;
+use serde_json::json;
+
+use super::api_client::ApiClient;
+use super::output::{at, count, names, print};
+use super::progress::ProgressBar;
+use super::store::expect_store;
+use crate::arguments::{ApiOptions, BackupOptions};
+
+/// Runs `dunlin backup`.
+///
+/// # Errors
+/// A store is unavailable, or the file cannot be written. An existing file is then unchanged.
+pub fn backup(options: &BackupOptions) -> Result<(), String> {
+    let (path, started) = (&options.file, Instant::now());
+    let save = |output: &mut dyn Write| match &options.data_dir {
+        Some(data) => save_directory(data, output),
+        None => download(&options.api, output),
+    };
+    let is_standard_output = path == Path::new("-");
+    let manifest = if is_standard_output {
+        let mut output = io::stdout().lock();
+        if output.is_terminal() {
+            return Err("a backup is binary; redirect the output, or name a file".into());
+        }
+        let manifest = save(&mut output)?;
+        output.flush().map_err(cannot_write)?;
+        manifest
+    } else {
+        let mut draft = Draft::create(path)?;
+        let manifest = save(&mut draft.file)?;
+        draft.rename(path).map_err(at(path))?;
+        manifest
+    };
+    let nodes: Vec<_> = manifest.stores.iter().map(|it| it.node.clone()).collect();
+    let (bytes, began_at) = (manifest.bytes(), manifest.began_at);
+    let summary = if options.api.json {
+        json!({ "nodes": nodes, "bytes": bytes, "began_at": began_at }).to_string()
+    } else {
+        let (stores, seconds) = (count(nodes.len(), "store"), started.elapsed().as_secs_f64());
+        let (nodes, size) = (names(&nodes), format_bytes(bytes));
+        format!("Saved {stores} ({nodes}): {size} in {seconds:.1} s.")
+    };
+    if is_standard_output {
+        eprintln!("{summary}");
+        return Ok(());
+    }
+    print(&format!("{summary}\n"))
+}
+
+fn download(api: &ApiOptions, output: &mut dyn Write) -> Result<Manifest, String> {
+    let input = ApiClient::new(api)?.stream("POST", "backup")?;
+    let mut bar = ProgressBar::new("Saving");
+    match verify(input, output, &mut |done, total| bar.set(done, total)) {
+        Ok((manifest, _)) => Ok(manifest),
+        Err(FileError::Truncated(_)) => Err(
+            "the broker has closed the connection before the backup was complete; see its log"
+                .into(),
+        ),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+fn save_directory(data: &Path, output: &mut dyn Write) -> Result<Manifest, String> {
+    expect_store(data)?;
+    complete_staging(data).map_err(|error| error.to_string())?;
+    let directory = Directory::open(data)
+        .map_err(|error| format!("{error}. To save a running broker, leave out --data-dir"))?;
+    let store = SavedStore {
+        id: 0,
+        node: data.display().to_string(),
+        begin: None,
+    };
+    let mut files = directory.list().map_err(at(data))?;
+    files.retain(|name| is_segment(name) || [ACCESS_ENTRY, BANS_ENTRY].contains(&name.as_str()));
+    files.sort_unstable();
+    let mut entries = Vec::new();
+    for name in files.iter().cloned() {
+        let path = data.join(&name);
+        let bytes = path.metadata().map_err(at(&path))?.len();
+        entries.push(if is_segment(&name) {
+            store.file(&name, bytes)
+        } else {
+            Entry { name, bytes }
+        });
+    }
+    let manifest = Manifest {
+        began_at: unix_millis(SystemTime::now()),
+        software: version::TEXT.into(),
+        stores: vec![store],
+        entries,
+    };
+    if data.join("cluster").exists() {
+        eprintln!(
+            "Warning: this is a node of a cluster, and the backup has only its own sessions. To save those of all \
+             nodes, back up the running cluster."
+        );
+    }
+    let (mut encoder, start) = Encoder::start(&manifest);
+    output.write_all(&start).map_err(cannot_write)?;
+    let (mut bar, mut buffer) = (ProgressBar::new("Saving"), vec![0; CHUNK_BYTES]);
+    let (mut done, total) = (0, manifest.bytes());
+    for (name, entry) in files.iter().zip(&manifest.entries) {
+        let path = data.join(name);
+        let mut file = File::open(&path).map_err(at(&path))?;
+        for (_, length) in chunks(entry.bytes) {
+            let chunk = &mut buffer[..length];
+            file.read_exact(chunk).map_err(at(&path))?;
+            output
+                .write_all(&encoder.data(chunk))
+                .map_err(cannot_write)?;
+            done += length as u64;
+            bar.set(done, total);
+        }
+    }
+    output.write_all(&encoder.end()).map_err(cannot_write)?;
+    Ok(manifest)
+}
+
+fn cannot_write(error: io::Error) -> String {
+    FileError::Write(error).to_string()
+}
+
+/// A new file that only its owner can read. Dropping it removes its name, unless it was renamed.
+pub struct Draft {
+    pub file: File,
+    path: PathBuf,
+}
+
+impl Draft {
+    /// Creates a file beside `target`.
+    ///
+    /// # Errors
+    /// The directory cannot be written, or `target` is something that a file must not replace, such as a device.
+    pub fn create(target: &Path) -> Result<Self, String> {
+        if target.metadata().is_ok_and(|it| !it.is_file()) {
+            let target = target.display();
+            return Err(format!(
+                "{target} is not a regular file; use - for standard output"
+            ));
+        }
+        let mut path = target.as_os_str().to_owned();
+        path.push(format!(".{}.partial", std::process::id()));
+        let path = PathBuf::from(path);
+        // In containers, an earlier command that was killed may have had the same process ID.
+        match fs::remove_file(&path) {
+            Err(error) if error.kind() != ErrorKind::NotFound => return Err(at(target)(error)),
+            _ => {}
+        }
+        let mut options = OpenOptions::new();
+        options.read(true).write(true).create_new(true).mode(0o600);
+        let file = options.open(&path).map_err(at(target))?;
+        Ok(Draft { file, path })
+    }
+
+    fn rename(self, target: &Path) -> io::Result<()> {
+        self.file.sync_all()?;
+        fs::rename(&self.path, target)?;
+        let directory = target.parent().filter(|it| !it.as_os_str().is_empty());
+        File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
+    }
+}
+
+impl Drop for Draft {
+    fn drop(&mut self) {
+        // The name is gone after a rename.
+        let _ = fs::remove_file(&self.path);
+    }
+}

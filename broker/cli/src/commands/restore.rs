@@ -1,0 +1,169 @@
+//! `dunlin restore`: verifies a backup, and merges its stores into one data directory.
+
+use std::fs::File;
+use std::io;
+use std::os::fd::AsFd;
+use std::path::Path;
+use std::sync::Arc;
+
+use dunlin_backup::{ACCESS_ENTRY, Archive, BANS_ENTRY, Merge, PART_FILE, Part, Staging};
+use dunlin_config::StoreKind;
+use dunlin_log::{Directory, Disk, replace_file};
+use dunlin_subsystems::managed_access::file as access_file;
+use dunlin_text::printable::printable;
+use dunlin_text::timestamps::format_utc;
+
+use super::backup::Draft;
+use super::cluster::config_of_stopped_broker;
+use super::output::{at, count, names, print};
+use super::owner::become_owner;
+use super::progress::ProgressBar;
+use crate::arguments::RestoreOptions;
+
+/// Runs `dunlin restore`.
+///
+/// # Errors
+/// The backup is not intact, or the data directory cannot be used. The directory then has its previous content.
+pub fn restore(options: RestoreOptions) -> Result<(), String> {
+    let (path, part) = (&options.file, options.part.unwrap_or(Part::WHOLE));
+    let input = if path == Path::new("-") {
+        io::stdin().as_fd().try_clone_to_owned().map(File::from)
+    } else {
+        File::open(path)
+    };
+    let input = input.map_err(at(path))?;
+    if options.verify {
+        let archive = open(input, path, &std::env::temp_dir())?;
+        let content = unpack(&archive, path, part, None)?;
+        return print(&format!(
+            "{}The backup is intact. It has {content}.\n",
+            origin(&archive)
+        ));
+    }
+    let (config, start) = config_of_stopped_broker(options.options)?;
+    let data = &config.data_dir;
+    if config.store == StoreKind::Memory {
+        return Err("this broker has store = \"memory\" and would ignore the restored data; set store = \"disk\"".into());
+    }
+    become_owner(data)?;
+    if !options.replace && !Staging::is_unused(data).map_err(at(data))? {
+        return Err(format!(
+            "the data directory {} is not empty: choose another one with --data-dir, or add --replace to move its \
+             data into a subdirectory",
+            data.display()
+        ));
+    }
+    // A new directory is created after the verification, unless it has to hold a backup from a pipe.
+    let begin = || Staging::begin(data).map_err(|error| error.to_string());
+    let locked = (data.exists() || !is_file(&input))
+        .then(begin)
+        .transpose()?;
+    let archive = open(input, path, data)?;
+    let staging = locked.map_or_else(begin, Ok)?;
+    let content = unpack(&archive, path, part, Some(&staging.path()))?;
+    let mut text = format!(
+        "{}Restored {content} to {}.\n",
+        origin(&archive),
+        data.display()
+    );
+    if let Some(replaced) = staging.commit().map_err(|error| error.to_string())? {
+        text += &format!("The previous data is in {}.\n", replaced.display());
+    }
+    print(&(text + &next_steps(part, &start)))
+}
+
+/// Verifies the checksums of a backup. One from a pipe is kept in a nameless file in `spare`.
+fn open(input: File, path: &Path, spare: &Path) -> Result<Archive, String> {
+    let mut bar = ProgressBar::new("Verifying");
+    let progress = &mut |done, total| bar.set(done, total);
+    if is_file(&input) {
+        return Archive::open(input, progress).map_err(at(path));
+    }
+    let copy = Draft::create(&spare.join("dunlin-backup"))?
+        .file
+        .try_clone();
+    Archive::receive(input, copy.map_err(at(spare))?, progress).map_err(at(path))
+}
+
+fn is_file(input: &File) -> bool {
+    input.metadata().is_ok_and(|it| it.is_file())
+}
+
+/// Writes the files of a data directory to `target`, or only checks that this is possible. Describes the content.
+fn unpack(
+    archive: &Archive,
+    path: &Path,
+    part: Part,
+    target: Option<&Path>,
+) -> Result<String, String> {
+    // Missing files are replaced too, so that no users or bans of the previous data remain.
+    let access = archive.read(ACCESS_ENTRY).map_err(at(path))?;
+    let access = access.unwrap_or_else(|| access_file::encode(&Default::default()));
+    let document = access_file::decode(&access).map_err(at(&path.join(ACCESS_ENTRY)))?;
+    let bans = archive.read(BANS_ENTRY).map_err(at(path))?;
+    let mut files = vec![
+        (ACCESS_ENTRY, access),
+        (BANS_ENTRY, bans.unwrap_or_else(|| b"[]".into())),
+    ];
+    files.extend((part != Part::WHOLE).then(|| (PART_FILE, format!("{part}\n").into())));
+    let mut disk = None::<Arc<dyn Disk>>;
+    if let Some(target) = target {
+        for (name, content) in files {
+            replace_file(&target.join(name), &content).map_err(at(target))?;
+        }
+        disk = Some(Arc::new(
+            Directory::open(target).map_err(|error| error.to_string())?,
+        ));
+    }
+    let merge = Merge {
+        sources: &archive.sources(),
+        locations: &archive.locations().map_err(at(path))?,
+        part,
+        keeps_tombstones: false,
+    };
+    let mut bar = ProgressBar::new("Reading stores");
+    let (mut done, total) = (0, 2 * archive.manifest.bytes());
+    let merged = merge.run(disk, &mut |bytes| {
+        done += bytes;
+        bar.set(done, total);
+    });
+    let merged = merged.map_err(at(path))?;
+    Ok(format!(
+        "{}, {}, {}, {} and {}",
+        count(merged.sessions, "session"),
+        count(merged.queued, "queued message"),
+        count(merged.retained, "retained message"),
+        count(document.users.len(), "managed user"),
+        count(document.rules.len(), "managed rule"),
+    ))
+}
+
+fn origin(archive: &Archive) -> String {
+    let manifest = &archive.manifest;
+    let nodes: Vec<_> = manifest.stores.iter().map(|it| it.node.clone()).collect();
+    let (time, software) = (format_utc(manifest.began_at), printable(&manifest.software));
+    format!(
+        "Backup of {} from {time}, by Dunlin {software}.\n",
+        names(&nodes)
+    )
+}
+
+fn next_steps(part: Part, start: &str) -> String {
+    let (all, others) = (part.count(), part.count() - 1);
+    if part == Part::WHOLE {
+        format!(
+            "Start the broker with `{start}`. To make it the first node of a cluster without cluster.secret, run \
+             `dunlin cluster init` before.\n"
+        )
+    } else if part.is_first() {
+        format!(
+            "Restore the other parts on their nodes. Without cluster.secret, then run `dunlin cluster init --nodes \
+             {others}` here. Clients are accepted when all {all} nodes are ready.\n"
+        )
+    } else {
+        format!(
+            "Let this node join the cluster of the node with part 1/{all}. Clients are accepted when all {all} nodes \
+             are ready.\n"
+        )
+    }
+}

@@ -1,0 +1,144 @@
+//! Clusters that continue with old data: from the replicas on surviving nodes, and from file system snapshots.
+
+use std::fs;
+use std::process::Command;
+
+use dunlin_codec::Qos;
+use dunlin_testkit::Daemon;
+use rustix::process::Signal;
+
+use crate::backup::{dunlin, output, token_in};
+use crate::failover::{WAIT, create_session, resume};
+use crate::nodes::{cluster_address, expect_voters, node, own_status, three_nodes_with};
+use crate::replication::expect_replicas;
+use crate::secret::bootstrapped;
+
+/// Creates the session `sN` on each node, and queues a message for all of them.
+fn fill(nodes: &[Daemon; 3]) {
+    for (place, node) in nodes.iter().enumerate() {
+        create_session(node, &format!("s{place}"));
+    }
+    nodes[1]
+        .client("publisher")
+        .publish("t", b"before", Qos::ExactlyOnce);
+}
+
+/// Checks that a session has the message from [`fill`] once, and gets new messages.
+fn expect_session(node: &Daemon, place: usize) {
+    let mut client = resume(node, &format!("s{place}"));
+    client.expect_message("t", b"before");
+    client.subscribe("new", Qos::AtLeastOnce);
+    node.client("publisher")
+        .publish("new", b"after", Qos::AtLeastOnce);
+    client.expect_message("new", b"after");
+    client.unsubscribe(&["new"]);
+    client.disconnect();
+}
+
+fn recover(node: &Daemon, options: &[&str]) -> Command {
+    let mut command = dunlin(
+        node.file(""),
+        &["cluster", "recover", "--config", "dunlin.toml"],
+    );
+    command.args(options);
+    command
+}
+
+/// Returns the crashed nodes of a cluster with three copies. `prepare` runs before the crash.
+fn with_three_copies(prepare: impl Fn(&Daemon)) -> [Daemon; 3] {
+    let mut nodes = three_nodes_with("cluster.name = \"n{node}\"\ncluster.copies = 3\n");
+    for node in &nodes {
+        WAIT.until("two replicas", || {
+            node.http("GET", "/metrics", "")
+                .1
+                .contains("dunlin_cluster_copies 3")
+        });
+    }
+    fill(&nodes);
+    prepare(&nodes[0]);
+    nodes.iter().for_each(|node| node.signal(Signal::STOP));
+    nodes.iter_mut().for_each(Daemon::crash);
+    nodes
+}
+
+#[test]
+fn three_copies_survive_the_loss_of_two_nodes() {
+    let [_, _, mut survivor] = with_three_copies(|_| ());
+    let preview = output(recover(&survivor, &[]));
+    assert_eq!(preview.matches("up to date").count(), 3, "{preview}");
+    assert!(
+        preview.contains("Sessions: 3. Queued messages: 3."),
+        "{preview}"
+    );
+    assert!(survivor.file("dunlin-data/copies").exists());
+    output(recover(&survivor, &["--yes"]));
+    survivor.start_again();
+    (0..3).for_each(|place| expect_session(&survivor, place));
+}
+
+#[test]
+fn a_second_survivor_rejoins_with_its_own_sessions_and_its_replicas() {
+    // The first node leaves out the store with the queue for it, so its session must already have the message.
+    let [mut first, mut second, _] = with_three_copies(|first| drop(resume(first, "s0").receive()));
+    let unknown = recover(&first, &["--without", "n7"])
+        .output()
+        .expect("it runs");
+    assert!(String::from_utf8_lossy(&unknown.stderr).contains("named n7"));
+    let said = output(recover(
+        &first,
+        &["--yes", "--without", "n1", "--without", "n2"],
+    ));
+    assert!(
+        said.contains("n1: left out") && said.contains("n2: left out"),
+        "{said}"
+    );
+    first.start_again();
+    output(recover(&second, &["--yes", "--rejoin"]));
+    let (address, token) = (cluster_address(&first), token_in(&said));
+    second.configure(&node(
+        0,
+        &format!("cluster.join = [\"{address}\"]\ncluster.token = \"{token}\"\n"),
+    ));
+    second.start_again();
+    (0..3).for_each(|place| expect_session(&first, place));
+}
+
+#[test]
+fn snapshots_of_different_moments_start_with_the_oldest_first() {
+    let mut nodes = bootstrapped("cluster.takeover = \"60s\"\n");
+    expect_replicas(&nodes[0], 3);
+    for (place, node) in nodes.iter().enumerate() {
+        create_session(node, &format!("s{place}"));
+    }
+    nodes[1]
+        .client("publisher")
+        .publish("t", b"before", Qos::AtLeastOnce);
+    for (place, node) in nodes.iter().enumerate() {
+        // Each new session is an entry of the metadata log that the earlier snapshots lack. A node stores that an entry
+        // is committed together with the next one.
+        for name in ["late", "later", "last"] {
+            create_session(node, &format!("{name}{place}"));
+        }
+        node.signal(Signal::STOP);
+        let mut copy = Command::new("cp");
+        copy.args(["-a", "dunlin-data", "snapshot"])
+            .current_dir(node.file(""));
+        output(copy);
+        node.signal(Signal::CONT);
+    }
+    nodes.iter_mut().for_each(Daemon::crash);
+    for node in &nodes {
+        fs::remove_dir_all(node.file("dunlin-data")).expect("a directory");
+        fs::rename(node.file("snapshot"), node.file("dunlin-data")).expect("a directory");
+    }
+    nodes[..2].iter_mut().for_each(Daemon::launch_again);
+    nodes[..2].iter_mut().for_each(Daemon::expect_start);
+    nodes[2].start_again();
+    assert!(nodes[2].has_logged("restarting with the cluster's metadata log"));
+    (0..3).for_each(|place| expect_session(&nodes[0], place));
+    resume(&nodes[0], "late2").ping();
+    expect_voters(&nodes[2], 3);
+    WAIT.until("equal logs", || {
+        own_status(&nodes[2])["applied"] == own_status(&nodes[0])["applied"]
+    });
+}

@@ -1,0 +1,22 @@
+//! Backup of a running broker or cluster. The node that gets the request collects the files of all stores.
+//!
+//! ```text
+//!  this node                    each store, also this node's own
+//!  opens a stream ────────────▶ pins its log, and notes the begin
+//!            ◀───── Pinned ────
+//!  after all have replied: ───▶ notes the end of its log
+//!            ◀───── Cut ───────
+//!  one after another: ────────▶ sends its segments up to this end
+//! ```
+//!
+//! A store keeps its pin as long as the stream is open. `dunlin-backup` explains why the result is complete.
+
+mod collect;
+mod error;
+mod protocol;
+mod store;
+
+pub use collect::Backup;
+pub use error::BackupError;
+pub use protocol::is_backup_request;
+pub use store::LocalStore;

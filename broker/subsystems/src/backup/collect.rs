@@ -1,0 +1,233 @@
+//! Collects the stores of all nodes, and encodes them as a backup file.
+
+use std::io::{self, ErrorKind};
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use dunlin_backup::{
+    ACCESS_ENTRY, BANS_ENTRY, CHUNK_BYTES, Encoder, Entry, LOCATIONS_ENTRY, Manifest, SavedStore,
+    chunks,
+};
+use dunlin_connection::Admissions;
+use dunlin_net::ByteStream;
+use dunlin_text::timestamps::unix_millis;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+use tokio::sync::mpsc::Sender;
+use tokio::task::spawn_local;
+use tokio::time::timeout;
+
+use super::error::BackupError;
+use super::protocol::{self, CUT, Reply, SEND};
+use super::store::LocalStore;
+use crate::clients::bans;
+use crate::cluster::{Cluster, ServedStore};
+use crate::managed_access::document::Document;
+use crate::managed_access::file;
+use crate::version;
+
+/// Time limit for each reply of a store, and for each chunk of its files.
+const STORE_TIMEOUT: Duration = Duration::from_secs(20);
+/// Time for which the reader of a backup may pause. The stores cannot reclaim disk space meanwhile.
+const READER_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// A backup whose content is fixed, but not copied yet. Dropping it releases the pins of all stores.
+pub struct Backup {
+    manifest: Manifest,
+    /// Content of the first entries, which belong to no store.
+    files: Vec<Vec<u8>>,
+    stores: Vec<StoreStream>,
+}
+
+/// Stream to the process that serves a store.
+struct StoreStream {
+    saved: SavedStore,
+    stream: Box<dyn ByteStream>,
+    /// Number and length of the segments in the backup.
+    segments: Vec<(u64, u64)>,
+}
+
+impl Backup {
+    /// Fixes the content of a backup of all stores. `name` is the name of this node.
+    ///
+    /// # Errors
+    /// A store is unavailable, is only in memory, or changes its owner meanwhile.
+    pub async fn begin(
+        name: &str,
+        cluster: &Cluster,
+        local: &LocalStore,
+        access: &Document,
+        admissions: &Admissions,
+    ) -> Result<Self, BackupError> {
+        let began_at = unix_millis(SystemTime::now());
+        let served = cluster.served_stores().await?;
+        let alone = [ServedStore {
+            node: name.into(),
+            ..ServedStore::default()
+        }];
+        let mut stores = Vec::new();
+        for store in served.as_deref().unwrap_or(&alone) {
+            stores.push(StoreStream::open(store, cluster, local).await?);
+        }
+        for store in &mut stores {
+            store.wait_until_pinned().await?;
+        }
+        // The locations are read between all begins and all ends, so the named store has a copy of each session.
+        let locations = cluster.session_locations().await?;
+        for store in &mut stores {
+            store.request(CUT).await?;
+        }
+        for store in &mut stores {
+            store.wait_until_cut().await?;
+        }
+        if cluster.served_stores().await? != served {
+            return Err(BackupError::StoresChanged);
+        }
+        let now = local.router.now().wall;
+        let mut files = vec![
+            (ACCESS_ENTRY, file::encode(access)),
+            (BANS_ENTRY, bans::encode(admissions, now)),
+        ];
+        files.extend(locations.map(|encoded| (LOCATIONS_ENTRY, encoded)));
+        let entries = files.iter().map(|(name, content)| Entry {
+            name: (*name).into(),
+            bytes: content.len() as u64,
+        });
+        let segments = stores.iter().flat_map(|store| {
+            let segments = store.segments.iter();
+            segments.map(|&(number, bytes)| store.saved.segment(number, bytes))
+        });
+        let manifest = Manifest {
+            began_at,
+            software: version::TEXT.into(),
+            stores: stores.iter().map(|store| store.saved.clone()).collect(),
+            entries: entries.chain(segments).collect(),
+        };
+        Ok(Backup {
+            manifest,
+            files: files.into_iter().map(|(_, content)| content).collect(),
+            stores,
+        })
+    }
+
+    /// Sends the backup file to `output`. If a store fails, the file ends with the reason.
+    pub async fn write(self, output: Sender<Bytes>) {
+        let (stores, bytes) = (self.stores.len(), self.manifest.bytes());
+        let (mut encoder, start) = Encoder::start(&self.manifest);
+        let written = match self.copy(start, &mut encoder, &output).await {
+            Ok(()) => emit(&output, encoder.end()).await,
+            Err(error) => {
+                // If this fails too, the reader finds that the file is incomplete.
+                let _ = emit(&output, encoder.fail(&error.to_string())).await;
+                Err(error)
+            }
+        };
+        match written {
+            Ok(()) => tracing::info!(stores, bytes, "backup sent"),
+            Err(error) => tracing::warn!(%error, "cannot complete a backup"),
+        }
+    }
+
+    async fn copy(
+        self,
+        start: Vec<u8>,
+        encoder: &mut Encoder,
+        output: &Sender<Bytes>,
+    ) -> Result<(), BackupError> {
+        emit(output, start).await?;
+        for chunk in self.files.iter().flat_map(|it| it.chunks(CHUNK_BYTES)) {
+            emit(output, encoder.data(chunk)).await?;
+        }
+        let mut buffer = vec![0; CHUNK_BYTES];
+        for mut store in self.stores {
+            store.request(SEND).await?;
+            for (_, length) in store.segments.iter().flat_map(|it| chunks(it.1)) {
+                let read = store.stream.read_exact(&mut buffer[..length]);
+                in_time(&store.saved.node, read).await?;
+                emit(output, encoder.data(&buffer[..length])).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl StoreStream {
+    async fn open(
+        store: &ServedStore,
+        cluster: &Cluster,
+        local: &LocalStore,
+    ) -> Result<Self, BackupError> {
+        let stream: Box<dyn ByteStream> = if let Some(id) = &store.other_node {
+            let mut members = cluster.other_members().await.into_iter();
+            let member = members.find(|member| member.matches(id));
+            let member = member.ok_or(BackupError::StoresChanged)?;
+            in_time(
+                &store.node,
+                cluster.open_stream(&member, &protocol::request()),
+            )
+            .await?
+        } else {
+            let (near, far) = duplex(CHUNK_BYTES);
+            spawn_local(local.clone().serve(Box::new(far)));
+            Box::new(near)
+        };
+        let saved = SavedStore {
+            id: store.id,
+            node: store.node.clone(),
+            begin: None,
+        };
+        Ok(StoreStream {
+            saved,
+            stream,
+            segments: Vec::new(),
+        })
+    }
+
+    async fn wait_until_pinned(&mut self) -> Result<(), BackupError> {
+        match in_time(&self.saved.node, Reply::read(&mut *self.stream)).await? {
+            Reply::Pinned(begin) => self.saved.begin = Some(begin),
+            other => return Err(self.unexpected(other)),
+        }
+        Ok(())
+    }
+
+    async fn wait_until_cut(&mut self) -> Result<(), BackupError> {
+        match in_time(&self.saved.node, Reply::read(&mut *self.stream)).await? {
+            Reply::Cut(segments) => self.segments = segments,
+            other => return Err(self.unexpected(other)),
+        }
+        Ok(())
+    }
+
+    async fn request(&mut self, request: u8) -> Result<(), BackupError> {
+        let sent = async {
+            self.stream.write_all(&[request]).await?;
+            self.stream.flush().await
+        };
+        in_time(&self.saved.node, sent).await
+    }
+
+    fn unexpected(&self, reply: Reply) -> BackupError {
+        let node = self.saved.node.clone();
+        match reply {
+            Reply::Refused(reason) => BackupError::Refused(node, reason),
+            Reply::Pinned(_) | Reply::Cut(_) => {
+                BackupError::Transfer(node, ErrorKind::InvalidData.into())
+            }
+        }
+    }
+}
+
+/// Limits the time of an operation on the stream to a node.
+async fn in_time<T>(
+    node: &str,
+    operation: impl Future<Output = io::Result<T>>,
+) -> Result<T, BackupError> {
+    let outcome = timeout(STORE_TIMEOUT, operation).await;
+    let outcome = outcome.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()));
+    outcome.map_err(|error| BackupError::Transfer(node.into(), error))
+}
+
+async fn emit(output: &Sender<Bytes>, bytes: Vec<u8>) -> Result<(), BackupError> {
+    let sent = output.send_timeout(bytes.into(), READER_TIMEOUT).await;
+    sent.map_err(|_| BackupError::Abandoned)
+}

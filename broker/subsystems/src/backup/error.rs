@@ -1,0 +1,41 @@
+//! Reasons why a backup fails.
+
+use std::io;
+
+use crate::cluster::CommandError;
+
+/// Reason why a broker or cluster cannot be backed up.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    #[error(transparent)]
+    Cluster(#[from] CommandError),
+    /// A node has refused to send its store, for this reason.
+    #[error("{0}: {1}")]
+    Refused(String, String),
+    #[error("cannot get the store of {0}: {1}; see the log of that node, and try again")]
+    Transfer(String, io::Error),
+    #[error(
+        "a node has restarted, joined or left meanwhile, or a store has failed over; try again"
+    )]
+    StoresChanged,
+    #[error("the backup is no longer being read")]
+    Abandoned,
+}
+
+/// Reason why a process cannot send its store.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum StoreError {
+    #[error(
+        "the broker has store = \"memory\", so it keeps no sessions or messages that a backup could contain; set \
+         store = \"disk\""
+    )]
+    InMemory,
+    #[error("the node is not connected to the majority of its cluster; try again when it is ready")]
+    NoLease,
+    #[error(
+        "the disk is almost full, so old parts of the store were deleted during the backup; free some space"
+    )]
+    Compacted,
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}

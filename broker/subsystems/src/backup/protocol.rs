@@ -1,0 +1,94 @@
+//! Stream between the node that collects a backup and a store, since cluster version 4.
+//!
+//! Requests are single bytes. A reply is JSON, preceded by its length as a big-endian `u32`. After [`SEND`], the content
+//! of the segments follows without any framing.
+
+use std::io;
+
+use dunlin_connection::PreAuthenticated;
+use dunlin_net::ByteStream;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+/// Listener name that identifies requests for a store among the connections of other nodes.
+const LISTENER: &str = "$backup";
+/// Maximum length of a reply. It is enough for a million segments.
+const MAX_REPLY_BYTES: u32 = 32 << 20;
+
+/// Request to note the end of the log.
+pub(super) const CUT: u8 = 1;
+/// Request to send the segments.
+pub(super) const SEND: u8 = 2;
+
+/// Reply of a store. Segments are given by their number and length.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Reply {
+    /// The log is pinned, and its newest segment is this one.
+    Pinned((u64, u64)),
+    /// The backup contains these segments.
+    Cut(Vec<(u64, u64)>),
+    /// The store cannot be sent, for this reason.
+    Refused(String),
+}
+
+impl Reply {
+    pub async fn write(&self, stream: &mut dyn ByteStream) -> io::Result<()> {
+        let json = serde_json::to_vec(self)?;
+        stream.write_all(&(json.len() as u32).to_be_bytes()).await?;
+        stream.write_all(&json).await?;
+        stream.flush().await
+    }
+
+    pub async fn read(stream: &mut dyn ByteStream) -> io::Result<Self> {
+        let mut length = [0; 4];
+        stream.read_exact(&mut length).await?;
+        let length = u32::from_be_bytes(length);
+        if length > MAX_REPLY_BYTES {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
+        let mut json = vec![0; length as usize];
+        stream.read_exact(&mut json).await?;
+        Ok(serde_json::from_slice(&json)?)
+    }
+}
+
+/// Returns the description of a stream that requests a store.
+pub(super) fn request() -> PreAuthenticated {
+    PreAuthenticated {
+        listener: LISTENER.into(),
+        ..PreAuthenticated::default()
+    }
+}
+
+/// Returns whether another node has opened a stream with this description to get this process's store.
+pub fn is_backup_request(client: &PreAuthenticated) -> bool {
+    *client.listener == *LISTENER
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn replies_have_the_bytes_of_cluster_version_4() {
+        assert_eq!((LISTENER, CUT, SEND), ("$backup", 1, 2));
+        let cases: [(Reply, &[u8]); 3] = [
+            (Reply::Pinned((2, 48)), b"\0\0\0\x11{\"pinned\":[2,48]}"),
+            (Reply::Cut(vec![(1, 9)]), b"\0\0\0\x0f{\"cut\":[[1,9]]}"),
+            (
+                Reply::Refused("no".into()),
+                b"\0\0\0\x10{\"refused\":\"no\"}",
+            ),
+        ];
+        for (reply, expected) in cases {
+            let (mut near, mut far) = tokio::io::duplex(1024);
+            reply.write(&mut near).await.expect("there is room");
+            let mut bytes = vec![0; expected.len()];
+            far.read_exact(&mut bytes).await.expect("it was written");
+            assert_eq!(bytes, expected);
+            far.write_all(expected).await.expect("there is room");
+            assert_eq!(Reply::read(&mut near).await.expect("a reply"), reply);
+        }
+    }
+}

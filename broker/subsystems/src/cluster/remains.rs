@@ -1,0 +1,93 @@
+//! The copies of session stores in the data directory of a stopped node, for `dunlin cluster recover`.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use dunlin_log::{Directory, trim_replica};
+use dunlin_node::{
+    ClusterState, FailoverDirectories, FailoverRecord, NodeId, Refusal, StoreId, complete_failback,
+    replica_directory,
+};
+
+/// The best copy of a session store in a data directory.
+pub struct StoreCopy {
+    /// `None` if the metadata log of this node doesn't know the store's node or failover instance yet.
+    pub store: Option<StoreId>,
+    /// Name of the node that the store belongs to.
+    pub name: String,
+    pub directory: PathBuf,
+    /// Whether the copy had everything that its store has acknowledged, as far as this node knows.
+    pub is_current: bool,
+}
+
+impl StoreCopy {
+    /// Removes what an interrupted catch-up has left of newer segments. Returns whether a log remains.
+    ///
+    /// # Errors
+    /// The copy is damaged.
+    pub fn trim(&self) -> io::Result<bool> {
+        if self.is_current {
+            return Ok(true);
+        }
+        let directory = Directory::open_unlocked(&self.directory).map_err(io::Error::other)?;
+        trim_replica(&directory)
+            .map_err(|error| io::Error::other(format!("the copy of {}: {error}", self.name)))
+    }
+}
+
+/// Returns one copy of each session store that the node `me` has in its locked data directory, starting with its own
+/// store. Completes interrupted moves of directories, as the start of the node would.
+///
+/// # Errors
+/// The disk has failed.
+pub fn find(data: &Path, me: NodeId, state: &ClusterState) -> io::Result<Vec<StoreCopy>> {
+    let copy = |store: Option<StoreId>, directory, is_current| {
+        let member = store.and_then(|store| state.preferred_owner(store));
+        let other = || store.map_or("unknown".into(), |store| format!("store-{store}"));
+        StoreCopy {
+            store,
+            name: member.map_or_else(other, |it| it.node.name.clone()),
+            directory,
+            is_current,
+        }
+    };
+    let is_current = |id| {
+        state.store(id).is_some_and(|store| {
+            let is_assigned = store.owner == me || state.is_failover_pending(store.owner, me);
+            is_assigned || store.followers.contains(&me)
+        })
+    };
+    complete_failback(data, false)?;
+    let own = state.member(me).ok().map(|member| member.store);
+    let (directories, mut copies) = (FailoverDirectories(data.into()), Vec::new());
+    for instance in directories.instances()? {
+        match state.member(instance) {
+            Err(Refusal::Removed) => directories.retire(instance)?,
+            member => copies.push(copy(
+                member.ok().map(|it| it.store),
+                directories.instance(instance),
+                true,
+            )),
+        }
+    }
+    for id in directories.replicas()? {
+        let is_needed = Some(id) != own && state.store(id).is_some();
+        if is_needed && copies.iter().all(|it| it.store != Some(id)) {
+            copies.push(copy(Some(id), replica_directory(data, id), is_current(id)));
+        }
+    }
+    let is_own_current = own.is_none_or(is_current);
+    let directory = match FailoverRecord::load(&data.join("cluster"))? {
+        Some(record) if is_own_current => record.log_directory(data)?,
+        _ => data.into(),
+    };
+    let own_copy = match copies
+        .iter()
+        .position(|it| own.is_some() && it.store == own)
+    {
+        Some(position) => copies.remove(position),
+        None => copy(own, directory, is_own_current),
+    };
+    copies.insert(0, own_copy);
+    Ok(copies)
+}
