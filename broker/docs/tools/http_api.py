@@ -27,7 +27,7 @@ curl -H "Authorization: Bearer $TOKEN" http://127.0.0.1:9883/api/v1/clients
 PREFIX = "/api/v1/"
 # Chapters by the first level of the path. Any other first level gets a chapter of its own.
 CHAPTERS = {
-    "Status": ["overview", "stats", "events", "listeners", "config", "reload", "openapi.json"],
+    "Status": ["overview", "stats", "events", "listeners", "config", "reload", "backup", "openapi.json"],
     "Alarms and history": ["alarms", "history"],
     "Clients": ["clients", "client", "subscriptions", "bans"],
     "Messages and topics": ["publish", "retained", "topics"],
@@ -44,6 +44,8 @@ def body(schemas: Schemas, label: str, content: dict[str, Any]) -> list[str]:
     if "application/json" in content:
         schema = content["application/json"]["schema"]
         return [f"{label}: {schemas.type_of(schema)}.", "", *schemas.table(schema)]
+    if "application/octet-stream" in content:
+        return [f"{label}: a file (`application/octet-stream`).", ""]
     lines = [f"{label}: a stream of server-sent events (`text/event-stream`) with JSON data.", ""]
     for event in alternatives(schemas.resolve(content["text/event-stream"].get("schema"))):
         name, data = event["properties"]["event"]["const"], event["properties"]["data"]

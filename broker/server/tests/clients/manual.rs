@@ -36,7 +36,7 @@ const OUTPUT: [(&str, &str); 10] = [
     ("operate/storage.md", "dunlin-data: all checksums"),
     ("operate/storage.md", "retained  1,"),
     ("operate/storage.md", "{\"kind\":\"retained\""),
-    ("operate/backup.md", "backup: all checksums"),
+    ("operate/backup.md", "The backup is intact"),
     ("operate/monitoring.md", "dunlin_build_info"),
     ("reference/sys-topics.md", "$SYS/broker/uptime"),
 ];
