@@ -62,7 +62,9 @@ pub fn resume(node: &Daemon, client_id: &str) -> Client {
 
 #[test]
 fn the_takeover_delay_counts_from_the_last_contact() {
-    let mut nodes = three_nodes_with("cluster.takeover = \"16s\"\ncluster.name = \"n{node}\"\n");
+    let mut nodes = three_nodes_with(
+        "cluster.takeover = \"16s\"\ncluster.lease = \"10s\"\ncluster.name = \"n{node}\"\n",
+    );
     expect_replicas(&nodes[0], 3);
     let silent = (0..3).find(|at| own_status(&nodes[*at])["leader"] != true);
     let silent = silent.expect("a node that does not lead");

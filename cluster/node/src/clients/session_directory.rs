@@ -17,12 +17,9 @@ use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 use tokio::time::Instant;
 
-/// Time for which a session store is expected back after its owner has stopped on purpose, or after the store has begun
-/// to move or to start.
+/// Time for which a session store is expected back after its owner has stopped on purpose or has failed with a replica,
+/// or after the store has begun to move or to start.
 const EXPECTED_BACK_WITHIN: Duration = Duration::from_secs(30);
-/// Time for which a session store is expected back after its owner has failed. With default settings, its failover begins
-/// within this time.
-const FAILOVER_BEGINS_WITHIN: Duration = Duration::from_secs(3);
 /// Time for which a session store is still expected after it is served again, because the link to its owner may be late.
 const LINK_GRACE: Duration = Duration::from_secs(1);
 
@@ -40,6 +37,8 @@ pub(crate) struct SessionDirectory {
     /// For session stores that were expected back: the incarnation that has caused the expectation, and the end of the
     /// expectation.
     expected: DashMap<StoreId, (Incarnation, Instant), RandomState>,
+    /// Session stores with a replica whose owner was marked as down, and the time until which their failover is expected.
+    failing_over: DashMap<StoreId, Instant, RandomState>,
     members_changed: Notify,
     /// Node names by the number of their session store.
     node_names: ArcSwap<BTreeMap<u16, String>>,
@@ -98,6 +97,7 @@ impl SessionDirectory {
         self.sessions.retain(|_, session| session.store != store);
         self.owners.remove(&store);
         self.expected.remove(&store);
+        self.failing_over.remove(&store);
     }
 
     pub fn add_bridge(&self, client: ClientHash) {
@@ -124,10 +124,16 @@ impl SessionDirectory {
     /// Returns whether the store with a client's persistent session will probably be served again within moments.
     pub fn is_expected_back(&self, client_id: &str) -> bool {
         let session = self.client_hash(client_id).and_then(|it| self.session(it));
-        session.is_some_and(|session| self.is_store_expected(session.store))
+        session.is_some_and(|PersistentSession { store, .. }| {
+            let is_failing_over = self
+                .failing_over
+                .get(&store)
+                .is_some_and(|until| Instant::now() < *until);
+            is_failing_over || self.is_store_expected(store)
+        })
     }
 
-    /// Returns whether a session store will probably be served again within moments.
+    /// Returns whether a session store will probably be served again within moments, even without a takeover.
     pub fn is_store_expected(&self, store: StoreId) -> bool {
         let expected = self.expected.get(&store);
         expected.is_some_and(|expected| Instant::now() < expected.1)
@@ -170,13 +176,6 @@ impl SessionDirectory {
         }
     }
 
-    /// Expects a session store back whose owner has just been marked as down. A planned stop keeps its longer time.
-    fn expect_failover(&self, store: StoreId, incarnation: Incarnation) {
-        let until = Instant::now() + FAILOVER_BEGINS_WITHIN;
-        let mut expected = self.expected.entry(store).or_insert((incarnation, until));
-        expected.1 = expected.1.max(until);
-    }
-
     /// Updates the names of the cluster's members and the nodes that serve session stores.
     pub fn update_members(&self, state: &ClusterState) {
         for (store, record) in state.stores() {
@@ -186,6 +185,7 @@ impl SessionDirectory {
             match owner.filter(|it| it.status == MemberStatus::Ready && it.store == store) {
                 Some(owner) => {
                     self.owners.insert(store, owner.node.id);
+                    self.failing_over.remove(&store);
                     if let Some(mut expected) = self.expected.get_mut(&store) {
                         expected.1 = expected.1.min(Instant::now() + LINK_GRACE);
                     }
@@ -197,8 +197,9 @@ impl SessionDirectory {
                     });
                     if is_arriving {
                         self.expect_back(store, record.incarnation);
-                    } else if self.owners.contains_key(&store) {
-                        self.expect_failover(store, record.incarnation);
+                    } else if self.owners.contains_key(&store) && !record.followers.is_empty() {
+                        let until = Instant::now() + EXPECTED_BACK_WITHIN;
+                        self.failing_over.insert(store, until);
                     }
                     self.owners.remove(&store);
                 }
