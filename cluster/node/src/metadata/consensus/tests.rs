@@ -353,5 +353,6 @@ fn a_leader_without_the_committed_entries_of_a_node_is_detected() {
     );
     // A former leader may have had other entries that were never committed.
     assert_eq!(append(&mut node, 1, (1, 1), &[(1, 9)]), Ok(0));
-    assert_eq!(append(&mut node, 3, (2, 2), &[(2, 3), (3, 4)]), Ok(4));
+    assert_eq!(append(&mut node, 3, (2, 2), &[(2, 3)]), Ok(3));
+    assert_eq!(append(&mut node, 3, (3, 2), &[(3, 4)]), Ok(4));
 }
