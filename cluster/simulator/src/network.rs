@@ -173,6 +173,11 @@ impl Network {
         state.release_held_events();
     }
 
+    /// Holds back all bulk data that a machine sends before `until`. Its other traffic is not affected.
+    pub fn stall_bulk_data(&self, machine: MachineIndex, until: SimTime) {
+        self.state.lock().bulk_stalled_until.insert(machine, until);
+    }
+
     /// Breaks the link between two nodes. Frames in flight may be lost.
     pub fn break_link(&self, one: NodeId, other: NodeId) {
         self.state.lock().end_link(one, other, Duration::ZERO);

@@ -80,6 +80,16 @@ impl Cluster {
         self.log(|| format!("disk of machine {index} stuck: {is_slow}"));
     }
 
+    /// Stalls the streams with which a machine replicates its stores, as if the disks of all other nodes hung.
+    pub fn stall_replication(&mut self, index: MachineIndex, until: SimTime) {
+        let machine = &mut self.machines[index];
+        machine.stalled_until = machine.stalled_until.max(until);
+        machine.update_health(self.now);
+        self.network.stall_bulk_data(index, machine.stalled_until);
+        self.record_fault(index);
+        self.log(|| format!("replication from machine {index} stalled until {until:.3?}"));
+    }
+
     /// Leaves only `free_bytes` on the disk of a machine, or frees the disk if it is `None`.
     pub fn set_free_space(&mut self, index: MachineIndex, free_bytes: Option<u64>) {
         let machine = &mut self.machines[index];

@@ -6,7 +6,6 @@ use super::Cluster;
 use super::node::Phase;
 use crate::incidents::{GRACE_TIME, IncidentKind, MachineIndex, NodeIndex};
 use crate::process::Process;
-use crate::time::SimTime;
 
 impl Cluster {
     /// Returns whether no node has a fault or an outage, and no failover instance is starting.
@@ -56,7 +55,7 @@ impl Cluster {
         node.running().is_some_and(|process| !process.is_stopping())
             && !node.has_outage
             && !node.is_in(Phase::Starting)
-            && self.machines[node.machine].healthy_since != SimTime::MAX
+            && self.machines[node.machine].healthy_since <= self.now
             && others.all(|other| {
                 node.id() == other.id() || self.network.is_linked(node.id(), other.id())
             })

@@ -24,6 +24,8 @@ pub struct MachineState {
     pub(super) capacity: Option<u64>,
     /// Whether the disk is stuck, so that no changes of MQTT sessions are written.
     pub(super) is_slow: bool,
+    /// Time until which the machine's replication streams are stalled.
+    pub(super) stalled_until: SimTime,
     /// Since when the machine has had no fault and no process has started. `SimTime::MAX` while its disk is stuck or full.
     pub healthy_since: SimTime,
     pub(super) membership: Membership,
@@ -59,6 +61,7 @@ impl MachineState {
             suspended_since: None,
             capacity: None,
             is_slow: false,
+            stalled_until: SimTime::ZERO,
             healthy_since: SimTime::ZERO,
             membership: Membership::NotMember,
             predecessor: None,
@@ -72,7 +75,11 @@ impl MachineState {
     /// Records that a fault of the machine has begun or ended.
     pub(super) fn update_health(&mut self, now: SimTime) {
         let has_disk_fault = self.is_slow || self.capacity.is_some();
-        self.healthy_since = if has_disk_fault { SimTime::MAX } else { now };
+        self.healthy_since = if has_disk_fault {
+            SimTime::MAX
+        } else {
+            now.max(self.stalled_until)
+        };
     }
 
     pub(super) fn used_bytes(&self) -> u64 {

@@ -45,6 +45,8 @@ pub struct NetworkState {
     pub blocked: BTreeSet<(MachineIndex, MachineIndex)>,
     /// Machines whose processes are suspended, so that they neither send nor receive.
     pub paused: BTreeSet<MachineIndex>,
+    /// For each machine, the time before which none of the bulk data that it sends arrives.
+    pub bulk_stalled_until: BTreeMap<MachineIndex, SimTime>,
     /// Pairs of nodes with a link or an attempt to establish one. The lower ID comes first.
     pub linked: BTreeSet<Direction>,
     /// Scheduled events, ordered by time, then by the order in which they were scheduled.
@@ -154,6 +156,7 @@ impl NetworkState {
             directions: BTreeMap::new(),
             blocked: BTreeSet::new(),
             paused: BTreeSet::new(),
+            bulk_stalled_until: BTreeMap::new(),
             linked: BTreeSet::new(),
             events: BTreeMap::new(),
             events_scheduled: 0,
@@ -220,7 +223,9 @@ impl NetworkState {
         let transfer_time = Duration::from_secs(bulk_bytes.unwrap_or(0) as u64)
             / self.conditions.bulk_bytes_per_second;
         let delay = self.rng.delay(self.conditions.delay);
-        let earliest = self.now + delay;
+        let machine = bulk_bytes.and_then(|_| self.machines.get(&direction.0));
+        let stalled_until = machine.and_then(|it| self.bulk_stalled_until.get(it));
+        let earliest = self.now.max(stalled_until.copied().unwrap_or_default()) + delay;
         let (last, _) = self
             .direction_state(direction)
             .connections

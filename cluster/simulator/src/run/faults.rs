@@ -19,6 +19,8 @@ pub struct Faults {
     repairs: Vec<(SimTime, Repair)>,
     /// Faults that are aimed at a step in the move of a store, with their time and their machine.
     aimed: Vec<(SimTime, MachineIndex)>,
+    /// Machine that is destroyed shortly after its replication has resumed at this time.
+    lose_while_catching_up: Option<(SimTime, MachineIndex)>,
     /// Decides which links break after a confirmation, and at which steps faults are aimed.
     rng: Rng,
 }
@@ -28,7 +30,7 @@ enum Repair {
     Start(MachineIndex),
     /// Not a repair, but another fault: crashes a process shortly after its restart.
     Crash(MachineIndex),
-    /// Not a repair, but another fault: destroys a machine while one of its followers is suspended.
+    /// Not a repair, but another fault: destroys a machine whose replicas may be outdated.
     Lose(MachineIndex),
     /// A machine with empty disks takes the place of a lost one.
     Provide(MachineIndex),
@@ -47,13 +49,14 @@ impl Faults {
             may_overlap,
             repairs: Vec::new(),
             aimed: Vec::new(),
+            lose_while_catching_up: None,
             rng: Rng::new(seed ^ 2),
         }
     }
 
     /// Returns whether a fault has not been repaired yet.
     pub fn are_active(&self) -> bool {
-        !self.repairs.is_empty()
+        !self.repairs.is_empty() || self.lose_while_catching_up.is_some()
     }
 
     /// Returns whether a fault may be injected now.
@@ -64,7 +67,7 @@ impl Faults {
     /// Injects a random fault.
     pub fn inject(&mut self, world: &mut World) {
         let (node, other) = (world.random_machine(), world.random_machine());
-        match world.rng.below(16) {
+        match world.rng.below(17) {
             0 | 1 => self.crash(world, node),
             2 => {
                 world.checker.counts.add("disk failures");
@@ -120,7 +123,8 @@ impl Faults {
                 self.schedule_repair(world, Repair::FreeDiskSpace(node));
             }
             12 => self.lose_machine(world, node),
-            13 | 14 => self.pause_follower(world, node),
+            13 => self.pause_follower(world, node),
+            14 | 15 => self.stall_replication(world, node),
             _ => {
                 world.checker.counts.add("broken links");
                 world
@@ -179,6 +183,10 @@ impl Faults {
                 self.aimed
                     .push((now + self.rng.delay(delay), self.rng.pick(&machines)));
             }
+        }
+        let is_due = |(at, _): &mut (SimTime, _)| *at <= now && self.rng.one_in(16);
+        if let Some((_, machine)) = self.lose_while_catching_up.take_if(is_due) {
+            self.lose_machine(world, machine);
         }
         while let Some(due) = self.aimed.iter().position(|(at, _)| *at <= now) {
             let (_, machine) = self.aimed.swap_remove(due);
@@ -263,6 +271,21 @@ impl Faults {
         }
     }
 
+    /// Keeps the stores on a machine without a current replica for a while. Often destroys the machine meanwhile, or just
+    /// when the replicas catch up.
+    fn stall_replication(&mut self, world: &mut World, owner: MachineIndex) {
+        world.checker.counts.add("stalled replications");
+        let until = world.cluster.now + Duration::from_millis(1_500 + world.rng.below(8_000));
+        world.cluster.stall_replication(owner, until);
+        match world.rng.below(3) {
+            0 => self
+                .repairs
+                .push((until - Duration::from_millis(500), Repair::Lose(owner))),
+            1 => self.lose_while_catching_up = Some((until, owner)),
+            _ => {}
+        }
+    }
+
     fn schedule_repair(&mut self, world: &mut World, repair: Repair) {
         let millis = world.rng.pick(if self.may_overlap {
             &[10, 500, 3_000, 8_000, 20_000]
@@ -286,6 +309,7 @@ impl Faults {
     pub fn end(&mut self, world: &mut World) {
         self.are_enabled = false;
         self.aimed.clear();
+        self.lose_while_catching_up = None;
         let all = std::mem::take(&mut self.repairs);
         all.into_iter()
             .for_each(|(_, repair)| self.repair(world, repair));
