@@ -5,6 +5,7 @@
 //! `Tokens`.
 
 mod membership;
+mod moves;
 mod replicas;
 mod stores;
 mod transition;
@@ -178,6 +179,16 @@ impl Transition<'_> {
             } => self.set_route(from, store, filter, interest),
             Command::BeginSession { client, store } => self.begin_session(from, client, store),
             Command::EndSession { client, generation } => self.end_session(client, generation),
+            Command::SetCopies {
+                store,
+                clients,
+                are_present,
+            } => self.set_copies(from, store, &clients, are_present),
+            Command::MoveSessions {
+                store,
+                clients,
+                began_at,
+            } => self.move_sessions(from, store, &clients, began_at),
             Command::EditAccess { version, entries } => state.access.edit(version, entries),
             Command::ImportAccess {
                 version,

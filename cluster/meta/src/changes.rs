@@ -95,7 +95,7 @@ pub enum Change {
         /// Topic filters that the ended persistent sessions subscribed to.
         routes: Routes,
     },
-    /// A persistent session was created.
+    /// A persistent session was created. A move is reported as the end of one session and the beginning of another.
     SessionBegan {
         /// Hash of the client ID.
         client: ClientHash,

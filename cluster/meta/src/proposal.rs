@@ -235,6 +235,28 @@ pub enum Command {
         /// Generation of the session, which distinguishes it from other sessions of the client.
         generation: Generation,
     },
+    /// Records whether a store that the proposer owns may contain copies of sessions that belong to another store. If
+    /// the owner fails, the copies count as [ended](crate::ClusterState::ended_sessions).
+    SetCopies {
+        /// ID of the session store.
+        store: StoreId,
+        /// Hashes of the client IDs.
+        clients: Vec<ClientHash>,
+        /// Whether the copies are about to be created. Otherwise, their deletion is durable.
+        are_present: bool,
+    },
+    /// Assigns persistent sessions to a store that the proposer owns, and gives them a new generation. The store that
+    /// had a session keeps a [copy](Command::SetCopies) of it. A store cancels a move by assigning its own sessions to
+    /// itself.
+    MoveSessions {
+        /// ID of the session store that has the sessions from now on.
+        store: StoreId,
+        /// Hashes of the client IDs.
+        clients: Vec<ClientHash>,
+        /// Log index at which the move began. Sessions with a later generation are skipped. The command is refused if
+        /// any store has a later incarnation.
+        began_at: u64,
+    },
     /// Changes the managed users and access rules, and increments their version. Of two commands with the same version,
     /// the second one is refused with [`Refusal::AccessChanged`](crate::Refusal).
     EditAccess {

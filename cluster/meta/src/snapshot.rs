@@ -72,6 +72,11 @@ enum Item {
         store: StoreId,
         client: ClientHash,
     },
+    /// Copy of a session in a store that doesn't own the session.
+    Copy {
+        store: StoreId,
+        client: ClientHash,
+    },
     /// Duration of the leases that a member has announced.
     Lease {
         node: NodeId,
@@ -106,6 +111,7 @@ wire_enum! {
         41 Access { version importer } since 3
         42 AccessEntry { key value } since 3
         43 Replicas { store followers outdated placement } since 4
+        50 Copy { store client } since 4
         55 Lease { node lease_ms } since 4
     }
     MemberStatus { 0 Down {} 1 Starting {} 2 Ready {} }
@@ -152,6 +158,7 @@ impl ClusterState {
         let leases = self.members.leases_ms.iter();
         let stores = self.stores();
         let ended = self.sessions.ended.iter().map(|(key, ())| *key);
+        let copies = self.sessions.copies.iter().map(|(key, ())| *key);
         let end = head.as_ref().map(|_| Item::End);
         head.into_iter()
             .chain(self.has_explicit_voters.then_some(Item::ExplicitVoters))
@@ -169,6 +176,7 @@ impl ClusterState {
                     .map(|(client, session)| Item::Session { client, session }),
             )
             .chain(ended.map(|(store, client)| Item::Ended { store, client }))
+            .chain(copies.map(|(store, client)| Item::Copy { store, client }))
             .chain(self.access.items())
             .chain(end)
     }
@@ -344,6 +352,9 @@ impl SnapshotDecoder {
             }
             Item::Ended { store, client } => {
                 state.sessions.ended.insert((store, client), ());
+            }
+            Item::Copy { store, client } => {
+                state.sessions.copies.insert((store, client), ());
             }
             Item::Lease { node, lease_ms } => {
                 state.members.leases_ms.insert(node, lease_ms);

@@ -172,11 +172,11 @@ impl Transition<'_> {
         let before = std::mem::replace(&mut member.status, MemberStatus::Down);
         let epoch = member.epoch;
         self.made.push(Change::Down { node, epoch });
+        let is_owned = |store: &StoreId| stores.by_id.get(store).is_some_and(|it| it.owner == node);
         if before == MemberStatus::Ready {
-            let is_owned =
-                |store: &StoreId| stores.by_id.get(store).is_some_and(|it| it.owner == node);
             sessions.ended.retain(|(store, _), ()| !is_owned(store));
         }
+        sessions.end_copies(is_owned);
         for (id, store) in &mut stores.by_id {
             if store.owner == node {
                 self.made.extend(Change::end_of_service(*id, store));

@@ -180,7 +180,7 @@ impl Transition<'_> {
     }
 
     /// Returns whether the owner of a session store accepts clients.
-    fn is_served(&self, store: StoreId) -> bool {
+    pub fn is_served(&self, store: StoreId) -> bool {
         let owner = self.state.store(store).map(|store| store.owner);
         let owner = owner.and_then(|owner| self.state.member(owner).ok());
         debug_assert!(owner.is_some(), "a session has no store with an owner");

@@ -21,6 +21,9 @@ pub(crate) struct Sessions {
     /// still contain them. Listed until an owner of the store has accepted clients and goes down again, or until the
     /// client gets a new session in the store.
     pub ended: Table<(StoreId, ClientHash), ()>,
+    /// Copies that a move has left, or is about to create, in a store that doesn't have the client's session. Listed
+    /// until the store has deleted them. If its owner goes down before, they are added to `ended`.
+    pub copies: Table<(StoreId, ClientHash), ()>,
 }
 
 impl Sessions {
@@ -30,9 +33,27 @@ impl Sessions {
         {
             return Err(Refusal::SessionExists { store, generation });
         }
-        self.ended.remove(&(session.store, client));
-        self.by_client.insert(client, session);
+        self.assign(client, session);
         Ok(())
+    }
+
+    /// Sets the persistent session of a client.
+    pub fn assign(&mut self, client: ClientHash, session: PersistentSession) {
+        self.ended.remove(&(session.store, client));
+        self.copies.remove(&(session.store, client));
+        self.by_client.insert(client, session);
+    }
+
+    /// Marks the copies in some stores as ended, because the process that would have deleted them is gone.
+    pub fn end_copies(&mut self, is_affected: impl Fn(&StoreId) -> bool) {
+        for (key, ()) in self
+            .copies
+            .iter()
+            .filter(|((store, _), ())| is_affected(store))
+        {
+            self.ended.insert(*key, ());
+        }
+        self.copies.retain(|(store, _), ()| !is_affected(store));
     }
 
     /// Ends a session and returns its store.
@@ -51,5 +72,6 @@ impl Sessions {
     pub fn remove_stores(&mut self, exists: impl Fn(&StoreId) -> bool) {
         self.by_client.retain(|_, session| exists(&session.store));
         self.ended.retain(|(store, _), ()| exists(store));
+        self.copies.retain(|(store, _), ()| exists(store));
     }
 }

@@ -133,6 +133,10 @@ pub fn commands() -> impl Strategy<Value = Command> {
             .prop_map(|(client, store)| Command::BeginSession { client, store }),
         4 => (clients(), numbers().prop_map(Generation))
             .prop_map(|(client, generation)| Command::EndSession { client, generation }),
+        2 => (clients(), stores(), any::<bool>())
+            .prop_map(|(client, store, are_present)| Command::SetCopies { store, clients: vec![client], are_present }),
+        3 => (clients(), stores(), numbers())
+            .prop_map(|(client, store, began_at)| Command::MoveSessions { store, clients: vec![client], began_at }),
         2 => (descriptions(), tokens(), times(), nodes()).prop_map(
             |(node, token, now, replaced)| Command::Replace {
                 node,

@@ -174,6 +174,22 @@ fn commands() -> Vec<(Command, &'static str)> {
         ),
         (Command::Lease { lease_ms: 5_000 }, "23 88 27"),
         (
+            Command::SetCopies {
+                store,
+                clients: vec![client],
+                are_present: true,
+            },
+            "1e 02 01 c1x16 01",
+        ),
+        (
+            Command::MoveSessions {
+                store,
+                clients: vec![client],
+                began_at: 300,
+            },
+            "1f 02 01 c1x16 ac 02",
+        ),
+        (
             Command::StartFailover {
                 node: crate::arbitrary::node(2),
                 store,
@@ -340,9 +356,9 @@ fn snapshots_of_a_failover_have_the_bytes_of_version_1() {
     let mut restore = SnapshotDecoder::default();
     restore.add(&written).expect("version 1");
     assert_eq!(restore.finish(), Ok(state));
-    // Together with the snapshots in `snapshots_have_the_bytes_of_version_1`, `voters.rs`, `access.rs`, `leases.rs`
-    // and `rules/replicas.rs`, this one contains all kinds of items.
-    expect_numbers((1..=10).chain(40..=43).chain([55]).collect(), |kind| {
+    // Together with the snapshots in `snapshots_have_the_bytes_of_version_1`, `voters.rs`, `access.rs`, `leases.rs`,
+    // `rules/moves.rs` and `rules/replicas.rs`, this one contains all kinds of items.
+    expect_numbers((1..=10).chain(40..=43).chain([50, 55]).collect(), |kind| {
         SnapshotDecoder::default().add(&[1, 0, kind])
     });
 }

@@ -1,5 +1,6 @@
 //! Tests of the rules for each command.
 
+mod moves;
 mod replicas;
 mod stores;
 
