@@ -24,7 +24,7 @@
 //! | Module | Purpose |
 //! |---|---|
 //! | `listing` | Counts and sorted pages of sessions and subscriptions |
-//! | `lifecycle` | Start, handover, expiry and end of sessions |
+//! | `lifecycle` | Start, handover, expiry and end of sessions, and their moves between nodes |
 //! | `publish` | Plan for each message, and its execution |
 //! | `router` | [`Router`], which combines the components below |
 //! | `acceptance` | Time, ID and publisher that each new message gets |
@@ -60,7 +60,9 @@ mod unconfirmed_wills;
 mod will_access;
 
 pub use availability::{NODE_ISOLATED, ServiceState};
+pub use lifecycle::arrival::ArrivingSession;
 pub use lifecycle::attach::Attached;
+pub use lifecycle::departure::{DepartingSession, MovedEntry};
 pub use lifecycle::detach::DetachRequest;
 pub use lifecycle::revocation::{revoke, revoke_if};
 pub use listing::Listing;

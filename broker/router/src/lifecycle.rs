@@ -1,6 +1,8 @@
 //! Ownership of sessions by connections: attached, detached, expired and ended.
 
+pub mod arrival;
 pub mod attach;
+pub mod departure;
 pub mod detach;
 pub mod ending;
 pub mod revocation;

@@ -106,7 +106,7 @@ impl RestoredSession {
 }
 
 /// Returns the number of the session's shared subscription that matches the topic of a delivery.
-fn find_group(
+pub(crate) fn find_group(
     subscriptions: &Subscriptions,
     filters: &[(SubscriptionBuf, SubscriptionState)],
     delivery: &Delivery,

@@ -149,6 +149,24 @@ impl Router {
         cluster.is_some_and(|cluster| cluster.wake_on_barrier(barrier, waker))
     }
 
+    /// Waits until every message that a worker has begun to publish is in its queues, or was passed to the cluster.
+    pub async fn wait_for_running_publishes(&self) {
+        let workers = 0..self.settings.workers;
+        let before: Vec<_> = workers.clone().map(|it| self.queues.polls(it)).collect();
+        workers.clone().for_each(|it| self.queues.wake(it));
+        tokio::task::yield_now().await;
+        // A worker polls its mailboxes between two messages.
+        let is_behind = || {
+            workers
+                .clone()
+                .zip(&before)
+                .any(|(it, polls)| self.queues.polls(it) == *polls)
+        };
+        while is_behind() || self.large_fan_outs.len() > 0 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    }
+
     /// Returns the configuration of the router.
     pub fn settings(&self) -> &Settings {
         &self.settings

@@ -1,11 +1,14 @@
 //! Access to the store's log of changes, for all components of the router.
 
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
+use std::time::Duration;
 
-use dunlin_journal::Change;
+use dunlin_journal::{Change, QueueEntry};
+use dunlin_session::SessionId;
 
 use crate::ports::{Commit, Durability, Store, Urgency};
 
@@ -44,6 +47,17 @@ impl StoreLog {
             self.record(&[change], Urgency::Now)
         } else {
             Commit::default()
+        }
+    }
+
+    /// Changes the stored queue of a session, as soon as the store has all its entries.
+    pub async fn rewrite(
+        &self,
+        session: SessionId,
+        mut change: impl FnMut(&mut VecDeque<QueueEntry>),
+    ) {
+        while !self.rewrite_queue(session, &mut change) {
+            tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }
 

@@ -71,6 +71,19 @@ impl Outbound {
         self.sent = 0;
     }
 
+    /// Counts the inflight messages as sent, like [`Outbound::resume`], because another server has sent them on this
+    /// connection.
+    pub(crate) fn mark_sent(&mut self) {
+        let count = u16::try_from(self.inflight.messages.len()).unwrap_or(u16::MAX);
+        self.sent = count.min(self.window);
+    }
+
+    /// Returns the packet IDs in use with their messages, as [`Outbound::restore`] takes them.
+    pub fn unfinished(&self) -> impl Iterator<Item = (PacketId, Option<Delivery>)> {
+        let entries = self.inflight.messages.iter();
+        entries.map(|entry| (entry.packet_id(), entry.delivery.clone()))
+    }
+
     /// Returns the number of QoS 1 and 2 messages that may be sent now. 0 while messages of an earlier connection wait
     /// for retransmission, or while too many bytes are in flight.
     pub fn send_quota(&self) -> usize {
@@ -171,8 +184,7 @@ impl Outbound {
     /// Retransmits packets that an earlier connection has left unacknowledged: as many messages as the window permits,
     /// and all PUBREL packets. Call it once per connection.
     pub fn resume(&mut self, mut context: SendContext<'_>, out: &mut Vec<u8>) {
-        let count = u16::try_from(self.inflight.messages.len()).unwrap_or(u16::MAX);
-        self.sent = count.min(self.window);
+        self.mark_sent();
         for (at, entry) in self.inflight.messages.iter().enumerate() {
             if at < usize::from(self.sent) || entry.delivery.is_none() {
                 retransmit(entry, &mut context, out);

@@ -1,5 +1,6 @@
 //! Server side of an established connection.
 
+mod continuation;
 pub(crate) mod receive;
 mod refuse;
 

@@ -1,15 +1,20 @@
 //! The disk store, which writes changes to sessions and messages to a log.
 
+use std::borrow::Cow;
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::Waker;
 
-use dunlin_journal::{Change, EncodedDeliveries, FormatVersion, QueuedDelivery, StoreState};
+use dunlin_journal::{
+    Change, EncodedDeliveries, FormatVersion, QueueEntry, QueuedDelivery, SessionRecord, StoreState,
+};
 use dunlin_log::{
     CommitError, CommitStage, Disk, Log, LogStats, OpenError, Options, Position, RecoveryProgress,
     RecoveryReport,
 };
 use dunlin_metrics::HistogramSnapshot;
 use dunlin_router::ports::{Commit, Durability, Store, StoreError, Urgency};
+use dunlin_session::SessionId;
 use dunlin_time::ClockReading;
 use parking_lot::Mutex;
 
@@ -227,12 +232,11 @@ impl DiskStore {
     /// there are very many.
     fn append(
         &self,
+        Journal { state, scratch, .. }: &mut Journal,
         changes: &[Change<'_>],
         large: Option<&EncodedDeliveries>,
         urgency: Urgency,
     ) -> Commit {
-        let mut guard = self.journal.lock();
-        let Journal { state, scratch, .. } = &mut *guard;
         scratch.clear();
         let changes = state.assign_message_ids(changes);
         for (index, change) in changes.iter().enumerate() {
@@ -272,7 +276,7 @@ impl Store for DiskStore {
     }
 
     fn record(&self, changes: &[Change<'_>], urgency: Urgency) -> Commit {
-        self.append(changes, None, urgency)
+        self.append(&mut self.journal.lock(), changes, None, urgency)
     }
 
     fn record_large(
@@ -281,11 +285,41 @@ impl Store for DiskStore {
         queued: &EncodedDeliveries,
         urgency: Urgency,
     ) -> Commit {
-        self.append(changes, Some(queued), urgency)
+        self.append(&mut self.journal.lock(), changes, Some(queued), urgency)
     }
 
     fn apply_queued(&self, queued: &[QueuedDelivery], is_last: bool) {
         self.journal.lock().state.apply_queued(queued, is_last);
+    }
+
+    fn session(&self, session: SessionId) -> Option<SessionRecord> {
+        let journal = self.journal.lock();
+        let stored = journal.state.sessions.get(&session)?;
+        let will = stored.will.as_deref().cloned();
+        let mut record = SessionRecord::new(stored.client_id.clone(), stored.expiry, will);
+        record.identity.clone_from(&stored.identity);
+        record.disconnected_at = stored.disconnected_at;
+        record.subscriptions.clone_from(&stored.subscriptions);
+        record.received.clone_from(&stored.received);
+        Some(record)
+    }
+
+    fn rewrite_queue(
+        &self,
+        session: SessionId,
+        change: &mut dyn FnMut(&mut VecDeque<QueueEntry>),
+    ) -> bool {
+        let mut journal = self.journal.lock();
+        if journal.state.is_behind_log() {
+            return false;
+        }
+        if let Some(mut record) = journal.state.sessions.get(&session).cloned() {
+            change(&mut record.queue);
+            let record = Cow::Owned(record);
+            let snapshot = [Change::SessionSnapshot { session, record }];
+            self.append(&mut journal, &snapshot, None, Urgency::Later);
+        }
+        true
     }
 
     fn commit_now(&self) {

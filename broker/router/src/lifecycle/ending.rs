@@ -131,12 +131,25 @@ impl Dispatch {
         if let Some((_, will)) = &will {
             self.publish_delayed_will(will, session);
         }
-        self.end_session(session, state);
+        self.end_session(session, state, false);
+    }
+
+    /// Ends a session whose client has the same session on another node, without its will. The other session has the
+    /// queued messages too, except those of shared subscriptions.
+    pub(super) fn end_copy(&mut self, session: &Arc<Session>) {
+        let router = self.router().clone();
+        router.sessions.directory.set_connected(session, false);
+        let mut shard = router.sessions.directory.lock(&session.client_id);
+        shard.remove();
+        // Connections that wait for the session are refused.
+        while session.next_takeover().is_some() {}
+        drop(shard);
+        self.end_session(session, SessionState::default(), true);
     }
 
     /// Ends a session and removes its subscriptions. Other members of its shared subscriptions are offered the messages
     /// that are still queued, and the unacknowledged ones with QoS 1.
-    fn end_session(&mut self, session: &Arc<Session>, mut state: SessionState) {
+    fn end_session(&mut self, session: &Arc<Session>, mut state: SessionState, is_copy: bool) {
         let router = self.router().clone();
         router.sessions.memory.set_will(session, None);
         // Leftovers keep their memory a little longer.
@@ -151,6 +164,9 @@ impl Dispatch {
         let unacknowledged = state.outbound.take_shared();
         let ended = session.is_stored().then_some(session.id);
         let mut queue = session.end();
+        if is_copy {
+            queue.retain(|delivery| delivery.group.is_some());
+        }
         if may_defer && queue.len() > MAX_FREED_AT_ONCE {
             self.discard_later(&mut queue);
         }

@@ -1,8 +1,12 @@
 //! Interface to durable storage.
 
+use std::collections::VecDeque;
 use std::task::Waker;
 
-use dunlin_journal::{Change, EncodedDeliveries, FormatVersion, QueuedDelivery};
+use dunlin_journal::{
+    Change, EncodedDeliveries, FormatVersion, QueueEntry, QueuedDelivery, SessionRecord,
+};
+use dunlin_session::SessionId;
 
 /// Durable storage of sessions and messages, on disk or replicated to another node.
 ///
@@ -48,6 +52,21 @@ pub trait Store: Send + Sync + 'static {
 
     /// Adds some entries of the last large record to the store's view of the queues.
     fn apply_queued(&self, _queued: &[QueuedDelivery], _is_last: bool) {}
+
+    /// Returns the stored state of a session, without its queue. The default is for stores that don't keep sessions.
+    fn session(&self, _session: SessionId) -> Option<SessionRecord> {
+        None
+    }
+
+    /// Changes the stored queue of a session and records the result. No other change comes in between. Returns `false`,
+    /// and doesn't call `change`, while a [large record](Store::record_large) is incomplete.
+    fn rewrite_queue(
+        &self,
+        _session: SessionId,
+        _change: &mut dyn FnMut(&mut VecDeque<QueueEntry>),
+    ) -> bool {
+        true
+    }
 
     /// Commits all recorded changes as soon as possible, as if they had [`Urgency::Now`].
     fn commit_now(&self) {}

@@ -3,13 +3,18 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use dunlin_codec::Qos;
 use dunlin_journal::{Change, EntryKey, RetainedChange};
 use dunlin_metrics::Counter;
 use dunlin_session::{Delivery, Message, SessionId};
+use dunlin_topic::TopicName;
 
 use super::fan_out::FanOut;
 use super::member_choice::{Choice, MemberChoice};
-use crate::ports::{Commit, ReadDecision, ReadRequest, RemoteMembers, ShareOutcome, Urgency};
+use crate::ports::{
+    Commit, LocalMembers, PlanRequest, ReadDecision, ReadRequest, RemoteMembers, ShareOutcome,
+    Urgency,
+};
 use crate::publication::{Origin, Published};
 use crate::queues::dropped;
 use crate::router::Router;
@@ -263,13 +268,21 @@ impl FanOut {
             let known = router.subscriptions.groups.get(number);
             known.or_else(|| find_left().cloned())
         };
-        for Delivery { group, message, .. } in deliveries {
+        for Delivery {
+            group,
+            message,
+            stored,
+            ..
+        } in deliveries
+        {
             let mut published = Published::default();
             if let Some(group) = group.and_then(find)
                 && self.queue_to_group(router, &group, &message, is_from_node, &mut published)
                     != GroupOutcome::Done
             {
-                self.for_remote_members.push((group, message));
+                if !stored || !self.queue_for_remote_member(router, &group, &message) {
+                    self.for_remote_members.push((group, message));
+                }
                 continue;
             }
             dropped += u64::from(published.matched == published.full);
@@ -277,6 +290,43 @@ impl FanOut {
         self.outbox
             .counters
             .add(Counter::DroppedSessionEnded, dropped);
+    }
+
+    /// Puts a message into the queue for another node with members of a shared subscription, so that one record can move
+    /// it there from its previous session. Returns `false` if there is no such queue.
+    fn queue_for_remote_member(
+        &mut self,
+        router: &Router,
+        group: &Group,
+        message: &Message,
+    ) -> bool {
+        let topic = TopicName::new_bounded(message.topic(), usize::MAX);
+        let (Some(forwarder), Ok(topic)) = (&mut self.forwarder, topic) else {
+            return false;
+        };
+        let plan = forwarder.plan(PlanRequest {
+            topic,
+            message: &message.parts(),
+            is_recorded: true,
+            group: Some(group.identifier()),
+            local_members: &|_| LocalMembers::None,
+            is_preview: false,
+        });
+        let Some(queue) = plan
+            .queued()
+            .next()
+            .filter(|_| message.qos() != Qos::AtMostOnce)
+        else {
+            return false;
+        };
+        self.queue_for_nodes(
+            router,
+            message,
+            [queue].into_iter(),
+            true,
+            &mut Published::default(),
+        );
+        true
     }
 
     /// Records in the store that deliveries from shared subscriptions have moved to other sessions. `removal` is the

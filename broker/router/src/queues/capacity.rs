@@ -206,7 +206,7 @@ impl Capacity {
             return false;
         };
         let time = &mut PluginTime::none(self.clock);
-        let denied = session.take_denied(|delivery| {
+        let denied = session.take_matching(|delivery| {
             delivery.group.is_none()
                 && permissions.check(access::request(delivery), time) == ReadDecision::Denied
         });

@@ -123,6 +123,24 @@ impl SessionTable {
         }
     }
 
+    /// Takes an offline session from the directory's timers. Connections wait for it until it is released.
+    pub fn hold(&self, client_id: &str) -> Option<(Arc<Session>, Box<DetachedSession>)> {
+        let mut shard = self.directory.lock(client_id);
+        let entry = shard.entry()?;
+        match std::mem::replace(&mut entry.owner, SessionOwner::Connection) {
+            SessionOwner::Connection => None,
+            SessionOwner::Detached(mut detached) => {
+                self.directory.unschedule(&mut detached);
+                Some((entry.session.clone(), detached))
+            }
+        }
+    }
+
+    /// Returns whether the limits allow another session, whose client ID, topic filters and will need `bytes`.
+    pub fn has_room(&self, bytes: usize) -> bool {
+        self.directory.len() < self.maximum_sessions && self.memory.has_room(bytes)
+    }
+
     fn create(
         &self,
         shard: &mut Shard<'_>,

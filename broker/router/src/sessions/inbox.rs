@@ -61,6 +61,9 @@ pub(super) struct ColdState {
     pub(super) refused_qos_0: Option<u32>,
     /// Number of queued messages that share their entry with an earlier message of their burst.
     in_bursts: usize,
+    /// Whether the client is still connected to the session's original on another node. The queue then behaves like that
+    /// of a connected client.
+    pub(super) is_awaiting_client: bool,
     /// Recent messages of the current connection.
     pub(super) traffic: TrafficMeter,
 }
@@ -198,6 +201,7 @@ impl Inbox {
             state.control.is_empty()
                 && state.congestion.is_none()
                 && state.in_bursts == 0
+                && !state.is_awaiting_client
                 && state.refused_qos_0.is_none()
                 && state.traffic.is_empty()
         });

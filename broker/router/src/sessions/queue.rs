@@ -174,6 +174,9 @@ impl Session {
     pub(crate) fn set_connected(&self, attached: bool) {
         let mut inbox = self.inbox.lock();
         inbox.is_connected = attached;
+        if let Some(cold_state) = &mut inbox.cold_state {
+            cold_state.is_awaiting_client = false;
+        }
         access::set_connected(self, attached);
         if !attached {
             inbox.waker = None;

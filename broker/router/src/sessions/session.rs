@@ -171,7 +171,26 @@ impl Session {
 
     /// Returns whether a client is connected to the session.
     pub fn is_connected(&self) -> bool {
-        self.inbox.lock().is_connected
+        let inbox = self.inbox.lock();
+        inbox.is_connected
+            && !inbox
+                .cold_state
+                .as_ref()
+                .is_some_and(|it| it.is_awaiting_client)
+    }
+
+    /// Makes the queue accept QoS 0 messages and slow down publishers like that of a connected client, although the
+    /// session doesn't count as connected. Ends with [`Session::set_connected`].
+    pub(crate) fn await_client(&self) {
+        self.set_connected(true);
+        self.inbox.lock().cold_state().is_awaiting_client = true;
+    }
+
+    /// Returns a copy of the queue, with one delivery for each message.
+    pub(crate) fn queued(&self) -> Vec<Delivery> {
+        let mut inbox = self.inbox.lock();
+        inbox.split_bursts();
+        inbox.queue.iter().cloned().collect()
     }
 
     /// Adds messages to the rates of the connected client. Locks the queue, so call it once for a batch of messages.

@@ -32,12 +32,12 @@ impl Session {
         self.remove_matching(self.inbox.lock(), |delivery| !delivery.stored)
     }
 
-    /// Removes the messages that the client may no longer read, and returns them.
-    pub(crate) fn take_denied(
+    /// Removes some messages, such as those that the client may no longer read, and returns them.
+    pub(crate) fn take_matching(
         &self,
-        is_denied: impl FnMut(&Delivery) -> bool,
+        is_taken: impl FnMut(&Delivery) -> bool,
     ) -> VecDeque<Delivery> {
-        self.remove_matching(self.inbox.lock(), is_denied)
+        self.remove_matching(self.inbox.lock(), is_taken)
     }
 
     /// Removes the oldest messages that were published with QoS 0, and therefore not acknowledged: at least `bytes`, and

@@ -293,6 +293,19 @@ impl Groups {
         }
     }
 
+    /// Brings back a shared subscription whose last member has left, unless it was created again. Queued deliveries refer
+    /// to its number. Calls `on_first` like [`Groups::join`], which must follow.
+    pub fn reopen(&self, group: &Arc<Group>, on_first: impl FnOnce()) {
+        let mut groups = self.groups.lock();
+        if !groups.by_subscription.contains_key(group.subscription()) {
+            groups
+                .by_subscription
+                .insert(group.subscription().into(), group.clone());
+            groups.by_number.insert(group.number, group.clone());
+            on_first();
+        }
+    }
+
     /// Returns the shared subscription with a number that was stored in a delivery, or `None` if its last member has
     /// left.
     pub fn get(&self, number: NonZeroU32) -> Option<Arc<Group>> {

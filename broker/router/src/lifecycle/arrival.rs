@@ -1,0 +1,333 @@
+//! Copy of a persistent session that moves here from another node.
+//!
+//! The copy subscribes before the queue of the original arrives, so both queues overlap. Their merge removes the
+//! messages that are in both.
+
+use std::borrow::Cow;
+use std::collections::{HashSet, VecDeque};
+use std::sync::Arc;
+
+use dunlin_journal::{
+    Change, ClientIdentity, DeliveryState, QueueEntry, QueuedDelivery, RetainedChange,
+    SessionRecord, SubscriptionState,
+};
+use dunlin_metrics::Counter;
+use dunlin_session::{Delivery, MessageId, Outbound, Provenance, SessionState};
+use dunlin_topic::SubscriptionBuf;
+
+use super::departure::MovedEntry;
+use super::detach::DetachRequest;
+use crate::ports::{LocalInterest, Urgency};
+use crate::publish::dispatch::Dispatch;
+use crate::restore::{RestoredSession, find_group};
+use crate::router::Router;
+use crate::sessions::detached::DetachedSession;
+use crate::sessions::memory_limit::{filter_bytes, will_bytes};
+use crate::sessions::session::Session;
+
+/// Stored session that collects messages, but that no client can use yet. Must end with [`open`](Self::open) or
+/// [`discard`](Self::discard).
+pub struct ArrivingSession {
+    router: Arc<Router>,
+    session: Arc<Session>,
+    record: SessionRecord,
+    filters: Vec<(SubscriptionBuf, SubscriptionState)>,
+    /// Queue of the original. It is in the store, but enters the session's queue only after the move is decided.
+    imported: Vec<MovedEntry>,
+    inflight: Outbound,
+}
+
+impl ArrivingSession {
+    /// Creates the copy and announces its subscriptions. Returns `None` if the client has a session on this node, or if a
+    /// limit is reached. No connection of the client may attach during this call.
+    pub fn new(record: SessionRecord, dispatch: &Dispatch) -> Option<Self> {
+        let router = dispatch.router().clone();
+        let parse =
+            |(filter, state): &(Box<str>, _)| Some((SubscriptionBuf::new(&**filter).ok()?, *state));
+        let filters: Vec<_> = record
+            .subscriptions
+            .iter()
+            .map(parse)
+            .collect::<Option<_>>()?;
+        let bytes = filters
+            .iter()
+            .map(|(filter, _)| filter_bytes(filter))
+            .sum::<usize>();
+        let bytes = bytes + record.client_id.len() + will_bytes(record.will.as_deref());
+        if router.session(&record.client_id).is_some() || !router.sessions.has_room(bytes) {
+            return None;
+        }
+        let (id, now) = (router.sessions.next_session_id(), router.now());
+        let snapshot = Change::SessionSnapshot {
+            session: id,
+            record: Cow::Borrowed(&record),
+        };
+        router.store.record(&[snapshot], Urgency::Later);
+        // Without an expiry and a will, no timer can take the session before it is held.
+        let restored = RestoredSession {
+            id,
+            client_id: (*record.client_id).into(),
+            identity: record.identity.as_deref().and_then(ClientIdentity::decode),
+            disconnected_at: record.disconnected_at.unwrap_or(now.wall),
+            expiry: u32::MAX,
+            will: None,
+            subscriptions: filters.clone(),
+            queue: Vec::new(),
+            state: SessionState::default(),
+        };
+        router.restore(restored, now, dispatch.counters());
+        dispatch.counters().add(Counter::SessionsCreated, 1);
+        let (session, _) = router.sessions.hold(&record.client_id)?;
+        router
+            .sessions
+            .memory
+            .set_will(&session, record.will.as_deref());
+        if record.disconnected_at.is_none() {
+            session.await_client();
+        }
+        for (filter, state) in &filters {
+            router.subscriptions.sorted.insert(&session, filter);
+            if let Some(cluster) = router.cluster() {
+                let qos = state.flags.qos();
+                cluster.subscribed(
+                    filter,
+                    LocalInterest {
+                        qos,
+                        is_persistent: true,
+                        replaces: false,
+                    },
+                );
+            }
+        }
+        Some(ArrivingSession {
+            router,
+            session,
+            record,
+            filters,
+            imported: Vec::new(),
+            inflight: Outbound::default(),
+        })
+    }
+
+    /// Returns the session.
+    pub fn session(&self) -> &Arc<Session> {
+        &self.session
+    }
+
+    /// Returns whether the session is a member of a shared subscription.
+    pub fn has_shared_subscriptions(&self) -> bool {
+        let mut filters = self.filters.iter();
+        filters.any(|(filter, _)| filter.as_subscription().share.is_some())
+    }
+
+    /// Stores the next entries of the original's queue. Their messages must not be in the store yet.
+    pub fn import(&mut self, entries: Vec<MovedEntry>) {
+        let stored = entries
+            .iter()
+            .filter_map(MovedEntry::delivery)
+            .filter(|it| it.stored);
+        let changes = stored.map(|delivery| {
+            let mut queued = QueuedDelivery::new(self.session.id, delivery);
+            queued.entry.shared = false;
+            Change::Published {
+                message: Cow::Borrowed(&delivery.message),
+                retained: RetainedChange::Untouched,
+                queued: vec![queued].into(),
+            }
+        });
+        let changes: Vec<_> = changes.collect();
+        if !changes.is_empty() {
+            self.router.store.record(&changes, Urgency::Now);
+        }
+        self.imported.extend(entries);
+    }
+
+    /// Removes the collected messages that the original has too, and stores the imported ones in front of the rest. Call
+    /// it when no imported message can arrive again. After a commit, the copy can replace the original.
+    pub async fn merge(&self) {
+        self.router.queues.deliver_to(self.session.worker());
+        let imported = self.imported.iter().filter_map(MovedEntry::delivery);
+        let ids: HashSet<_> = imported.filter_map(identity_of).collect();
+        let is_imported =
+            |delivery: &Delivery| identity_of(delivery).is_some_and(|id| ids.contains(id));
+        let duplicates = self.session.take_matching(is_imported);
+        // If the copy is deleted after a crash, imported messages must not go to other members of shared subscriptions.
+        let front = self.imported.iter().filter_map(queue_entry);
+        let front = front.map(|entry| QueueEntry {
+            shared: false,
+            ..entry
+        });
+        self.store_front(front.collect(), self.stored_keys(&duplicates))
+            .await;
+    }
+
+    /// Puts the imported messages into the session's queue, after the move was decided.
+    pub async fn adopt_queue(&mut self) {
+        let subscriptions = &self.router.subscriptions;
+        for delivery in self
+            .imported
+            .iter_mut()
+            .filter_map(MovedEntry::delivery_mut)
+        {
+            if delivery.group.is_some() {
+                delivery.group =
+                    find_group(subscriptions, &self.filters, delivery).or(delivery.group);
+            }
+        }
+        self.router.queues.deliver_to(self.session.worker());
+        let collected = self
+            .session
+            .take_matching(|delivery| delivery.group.is_some());
+        let replaced = self.stored_keys(&collected);
+        let mut entries = std::mem::take(&mut self.imported);
+        if !collected.is_empty() {
+            entries.extend(collected.into_iter().map(MovedEntry::Pending));
+            sort_shared(&mut entries);
+        }
+        if entries
+            .iter()
+            .filter_map(MovedEntry::delivery)
+            .any(|it| it.group.is_some())
+        {
+            self.store_front(entries.iter().filter_map(queue_entry).collect(), replaced)
+                .await;
+        }
+        let (mut sent, mut pending) = (Vec::new(), Vec::new());
+        for entry in entries {
+            match entry {
+                MovedEntry::Sent(id, delivery) => sent.push((id, delivery)),
+                MovedEntry::Pending(delivery) => pending.push(delivery),
+            }
+        }
+        self.inflight = Outbound::restore(sent);
+        self.session.put_back(pending.into_iter());
+    }
+
+    /// Lets connections attach to the session. If its client was connected to the original, the session waits for this
+    /// connection: call [`lose_connection`](Self::lose_connection) if it doesn't attach.
+    pub fn open(&mut self, dispatch: &mut Dispatch) {
+        let (record, now) = (&mut self.record, self.router.now());
+        let state = SessionState {
+            outbound: std::mem::take(&mut self.inflight),
+            received: std::mem::take(&mut record.received),
+        };
+        let detached = match record.disconnected_at {
+            Some(at) => DetachedSession::new(
+                state,
+                record.expiry,
+                record.will.take().map(|it| *it),
+                at,
+                now,
+            ),
+            None => DetachedSession::new(state, u32::MAX, None, now.wall, now),
+        };
+        self.router
+            .release(&self.session, detached.into(), now, dispatch);
+        dispatch.flush();
+    }
+
+    /// Handles that the connection of the original has ended during the move, which makes the will due.
+    pub fn lose_connection(self, dispatch: &mut Dispatch) {
+        let router = &self.router;
+        let is_own = |it: &Arc<Session>| Arc::ptr_eq(it, &self.session);
+        if self.record.disconnected_at.is_none()
+            && router
+                .session(&self.session.client_id)
+                .is_some_and(|it| is_own(&it))
+            && let Some((session, detached)) = router.sessions.hold(&self.session.client_id)
+        {
+            let will = self.record.will.filter(|_| session.revocation().is_none());
+            let request = DetachRequest {
+                state: detached.state,
+                session_expiry: self.record.expiry,
+                will: will.map(|will| *will),
+            };
+            router.detach(&session, request, router.now(), dispatch);
+            drop(dispatch.take_pending_acks());
+            dispatch.flush();
+        }
+    }
+
+    /// Deletes the copy, because the original continues. Messages that it has collected for shared subscriptions go to
+    /// other members.
+    pub fn discard(self, dispatch: &mut Dispatch) {
+        dispatch.end_copy(&self.session);
+        dispatch.flush();
+    }
+
+    /// Returns the keys under which the imported messages and some collected ones are in the stored queue.
+    fn stored_keys(&self, collected: &VecDeque<Delivery>) -> HashSet<(MessageId, bool)> {
+        let imported = self
+            .imported
+            .iter()
+            .filter_map(MovedEntry::delivery)
+            .map(|it| (it, false));
+        let collected = collected.iter().map(|it| (it, it.group.is_some()));
+        let keys = imported.chain(collected);
+        keys.filter_map(|(it, is_shared)| Some((it.message.id()?, is_shared)))
+            .collect()
+    }
+
+    /// Makes the stored queue start with `front`, in place of the entries with the keys in `replaced`.
+    async fn store_front(&self, front: Vec<QueueEntry>, replaced: HashSet<(MessageId, bool)>) {
+        if front.is_empty() && replaced.is_empty() {
+            return;
+        }
+        let rewrite = self.router.store.rewrite(self.session.id, |queue| {
+            queue.retain(|it| {
+                it.message
+                    .is_some_and(|id| !replaced.contains(&(id, it.shared)))
+            });
+            front
+                .iter()
+                .rev()
+                .for_each(|entry| queue.push_front(entry.clone()));
+        });
+        rewrite.await;
+    }
+}
+
+/// Returns what identifies a message in both queues. Messages of shared subscriptions go to only one of them, and
+/// messages without a provenance stay on their node.
+fn identity_of(delivery: &Delivery) -> Option<&[u8]> {
+    let provenance = delivery.message.provenance();
+    (delivery.group.is_none() && !provenance.is_empty()).then_some(provenance)
+}
+
+/// Returns the stored form of an entry, or `None` for a message that is only in memory.
+fn queue_entry(entry: &MovedEntry) -> Option<QueueEntry> {
+    let stored = |delivery: &Delivery| delivery.stored.then(|| QueueEntry::from_delivery(delivery));
+    match entry {
+        MovedEntry::Pending(delivery) => stored(delivery),
+        MovedEntry::Sent(id, Some(delivery)) => Some(QueueEntry {
+            state: DeliveryState::Sent(*id),
+            ..stored(delivery)?
+        }),
+        MovedEntry::Sent(id, None) => Some(QueueEntry {
+            message: None,
+            identifiers: Default::default(),
+            state: DeliveryState::PubrecReceived(*id),
+            qos: dunlin_codec::Qos::ExactlyOnce,
+            retain: false,
+            shared: false,
+        }),
+    }
+}
+
+/// Sorts the unsent messages of shared subscriptions by the time at which they were accepted, because the original and
+/// the copy have taken turns. Other entries keep their places.
+fn sort_shared(entries: &mut [MovedEntry]) {
+    let shared = entries.iter_mut().filter_map(|entry| match entry {
+        MovedEntry::Pending(delivery) if delivery.group.is_some() => Some(delivery),
+        _ => None,
+    });
+    let places: Vec<_> = shared.collect();
+    let mut sorted: Vec<Delivery> = places.iter().map(|it| Delivery::clone(it)).collect();
+    sorted.sort_by_cached_key(|it| {
+        Provenance::decode(it.message.provenance()).map(|it| (it.accepted_ms, it.serial))
+    });
+    places
+        .into_iter()
+        .zip(sorted)
+        .for_each(|(place, delivery)| *place = delivery);
+}

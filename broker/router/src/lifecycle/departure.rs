@@ -1,0 +1,199 @@
+//! Original of a persistent session while it is copied to another node.
+//!
+//! The session delivers nothing meanwhile, but its queue still grows. It is therefore complete if the move is cancelled.
+
+use std::cell::RefCell;
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use dunlin_codec::PacketId;
+use dunlin_journal::SessionRecord;
+use dunlin_session::{Delivery, MessageId, Outbound};
+use dunlin_topic::SubscriptionBuf;
+
+use crate::publish::dispatch::Dispatch;
+use crate::router::Router;
+use crate::sessions::detached::DetachedSession;
+use crate::sessions::session::Session;
+use crate::subscriptions::groups::Group;
+use crate::subscriptions::subscriber::SessionTarget;
+use crate::subscriptions::target::Target;
+
+/// Entry in the queue of a session that moves to another node.
+#[derive(Clone, Debug)]
+pub enum MovedEntry {
+    /// The message was not sent to the client yet.
+    Pending(Delivery),
+    /// The message was sent with this packet ID. After PUBREC, only the packet ID is left.
+    Sent(PacketId, Option<Delivery>),
+}
+
+impl MovedEntry {
+    /// Returns the message, unless the client has confirmed it.
+    pub fn delivery(&self) -> Option<&Delivery> {
+        match self {
+            MovedEntry::Pending(delivery) => Some(delivery),
+            MovedEntry::Sent(_, delivery) => delivery.as_ref(),
+        }
+    }
+
+    pub(super) fn delivery_mut(&mut self) -> Option<&mut Delivery> {
+        match self {
+            MovedEntry::Pending(delivery) => Some(delivery),
+            MovedEntry::Sent(_, delivery) => delivery.as_mut(),
+        }
+    }
+}
+
+/// Stored session that is held for a move. Must end with [`complete`](Self::complete) or [`cancel`](Self::cancel).
+pub struct DepartingSession {
+    router: Arc<Router>,
+    session: Arc<Session>,
+    /// State of an offline session. `None` if a parked connection owns the session.
+    detached: Option<Box<DetachedSession>>,
+    inflight: Outbound,
+    /// Shared subscriptions that the session has left for the time of the move.
+    left_groups: Vec<(SubscriptionBuf, Arc<Group>, SessionTarget)>,
+    /// Provenance of the messages of shared subscriptions that the copy has got.
+    exported_shared: HashSet<Box<[u8]>>,
+    /// Number of stored entries, by message and QoS, whose mark as shared was removed.
+    unmarked: HashMap<(Option<MessageId>, u8), usize>,
+}
+
+impl DepartingSession {
+    /// Holds the session of an offline client. Returns `None` if there is no such session in the store.
+    pub fn offline(router: &Arc<Router>, client_id: &str) -> Option<Self> {
+        // A will that is in the store only until other nodes have confirmed it would be published again.
+        let is_movable =
+            |it: &Arc<Session>| it.is_stored() && !router.unconfirmed_wills.contains(it.id);
+        router.session(client_id).filter(is_movable)?;
+        let (session, detached) = router.sessions.hold(client_id)?;
+        let mut departing = Self::parked(router, session, detached.state.outbound.clone());
+        departing.detached = Some(detached);
+        Some(departing)
+    }
+
+    /// Holds a session whose connection neither reads nor writes until the move has ended.
+    pub fn parked(router: &Arc<Router>, session: Arc<Session>, inflight: Outbound) -> Self {
+        DepartingSession {
+            router: router.clone(),
+            session,
+            detached: None,
+            inflight,
+            left_groups: Vec::new(),
+            exported_shared: HashSet::new(),
+            unmarked: HashMap::new(),
+        }
+    }
+
+    /// Returns the session.
+    pub fn session(&self) -> &Arc<Session> {
+        &self.session
+    }
+
+    /// Returns the state of the session without its queue, or `None` if the session isn't stored.
+    pub fn record(&self) -> Option<SessionRecord> {
+        self.router.store.session(self.session.id)
+    }
+
+    /// Stops taking messages of shared subscriptions, which go to only one member and must therefore go to the copy.
+    /// Other nodes keep their routes to this one, so that they still have them if both nodes fail.
+    pub fn leave_groups(&mut self) {
+        let subscriptions = &self.router.subscriptions;
+        let shared: Vec<_> = self
+            .session
+            .subscriptions
+            .lock()
+            .shared()
+            .cloned()
+            .collect();
+        for subscription in shared {
+            let group = subscriptions.groups.find(subscription.as_str());
+            if let Some((member, group)) =
+                group.and_then(|it| Some((it.member(self.session.id)?, it)))
+            {
+                let filter = subscription.as_subscription().filter;
+                subscriptions
+                    .groups
+                    .leave(subscription.as_str(), self.session.id, |group| {
+                        subscriptions.index.remove(filter, &group.key());
+                    });
+                self.left_groups.push((subscription, group, member));
+            }
+        }
+    }
+
+    /// Undoes [`leave_groups`](Self::leave_groups). If the session moves nevertheless, the messages that it gets from now
+    /// on go to other members.
+    pub fn rejoin_groups(&mut self) {
+        let subscriptions = &self.router.subscriptions;
+        for (subscription, group, member) in self.left_groups.drain(..) {
+            let filter = subscription.as_subscription().filter;
+            subscriptions.groups.reopen(&group, || {
+                subscriptions
+                    .index
+                    .insert(filter, Target::Group(group.clone()));
+            });
+            subscriptions.add_target(&subscription, member);
+        }
+    }
+
+    /// Returns the inflight and queued messages, oldest first. Commit the store before the copy may replace the session.
+    pub async fn export(&mut self) -> Vec<MovedEntry> {
+        self.router.queues.deliver_to(self.session.worker());
+        let sent = self
+            .inflight
+            .unfinished()
+            .map(|(id, it)| MovedEntry::Sent(id, it));
+        let pending = self.session.queued().into_iter().map(MovedEntry::Pending);
+        let entries: Vec<_> = sent.chain(pending).collect();
+        let shared = entries
+            .iter()
+            .filter_map(MovedEntry::delivery)
+            .filter(|it| it.group.is_some());
+        self.exported_shared = shared.map(|it| it.message.provenance().into()).collect();
+        if !self.exported_shared.is_empty() {
+            // If this session is deleted after a crash, its messages must not go to other members: the copy has them.
+            let unmarked = &mut self.unmarked;
+            let rewrite = self.router.store.rewrite(self.session.id, |queue| {
+                for entry in queue.iter_mut().filter(|entry| entry.shared) {
+                    entry.shared = false;
+                    *unmarked
+                        .entry((entry.message, entry.qos as u8))
+                        .or_default() += 1;
+                }
+            });
+            rewrite.await;
+        }
+        entries
+    }
+
+    /// Deletes the session, because the copy has replaced it.
+    pub fn complete(self, dispatch: &mut Dispatch) {
+        self.session
+            .take_matching(|it| self.exported_shared.contains(it.message.provenance()));
+        dispatch.end_copy(&self.session);
+        dispatch.flush();
+    }
+
+    /// Continues the session on this node. A parked connection may continue afterwards.
+    pub async fn cancel(mut self, dispatch: &RefCell<Dispatch>) {
+        self.rejoin_groups();
+        let (router, unmarked) = (&self.router, &mut self.unmarked);
+        if !unmarked.is_empty() {
+            let rewrite = router.store.rewrite(self.session.id, |queue| {
+                for entry in queue {
+                    if let Some(count @ 1..) = unmarked.get_mut(&(entry.message, entry.qos as u8)) {
+                        (entry.shared, *count) = (true, *count - 1);
+                    }
+                }
+            });
+            rewrite.await;
+        }
+        if let Some(detached) = self.detached {
+            let mut dispatch = dispatch.borrow_mut();
+            router.release(&self.session, detached, router.now(), &mut dispatch);
+            dispatch.flush();
+        }
+    }
+}
