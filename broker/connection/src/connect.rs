@@ -24,13 +24,15 @@ use crate::close_reason::CloseReason;
 use crate::connection::Connection;
 use crate::connection::finish::finish;
 use crate::connection::migration::follow_address;
+use crate::connection::relayed::{RelayEnd, leave};
 use crate::connection::running::RunningConnection;
 use crate::listener::ListenerContext;
 use crate::session_locator::PreAuthenticated;
 use crate::worker::Worker;
-use authenticate::ConnectOutcome;
+use authenticate::{AcceptedLogin, ConnectOutcome};
 use connecting::{ConnectingClient, Refusal};
 use deadline::Deadline;
+use relay::Relay;
 
 /// Accepted socket, before any handshake.
 pub struct NewConnection {
@@ -49,10 +51,13 @@ pub fn serve(worker: Rc<Worker>, connection: NewConnection) -> impl Future<Outpu
     Stage::Establishing(Box::pin(establish(worker, connection)))
 }
 
+/// Connection that has a session, with the end of its relay if the session can move to the relaying node.
+type Established = (Connection, Option<Box<RelayEnd>>);
+
 /// Phase of a connection. Each one is boxed to keep the tasks of idle clients small.
 enum Stage {
-    Establishing(Pin<Box<dyn Future<Output = Option<Connection>>>>),
-    Running(Option<RunningConnection>),
+    Establishing(Pin<Box<dyn Future<Output = Option<Established>>>>),
+    Running(Option<RunningConnection>, Option<Box<RelayEnd>>),
     Finishing(Pin<Box<dyn Future<Output = ()>>>),
 }
 
@@ -63,18 +68,22 @@ impl Future for Stage {
         loop {
             let next = match &mut *self {
                 Stage::Establishing(future) => match ready!(future.as_mut().poll(context)) {
-                    Some(connection) => Stage::start(connection, context),
+                    Some(established) => Stage::start(established, context),
                     None => return Poll::Ready(()),
                 },
-                Stage::Running(running) => {
+                Stage::Running(running, relay) => {
                     let Some(connection) = running else {
                         return Poll::Ready(());
                     };
-                    let reason = ready!(connection.poll(context));
-                    let connection = running.take();
-                    connection.map_or(Stage::Running(None), |connection| {
-                        Stage::finish(connection.into_inner(), reason)
-                    })
+                    let reason = match relay {
+                        None => Some(ready!(connection.poll(context))),
+                        Some(relay) => ready!(relay.poll(connection, context)),
+                    };
+                    match (running.take().map(RunningConnection::into_inner), reason) {
+                        (Some(connection), Some(reason)) => Stage::finish(connection, reason),
+                        (Some(connection), None) => Stage::Finishing(Box::pin(leave(connection))),
+                        (None, _) => return Poll::Ready(()),
+                    }
                 }
                 Stage::Finishing(future) => return future.as_mut().poll(context),
             };
@@ -86,10 +95,13 @@ impl Future for Stage {
 impl Stage {
     /// Starts a connection that has a session.
     #[inline(never)]
-    fn start(mut connection: Connection, context: &mut Context<'_>) -> Self {
+    fn start((mut connection, relay): Established, context: &mut Context<'_>) -> Self {
         let followed = follow_address(&mut connection, context).map_err(CloseReason::from);
         match followed.and_then(|()| connection.handle_early_packets()) {
-            Ok(()) => Stage::Running(Some(RunningConnection::new(connection, context.waker()))),
+            Ok(()) => Stage::Running(
+                Some(RunningConnection::new(connection, context.waker())),
+                relay,
+            ),
             Err(reason) => Stage::finish(connection, reason),
         }
     }
@@ -114,7 +126,7 @@ impl Stage {
 
 /// Returns the connection of a client that was accepted. The futures of rare steps are boxed, because this future is
 /// allocated and copied for each client.
-async fn establish(worker: Rc<Worker>, connection: NewConnection) -> Option<Connection> {
+async fn establish(worker: Rc<Worker>, connection: NewConnection) -> Option<Established> {
     let NewConnection {
         listener,
         accepted,
@@ -137,7 +149,7 @@ async fn establish(worker: Rc<Worker>, connection: NewConnection) -> Option<Conn
         handshaken = handshake(accepted, transport) => handshaken,
         () = worker.router.wait_for_shutdown() => return None,
     };
-    let (stream, mut peer) = match handshaken {
+    let (mut stream, mut peer) = match handshaken {
         Ok(handshaken) => handshaken,
         Err(error) => {
             if matches!(error, HandshakeError::Timeout(_)) {
@@ -161,7 +173,12 @@ async fn establish(worker: Rc<Worker>, connection: NewConnection) -> Option<Conn
     if was_unvalidated && worker.router.memory_pressure() < MemoryPressure::Exhausted {
         admission.try_take_slot();
     }
+    let mut relay_end = None;
     if let Some(pre_authenticated) = &pre_authenticated {
+        if let (Some(id), Some(locator)) = (pre_authenticated.relay_id, &worker.session_locator) {
+            let (end, counted) = RelayEnd::new(locator.relays().clone(), id, stream);
+            (relay_end, stream) = (Some(end), counted);
+        }
         (peer.address, peer.is_loopback) = pre_authenticated.origin();
         // The client has connected to the listener with the same key on the relaying node.
         peer.protocol = listener
@@ -193,11 +210,13 @@ async fn establish(worker: Rc<Worker>, connection: NewConnection) -> Option<Conn
     };
     let refusal = match authenticated {
         Some(Ok(ConnectOutcome::Local(authenticated))) => {
-            return connecting.attach(*authenticated, &limits).await;
+            return Some((connecting.attach(*authenticated, &limits).await?, relay_end));
         }
-        Some(Ok(ConnectOutcome::Remote(relay))) => {
-            Box::pin(connecting.relay(relay)).await;
-            return None;
+        Some(Ok(ConnectOutcome::Remote(relay, login))) => {
+            return Some((
+                Box::pin(relay_until_moved(connecting, relay, *login)).await?,
+                None,
+            ));
         }
         Some(Err(refusal)) => refusal,
         None => {
@@ -210,4 +229,21 @@ async fn establish(worker: Rc<Worker>, connection: NewConnection) -> Option<Conn
     };
     Box::pin(connecting.refuse(refusal)).await;
     None
+}
+
+/// Relays a client to the node that has its session. Returns a connection if the session moves to this node.
+async fn relay_until_moved(
+    connecting: ConnectingClient,
+    relay: Relay,
+    mut login: AcceptedLogin,
+) -> Option<Connection> {
+    let since = Instant::now();
+    let (connecting, continuation) = connecting.relay(relay).await?;
+    login.negotiated.clean_start = false;
+    let expires_in = &mut login.grant.expires_in;
+    *expires_in = expires_in.map(|time| time.saturating_sub(since.elapsed()));
+    let mut authenticated = connecting.identify(login, None);
+    authenticated.continuation = Some(continuation);
+    let limits = connecting.listener.limits.load_full();
+    connecting.attach(authenticated, &limits).await
 }

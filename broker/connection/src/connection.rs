@@ -11,6 +11,7 @@ pub(crate) mod finish;
 mod input;
 pub(crate) mod migration;
 pub(crate) mod partial_packet;
+pub(crate) mod relayed;
 pub(crate) mod running;
 mod throttle;
 mod turn;

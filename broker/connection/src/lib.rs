@@ -26,6 +26,7 @@
 //!  address_change               limits, bans and the loopback rule for a client whose QUIC connection moves
 //!  session_locator · worker     what all connections of a thread share, and the context of a turn
 //!  rate · listener · admission  rate limits · settings of a listener · connection limits and bans
+//!  relays                       relayed connections, which pause while their session moves
 //!  close_reason · spans         reasons for the end of a connection · spans for OpenTelemetry
 //!  control_topic                topics of Mosquitto's plugins, which are refused
 //! ```
@@ -46,6 +47,7 @@ mod publisher;
 mod rate;
 mod read_access;
 mod reauthentication;
+mod relays;
 mod session_locator;
 mod spans;
 mod subscriber;
@@ -65,6 +67,7 @@ pub use listener::{
 pub use rate::RateLimit;
 pub use read_access::listeners::apply_read_permissions;
 pub use read_access::session_principal;
+pub use relays::{ConnectionState, OpenRelay, ParkedConnection, PausedRelay, Relays};
 pub use session_locator::{
     LocateError, PreAuthenticated, SessionLocation, SessionLocator, SessionRequest,
 };

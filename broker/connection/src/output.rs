@@ -194,9 +194,14 @@ impl Output {
         !pending.has_connack()
     }
 
-    /// Adds the last bytes before the connection closes.
-    pub fn push_final(&mut self, bytes: &[u8]) {
+    /// Adds bytes that wait for no confirmation, such as the last ones before the connection closes.
+    pub fn push_released(&mut self, bytes: &[u8]) {
         self.sender.unsent.push(bytes);
+    }
+
+    /// Returns whether the socket has accepted all output.
+    pub fn is_empty(&self) -> bool {
+        self.pending.is_none() && self.sender.unsent.is_empty() && !self.sender.is_batched()
     }
 
     /// Returns whether so much output is waiting that the connection should stop reading.

@@ -9,6 +9,8 @@ use std::sync::Arc;
 use dunlin_auth::{Certificate, Grant};
 use dunlin_net::{ByteStream, Peer};
 
+use crate::relays::Relays;
+
 /// Finds the cluster node that has a client's session.
 pub trait SessionLocator: Send + Sync + 'static {
     /// Returns the location of a client's session. May wait for other nodes, so the caller must limit the time.
@@ -25,6 +27,9 @@ pub trait SessionLocator: Send + Sync + 'static {
     fn timeout_error(&self) -> LocateError {
         LocateError::TimedOut
     }
+
+    /// Returns the list in which relayed connections wait for a move of their session.
+    fn relays(&self) -> &Arc<Relays>;
 }
 
 /// Client that another node has authenticated and relays to this one.
@@ -38,6 +43,8 @@ pub struct PreAuthenticated {
     pub listener: Arc<str>,
     /// Verified certificate of a client that can re-authenticate.
     pub certificate: Option<Certificate>,
+    /// Number that identifies the relay in the cluster, if the relaying node can take over the connection.
+    pub relay_id: Option<u64>,
 }
 
 /// Value of [`PreAuthenticated::address`] for a remote client without a known address. `None` means a unix socket, for
@@ -62,6 +69,7 @@ impl PreAuthenticated {
             },
             listener,
             certificate: None,
+            relay_id: None,
         }
     }
 

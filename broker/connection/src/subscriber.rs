@@ -47,7 +47,7 @@ pub(crate) struct Subscriber {
     /// change of the access rules. `None` if only messages that are marked as unchecked need a check.
     recheck_until: Option<NonZeroU32>,
     /// Whether there may be new subscriptions whose retained messages haven't been queued yet.
-    may_have_retained: bool,
+    pub may_have_retained: bool,
     /// Whether messages wait until `access_retry_at`, because a plugin couldn't decide about one of them. A separate
     /// field, because an `Option` would enlarge each connection.
     waits_for_access: bool,

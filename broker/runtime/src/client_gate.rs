@@ -3,7 +3,7 @@
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 
-use dunlin_connection::{LocateError, SessionLocation, SessionLocator, SessionRequest};
+use dunlin_connection::{LocateError, Relays, SessionLocation, SessionLocator, SessionRequest};
 use dunlin_subsystems::managed_access::store::AccessBarrier;
 
 /// Searches for sessions only after the node has started.
@@ -30,6 +30,10 @@ impl ClientGate {
 }
 
 impl SessionLocator for ClientGate {
+    fn relays(&self) -> &Arc<Relays> {
+        self.locator.relays()
+    }
+
     fn locate<'a>(
         &'a self,
         request: SessionRequest<'a>,

@@ -23,6 +23,7 @@ pub fn describe(caller: &Caller) -> PreAuthenticated {
         address: caller.address,
         listener: API_LISTENER.into(),
         certificate: None,
+        relay_id: None,
     }
 }
 

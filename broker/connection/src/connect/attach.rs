@@ -5,7 +5,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use dunlin_auth::{Certificate, Decision, Grant, Login, LoginStatus, Principal};
+use dunlin_auth::{Decision, Login, LoginStatus, Principal};
 use dunlin_codec::ReasonCode;
 use dunlin_metrics::{Counter, Incident};
 use dunlin_net::Peer;
@@ -41,16 +41,22 @@ impl ConnectingClient {
     /// client was refused.
     pub async fn attach(
         self,
-        authenticated: Authenticated,
+        mut authenticated: Authenticated,
         limits: &ConnectionLimits,
     ) -> Option<Connection> {
+        let _claimed = authenticated.claim.take();
         let Authenticated {
-            mut negotiated,
+            negotiated,
             principal,
             grant,
-            certificate,
-            claim: _claimed,
-        } = authenticated;
+            continuation,
+            ..
+        } = &mut authenticated;
+        // A client whose connection continues has had its CONNACK.
+        let refusal = |negotiated: &Negotiated, failure| Refusal {
+            version: continuation.is_none().then_some(negotiated.version),
+            ..Refusal::new(negotiated, failure)
+        };
         let options = negotiated.options().clone();
         if let Some(will) = &mut negotiated.will {
             will.topic = options.mount_point.add_prefix(&will.topic).into();
@@ -59,7 +65,7 @@ impl ConnectingClient {
         // Without a lease, the claim of the client ID may be outdated. Bridges and other nodes have no claim.
         if !limits.is_bridge && !worker.router.may_serve(worker.router.now().monotonic) {
             let failure = Failure::new(ReasonCode::ServerUnavailable, NODE_ISOLATED);
-            Box::pin(self.refuse(Refusal::new(&negotiated, failure))).await;
+            Box::pin(self.refuse(refusal(negotiated, failure))).await;
             return None;
         }
         let number = self.number;
@@ -79,7 +85,7 @@ impl ConnectingClient {
         if let Some(session) = &previous
             && (!limits.mount_points.has_others() || is_same_listener(session))
         {
-            end_session_of_predecessor(&worker.router, session, &principal, grant.login);
+            end_session_of_predecessor(&worker.router, session, principal, grant.login);
         }
         let previous = previous.map(|session| session.client_info());
         let mut attached = match worker.router.attach(request, &worker.dispatch).await {
@@ -94,21 +100,21 @@ impl ConnectingClient {
                     }
                     _ => {}
                 }
-                let refusal = Refusal::new(&negotiated, attach_failure(&error));
+                let refusal = refusal(negotiated, attach_failure(&error));
                 Box::pin(self.refuse(refusal)).await;
                 return None;
             }
         };
         worker.dispatch.borrow_mut().flush();
         if let Some(previous) = previous {
-            self.report_takeover(&previous, &principal);
+            self.report_takeover(&previous, principal);
         }
-        let client_info = self.client_info(&negotiated, &principal, grant.login);
+        let client_info = self.client_info(negotiated, principal, grant.login);
         record_identity(
             &worker.router,
             &mut attached,
             &client_info,
-            &principal,
+            principal,
             &self.listener,
         );
         let session = &attached.session;
@@ -119,7 +125,7 @@ impl ConnectingClient {
             session.disconnect(ReasonCode::ServerShuttingDown, message);
         }
         let user = principal.username();
-        if self.check_bans(&negotiated, user).is_err() {
+        if self.check_bans(negotiated, user).is_err() {
             let message = "the client was banned while it connected";
             dunlin_router::revoke(
                 &worker.router,
@@ -136,7 +142,7 @@ impl ConnectingClient {
             dunlin_router::revoke(&worker.router, session, ReasonCode::NotAuthorized, message);
         }
         wait_for_earlier_connections(&worker.router, session).await;
-        Some(self.connection(negotiated, principal, grant, certificate, attached, limits))
+        Some(self.connection(authenticated, attached, limits))
     }
 
     /// Logs a session takeover if the previous client with this client ID had another user name.
@@ -192,15 +198,20 @@ impl ConnectingClient {
     /// connection is polled.
     fn connection(
         self,
-        mut negotiated: Negotiated,
-        principal: Principal,
-        grant: Grant,
-        certificate: Option<Certificate>,
+        authenticated: Authenticated,
         attached: Attached,
         limits: &ConnectionLimits,
     ) -> Connection {
+        let Authenticated {
+            mut negotiated,
+            principal,
+            grant,
+            certificate,
+            continuation,
+            ..
+        } = authenticated;
         let listener = self.listener;
-        if limits.log_connections {
+        if limits.log_connections && continuation.is_none() {
             log_connect(&listener, &self.peer, &negotiated, &principal, &attached);
         }
         let worker = self.worker;
@@ -233,7 +244,21 @@ impl ConnectingClient {
         let counters = &worker.counters;
         counters.add(Counter::ConnectionsOpened, u64::from(!client.is_node()));
         worker.count_connection(1);
-        if resumes {
+        let mut output = Output::default();
+        if let Some(continuation) = continuation {
+            // The client has had a CONNACK and the inflight messages from the other node.
+            turn.out.clear();
+            client.install_read_permissions(CheckScope::All);
+            client.permissions.recheck_deliveries();
+            let aliases = continuation
+                .aliases
+                .iter()
+                .map(|(alias, topic)| (*alias, &**topic));
+            client.mqtt.continue_connection(aliases);
+            output.push_released(&continuation.unsent);
+            // The receiver is only dropped at shutdown.
+            let _ = continuation.attached.send(());
+        } else if resumes {
             client.install_read_permissions(CheckScope::All);
             resume(&mut client, turn);
         } else {
@@ -241,7 +266,6 @@ impl ConnectingClient {
         }
         let publisher = Publisher::new(will);
         publisher.save_will(&mut client, turn);
-        let mut output = Output::default();
         output.push(turn, client.mqtt.version());
         let expires_at = grant.expires_in.map(|expires| now + expires);
         Connection {

@@ -21,7 +21,7 @@ use crate::client::permissions::wants_details;
 use crate::close_reason::name_setting;
 use crate::connect::connecting::{ConnectingClient, Login, Refusal};
 use crate::connect::deadline::Deadline;
-use crate::connect::relay::{ReachedSession, Relay};
+use crate::connect::relay::{Continuation, ReachedSession, Relay};
 use crate::connect::verification::verify;
 use crate::listener::{BRIDGE_CLIENT_ID_PREFIX, is_reserved_client_id};
 
@@ -29,7 +29,14 @@ use crate::listener::{BRIDGE_CLIENT_ID_PREFIX, is_reserved_client_id};
 pub(crate) enum ConnectOutcome {
     Local(Box<Authenticated>),
     /// Another cluster node has the session. This node relays the client's bytes to it.
-    Remote(Relay),
+    Remote(Relay, Box<AcceptedLogin>),
+}
+
+/// Result of a successful authentication.
+pub(crate) struct AcceptedLogin {
+    pub negotiated: Negotiated,
+    pub grant: Grant,
+    pub certificate: Option<Certificate>,
 }
 
 /// Authenticated client before it is attached to a session.
@@ -42,6 +49,8 @@ pub(crate) struct Authenticated {
     /// Claim for the client ID in the cluster: newer connections with the same ID wait until the claim is dropped. It
     /// is held until the client has its session.
     pub claim: Option<Box<dyn Send>>,
+    /// Set if another node has accepted the client, and the session has moved from there to this node.
+    pub continuation: Option<Box<Continuation>>,
 }
 
 impl ConnectingClient {
@@ -119,15 +128,15 @@ impl ConnectingClient {
         };
         loop {
             match verdict {
-                AuthOutcome::Granted(mut grant) => {
-                    let username: Option<Arc<str>> = grant.username.as_deref().map(Arc::from);
+                AuthOutcome::Granted(grant) => {
+                    let username = grant.username.as_deref();
                     if limits.client_id_from_username {
-                        use_username_as_client_id(&mut negotiated, username.as_deref())?;
+                        use_username_as_client_id(&mut negotiated, username)?;
                     }
                     if is_reserved_client_id(&negotiated.client_id) && !limits.is_bridge {
                         return Err(Refusal::new(&negotiated, reserved_client_id()));
                     }
-                    self.check_bans(&negotiated, username.as_deref())?;
+                    self.check_bans(&negotiated, username)?;
                     negotiated
                         .check_connack_size(grant.data.as_deref())
                         .map_err(|failure| Refusal::new(&negotiated, failure))?;
@@ -147,27 +156,19 @@ impl ConnectingClient {
                         let failure = denial_failure(&Denial::NotAuthorized);
                         return Err(Refusal::new(&negotiated, failure));
                     }
-                    let claim = match reached {
-                        ReachedSession::Local(claim) => claim,
-                        ReachedSession::Remote(relay) => return Ok(ConnectOutcome::Remote(relay)),
-                    };
-                    let mut principal = Principal::new(&*negotiated.client_id, username);
-                    let details = PrincipalDetails {
-                        attributes: std::mem::take(&mut grant.attributes),
-                        rules: grant.rules.take(),
-                        address: self.peer.address,
-                        listener: self.listener.name.clone(),
-                    };
-                    if wants_details(&access, &details) {
-                        principal = principal.with_details(details);
-                    }
-                    return Ok(ConnectOutcome::Local(Box::new(Authenticated {
+                    let login = AcceptedLogin {
                         negotiated,
-                        principal,
                         grant,
                         certificate,
-                        claim,
-                    })));
+                    };
+                    return Ok(match reached {
+                        ReachedSession::Local(claim) => {
+                            ConnectOutcome::Local(Box::new(self.identify(login, claim)))
+                        }
+                        ReachedSession::Remote(relay) => {
+                            ConnectOutcome::Remote(relay, Box::new(login))
+                        }
+                    });
                 }
                 AuthOutcome::Denied(denial, details) => {
                     // After a ban, wrong passwords must get the same answer as the right one.
@@ -193,6 +194,34 @@ impl ConnectingClient {
                     verdict = self.worker.measure(Timing::Authentication, response).await;
                 }
             }
+        }
+    }
+
+    /// Creates the identity of a client whose session is on this node.
+    pub fn identify(&self, login: AcceptedLogin, claim: Option<Box<dyn Send>>) -> Authenticated {
+        let AcceptedLogin {
+            negotiated,
+            mut grant,
+            certificate,
+        } = login;
+        let username: Option<Arc<str>> = grant.username.as_deref().map(Arc::from);
+        let mut principal = Principal::new(&*negotiated.client_id, username);
+        let details = PrincipalDetails {
+            attributes: std::mem::take(&mut grant.attributes),
+            rules: grant.rules.take(),
+            address: self.peer.address,
+            listener: self.listener.name.clone(),
+        };
+        if wants_details(&self.listener.access.load(), &details) {
+            principal = principal.with_details(details);
+        }
+        Authenticated {
+            negotiated,
+            principal,
+            grant,
+            certificate,
+            claim,
+            continuation: None,
         }
     }
 

@@ -4,6 +4,8 @@
 //!  client ◀── TLS, WebSocket ──▶ this node: authenticates ◀── MQTT bytes ──▶ other node: has the session
 //! ```
 
+mod boundaries;
+mod forwarding;
 mod migration;
 
 use std::future::pending;
@@ -13,10 +15,10 @@ use std::time::Duration;
 use dunlin_auth::{Certificate, Grant};
 use dunlin_codec::ReasonCode;
 use dunlin_metrics::Counter;
-use dunlin_net::{ByteStream, Protocol};
+use dunlin_net::Protocol;
 use dunlin_session::{Failure, Negotiated};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, split};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::connect::connecting::{ConnectingClient, Refusal};
 use crate::output::socket::close;
@@ -24,12 +26,13 @@ use crate::session_locator::{
     LocateError, PreAuthenticated, SessionLocation, SessionLocator, SessionRequest,
 };
 use crate::worker::Worker;
+pub use forwarding::Continuation;
+use forwarding::{Follower, Forwarding};
 use migration::{CheckedStream, RelayedClient};
 
 /// Stream to the node that has the client's session, and the first bytes of that node's response.
 pub struct Relay {
-    remote: Box<dyn ByteStream>,
-    response: Vec<u8>,
+    forwarding: Forwarding,
     /// Set if the client can move to another address.
     movable: Option<RelayedClient>,
 }
@@ -71,7 +74,9 @@ impl ConnectingClient {
         if self.worker.router.is_shutting_down() {
             return pending().await;
         }
+        let relay_id = (negotiated.session_expiry > 0).then(|| sessions.relays().next_id());
         let pre_authenticated = PreAuthenticated {
+            relay_id,
             certificate: certificate.cloned(),
             ..PreAuthenticated::new(&self.peer, grant.clone(), self.listener.key.clone())
         };
@@ -90,6 +95,11 @@ impl ConnectingClient {
         let reached = Box::pin(self.unless_abandoned(connect_at, reached)).await?;
         let mut reached = reached.unwrap_or_else(|_| Err(sessions.timeout_error()));
         if let Ok(ReachedSession::Remote(relay)) = &mut reached {
+            relay.forwarding.follower = relay_id.map(|id| Follower {
+                relays: sessions.relays().clone(),
+                id,
+                client_id: (*negotiated.client_id).into(),
+            });
             relay.movable = (self.peer.protocol == Protocol::Quic).then(|| RelayedClient {
                 client_id: negotiated.client_id.to_string(),
                 user: grant.username.clone(),
@@ -97,58 +107,62 @@ impl ConnectingClient {
             });
         }
         reached.map_err(|error| {
+            if matches!(error, LocateError::Moved) {
+                // Without a response, the relaying node looks for the session again.
+                return Refusal::silent(ReasonCode::UnspecifiedError, error.to_string());
+            }
             let failure = Failure::new(ReasonCode::ServerUnavailable, error.to_string());
             Refusal::new(negotiated, failure)
         })
     }
 
     /// Relays bytes in both directions until the other node closes the connection, a connection fails, the client
-    /// doesn't read for too long or moves to an address that it may not use, or this broker shuts down.
-    pub async fn relay(mut self, mut relay: Relay) {
+    /// doesn't read for too long or moves to an address that it may not use, or this broker shuts down. Returns the
+    /// client if its session has moved to this node instead.
+    pub async fn relay(
+        mut self,
+        Relay {
+            forwarding,
+            movable,
+        }: Relay,
+    ) -> Option<(Self, Box<Continuation>)> {
         let worker = self.worker.clone();
         worker.counters.add(Counter::RelaysOpened, 1);
         // Twice the usual timeout, so that the node that has the session closes a slow client first, with a reason
         // code.
         let read_timeout = 2 * self.listener.limits.load().slow_consumer_timeout;
-        let input = std::mem::take(&mut self.input);
-        let last_bytes = if let Some(client) = relay.movable.take() {
+        let mut input = std::mem::take(&mut self.input);
+        let (moved, last_bytes) = if let Some(client) = movable {
             let mut stream = CheckedStream::new(&mut self, client);
-            relay.run(&mut stream, input, read_timeout, &worker).await;
-            stream.finish()
+            let relaying = forwarding.run(&mut stream, &mut input, read_timeout);
+            (until_shutdown(relaying, &worker).await, stream.finish())
         } else {
-            let stream = &mut self.stream;
-            relay.run(stream, input, read_timeout, &worker).await;
-            Vec::new()
+            let relaying = forwarding.run(&mut self.stream, &mut input, read_timeout);
+            (until_shutdown(relaying, &worker).await, Vec::new())
         };
-        // `close` has a timeout, so a vanished client doesn't count towards the connection limits any longer. TCP would
-        // need up to 15 minutes to notice.
-        close(self.stream, self.peer.protocol, [&last_bytes[..]]).await;
+        let continued = if let Some(continuation) = moved {
+            self.input = input;
+            Some((self, continuation))
+        } else {
+            // `close` has a timeout, so a vanished client doesn't count towards the connection limits any longer. TCP
+            // would need up to 15 minutes to notice.
+            close(self.stream, self.peer.protocol, [&last_bytes[..]]).await;
+            None
+        };
         worker.counters.add(Counter::RelaysClosed, 1);
+        continued
     }
 }
 
-impl Relay {
-    /// Passes on the first response and the client's `input` behind CONNECT, then relays bytes until the relay ends.
-    async fn run(
-        self,
-        mut client: impl AsyncRead + AsyncWrite + Unpin,
-        input: Vec<u8>,
-        read_timeout: Duration,
-        worker: &Worker,
-    ) {
-        let (mut remote, response) = (self.remote, self.response);
-        let relaying = async {
-            client.write_all(&response).await?;
-            remote.write_all(&input).await?;
-            drop((response, input));
-            relay_bytes(client, remote, read_timeout).await
-        };
-        tokio::select! {
-            biased;
-            // The result is ignored: the node with the session logs the cause.
-            _ = relaying => {}
-            () = worker.router.wait_for_shutdown() => {}
-        }
+async fn until_shutdown<T>(
+    relaying: impl Future<Output = io::Result<T>>,
+    worker: &Worker,
+) -> Option<T> {
+    tokio::select! {
+        biased;
+        // An error is ignored: the node with the session logs the cause.
+        moved = relaying => moved.ok(),
+        () = worker.router.wait_for_shutdown() => None,
     }
 }
 
@@ -176,8 +190,12 @@ async fn reach(
         match exchange.await {
             Ok(1..) => {
                 return Ok(ReachedSession::Remote(Relay {
-                    remote,
-                    response,
+                    forwarding: Forwarding {
+                        remote,
+                        unsent: response,
+                        forwarded_bytes: connect_packet.len() as u64,
+                        follower: None,
+                    },
                     movable: None,
                 }));
             }
@@ -186,82 +204,5 @@ async fn reach(
         }
         sleep(pause).await;
         pause = MAX_RETRY_INTERVAL.min(pause * 2);
-    }
-}
-
-/// Relays bytes in both directions. Ends when the other node closes its stream, when a stream fails, or when the client
-/// doesn't accept data within `read_timeout`.
-async fn relay_bytes(
-    client: impl AsyncRead + AsyncWrite,
-    remote: impl AsyncRead + AsyncWrite,
-    read_timeout: Duration,
-) -> io::Result<()> {
-    let (mut from_client, mut to_client) = split(client);
-    let (mut from_remote, mut to_remote) = split(remote);
-    let upstream = async {
-        copy(&mut from_client, &mut to_remote).await?;
-        // After the client has stopped sending, the other node handles its last packets and then closes the stream.
-        to_remote.shutdown().await?;
-        pending().await
-    };
-    let downstream = async {
-        let mut chunk = vec![0; CHUNK_BYTES];
-        loop {
-            let count = from_remote.read(&mut chunk).await?;
-            if count == 0 {
-                return Ok(());
-            }
-            let taken = async {
-                to_client.write_all(&chunk[..count]).await?;
-                to_client.flush().await
-            };
-            timeout(read_timeout, taken).await??;
-        }
-    };
-    tokio::select! {
-        ended = downstream => ended,
-        failed = upstream => failed,
-    }
-}
-
-/// Maximum bytes that are relayed to the client at once.
-const CHUNK_BYTES: usize = 8 * 1024;
-
-#[cfg(test)]
-mod tests {
-    use tokio::io::duplex;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn a_relay_ends_when_the_other_node_closes_it() {
-        let [(mut client, local), (remote, mut node)] = [duplex(64), duplex(64)];
-        let relay = tokio::spawn(relay_bytes(local, remote, Duration::MAX));
-        client.write_all(b"to there").await.unwrap();
-        client.shutdown().await.unwrap();
-        let mut received = Vec::new();
-        node.read_to_end(&mut received).await.unwrap();
-        assert_eq!(received, b"to there");
-        node.write_all(b"back").await.unwrap();
-        drop(node);
-        relay.await.unwrap().unwrap();
-        client.read_to_end(&mut received).await.unwrap();
-        assert_eq!(received, b"to thereback");
-    }
-
-    #[tokio::test]
-    async fn an_idle_client_does_not_keep_a_relay_open() {
-        let [(_client, local), (remote, node)] = [duplex(64), duplex(64)];
-        let relay = tokio::spawn(relay_bytes(local, remote, Duration::MAX));
-        drop(node);
-        relay.await.unwrap().unwrap();
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_client_that_does_not_read_does_not_keep_a_relay_open() {
-        let [(_client, local), (remote, mut node)] = [duplex(64), duplex(64)];
-        let relay = tokio::spawn(relay_bytes(local, remote, Duration::from_secs(60)));
-        node.write_all(&[0; 100]).await.unwrap();
-        relay.await.unwrap().unwrap_err();
     }
 }

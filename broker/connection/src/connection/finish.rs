@@ -132,7 +132,7 @@ impl Connection {
             ),
             CloseReason::Closed | CloseReason::Io(_) | CloseReason::Disconnected(_) => {}
         }
-        self.output.push_final(&out);
+        self.output.push_released(&out);
     }
 
     fn count_close(&self, reason: &CloseReason) {

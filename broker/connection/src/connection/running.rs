@@ -37,6 +37,11 @@ impl RunningConnection {
         self.0.connection.borrow_mut().turn(context, self.writer())
     }
 
+    /// Calls `function` with the connection, between two turns.
+    pub fn with<T>(&self, function: impl FnOnce(&mut Connection) -> T) -> T {
+        function(&mut self.0.connection.borrow_mut())
+    }
+
     /// Returns the connection, so that it can be finished.
     pub fn into_inner(self) -> Connection {
         let cell = Rc::into_inner(self.0).expect("the batch has only weak references");

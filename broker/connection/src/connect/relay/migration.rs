@@ -8,19 +8,18 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use dunlin_codec::{Disconnect, Packet, Version, encode, packet_length};
+use dunlin_codec::{Disconnect, Packet, Version, encode};
 use dunlin_metrics::Incident;
 use dunlin_session::Failure;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
+use super::boundaries::PacketBoundaries;
 use crate::address_change::{AddressChange, check_bans};
 use crate::connect::connecting::ConnectingClient;
 
 /// Interval at which new bans are applied to a relayed client that has moved.
 const BAN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum length of the fixed header of an MQTT packet.
-const MAX_HEADER_BYTES: usize = 5;
 
 /// Identity of a relayed client.
 pub(super) struct RelayedClient {
@@ -156,60 +155,5 @@ impl AsyncWrite for CheckedStream<'_> {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.connection.stream).poll_shutdown(context)
-    }
-}
-
-/// Position within a stream of MQTT packets.
-#[derive(Default)]
-struct PacketBoundaries {
-    /// Start of a fixed header that is incomplete so far.
-    header: Vec<u8>,
-    /// Number of missing bytes of the packet whose fixed header is complete.
-    missing: usize,
-}
-
-impl PacketBoundaries {
-    fn advance(&mut self, mut bytes: &[u8]) {
-        loop {
-            let skipped = self.missing.min(bytes.len());
-            self.missing -= skipped;
-            let Some((byte, rest)) = bytes[skipped..].split_first() else {
-                return;
-            };
-            // After an invalid header, no position is between packets any more.
-            if self.header.len() == MAX_HEADER_BYTES {
-                return;
-            }
-            bytes = rest;
-            self.header.push(*byte);
-            if let Some(length) = packet_length(&self.header) {
-                self.missing = length - self.header.len();
-                self.header.clear();
-            }
-        }
-    }
-
-    fn is_between_packets(&self) -> bool {
-        self.missing == 0 && self.header.is_empty()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn packet_boundaries_are_found_in_writes_of_any_size() {
-        let long = [&[0x30, 0x80, 0x01][..], &[0x80; 128]].concat();
-        let bytes = [&[0xD0, 0][..], &long, &[0x40, 2, 0, 1]].concat();
-        for step in 1..bytes.len() {
-            let (mut boundaries, mut position) = (PacketBoundaries::default(), 0);
-            for chunk in bytes.chunks(step) {
-                boundaries.advance(chunk);
-                position += chunk.len();
-                let expected = [2, 133, 137].contains(&position);
-                assert_eq!(boundaries.is_between_packets(), expected, "{position}");
-            }
-        }
     }
 }

@@ -1,0 +1,227 @@
+//! Forwarding of bytes between a client and the node with its session, until one of them closes or the session moves.
+
+use std::cell::Cell;
+use std::future::pending;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dunlin_net::ByteStream;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use super::boundaries::PacketBoundaries;
+use crate::relays::{ConnectionState, PausedRelay, Relays};
+
+/// Maximum bytes that are read from either side at once.
+const CHUNK_BYTES: usize = 8 * 1024;
+/// Maximum time for which a relay pauses. Afterwards, the client is disconnected.
+const PAUSE_TIMEOUT: Duration = Duration::from_secs(20);
+/// Maximum time for receiving the other node's last output after the session has moved.
+const LAST_OUTPUT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Stream to the node that has a client's session, after its first response to CONNECT.
+pub(super) struct Forwarding {
+    pub remote: Box<dyn ByteStream>,
+    /// Bytes of the other node that the client hasn't got yet.
+    pub unsent: Vec<u8>,
+    /// Number of bytes that were written to `remote`.
+    pub forwarded_bytes: u64,
+    /// Set if the session is persistent.
+    pub follower: Option<Follower>,
+}
+
+/// Relay that offers to take over its connection.
+pub(super) struct Follower {
+    pub relays: Arc<Relays>,
+    pub id: u64,
+    pub client_id: Arc<str>,
+}
+
+/// State with which this node continues a connection that another node has accepted.
+pub struct Continuation {
+    /// Topic aliases that the client has set.
+    pub aliases: Vec<(u16, String)>,
+    /// Output of the other node that the client hasn't got yet. May begin within a packet.
+    pub unsent: Vec<u8>,
+    /// Notified when the connection has attached to the session.
+    pub attached: oneshot::Sender<()>,
+}
+
+/// State that the two directions of a relay share.
+#[derive(Default)]
+struct Status {
+    is_paused: Cell<bool>,
+    has_remote_closed: Cell<bool>,
+}
+
+impl Forwarding {
+    /// Relays bytes in both directions. `input` contains the client's bytes that aren't passed on yet, also afterwards.
+    /// Returns the state of the connection if the session has moved to this node.
+    ///
+    /// # Errors
+    /// A stream has ended or failed, or the client hasn't accepted data within `read_timeout`.
+    pub async fn run(
+        self,
+        mut client: impl AsyncRead + AsyncWrite + Unpin,
+        input: &mut Vec<u8>,
+        read_timeout: Duration,
+    ) -> io::Result<Box<Continuation>> {
+        let (mut unsent, status) = (self.unsent, Status::default());
+        let mut received_bytes = unsent.len() as u64;
+        client.write_all(&unsent).await?;
+        unsent.clear();
+        let (from_client, mut to_client) = split(client);
+        let (mut from_remote, to_remote) = split(self.remote);
+        let upstream = Upstream {
+            from_client,
+            to_remote,
+            input,
+            boundaries: PacketBoundaries::default(),
+            forwarded_bytes: self.forwarded_bytes,
+        };
+        // Can be cancelled at each step without losing a byte.
+        let downstream = async {
+            loop {
+                timeout(read_timeout, write_out(&mut to_client, &mut unsent)).await??;
+                unsent.reserve(CHUNK_BYTES);
+                match from_remote.read_buf(&mut unsent).await {
+                    Ok(count @ 1..) => received_bytes += count as u64,
+                    _ => break,
+                }
+            }
+            status.has_remote_closed.set(true);
+            // The other node closes the stream when the session has moved.
+            if status.is_paused.get() {
+                pending::<()>().await;
+            }
+            Err(io::Error::from(io::ErrorKind::UnexpectedEof))
+        };
+        let (state, attached) = tokio::select! {
+            biased;
+            moved = upstream.run(self.follower, &status) => moved?,
+            ended = downstream => ended?,
+        };
+        let missing = state
+            .sent_bytes
+            .checked_sub(received_bytes)
+            .filter(|_| !attached.is_closed());
+        let missing = missing.ok_or(io::ErrorKind::ConnectionAborted)?;
+        let mut rest = from_remote.take(missing);
+        if timeout(LAST_OUTPUT_TIMEOUT, rest.read_to_end(&mut unsent)).await?? as u64 != missing {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        Ok(Box::new(Continuation {
+            aliases: state.aliases,
+            unsent,
+            attached,
+        }))
+    }
+}
+
+/// Writes all of `bytes` and removes them. If it is cancelled, `bytes` contains the rest.
+async fn write_out(stream: &mut (impl AsyncWrite + Unpin), bytes: &mut Vec<u8>) -> io::Result<()> {
+    while !bytes.is_empty() {
+        match stream.write(bytes).await? {
+            0 => return Err(io::ErrorKind::WriteZero.into()),
+            count => drop(bytes.drain(..count)),
+        }
+    }
+    stream.flush().await
+}
+
+/// Direction from the client to the other node.
+struct Upstream<'a, R, W> {
+    from_client: R,
+    to_remote: W,
+    input: &'a mut Vec<u8>,
+    boundaries: PacketBoundaries,
+    forwarded_bytes: u64,
+}
+
+impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Upstream<'_, R, W> {
+    /// Passes on the client's bytes until the session has moved.
+    async fn run(
+        mut self,
+        follower: Option<Follower>,
+        status: &Status,
+    ) -> io::Result<(ConnectionState, oneshot::Sender<()>)> {
+        let mut is_retry = false;
+        while let Some(Follower {
+            relays,
+            id,
+            client_id,
+        }) = &follower
+        {
+            let request = relays.wait(client_id.clone(), is_retry);
+            is_retry = true;
+            let Ok(reply) = self.forward_until(request).await? else {
+                continue;
+            };
+            self.finish_packet().await?;
+            // Only the other node knows the result of a re-authentication.
+            if self.boundaries.has_auth {
+                break;
+            }
+            let (outcome, moved) = oneshot::channel();
+            // If the request was withdrawn, `outcome` is dropped and the relay continues.
+            let _ = reply.send(PausedRelay {
+                id: *id,
+                forwarded_bytes: self.forwarded_bytes,
+                outcome,
+            });
+            status.is_paused.set(true);
+            match timeout(PAUSE_TIMEOUT, moved).await? {
+                Ok(moved) => return Ok(moved),
+                Err(_) if status.has_remote_closed.get() => {
+                    return Err(io::ErrorKind::UnexpectedEof.into());
+                }
+                Err(_) => status.is_paused.set(false),
+            }
+        }
+        self.forward_until(pending()).await
+    }
+
+    async fn forward_until<T>(&mut self, event: impl Future<Output = T>) -> io::Result<T> {
+        let mut event = std::pin::pin!(event);
+        loop {
+            self.boundaries.advance(self.input);
+            self.forward(self.input.len()).await?;
+            self.input.reserve(CHUNK_BYTES);
+            tokio::select! {
+                biased;
+                event = &mut event => return Ok(event),
+                count = self.from_client.read_buf(self.input) => self.check_end(count?).await?,
+            }
+        }
+    }
+
+    /// Passes on the rest of the client's current packet, if there is one.
+    async fn finish_packet(&mut self) -> io::Result<()> {
+        while !self.boundaries.is_between_packets() {
+            let count = self.from_client.read_buf(self.input).await?;
+            self.check_end(count).await?;
+            let count = self.boundaries.advance_one_packet(self.input);
+            self.forward(count).await?;
+        }
+        Ok(())
+    }
+
+    async fn forward(&mut self, count: usize) -> io::Result<()> {
+        self.to_remote.write_all(&self.input[..count]).await?;
+        self.input.drain(..count);
+        self.forwarded_bytes += count as u64;
+        self.to_remote.flush().await
+    }
+
+    /// Never returns if the client has stopped sending. The other node then handles its last packets and closes the
+    /// stream.
+    async fn check_end(&mut self, read_bytes: usize) -> io::Result<()> {
+        if read_bytes > 0 {
+            return Ok(());
+        }
+        self.to_remote.shutdown().await?;
+        pending().await
+    }
+}
