@@ -54,6 +54,8 @@ responses! {
         /// Reason why there is no link to the node.
         pub error: Option<String>,
     } optional {
+        /// Number of clients that are connected to this node, and whose sessions are on other nodes.
+        pub relayed: Option<u64>,
         /// Commit from which the node was built.
         pub commit: Option<Option<String>>,
         /// Node that has the replica of this node's sessions.

@@ -134,6 +134,7 @@ async fn next_event(
         Some(()) = failback => Event::Stop,
         Some(reply) = broker.reloads.recv() => Event::Reload(Some(reply)),
         never = housekeeping::watch_memory(router, config, restored, dispatch) => match never {},
+        () = Bridges::wait_for_restart(bridges) => Event::Reload(None),
         never = Bridges::end_orphaned_sessions(bridges, &broker.loaded) => match never {},
         never = topics.run(router, config.sys.interval, listeners, dispatch) => match never {},
     }

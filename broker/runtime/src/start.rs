@@ -201,6 +201,10 @@ pub async fn start(
     };
     let accept = accept_from_nodes(listeners.clone(), startup.clone(), failover.clone(), store);
     cluster.serve_nodes(&router, &dispatch, &node_connectors, config, accept);
+    cluster.follow_clients(config, &dispatch, {
+        let (router, listeners) = (router.clone(), listeners.clone());
+        move |session| listeners.borrow().apply_read_permissions(&router, session)
+    });
     cluster.publish_file_digests(config);
     let (sender, reloads) = mpsc::channel(MAX_QUEUED_RELOADS);
     let is_exposed = config

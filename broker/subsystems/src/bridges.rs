@@ -19,7 +19,7 @@ use dunlin_auth::{AccessPolicy, AllowAnonymous, ManagedAccess};
 use dunlin_bridge::SkipOutcome;
 use dunlin_config::{Config, LoadedConfig, remote_systems};
 use dunlin_router::Router;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::sleep;
 
 use crate::cluster::Cluster;
@@ -48,6 +48,7 @@ pub struct Bridges {
     /// Whether the store may have sessions of remote systems that only a previous process ran.
     may_have_orphans: bool,
     queues_of_removed: QueuedMessages,
+    restart: Arc<Notify>,
 }
 
 impl Bridges {
@@ -62,6 +63,7 @@ impl Bridges {
             stopping: Vec::new(),
             may_have_orphans: true,
             queues_of_removed: QueuedMessages::Keep,
+            restart: Arc::default(),
         }
     }
 
@@ -104,7 +106,14 @@ impl Bridges {
             let connector = self.connectors.create(config, &label, number, terms);
             let session = SystemSession::new(&name, self.router.clone(), connector.clone());
             let cluster = self.cluster.clone();
-            match RunningSystem::start(instance, session, connector, earlier, cluster) {
+            match RunningSystem::start(
+                instance,
+                session,
+                connector,
+                earlier,
+                cluster,
+                self.restart.clone(),
+            ) {
                 Ok((running, subscribed)) => {
                     starting.add(name, subscribed);
                     self.running.push(running);
@@ -119,6 +128,13 @@ impl Bridges {
             self.end_removed(config, name, Some(thread));
         }
         starting
+    }
+
+    /// Waits until a remote system needs [`Bridges::apply`] to start again, because its move to another node has failed.
+    /// Cancel safe.
+    pub async fn wait_for_restart(bridges: &RefCell<Self>) {
+        let restart = bridges.borrow().restart.clone();
+        restart.notified().await;
     }
 
     /// Replaces the managed access rules of all remote systems.

@@ -38,6 +38,7 @@ mod join;
 mod members;
 mod membership;
 mod metrics;
+mod moves;
 mod nodes;
 mod peers;
 mod port;

@@ -116,6 +116,20 @@ impl Listeners {
         contexts.find(|context| *context.name == *name)
     }
 
+    /// Applies the read permissions of the open listeners to a session that comes from another node.
+    pub fn apply_read_permissions(
+        &self,
+        router: &dunlin_router::Router,
+        session: &dunlin_router::Session,
+    ) {
+        let contexts: Vec<_> = self
+            .running
+            .iter()
+            .filter_map(RunningListener::context)
+            .collect();
+        dunlin_connection::apply_read_permissions(router, session, &contexts);
+    }
+
     /// Returns the names and access policies of the open listeners.
     pub fn policies(&self) -> Vec<(String, Arc<AccessPolicy>)> {
         let policy =

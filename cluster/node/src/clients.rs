@@ -4,6 +4,7 @@ pub(crate) mod attaching;
 pub(crate) mod claims;
 mod coordinator;
 pub(crate) mod members;
+pub(crate) mod moves;
 pub(crate) mod placement;
 pub(crate) mod queued;
 mod report;

@@ -7,6 +7,7 @@ mod frames;
 #[path = "../../meta/tests/meta/golden.rs"]
 pub(crate) mod golden;
 mod messages;
+mod moves;
 
 use std::num::NonZeroU64;
 

@@ -3,6 +3,7 @@
 pub(crate) mod clients;
 pub(crate) mod control;
 pub(crate) mod messages;
+pub(crate) mod moves;
 
 use bytes::Bytes;
 use dunlin_meta::wire::{DecodeError, Reader, Wire};

@@ -25,6 +25,7 @@
 //! |---|---|
 //! | `failover` | Moves of a session store between machines: takeover, handover and failback |
 //! | `replication` | Copies this node's session store to its followers |
+//! | `moving` | Moves persistent sessions to the nodes of their clients, and out of the stores of removed nodes |
 //! | `serving` | Tasks for other nodes: relayed clients, ended sessions, wills, queued messages |
 //! | `node` | [`Node`], its assembly, and the receiving end of the links |
 //! | `control` | Metadata thread: follows the log, and applies its changes to the modules below |
@@ -63,6 +64,7 @@ mod frames;
 mod joining;
 mod messages;
 mod metadata;
+mod moving;
 mod names;
 mod node;
 mod problems;
@@ -73,6 +75,7 @@ mod settings;
 mod testing;
 
 pub use clients::attaching::{ClaimGuard, Eviction};
+pub use clients::moves::SessionMoves;
 pub use clients::placement::{PlacementError, SessionPlacement};
 pub use clients::requests::ClaimError;
 pub use control::event_loop::Metadata;
@@ -101,6 +104,8 @@ pub use metadata::error::{MetadataError, Unreadable};
 pub use metadata::failover_record::FailoverRecord;
 pub use metadata::handle::ProposeError;
 pub use metadata::view::ClusterView;
+pub use moving::planning::{BRIDGE_DELAY, follow_clients, hurry_moves};
+pub use moving::requests::{MOVE_LISTENER, serve_move};
 pub use names::{name_of_node, with_node_names};
 pub use node::Node;
 pub use node::builder::{NodeBuilder, NodeParts, SavedLog};

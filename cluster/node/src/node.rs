@@ -26,6 +26,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::clients::attaching::Eviction;
 use crate::clients::claims::Claims;
+use crate::clients::moves::SessionMoves;
 use crate::clients::placement::{PlacementError, SessionPlacement, SessionPlacer};
 use crate::clients::session_directory::SessionDirectory;
 use crate::clients::wills::{WillEvent, Wills};
@@ -61,6 +62,7 @@ pub struct Node {
     claims: Arc<Claims>,
     wills: Arc<Wills>,
     placer: SessionPlacer,
+    moves: Arc<SessionMoves>,
     // Queue of sessions to end, mostly because their clients have moved to other nodes. Taken once
     // by the task that ends them.
     evictions: Mutex<Option<mpsc::UnboundedReceiver<Eviction>>>,
@@ -296,7 +298,7 @@ impl Node {
 
     /// Returns whether this node's session store has the client's persistent session, or `None` if
     /// the client has none.
-    pub(crate) fn is_session_local(&self, client_id: &str) -> Option<bool> {
+    pub fn is_session_local(&self, client_id: &str) -> Option<bool> {
         self.directory.is_session_local(client_id)
     }
 
@@ -313,6 +315,15 @@ impl Node {
 
     pub(crate) fn directory(&self) -> &SessionDirectory {
         &self.directory
+    }
+
+    /// Returns the state of the sessions that move from or to this node.
+    pub fn moves(&self) -> &Arc<SessionMoves> {
+        &self.moves
+    }
+
+    pub(crate) fn metadata(&self) -> &MetadataHandle {
+        &self.metadata
     }
 
     pub(crate) fn claims(&self) -> &Claims {

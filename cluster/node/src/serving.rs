@@ -3,7 +3,7 @@
 pub(crate) mod evictions;
 pub(crate) mod exchange;
 pub(crate) mod holding;
-mod queued_clients;
+pub(crate) mod queued_clients;
 pub(crate) mod queues;
 pub(crate) mod relay;
 pub(crate) mod tasks;

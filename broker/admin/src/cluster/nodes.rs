@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use dunlin_api::Nothing;
 use dunlin_api::cluster::{Node, Nodes, Shed};
+use dunlin_metrics::Counter;
 use dunlin_router::Listing;
 use dunlin_subsystems::clients::drain;
 use dunlin_subsystems::process::usage::resident_memory_bytes;
@@ -37,7 +38,7 @@ pub fn routes() -> Vec<Route> {
         ),
         Route::post(
             "nodes/{node}/shed/{count}",
-            "Gradually move some clients of a node to other nodes",
+            "Gradually move some clients of a node to other nodes, and their sessions with them",
             shed,
         ),
         Route::post(
@@ -79,6 +80,7 @@ async fn list(call: &Call) -> Answer<OwnView> {
 fn with_load(admin: &Admin, known: Node) -> Node {
     let reason = admin.unready_reason();
     let (router, config) = (&admin.router, admin.config.running());
+    let total = |counter| router.metrics().total(counter);
     let state = match reason {
         None if router.is_short_of_memory() || router.is_storage_low() => "short",
         None => "ready",
@@ -100,6 +102,7 @@ fn with_load(admin: &Admin, known: Node) -> Node {
         memory_bytes: resident_memory_bytes(),
         memory_limit_bytes: wiring::effective_limits(&config.current.config).memory_bytes,
         clients: Some(Listing::of(router).connected()),
+        relayed: Some(total(Counter::RelaysOpened).saturating_sub(total(Counter::RelaysClosed))),
         sessions: Some(Listing::of(router).sessions()),
         subscriptions: Some(router.total_subscriptions()),
         retained: Some(router.total_retained().0),
@@ -163,9 +166,12 @@ async fn shed(call: &Call) -> Answer<Shed> {
     if !admin.cluster.has_live_peers() {
         return Err(reply::conflict(NO_OTHER_NODE));
     }
+    let can_move = admin.cluster.hurry_moves().await;
     let mut clients = drain::drainable_sessions(&admin.router);
+    // A client whose session cannot follow it would only come back through a relay.
+    clients.retain(|session| !session.is_persistent() || can_move && session.is_stored());
     clients.truncate(call.count("count").unwrap_or_default());
-    let time = Duration::from_secs((clients.len() / SHED_PER_SECOND) as u64 + 1);
+    let time = Duration::from_secs(clients.len().div_ceil(SHED_PER_SECOND) as u64);
     let count = clients.len();
     tokio::task::spawn_local(async move {
         let what = "rebalancing clients between nodes";

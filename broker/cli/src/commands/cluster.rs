@@ -1,11 +1,12 @@
 //! `dunlin cluster`: creates and manages clusters.
 
 mod promote;
+mod rebalance;
 mod remove;
 
 use std::time::SystemTime;
 
-use dunlin_api::cluster::{Cluster, Member, Node, Nodes, Token};
+use dunlin_api::cluster::{Cluster, Member, Token};
 use dunlin_config::{Config, ConfigSource};
 use dunlin_subsystems::cluster::{Recovery, init, recover};
 use dunlin_text::percent::encode;
@@ -107,7 +108,7 @@ pub fn cluster(command: ClusterCommand) -> Result<(), String> {
                  join the cluster again.\n"
             )
         }
-        ClusterCommand::Rebalance(api) => rebalance(&ApiClient::new(&api)?)?,
+        ClusterCommand::Rebalance(api) => rebalance::rebalance(&ApiClient::new(&api)?)?,
         ClusterCommand::Voters { count, api } => {
             if ![1, 3, 5].contains(&count) {
                 return Err("voters must be 1, 3 or 5".into());
@@ -133,26 +134,6 @@ pub fn config_of_stopped_broker(options: ServeOptions) -> Result<(Config, String
         dunlin_config::load_without_file_checks(&request).map_err(|invalid| invalid.to_string())?;
     let start = request.start_command(&loaded.config);
     Ok((loaded.config, start))
-}
-
-/// Makes each node with more clients than average redirect the surplus to other nodes.
-fn rebalance(api: &ApiClient) -> Result<String, String> {
-    let Nodes { mut nodes, .. } = parse(&api.get("nodes")?)?;
-    nodes.retain(|node| node.state == "ready");
-    let clients = |node: &Node| node.clients.unwrap_or(0);
-    let all: usize = nodes.iter().map(clients).sum();
-    let average = all.div_ceil(nodes.len().max(1));
-    let mut output = String::new();
-    for node in nodes.iter().filter(|node| clients(node) > average) {
-        let (name, surplus) = (&node.name, clients(node) - average);
-        api.post(&format!("nodes/{}/shed/{surplus}", encode(name)))?;
-        output += &format!("{name} redirects {surplus} clients to other nodes\n");
-    }
-    Ok(if output.is_empty() {
-        "All nodes have a similar number of clients.\n".into()
-    } else {
-        output
-    })
 }
 
 fn version_cell(node: &Member) -> String {

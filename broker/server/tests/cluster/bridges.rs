@@ -13,7 +13,7 @@ use crate::replication::expect_replicas;
 const DELETED: &str = "deleted the queued messages of a bridge or webhook";
 
 /// Adds a bridge to the configuration of a node. Returns the previous configuration.
-fn add_bridge(node: &mut Daemon, far: &TcpListener) -> String {
+pub fn add_bridge(node: &mut Daemon, far: &TcpListener) -> String {
     let original = fs::read_to_string(node.file("dunlin.toml")).expect("a file");
     let bridge = format!(
         "bridges = [{{ name = \"cloud\", addresses = [\"{}\"], topics = [{{ filter = \"t\", qos = 1 }}] }}]\n",
@@ -25,7 +25,7 @@ fn add_bridge(node: &mut Daemon, far: &TcpListener) -> String {
 }
 
 /// Starts a cluster whose first node has a bridge with a queued message. Returns the index of that node's follower.
-fn cluster_with_a_queue(far: &TcpListener) -> ([Daemon; 3], usize) {
+pub fn cluster_with_a_queue(far: &TcpListener) -> ([Daemon; 3], usize) {
     let mut nodes = three_nodes_with("cluster.takeover = \"1s\"\ncluster.name = \"n{node}\"\n");
     expect_replicas(&nodes[0], 3);
     add_bridge(&mut nodes[0], far);

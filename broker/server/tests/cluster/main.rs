@@ -20,6 +20,7 @@ mod messages;
 mod metrics;
 mod mixed;
 mod mount_points;
+mod moves;
 mod moving_clients;
 mod networks;
 mod nodes;

@@ -1,5 +1,6 @@
 //! Running remote systems, each on its own thread.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
@@ -9,7 +10,7 @@ use dunlin_auth::ManagedAccess;
 use dunlin_bridge::{RemoteSystem, SkipOutcome, StatusSnapshot, SystemStatus};
 use dunlin_config::Config;
 use tokio::runtime::Builder;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::sleep;
 
 use super::prepared::{SystemInstance, SystemSpec};
@@ -47,6 +48,8 @@ pub struct RunningSystem {
     status: Arc<SystemStatus>,
     /// Whether this node of the cluster runs the remote system, and not another node.
     runs_here: Arc<AtomicBool>,
+    /// Whether the thread has ended with [`Ending::Stranded`], or is about to.
+    is_stranded: Arc<AtomicBool>,
     thread: JoinHandle<()>,
     /// Whether the next reload of the configuration restarts the remote system, even if its settings are unchanged.
     pub needs_restart: bool,
@@ -57,7 +60,8 @@ pub struct RunningSystem {
 impl RunningSystem {
     /// Starts a remote system after the thread `earlier`, which uses the same session, has ended. `connector` opens the
     /// connections of `session`. The returned receiver completes when the remote system has subscribed on the local
-    /// broker, has ended, or waits for another node.
+    /// broker, has ended, or waits for another node. `restart` is notified if the system has stopped in order to move to
+    /// another node, but must continue here.
     ///
     /// # Errors
     /// The thread cannot be started.
@@ -67,6 +71,7 @@ impl RunningSystem {
         connector: Arc<Connector>,
         earlier: Option<JoinHandle<()>>,
         cluster: Cluster,
+        restart: Arc<Notify>,
     ) -> std::io::Result<(Self, oneshot::Receiver<()>)> {
         let SystemInstance {
             spec,
@@ -76,17 +81,24 @@ impl RunningSystem {
         let subscribed = session.subscribed_signal();
         let (stop, stopped) = oneshot::channel::<()>();
         let runs_here = Arc::new(AtomicBool::new(false));
+        let is_stranded = Arc::new(AtomicBool::new(false));
         let (status, name) = (system.status(), spec.name.clone());
         let thread = std::thread::Builder::new().name("bridge".into()).spawn({
-            let runs_here = runs_here.clone();
+            let (runs_here, is_stranded) = (runs_here.clone(), is_stranded.clone());
             move || {
                 // Wait for the previous instance of the remote system to end, because both use the same session.
                 let _ = earlier.map(JoinHandle::join);
-                let run = run(system, Arc::new(session), &cluster, &runs_here, stopped);
+                let session = Arc::new(session);
+                let run = run(system, session.clone(), &cluster, &runs_here, stopped);
                 let ended = match Builder::new_current_thread().enable_all().build() {
                     Ok(runtime) => runtime.block_on(run),
                     Err(error) => Err(error.to_string()),
                 };
+                cluster.end_bridge(session.client_id());
+                if ended == Ok(Ending::Stranded) {
+                    is_stranded.store(true, Ordering::Relaxed);
+                    restart.notify_one();
+                }
                 if let Err(error) = ended {
                     tracing::warn!(
                         bridge = name,
@@ -102,6 +114,7 @@ impl RunningSystem {
             mapper,
             status,
             runs_here,
+            is_stranded,
             thread,
             needs_restart: false,
             _stop: stop,
@@ -111,7 +124,8 @@ impl RunningSystem {
 
     /// Whether the remote system can continue after a reload of the configuration, instead of being replaced by `next`.
     pub fn can_continue_as(&self, next: &SystemInstance) -> bool {
-        !self.needs_restart && !self.thread.is_finished() && self.spec == next.spec
+        let has_ended = self.thread.is_finished() || self.is_stranded.load(Ordering::Relaxed);
+        !self.needs_restart && !has_ended && self.spec == next.spec
     }
 
     /// Applies a new configuration that doesn't require a restart.
@@ -155,7 +169,15 @@ impl RunningSystem {
     }
 }
 
-/// Runs a remote system until `stopped` completes, as soon as this node may do so.
+/// Regular end of a remote system's thread.
+#[derive(PartialEq, Eq)]
+enum Ending {
+    Stopped,
+    /// The system has stopped in order to move to another node, but its session is still here.
+    Stranded,
+}
+
+/// Runs a remote system until `stopped` completes or it moves to another node, as soon as this node may do so.
 ///
 /// # Errors
 /// The remote system gave up.
@@ -165,17 +187,31 @@ async fn run(
     cluster: &Cluster,
     runs_here: &AtomicBool,
     mut stopped: oneshot::Receiver<()>,
-) -> Result<(), String> {
+) -> Result<Ending, String> {
     tokio::select! {
         () = wait_for_claim(cluster, &session) => {}
-        _ = &mut stopped => return Ok(()),
+        _ = &mut stopped => return Ok(Ending::Stopped),
     }
     runs_here.store(true, Ordering::Relaxed);
-    let stop = async {
-        let _ = stopped.await;
+    let (stop, must_stop) = oneshot::channel::<()>();
+    let mut run = pin!(system.run(session.clone(), async { drop(must_stop.await) }));
+    let client_id = session.client_id();
+    let is_wanted = tokio::select! {
+        ended = &mut run => return ended.map(|()| Ending::Stopped).map_err(|it| it.to_string()),
+        _ = &mut stopped => false,
+        () = cluster.wait_until_bridge_is_wanted(client_id) => true,
     };
-    let ended = system.run(session, stop).await;
-    ended.map_err(|gave_up| gave_up.to_string())
+    drop(stop);
+    run.await.map_err(|gave_up| gave_up.to_string())?;
+    if !is_wanted {
+        return Ok(Ending::Stopped);
+    }
+    runs_here.store(false, Ordering::Relaxed);
+    cluster.end_bridge(client_id);
+    tokio::select! {
+        false = cluster.wait_until_bridge_has_moved(client_id) => Ok(Ending::Stranded),
+        _ = stopped => Ok(Ending::Stopped),
+    }
 }
 
 /// Waits until this node may run the remote system. If it can't do so at once, usually because another node of the

@@ -72,6 +72,28 @@ impl Cluster {
 
     pub async fn release_bridge(&self, _: &str) {}
 
+    pub fn follow_clients(
+        &self,
+        _: &Config,
+        _: &Rc<RefCell<Dispatch>>,
+        _: impl Fn(&Arc<dunlin_router::Session>) + 'static,
+    ) {
+    }
+
+    pub async fn hurry_moves(&self) -> bool {
+        false
+    }
+
+    pub async fn wait_until_bridge_is_wanted(&self, _: &str) {
+        std::future::pending().await
+    }
+
+    pub fn end_bridge(&self, _: &str) {}
+
+    pub async fn wait_until_bridge_has_moved(&self, _: &str) -> bool {
+        false
+    }
+
     pub async fn wait_until_ready(
         &self,
         _: &LoadedConfig,

@@ -11,7 +11,8 @@ use dunlin_connection::{PreAuthenticated, SessionLocator};
 use dunlin_journal::FormatVersion;
 use dunlin_net::ByteStream;
 use dunlin_node::{
-    ClusterHealth, ClusterSessionLocator, Failback, HoldingSessionLocator, Node, run_evictions,
+    BRIDGE_DELAY, ClusterHealth, ClusterSessionLocator, Failback, HoldingSessionLocator, Node,
+    run_evictions,
 };
 use dunlin_router::{Dispatch, Router};
 use dunlin_time::Clock;
@@ -132,7 +133,7 @@ impl Cluster {
     }
 
     /// Whether this process is ready, and the sessions in its store won't return to another node. They do if it is a
-    /// failover instance for a node that is still a member.
+    /// failover instance for a node that is still a member, or if other nodes may still ask for its bridges.
     pub async fn owns_sessions_permanently(&self) -> bool {
         let Some(node) = &self.0 else {
             return true;
@@ -142,7 +143,9 @@ impl Cluster {
         };
         let is_instance = view.state.failover_parent(node.id()).is_some();
         let may_return = is_instance && view.state.preferred_owner(store).is_some();
-        !may_return && node.not_ready_reason().is_none()
+        let abandoned_for = node.moves().abandoned_for(store).unwrap_or_default();
+        let may_move = is_instance && view.state.version() >= 4 && abandoned_for < 3 * BRIDGE_DELAY;
+        !may_return && !may_move && node.not_ready_reason().is_none()
     }
 
     /// Lets other nodes run a bridge after the bridge's session on this node has ended.

@@ -1,5 +1,6 @@
 //! Cluster metrics from the perspective of this node.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dunlin_metrics::Counter;
@@ -45,9 +46,34 @@ pub async fn families(node: &Node, router: &Router) -> Vec<MetricFamily> {
     families.extend(routes(&view, node.id(), router));
     families.extend(queues(&view, node.id(), router));
     families.extend(links(&view, node));
+    families.extend(moves(node));
     families.extend(troubles(&view, &node.problems().await));
     families.retain(|family| !family.get_metric().is_empty());
     families
+}
+
+fn moves(node: &Node) -> [MetricFamily; 2] {
+    let moves = node.moves();
+    let count = |counter: &AtomicU64, labels: &[_]| {
+        labelled_metric(COUNTER, counter.load(Ordering::Relaxed) as f64, labels)
+    };
+    [
+        metric_family(
+            COUNTER,
+            "cluster_sessions_moved_total",
+            "Persistent sessions that have moved to this node (in) or to other nodes (out).",
+            vec![
+                count(&moves.arrived, &[("direction", "in")]),
+                count(&moves.departed, &[("direction", "out")]),
+            ],
+        ),
+        metric_family(
+            COUNTER,
+            "cluster_session_moves_cancelled_total",
+            "Moves of persistent sessions to this node that were cancelled. The sessions stay where they are.",
+            vec![count(&moves.cancelled, &[])],
+        ),
+    ]
 }
 
 fn links(view: &ClusterView, node: &Node) -> Vec<MetricFamily> {

@@ -8,7 +8,8 @@ use dunlin_config::Config;
 use dunlin_connection::PreAuthenticated;
 use dunlin_net::{AcceptedConnection, ByteStream};
 use dunlin_node::{
-    NODE_LISTENER, Node, PEER_RECEIVE_MAXIMUM, REPLICATION_LISTENER, exchange_queues, serve_peers,
+    MOVE_LISTENER, NODE_LISTENER, Node, PEER_RECEIVE_MAXIMUM, REPLICATION_LISTENER,
+    exchange_queues, serve_move, serve_peers,
 };
 use dunlin_router::{Dispatch, Router};
 use tokio::net::UnixStream;
@@ -36,7 +37,7 @@ pub fn serve(
     };
     spawn_local(exchange_queues(node.clone(), router.clone(), connect));
     spawn_local(problems::log_problems(node.clone()));
-    let (config, own) = (config.clone(), node.clone());
+    let (config, own, own_dispatch) = (config.clone(), node.clone(), dispatch.clone());
     serve_peers(
         node,
         router,
@@ -44,6 +45,14 @@ pub fn serve(
         move |stream, pre_authenticated| match &*pre_authenticated.listener {
             REPLICATION_LISTENER => {
                 replication::receive_replica(&own, stream, &config, None).map_err(AcceptError::Io)
+            }
+            MOVE_LISTENER => {
+                spawn_local(serve_move(
+                    own.clone(),
+                    own_dispatch.clone(),
+                    Box::new(stream),
+                ));
+                Ok(())
             }
             NODE_LISTENER => nodes
                 .accept(AcceptedConnection::from_stream(stream))

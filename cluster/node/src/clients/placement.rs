@@ -7,6 +7,7 @@ use dunlin_meta::{ClientHash, Command, Generation, NodeId, PersistentSession, St
 
 use crate::clients::attaching::ClaimGuard;
 use crate::clients::claims::Claims;
+use crate::clients::moves::SessionMoves;
 use crate::clients::requests::{ClaimError, ClaimOutcome, Contest};
 use crate::clients::session_directory::SessionDirectory;
 use crate::metadata::handle::MetadataHandle;
@@ -48,6 +49,7 @@ pub(crate) struct SessionPlacer {
     me: NodeId,
     directory: Arc<SessionDirectory>,
     claims: Arc<Claims>,
+    moves: Arc<SessionMoves>,
     metadata: MetadataHandle,
 }
 
@@ -56,12 +58,14 @@ impl SessionPlacer {
         me: NodeId,
         directory: Arc<SessionDirectory>,
         claims: Arc<Claims>,
+        moves: Arc<SessionMoves>,
         metadata: MetadataHandle,
     ) -> Self {
         SessionPlacer {
             me,
             directory,
             claims,
+            moves,
             metadata,
         }
     }
@@ -85,6 +89,7 @@ impl SessionPlacer {
             return Ok(SessionPlacement::Local(None));
         };
         for _ in 0..MAX_ATTEMPTS {
+            self.moves.wait_for(client_id).await;
             if let Some(session) = sessions.session(client) {
                 match sessions.owner(session.store) {
                     Some(owner) if owner == self.me => {}
@@ -131,6 +136,9 @@ impl SessionPlacer {
                 // that this node has not applied yet.
                 self.catch_up(client).await;
             }
+            if self.moves.is_moving(client_id) {
+                continue;
+            }
             match sessions.session(client) {
                 Some(session) if sessions.owner(session.store) == Some(self.me) => {
                     return Ok(SessionPlacement::Local(claimed));
@@ -158,6 +166,9 @@ impl SessionPlacer {
         else {
             return false;
         };
+        if !self.moves.begin_bridge(client_id) {
+            return false;
+        }
         let is_here = match sessions.session(client) {
             Some(session) => session.store == store,
             None => {
@@ -169,6 +180,9 @@ impl SessionPlacer {
         };
         if is_here {
             sessions.add_bridge(client);
+        } else {
+            self.moves.end_bridge(client_id);
+            self.moves.want_bridge(client_id);
         }
         is_here
     }

@@ -100,6 +100,14 @@ impl QueuedClients {
         }
     }
 
+    /// Returns the position of the last message in the queue for a session store.
+    pub fn last_position(&self, store: u16) -> u64 {
+        self.queues
+            .lock()
+            .get(&store)
+            .map_or(0, |queue| queue.added)
+    }
+
     /// Returns the session stores with undelivered messages, each with the position of its last message.
     pub fn undelivered(&self) -> Vec<(u16, u64)> {
         let queues = self.queues.lock();

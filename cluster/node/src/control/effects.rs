@@ -6,6 +6,7 @@ use dunlin_meta::{Change, ClusterState, Epoch, MemberStatus, NodeId, PersistentS
 
 use crate::clients::claims::Claims;
 use crate::clients::members::LiveMembers;
+use crate::clients::moves::SessionMoves;
 use crate::clients::session_directory::SessionDirectory;
 use crate::clients::stored_sessions::StoredSessions;
 use crate::clients::wills::Wills;
@@ -23,6 +24,7 @@ pub(crate) struct Effects {
     pub directory: Arc<SessionDirectory>,
     pub claims: Arc<Claims>,
     pub wills: Arc<Wills>,
+    pub moves: Arc<SessionMoves>,
     pub interests: Arc<InterestTable>,
     pub routing: Arc<RoutingTable>,
     /// Whether the metadata log has marked this process as ready for clients.
@@ -52,6 +54,9 @@ impl Effects {
             )
         };
         let have_members_changed = changes.iter().any(changes_members);
+        let changes_stores =
+            |it: &Change| matches!(it, Change::Joined { .. } | Change::Version { .. });
+        let have_stores_changed = have_members_changed || changes.iter().any(changes_stores);
         for change in changes {
             self.perform_one(change, state, proposals);
         }
@@ -62,6 +67,10 @@ impl Effects {
         self.peers.set_version(state.version());
         self.claims.set_version(state.version());
         self.wills.set_version(state.version());
+        if have_stores_changed {
+            self.moves.update_stores(state);
+        }
+        self.moves.applied().advance(state.last_applied());
     }
 
     fn perform_one(&mut self, change: Change, state: &ClusterState, proposals: &mut Proposals) {

@@ -32,6 +32,7 @@ async fn client_descriptions_match_version_1() {
         address: Some("192.0.2.7:1024".parse().expect("an address")),
         listener: "[::]:1883".into(),
         certificate: None,
+        relay_id: None,
     };
     let nothing = PreAuthenticated {
         listener: "$node".into(),

@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc::unbounded_channel;
 
 use crate::clients::claims::Claims;
+use crate::clients::moves::SessionMoves;
 use crate::clients::placement::SessionPlacer;
 use crate::clients::session_directory::SessionDirectory;
 use crate::clients::stored_sessions::{StoredSessions, drop_queues};
@@ -139,6 +140,7 @@ impl NodeBuilder {
             usize::from(self.threads) + 1,
         );
         let sessions = StoredSessions::new(router.clone(), claims.clone(), directory.clone());
+        let moves = Arc::new(SessionMoves::new(self.process));
         let effects = Effects {
             me,
             peers,
@@ -147,6 +149,7 @@ impl NodeBuilder {
             claims: claims.clone(),
             wills: wills.clone(),
             interests: interests.clone(),
+            moves: moves.clone(),
             routing: routing.clone(),
             is_ready: false,
             must_propose_ready: false,
@@ -174,7 +177,13 @@ impl NodeBuilder {
             consensus.propose(bootstrap.encode());
         }
         let metadata = MetadataHandle::new(inbox.receiver.events.clone());
-        let placer = SessionPlacer::new(me, directory.clone(), claims.clone(), metadata.clone());
+        let placer = SessionPlacer::new(
+            me,
+            directory.clone(),
+            claims.clone(),
+            moves.clone(),
+            metadata.clone(),
+        );
         let node = Arc::new(Node {
             id: me,
             router: Arc::downgrade(&router),
@@ -190,6 +199,7 @@ impl NodeBuilder {
             claims,
             wills,
             placer,
+            moves,
             evictions: Mutex::new(Some(evictions)),
             will_events: Mutex::new(Some(will_events)),
             relay_streams: Mutex::new(Some(inbox.streams)),

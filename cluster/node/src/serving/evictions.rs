@@ -49,6 +49,7 @@ async fn evict(
     router: &Arc<Router>,
     dispatch: &Rc<RefCell<Dispatch>>,
 ) {
+    node.moves().wait_for(&eviction.client_id).await;
     if !node.claims().attaching.is_requested(&eviction) {
         return;
     }
@@ -63,6 +64,7 @@ async fn evict(
             return;
         }
         sleep(RETRY_INTERVAL).await;
+        node.moves().wait_for(client_id).await;
         if node.is_session_local(client_id) == Some(true) {
             // The client has created a new session on this node in the meantime.
             return;

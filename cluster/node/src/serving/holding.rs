@@ -5,9 +5,10 @@
 //! seconds.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_connection::{LocateError, SessionLocation, SessionLocator, SessionRequest};
+use dunlin_connection::{LocateError, Relays, SessionLocation, SessionLocator, SessionRequest};
 use tokio::time::timeout;
 
 use crate::serving::relay::ClusterSessionLocator;
@@ -20,6 +21,10 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 pub struct HoldingSessionLocator(pub ClusterSessionLocator);
 
 impl SessionLocator for HoldingSessionLocator {
+    fn relays(&self) -> &Arc<Relays> {
+        self.0.relays()
+    }
+
     fn locate<'a>(
         &'a self,
         request: SessionRequest<'a>,

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use dunlin_auth::{Certificate, Grant, GrantedRules, Login, Permission};
 use dunlin_connection::{
-    LocateError, PreAuthenticated, SessionLocation, SessionLocator, SessionRequest,
+    LocateError, PreAuthenticated, Relays, SessionLocation, SessionLocator, SessionRequest,
 };
 use dunlin_meta::NodeId;
 use dunlin_peer::LinkStream;
@@ -41,6 +41,10 @@ const CONFIRMATION: u8 = 1;
 pub struct ClusterSessionLocator(pub Arc<Node>);
 
 impl SessionLocator for ClusterSessionLocator {
+    fn relays(&self) -> &Arc<Relays> {
+        &self.0.moves().relays
+    }
+
     fn locate<'a>(
         &'a self,
         request: SessionRequest<'a>,
@@ -137,6 +141,9 @@ struct ClientDescription {
     /// Whether the sender waits for [`CONFIRMATION`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     confirm: bool,
+    /// See [`PreAuthenticated::relay_id`]. Releases before 0.3.0 ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    relay: Option<u64>,
 }
 
 /// Permissions, indexed by their number in the [`ClientDescription`] that is sent to the node with the client's session.
@@ -173,6 +180,7 @@ impl ClientDescription {
                 .clone()
                 .map(|it| (it.common_name, it.subject)),
             confirm: false,
+            relay: client.relay_id,
         }
     }
 
@@ -205,6 +213,7 @@ impl ClientDescription {
             grant,
             address: self.address,
             listener: self.listener.into(),
+            relay_id: self.relay,
             certificate: self.certificate.map(|(common_name, subject)| Certificate {
                 common_name,
                 subject,

@@ -47,6 +47,7 @@ fn bootstrap(store: Arc<dyn Store>) -> LocalMember {
     let routing = Arc::new(RoutingTable::new(clock, claims.queued.clone()));
     let attaching = claims.attaching.clone();
     let effects = Effects {
+        moves: Arc::new(crate::SessionMoves::new(0)),
         me: id(1),
         peers: Peers::new(id(1), router.clone(), routing.clone(), transport.clone(), 1),
         sessions: StoredSessions::new(router.clone(), claims.clone(), directory.clone()),

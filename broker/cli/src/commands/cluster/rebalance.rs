@@ -1,0 +1,102 @@
+//! `dunlin cluster rebalance`: spreads clients and their sessions evenly over the nodes.
+
+use std::time::{Duration, Instant};
+
+use dunlin_api::cluster::{Node, Nodes, Shed};
+use dunlin_text::percent::encode;
+
+use crate::commands::api_client::ApiClient;
+use crate::commands::output::parse;
+
+/// Time without fewer relayed clients after which the remaining sessions are assumed to stay where they are.
+const SETTLE_TIME: Duration = Duration::from_secs(1);
+/// Interval at which the number of relayed clients is checked.
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// Deviation from the average number of clients, in percent, that is not worth disconnecting clients for.
+const TOLERANCE_PERCENT: usize = 5;
+/// Average number of clients below which chance decides where they reconnect, so that only the surplus is redirected.
+const MIN_PREDICTABLE_CLIENTS: usize = 10;
+
+/// Moves sessions to their clients, and then makes nodes with too many clients redirect some of them.
+pub fn rebalance(api: &ApiClient) -> Result<String, String> {
+    let mut nodes = ready_nodes(api)?;
+    if let Some(node) = nodes.iter().find(|node| node.relayed > Some(0)) {
+        // A node counts the clients of its sessions, so the sessions must follow first. Any request to shed causes that.
+        shed(api, node, 0)?;
+        nodes = wait_for_moves(api)?;
+    }
+    let clients: Vec<_> = nodes.iter().map(|node| node.clients.unwrap_or(0)).collect();
+    let Some(keep) = clients_to_keep(&clients) else {
+        return Ok("All nodes have a similar number of clients.\n".into());
+    };
+    let mut output = String::new();
+    for (node, clients) in nodes
+        .iter()
+        .zip(clients)
+        .filter(|(_, clients)| *clients > keep)
+    {
+        let name = &node.name;
+        output += &match shed(api, node, clients - keep)? {
+            0 => format!("{name} redirects no clients, because their sessions cannot move now\n"),
+            count => format!("{name} redirects {count} clients to other nodes\n"),
+        };
+    }
+    Ok(output)
+}
+
+/// Returns the number of clients above which a node redirects its clients, or `None` if the nodes are even.
+fn clients_to_keep(clients: &[usize]) -> Option<usize> {
+    let (fewest, most) = (*clients.iter().min()?, *clients.iter().max()?);
+    let average = clients.iter().sum::<usize>().div_ceil(clients.len());
+    if average < MIN_PREDICTABLE_CLIENTS {
+        return (most > average).then_some(average);
+    }
+    // A load balancer spreads the redirected clients over all nodes, including their old ones. The result is only even
+    // if all nodes keep the same number.
+    let tolerance = (average * TOLERANCE_PERCENT).div_ceil(100);
+    (most > average + tolerance || fewest + tolerance < average).then_some(fewest)
+}
+
+/// Returns the nodes that accept clients.
+fn ready_nodes(api: &ApiClient) -> Result<Vec<Node>, String> {
+    let Nodes { mut nodes, .. } = parse(&api.get("nodes")?)?;
+    nodes.retain(|node| node.state == "ready" && node.failover_instance != Some(true));
+    Ok(nodes)
+}
+
+fn shed(api: &ApiClient, node: &Node, count: usize) -> Result<usize, String> {
+    let Shed { clients } =
+        parse(&api.post(&format!("nodes/{}/shed/{count}", encode(&node.name)))?)?;
+    Ok(clients)
+}
+
+/// Returns the nodes once the number of relayed clients has stopped falling.
+fn wait_for_moves(api: &ApiClient) -> Result<Vec<Node>, String> {
+    let (mut fewest, mut since) = (u64::MAX, Instant::now());
+    loop {
+        std::thread::sleep(CHECK_INTERVAL);
+        let nodes = ready_nodes(api)?;
+        let relayed = nodes.iter().filter_map(|node| node.relayed).sum();
+        if relayed < fewest {
+            (fewest, since) = (relayed, Instant::now());
+        }
+        if relayed == 0 || since.elapsed() > SETTLE_TIME {
+            return Ok(nodes);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn uneven_nodes_keep_as_many_clients_as_the_emptiest_one_has() {
+        assert_eq!(clients_to_keep(&[400, 400, 400, 0]), Some(0));
+        assert_eq!(clients_to_keep(&[320, 310, 300, 270]), Some(270));
+        assert_eq!(clients_to_keep(&[310, 305, 295, 290]), None);
+        assert_eq!(clients_to_keep(&[6, 0, 0]), Some(2));
+        assert_eq!(clients_to_keep(&[1, 1, 0]), None);
+        assert_eq!(clients_to_keep(&[]), None);
+    }
+}

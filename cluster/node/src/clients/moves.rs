@@ -1,0 +1,222 @@
+//! State that moves of sessions share with the rest of the node. `moving.rs` describes the protocol.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::task::Poll;
+use std::time::Duration;
+
+use dunlin_connection::Relays;
+use dunlin_log::Watermark;
+use dunlin_meta::{ClusterState, MemberStatus, NodeId, StoreId};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use crate::clients::attaching::AttachingClients;
+
+/// Time for which sessions follow their clients at once, after clients were sent to other nodes.
+const HURRY_DURATION: Duration = Duration::from_secs(60);
+
+/// Moves of persistent sessions from and to this node.
+pub struct SessionMoves {
+    pub(crate) relays: Arc<Relays>,
+    /// Number of sessions that have moved to this node.
+    pub arrived: AtomicU64,
+    /// Number of sessions that have moved to other nodes.
+    pub departed: AtomicU64,
+    /// Number of sessions whose move to this node was cancelled.
+    pub cancelled: AtomicU64,
+    /// Index of the last log entry whose effects this node has performed.
+    applied: Watermark,
+    state: Mutex<State>,
+    /// Notified when the move of a session has ended.
+    ended: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    moving: HashSet<Arc<str>>,
+    /// Bridges that run on this node, each with the signal that asks it to stop.
+    running_bridges: HashMap<Arc<str>, Arc<Notify>>,
+    /// Bridges that are configured on this node, and that another node had at the last check.
+    wanted_bridges: BTreeSet<Arc<str>>,
+    stores: Stores,
+    hurries_until: Option<Instant>,
+}
+
+/// Session stores of the cluster, as far as moves depend on them.
+#[derive(Clone, Default)]
+pub(crate) struct Stores {
+    /// Nodes that serve the stores. Empty unless all stores are served and all nodes can move sessions.
+    pub owners: Vec<NodeId>,
+    /// Stores of removed nodes, each with the time since which its sessions can move.
+    pub abandoned: Vec<(StoreId, Instant)>,
+    /// Stores of the members that aren't failover instances.
+    pub permanent: Vec<StoreId>,
+}
+
+/// Makes connections and evictions with a client ID wait on this node, until it is dropped.
+pub(crate) struct MoveGuard {
+    moves: Arc<SessionMoves>,
+    pub client_id: Arc<str>,
+}
+
+impl SessionMoves {
+    /// Creates the state of a process. `random` differs between processes.
+    pub(crate) fn new(random: u64) -> Self {
+        SessionMoves {
+            relays: Arc::new(Relays::new(random)),
+            arrived: AtomicU64::new(0),
+            departed: AtomicU64::new(0),
+            cancelled: AtomicU64::new(0),
+            applied: Watermark::new(0),
+            state: Mutex::default(),
+            ended: Notify::new(),
+        }
+    }
+
+    /// Updates the stores after a change of the cluster's members or version.
+    pub(crate) fn update_stores(&self, cluster: &ClusterState) {
+        let stores = &mut self.state.lock().stores;
+        let before = std::mem::take(stores);
+        let mut are_all_served = cluster.version() >= 4;
+        for (id, store) in cluster.stores() {
+            let owner = cluster.member(store.owner).ok();
+            let is_served =
+                owner.is_some_and(|it| it.status == MemberStatus::Ready && it.store == id);
+            are_all_served &= is_served;
+            stores.owners.push(store.owner);
+            if cluster.preferred_owner(id).is_none() {
+                let known = before.abandoned.iter().find(|(it, _)| *it == id);
+                stores
+                    .abandoned
+                    .push(known.copied().unwrap_or((id, Instant::now())));
+            } else if cluster.failover_parent(store.owner).is_none() {
+                stores.permanent.push(id);
+            }
+        }
+        if !are_all_served {
+            stores.owners.clear();
+            stores.abandoned.clear();
+        }
+    }
+
+    pub(crate) fn stores(&self) -> Stores {
+        self.state.lock().stores.clone()
+    }
+
+    /// Returns for how long the sessions of a store have been able to move, if its node was removed.
+    pub fn abandoned_for(&self, store: StoreId) -> Option<Duration> {
+        let stores = &self.state.lock().stores;
+        let abandoned = stores.abandoned.iter().find(|(it, _)| *it == store);
+        abandoned.map(|(_, since)| since.elapsed())
+    }
+
+    pub(crate) fn applied(&self) -> &Watermark {
+        &self.applied
+    }
+
+    pub(crate) async fn wait_until_applied(&self, index: u64) {
+        poll_fn(|context| {
+            if self.applied.wake_at(index, context.waker()) {
+                Poll::Pending
+            } else {
+                Poll::Ready(())
+            }
+        })
+        .await;
+    }
+
+    /// Lets sessions follow their clients to this node without the usual delay, for some time.
+    pub(crate) fn hurry(&self) {
+        self.state.lock().hurries_until = Some(Instant::now() + HURRY_DURATION);
+    }
+
+    pub(crate) fn is_hurrying(&self) -> bool {
+        self.state
+            .lock()
+            .hurries_until
+            .is_some_and(|until| Instant::now() < until)
+    }
+
+    /// Begins a move. Returns `None` if something else is about to use the client's session on this node.
+    pub(crate) fn begin(
+        self: &Arc<Self>,
+        client_id: &Arc<str>,
+        attaching: &AttachingClients,
+    ) -> Option<MoveGuard> {
+        let mut state = self.state.lock();
+        if state.running_bridges.contains_key(client_id) || !state.moving.insert(client_id.clone())
+        {
+            return None;
+        }
+        drop(state);
+        let guard = MoveGuard {
+            moves: self.clone(),
+            client_id: client_id.clone(),
+        };
+        // A connection does the two steps in the opposite order, so at least one side notices the other.
+        (!attaching.has(client_id)).then_some(guard)
+    }
+
+    pub(crate) fn is_moving(&self, client_id: &str) -> bool {
+        self.state.lock().moving.contains(client_id)
+    }
+
+    /// Waits until the client's session is not moving from or to this node.
+    pub(crate) async fn wait_for(&self, client_id: &str) {
+        loop {
+            let ended = self.ended.notified();
+            if !self.is_moving(client_id) {
+                return;
+            }
+            ended.await;
+        }
+    }
+
+    /// Keeps the session of a bridge on this node until [`SessionMoves::end_bridge`]. Returns `false` if it is moving.
+    pub(crate) fn begin_bridge(&self, client_id: &str) -> bool {
+        let mut state = self.state.lock();
+        let is_free = !state.moving.contains(client_id);
+        if is_free {
+            state.running_bridges.entry(client_id.into()).or_default();
+        }
+        is_free
+    }
+
+    /// Reports that a bridge that this node has claimed doesn't run any more.
+    pub fn end_bridge(&self, client_id: &str) {
+        self.state.lock().running_bridges.remove(client_id);
+    }
+
+    /// Waits until a bridge that this node has claimed must stop, so that its session can move.
+    pub async fn wait_until_bridge_is_wanted(&self, client_id: &str) {
+        let signal = self.state.lock().running_bridges.get(client_id).cloned();
+        signal.unwrap_or_default().notified().await;
+    }
+
+    /// Asks a bridge to stop if it runs on this node.
+    pub(crate) fn stop_bridge(&self, client_id: &str) {
+        if let Some(signal) = self.state.lock().running_bridges.get(client_id) {
+            signal.notify_one();
+        }
+    }
+
+    /// Records that this node could run a bridge.
+    pub(crate) fn want_bridge(&self, client_id: &str) {
+        self.state.lock().wanted_bridges.insert(client_id.into());
+    }
+
+    pub(crate) fn take_wanted_bridges(&self) -> BTreeSet<Arc<str>> {
+        std::mem::take(&mut self.state.lock().wanted_bridges)
+    }
+}
+
+impl Drop for MoveGuard {
+    fn drop(&mut self) {
+        self.moves.state.lock().moving.remove(&self.client_id);
+        self.moves.ended.notify_waiters();
+    }
+}

@@ -1,0 +1,96 @@
+use std::num::NonZeroU32;
+
+use dunlin_codec::{PacketId, Qos};
+use dunlin_router::MovedEntry;
+use dunlin_session::{Delivery, Identifiers, Message, MessageParts, SessionId};
+use dunlin_time::WallTime;
+
+use super::golden::{expect_kinds, golden};
+use crate::frames::moves::{
+    HeldSession, HoldRequest, MoveFrame, RelayPosition, TopicAlias, put_entry, read_entries,
+};
+
+#[test]
+fn move_frames_have_the_bytes_of_version_4() {
+    let request = HoldRequest {
+        began_at: 300,
+        relays: vec![RelayPosition {
+            id: 7,
+            forwarded_bytes: 9,
+        }],
+        spare: 2,
+        bridges: vec!["b".into()],
+    };
+    let session = HeldSession {
+        record: vec![18],
+        now_ms: 300,
+        relay: 7,
+        sent_bytes: 9,
+        aliases: vec![TopicAlias {
+            alias: 2,
+            topic: "t".into(),
+        }],
+    };
+    expect_kinds(&[
+        (MoveFrame::Flush { index: 300 }, "32 ac 02"),
+        (MoveFrame::Hold { request }, "33 ac 02 01 07 09 02 01 'b'"),
+        (
+            MoveFrame::Session { session },
+            "34 01 12 ac 02 07 09 01 02 't'",
+        ),
+        (MoveFrame::LeaveGroups {}, "35"),
+        (MoveFrame::Export {}, "36"),
+        (
+            MoveFrame::Queue {
+                session: 3,
+                entries: vec![5, 0],
+                is_last: true,
+            },
+            "37 03 02 05 00 01",
+        ),
+        (MoveFrame::Finish {}, "38"),
+        (MoveFrame::Done {}, "39"),
+        (MoveFrame::Hurry {}, "3a"),
+    ]);
+}
+
+#[test]
+fn queue_entries_have_the_bytes_of_version_4() {
+    let parts = MessageParts {
+        publisher: SessionId::new(0, 5),
+        qos: Qos::ExactlyOnce,
+        retain: false,
+        expires: Some(WallTime(1_300)),
+        topic: "t",
+        forwarded: &[],
+        provenance: &[],
+        payload: b"p",
+    };
+    let delivery = Delivery {
+        message: Message::new(parts, &mut Vec::new()),
+        identifiers: Identifiers::One(NonZeroU32::MIN),
+        group: Some(NonZeroU32::MIN),
+        qos: Qos::AtLeastOnce,
+        retain: true,
+        unchecked: false,
+        stored: true,
+    };
+    let mut bytes = Vec::new();
+    for entry in [
+        MovedEntry::Sent(PacketId::new(9).expect("not 0"), None),
+        MovedEntry::Pending(delivery),
+    ] {
+        put_entry(&entry, WallTime(1_000), &mut bytes);
+    }
+    assert_eq!(bytes, golden("09 00 00 3d 01 01 0a 05 ac 02 't' 00 'p'"));
+    let entries = read_entries(&bytes, WallTime(5_000)).expect("valid entries");
+    let [MovedEntry::Sent(packet_id, None), MovedEntry::Pending(read)] = &entries[..] else {
+        panic!("{entries:?}");
+    };
+    assert_eq!(
+        (packet_id.get(), read.qos, read.message.expires()),
+        (9, Qos::AtLeastOnce, Some(WallTime(5_300)))
+    );
+    assert!(read.retain && read.stored && read.group.is_some());
+    assert!(read_entries(&[0, 0], WallTime(0)).is_err());
+}

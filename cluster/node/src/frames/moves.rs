@@ -1,0 +1,171 @@
+//! Frames with which sessions move between nodes, sent over a stream that the target of the move opens.
+
+use std::num::NonZeroU32;
+
+use dunlin_codec::{PacketId, Qos};
+use dunlin_meta::wire::{DecodeError, Reader, Wire};
+use dunlin_meta::{wire_enum, wire_struct};
+use dunlin_router::MovedEntry;
+use dunlin_session::{Delivery, Message};
+use dunlin_time::WallTime;
+
+use crate::frames::messages::{Envelope, put_message, read_message};
+
+/// Frame of a move. The target sends requests, and each response ends with `Done`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum MoveFrame {
+    /// Asks a node to apply the log up to `index`, and then to deliver all messages that were published on it so far.
+    Flush {
+        index: u64,
+    },
+    /// Asks the source to hold sessions. It responds with a `Session` for each one that can move.
+    Hold {
+        request: HoldRequest,
+    },
+    /// State of a session without its queue.
+    Session {
+        session: HeldSession,
+    },
+    /// Asks the source to take its sessions out of shared subscriptions.
+    LeaveGroups {},
+    /// Asks the source for the queues of its sessions. From then on, the target may assign them to itself.
+    Export {},
+    /// Next entries of a queue, encoded by [`put_entry`]. `session` is the position among the `Session` frames. A
+    /// session only moves if its last part has arrived.
+    Queue {
+        session: u64,
+        entries: Vec<u8>,
+        is_last: bool,
+    },
+    /// Asks the source to delete the sessions that have moved, and to continue the others.
+    Finish {},
+    Done {},
+    /// Asks a node to let sessions follow their clients at once for some time.
+    Hurry {},
+}
+
+/// Sessions that the target of a move asks for.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct HoldRequest {
+    /// Log index at which the move began.
+    pub began_at: u64,
+    /// Paused relays of the target's clients.
+    pub relays: Vec<RelayPosition>,
+    /// Number of further sessions that the target takes from the store of a removed node.
+    pub spare: u64,
+    /// Client IDs of bridges in the store of a removed node that are configured on the target.
+    pub bridges: Vec<String>,
+}
+
+/// Relay that has stopped between two packets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct RelayPosition {
+    pub id: u64,
+    pub forwarded_bytes: u64,
+}
+
+/// Session that the source of a move holds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct HeldSession {
+    /// Snapshot of the session without its queue, as in the store's log.
+    pub record: Vec<u8>,
+    /// Wall-clock time of the source, to which the times in `record` refer.
+    pub now_ms: u64,
+    /// ID of the client's relay. This field and the next ones are unused if the client is offline.
+    pub relay: u64,
+    /// Number of bytes that the session's connection has sent to its relay.
+    pub sent_bytes: u64,
+    /// Topic aliases that the client has set.
+    pub aliases: Vec<TopicAlias>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct TopicAlias {
+    pub alias: u16,
+    pub topic: String,
+}
+
+wire_enum! {
+    MoveFrame {
+        50 Flush { index } since 4
+        51 Hold { request } since 4
+        52 Session { session } since 4
+        53 LeaveGroups {} since 4
+        54 Export {} since 4
+        55 Queue { session entries is_last } since 4
+        56 Finish {} since 4
+        57 Done {} since 4
+        58 Hurry {} since 4
+    }
+}
+
+wire_struct! {
+    HoldRequest { began_at relays spare bridges }
+    RelayPosition { id forwarded_bytes }
+    HeldSession { record now_ms relay sent_bytes aliases }
+    TopicAlias { alias topic }
+}
+
+/// Flags of a queue entry. The lowest two bits are its QoS.
+const RETAIN: u8 = 4;
+const SHARED: u8 = 8;
+const STORED: u8 = 16;
+const HAS_MESSAGE: u8 = 32;
+
+/// Appends a queue entry: its packet ID or 0, flags, and possibly subscription identifiers and a message.
+pub(crate) fn put_entry(entry: &MovedEntry, now: WallTime, out: &mut Vec<u8>) {
+    match entry {
+        MovedEntry::Pending(_) => 0,
+        MovedEntry::Sent(packet_id, _) => packet_id.get(),
+    }
+    .put(out);
+    let Some(delivery) = entry.delivery() else {
+        return out.push(0);
+    };
+    let flags = (u8::from(delivery.retain) * RETAIN)
+        | (u8::from(delivery.group.is_some()) * SHARED)
+        | (u8::from(delivery.stored) * STORED);
+    out.push(HAS_MESSAGE | flags | delivery.qos as u8);
+    let identifiers = delivery.identifiers.as_slice().iter();
+    Vec::from_iter(identifiers.map(|it| u64::from(it.get()))).put(out);
+    put_message(&delivery.message.parts(), Envelope::default(), now, out);
+}
+
+/// Reads the queue entries in a [`MoveFrame::Queue`].
+pub(crate) fn read_entries(bytes: &[u8], now: WallTime) -> Result<Vec<MovedEntry>, DecodeError> {
+    let (mut input, mut entries, mut scratch) = (Reader(bytes), Vec::new(), Vec::new());
+    while !input.is_empty() {
+        let (packet_id, flags) = (PacketId::new(input.read()?), input.byte()?);
+        let has_message = flags & HAS_MESSAGE != 0;
+        let delivery = has_message.then(|| read_delivery(&mut input, flags, now, &mut scratch));
+        entries.push(match (packet_id, delivery.transpose()?) {
+            (Some(packet_id), delivery) => MovedEntry::Sent(packet_id, delivery),
+            (None, Some(delivery)) => MovedEntry::Pending(delivery),
+            (None, None) => return Err(DecodeError("empty queue entry")),
+        });
+    }
+    Ok(entries)
+}
+
+fn read_delivery(
+    input: &mut Reader<'_>,
+    flags: u8,
+    now: WallTime,
+    scratch: &mut Vec<u8>,
+) -> Result<Delivery, DecodeError> {
+    let identifiers = input.read::<Vec<u64>>()?.into_iter();
+    let identifiers = identifiers.map(|it| NonZeroU32::new(it.try_into().ok()?));
+    let identifiers: Option<Vec<_>> = identifiers.collect();
+    Ok(Delivery {
+        identifiers: identifiers
+            .ok_or(DecodeError("invalid subscription identifier"))?
+            .into(),
+        message: Message::new(read_message(input, now)?.0, scratch),
+        // Placeholder for the shared subscription, which the router fills in.
+        group: (flags & SHARED != 0).then_some(NonZeroU32::MAX),
+        qos: Qos::from_u8(flags & 3).ok_or(DecodeError("invalid QoS"))?,
+        retain: flags & RETAIN != 0,
+        unchecked: true,
+        stored: flags & STORED != 0,
+    })
+}

@@ -1,0 +1,28 @@
+//! Moves of persistent sessions between nodes, in batches that the target drives.
+//!
+//! ```text
+//!  source                        target                                   all nodes
+//!  holds the sessions ◀───────── pauses their relays
+//!                                                                         flush: the target gets no delivered message
+//!                                creates copies, which subscribe
+//!                                                                         flush: the source has all that the copies lack
+//!  sends the queues ───────────▶
+//!                                                                         flush: the copies have all duplicates
+//!                                merges the queues, commits
+//!                                proposes `MoveSessions`
+//!  deletes what has moved ◀───── continues the connections
+//! ```
+//!
+//! Publishers never wait for a move. Until the metadata log has decided, the original and the copy both get all new
+//! messages, so either one can continue. The log also lists the copies, so that a store deletes them after a crash.
+//!
+//! `planning.rs` decides which sessions move, `target.rs` and `source.rs` are the two sides, and `flush.rs` is the part
+//! of all nodes.
+
+mod flush;
+pub(crate) mod planning;
+pub(crate) mod requests;
+mod settling;
+mod source;
+mod stream;
+mod target;

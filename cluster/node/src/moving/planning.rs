@@ -1,0 +1,201 @@
+//! Choice of the sessions that move to this node, and of their pace.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, HashMap};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dunlin_meta::{ClusterState, NodeId, StoreId};
+use dunlin_router::{Dispatch, Session};
+use tokio::task::spawn_local;
+use tokio::time::sleep;
+
+use super::source::{MAX_SESSIONS, PATIENCE};
+use super::stream::MoveStream;
+use super::target::{Target, Wanted};
+use crate::clients::moves::Stores;
+use crate::frames::moves::MoveFrame;
+use crate::node::Node;
+
+/// Interval between checks for sessions to move.
+const TICK: Duration = Duration::from_millis(100);
+/// Pause after a batch in the background, and after a batch that has failed.
+const PAUSE: Duration = Duration::from_secs(1);
+/// Time for which bridges stay in the store of a removed node, so that the sessions of clients move first.
+pub const BRIDGE_DELAY: Duration = Duration::from_secs(3);
+
+/// Moves persistent sessions to this node: those whose clients it has relayed for `stay`, and its share of the sessions
+/// of removed nodes. Without `stay`, sessions only follow their clients after [`hurry_moves`] or the removal of a node.
+/// `prepare` must apply this node's access rules to a new session. Never returns. Must run on the thread of
+/// [`serve_peers`](crate::serve_peers).
+pub async fn follow_clients(
+    node: Arc<Node>,
+    dispatch: Rc<RefCell<Dispatch>>,
+    stay: Option<Duration>,
+    prepare: impl Fn(&Arc<Session>) + 'static,
+) {
+    let router = dispatch.borrow().router().clone();
+    let target = Rc::new(Target {
+        node: node.clone(),
+        router,
+        dispatch,
+        prepare: Box::new(prepare),
+    });
+    loop {
+        sleep(TICK).await;
+        let mut needs_pause = false;
+        let batches = plan(&target, stay).await.into_iter().map(|(from, wanted)| {
+            let target = target.clone();
+            (
+                from,
+                spawn_local(async move { target.take_sessions(from, wanted).await }),
+            )
+        });
+        for (from, batch) in batches.collect::<Vec<_>>() {
+            match batch.await {
+                Ok(Ok(count)) => needs_pause |= count > 0 && !node.moves().is_hurrying(),
+                Ok(Err(error)) => {
+                    tracing::info!(node = %from, %error, "cannot move persistent sessions from another node to this one, retrying later");
+                    needs_pause = true;
+                }
+                // The task has panicked, which was already reported.
+                Err(_) => return,
+            }
+        }
+        if needs_pause {
+            sleep(PAUSE).await;
+        }
+    }
+}
+
+/// Makes all nodes move sessions to their clients at once for a minute, because clients are about to change their nodes.
+/// Returns `false` if sessions cannot move at the moment.
+pub async fn hurry_moves(node: &Node) -> bool {
+    let owners = node.moves().stores().owners;
+    for owner in owners.iter().filter(|it| **it != node.id()) {
+        let call = async {
+            MoveStream::open(node, *owner)
+                .await?
+                .call(MoveFrame::Hurry {})
+                .await
+        };
+        if call.await.is_err() {
+            return false;
+        }
+    }
+    node.moves().hurry();
+    !owners.is_empty()
+}
+
+/// Returns the sessions of the next batches, by the node that has them.
+async fn plan(target: &Target, stay: Option<Duration>) -> BTreeMap<NodeId, Wanted> {
+    let (node, moves) = (&target.node, target.node.moves());
+    let (stores, bridges) = (moves.stores(), moves.take_wanted_bridges());
+    let mut batches = BTreeMap::<_, Wanted>::new();
+    let Some(own) = node.store_id().filter(|it| stores.permanent.contains(it)) else {
+        return batches;
+    };
+    if stores.owners.is_empty() || !target.has_room() {
+        return batches;
+    }
+    if !stores.abandoned.is_empty() {
+        moves.hurry();
+    }
+    let directory = node.directory();
+    let stay = if moves.is_hurrying() {
+        Some(Duration::ZERO)
+    } else {
+        stay
+    };
+    for relay in stay.map_or_else(Vec::new, |stay| {
+        moves.relays.take_waiting(stay, MAX_SESSIONS)
+    }) {
+        if let Some(owner) = directory
+            .owner_of_client(&relay.client_id)
+            .filter(|it| *it != node.id())
+        {
+            batches.entry(owner).or_default().relays.push(relay);
+        }
+    }
+    if let Some(&(store, since)) = stores.abandoned.first()
+        && let Some(owner) = directory.owner(store)
+        && let Some(view) = node.view().await
+    {
+        let spare = share(
+            &count_sessions(&view.state),
+            &stores,
+            own,
+            store,
+            since.elapsed() > PATIENCE,
+        );
+        let is_there = |id: &Arc<str>| {
+            since.elapsed() > BRIDGE_DELAY && directory.owner_of_client(id) == Some(owner)
+        };
+        let bridges: Vec<_> = bridges
+            .into_iter()
+            .filter(is_there)
+            .map(|id| id.to_string())
+            .collect();
+        if spare > 0 || !bridges.is_empty() {
+            let wanted = batches.entry(owner).or_default();
+            (wanted.spare, wanted.bridges) = (spare, bridges);
+        }
+    }
+    batches
+}
+
+fn count_sessions(state: &ClusterState) -> HashMap<StoreId, u64> {
+    let mut counts = HashMap::new();
+    state
+        .sessions()
+        .for_each(|(_, session)| *counts.entry(session.store).or_default() += 1);
+    counts
+}
+
+/// Returns the number of sessions that the store `own` should take from the store `from`, so that the permanent stores
+/// become even. If the move `is_overdue`, other stores may be unable to take their share.
+fn share(
+    counts: &HashMap<StoreId, u64>,
+    stores: &Stores,
+    own: StoreId,
+    from: StoreId,
+    is_overdue: bool,
+) -> u64 {
+    let count = |store: &StoreId| counts.get(store).copied().unwrap_or(0);
+    let all = stores
+        .permanent
+        .iter()
+        .chain([&from])
+        .map(count)
+        .sum::<u64>();
+    let even = all.div_ceil(stores.permanent.len().max(1) as u64);
+    let share = even.saturating_sub(count(&own));
+    // A tenth of a batch hardly disturbs the balance while the other stores make progress.
+    share
+        .max(if is_overdue {
+            MAX_SESSIONS as u64 / 10
+        } else {
+            0
+        })
+        .min(count(&from))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_sessions_of_a_removed_node_fill_up_the_emptiest_stores() {
+        let [a, b, c, removed] = [1, 2, 3, 4].map(|id| StoreId::new(id).expect("an ID"));
+        let stores = Stores {
+            permanent: vec![a, b, c],
+            ..Stores::default()
+        };
+        let counts = HashMap::from([(a, 500), (b, 200), (removed, 200)]);
+        let shares =
+            |is_overdue| [a, b, c].map(|own| share(&counts, &stores, own, removed, is_overdue));
+        assert_eq!(shares(false), [0, 100, 200]);
+        assert_eq!(shares(true), [25, 100, 200]);
+    }
+}

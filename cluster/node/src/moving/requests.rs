@@ -1,0 +1,42 @@
+//! Requests that the target of a move sends to other nodes.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use dunlin_peer::LinkStream;
+use dunlin_router::Dispatch;
+
+use super::flush::flush_node;
+use super::source::{TARGET_TIMEOUT, give_sessions};
+pub use super::stream::MOVE_LISTENER;
+use super::stream::{MoveError, MoveStream};
+use crate::frames::moves::MoveFrame;
+use crate::node::Node;
+
+/// Serves a stream that another node has opened for [`MOVE_LISTENER`], until it ends. Must run on the thread of
+/// [`serve_peers`](crate::serve_peers).
+pub async fn serve_move(node: Arc<Node>, dispatch: Rc<RefCell<Dispatch>>, stream: LinkStream) {
+    // The other node reports failed moves.
+    let _ = serve(&node, &dispatch, MoveStream(stream)).await;
+}
+
+async fn serve(
+    node: &Node,
+    dispatch: &RefCell<Dispatch>,
+    mut stream: MoveStream,
+) -> Result<(), MoveError> {
+    let router = dispatch.borrow().router().clone();
+    loop {
+        // A stream for flushes is idle while long queues are transferred.
+        match stream.receive(60 * TARGET_TIMEOUT).await? {
+            MoveFrame::Flush { index } => flush_node(node, &router, index).await?,
+            MoveFrame::Hurry {} => node.moves().hurry(),
+            MoveFrame::Hold { request } => {
+                return give_sessions(node, dispatch, stream, request).await;
+            }
+            _ => return Err(MoveError::UnexpectedFrame),
+        }
+        stream.send(MoveFrame::Done {}).await?;
+    }
+}

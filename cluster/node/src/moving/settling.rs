@@ -1,0 +1,64 @@
+//! Steps at the end of a move that its source and its target have in common.
+
+use std::collections::HashSet;
+
+use dunlin_meta::{ClientHash, Command, StoreId};
+use dunlin_router::Router;
+use tokio::time::timeout;
+
+use super::stream::STEP_TIMEOUT;
+use crate::metadata::handle::ProposeError;
+use crate::node::Node;
+
+/// Assigns sessions to this node's store, unless the other side of the move was first. Returns the result of the
+/// proposal, and the clients whose sessions are in the store afterwards. Never returns if this node stops before it knows
+/// them: its next process finds out.
+pub(super) async fn assign(
+    node: &Node,
+    store: StoreId,
+    clients: &[ClientHash],
+    began_at: u64,
+) -> (Result<(), ProposeError>, HashSet<ClientHash>) {
+    loop {
+        let command = Command::MoveSessions {
+            store,
+            clients: clients.to_vec(),
+            began_at,
+        };
+        let result = node.propose(command).await;
+        let Some(view) = node.view().await else {
+            return std::future::pending().await;
+        };
+        // A proposal is dropped if its node is marked as down, but that of the other side can still succeed.
+        if result != Err(ProposeError::Stopping) {
+            let is_here = |client: &ClientHash| {
+                view.state
+                    .session(*client)
+                    .is_some_and(|it| it.store == store)
+            };
+            return (result, clients.iter().copied().filter(is_here).collect());
+        }
+    }
+}
+
+/// Removes deleted copies from the metadata log once their deletion is durable. No other move of these sessions may begin
+/// on this node before the call returns.
+pub(super) async fn forget_copies(
+    node: &Node,
+    router: &Router,
+    store: StoreId,
+    clients: Vec<ClientHash>,
+) {
+    // After a timeout, the copies stay listed until this node restarts, which is harmless.
+    if !clients.is_empty()
+        && timeout(STEP_TIMEOUT, router.commit_now(router.last_recorded()))
+            .await
+            .is_ok()
+    {
+        node.metadata().propose_detached(Command::SetCopies {
+            store,
+            clients,
+            are_present: false,
+        });
+    }
+}

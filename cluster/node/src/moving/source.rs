@@ -1,0 +1,328 @@
+//! Source of a move: holds sessions, sends them to the target, and deletes or continues them.
+
+use std::borrow::Cow;
+use std::cell::RefCell;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use dunlin_codec::ReasonCode;
+use dunlin_connection::{BRIDGE_CLIENT_ID_PREFIX, ParkedConnection, is_reserved_client_id};
+use dunlin_journal::{Change, FormatVersion};
+use dunlin_meta::{ClientHash, StoreId};
+use dunlin_router::{DepartingSession, Dispatch, Router, Session};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::settling::{assign, forget_copies};
+use super::stream::{MoveError, MoveStream, STEP_TIMEOUT};
+use crate::clients::moves::MoveGuard;
+use crate::frames::moves::{HeldSession, HoldRequest, MoveFrame, TopicAlias, put_entry};
+use crate::node::Node;
+
+/// Maximum number of sessions in one move.
+pub(super) const MAX_SESSIONS: usize = 256;
+/// Maximum time between two requests of the target, which has several steps between them.
+pub(super) const TARGET_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time after which the store of a removed node disconnects clients whose connections could not be moved, and gives its
+/// sessions to any node.
+pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+/// Maximum number of messages and bytes in a queue that counts as short. Other sessions only leave a removed node.
+const SHORT_QUEUE: (usize, usize) = (1_000, 1 << 20);
+/// Size of all queues at which no further session is added to a move.
+const MAX_BATCH_BYTES: usize = 8 << 20;
+/// Size at which a frame with queue entries is complete.
+const FRAME_BYTES: usize = 256 << 10;
+/// Maximum time for a connection to handle its last packets, or to close.
+const PARK_TIMEOUT: Duration = Duration::from_millis(500);
+
+struct Source<'a> {
+    node: &'a Node,
+    router: Arc<Router>,
+    store: StoreId,
+    began_at: u64,
+    held: Vec<Held>,
+    queued_bytes: usize,
+    /// Whether the target may assign the sessions to itself.
+    has_exported: bool,
+}
+
+struct Held {
+    client: ClientHash,
+    departing: DepartingSession,
+    connection: Option<ParkedConnection>,
+    guard: MoveGuard,
+}
+
+/// Serves a move from [`MoveFrame::Hold`] to its end.
+pub(super) async fn give_sessions(
+    node: &Node,
+    dispatch: &RefCell<Dispatch>,
+    mut stream: MoveStream,
+    request: HoldRequest,
+) -> Result<(), MoveError> {
+    let mut source = Source {
+        node,
+        router: dispatch.borrow().router().clone(),
+        store: node.store_id().ok_or(MoveError::Unavailable)?,
+        began_at: request.began_at,
+        held: Vec::new(),
+        queued_bytes: 0,
+        has_exported: false,
+    };
+    source.hold_connected(&request).await;
+    if let Some(time) = node.moves().abandoned_for(source.store) {
+        source.hold_bridges(&request.bridges).await;
+        source
+            .hold_spare((request.spare as usize).min(MAX_SESSIONS), time > PATIENCE)
+            .await;
+    }
+    let sent = source.send(&mut stream).await;
+    let (router, store) = (source.router.clone(), source.store);
+    let moved = source.settle(dispatch).await;
+    let finished = async { stream.send(sent.map(|()| MoveFrame::Done {})?).await };
+    let clients = moved.iter().map(|(client, _)| *client).collect();
+    tokio::join!(finished, forget_copies(node, &router, store, clients)).0
+}
+
+impl Source<'_> {
+    /// Begins the move of a session, if the metadata log has had it in this store since the start of the batch.
+    fn begin(&self, client_id: &Arc<str>) -> Option<(ClientHash, MoveGuard)> {
+        let directory = self.node.directory();
+        let client = directory.client_hash(client_id)?;
+        let session = directory.session(client)?;
+        let has_room = self.queued_bytes < MAX_BATCH_BYTES;
+        if !has_room || session.store != self.store || session.generation.0 > self.began_at {
+            return None;
+        }
+        Some((
+            client,
+            self.node
+                .moves()
+                .begin(client_id, &self.node.claims().attaching)?,
+        ))
+    }
+
+    fn add(
+        &mut self,
+        (client, guard): (ClientHash, MoveGuard),
+        departing: DepartingSession,
+        connection: Option<ParkedConnection>,
+    ) {
+        self.queued_bytes += departing.session().queued_bytes();
+        self.held.push(Held {
+            client,
+            departing,
+            connection,
+            guard,
+        });
+    }
+
+    async fn hold_connected(&mut self, request: &HoldRequest) {
+        let moves = self.node.moves();
+        let relays = request.relays.iter().take(MAX_SESSIONS);
+        let parking: Vec<_> = relays
+            .map(|it| moves.relays.park(it.id, it.forwarded_bytes))
+            .collect();
+        let (deadline, is_abandoned) = (
+            Instant::now() + PARK_TIMEOUT,
+            moves.abandoned_for(self.store).is_some(),
+        );
+        for parked in parking {
+            let Ok(Ok(mut connection)) = timeout_at(deadline, parked).await else {
+                continue;
+            };
+            let session = connection.session.clone();
+            let (messages, bytes) = session.queue_usage();
+            let is_short = messages <= SHORT_QUEUE.0 && bytes <= SHORT_QUEUE.1;
+            if session.is_stored()
+                && (is_short || is_abandoned)
+                && let Some(begun) = self.begin(&session.client_id)
+            {
+                let inflight = std::mem::take(&mut connection.inflight);
+                self.add(
+                    begun,
+                    DepartingSession::parked(&self.router, session, inflight),
+                    Some(connection),
+                );
+            }
+        }
+    }
+
+    /// Holds up to `count` sessions of offline clients. With `may_disconnect`, connected clients follow.
+    async fn hold_spare(&mut self, count: usize, may_disconnect: bool) {
+        let is_spare = |it: &Arc<Session>| {
+            it.is_stored()
+                && !is_reserved_client_id(&it.client_id)
+                && (may_disconnect || !it.is_connected())
+        };
+        let shards = (0..)
+            .map_while(|shard| self.router.sessions_in_shard(shard))
+            .flatten();
+        let limit = if count == 0 { 0 } else { 4 * MAX_SESSIONS };
+        let mut sessions: Vec<_> = shards.filter(is_spare).take(limit).collect();
+        sessions.sort_by_cached_key(|session| (session.is_connected(), session.id));
+        let begun = sessions
+            .iter()
+            .filter_map(|it| Some((it, self.begin(&it.client_id)?)));
+        let begun: Vec<_> = begun.take(count).collect();
+        for (session, _) in begun.iter().filter(|_| may_disconnect) {
+            session.disconnect(
+                ReasonCode::UseAnotherServer,
+                "the session moves to another node",
+            );
+        }
+        let deadline = Instant::now() + PARK_TIMEOUT;
+        for (session, begun) in begun {
+            while self.queued_bytes < MAX_BATCH_BYTES && Instant::now() < deadline {
+                if let Some(departing) = DepartingSession::offline(&self.router, &session.client_id)
+                {
+                    self.add(begun, departing, None);
+                    break;
+                }
+                sleep(Duration::from_millis(5)).await;
+            }
+        }
+    }
+
+    /// Holds the sessions of bridges that have stopped, and asks the others to stop. The target asks again.
+    async fn hold_bridges(&mut self, client_ids: &[String]) {
+        for client_id in client_ids
+            .iter()
+            .filter(|it| it.starts_with(BRIDGE_CLIENT_ID_PREFIX))
+        {
+            self.node.moves().stop_bridge(client_id);
+            let Some(begun) = self.begin(&client_id.as_str().into()) else {
+                continue;
+            };
+            if let Some(departing) = DepartingSession::offline(&self.router, client_id) {
+                self.add(begun, departing, None);
+            } else if self.router.session(client_id).is_none() {
+                // The bridge keeps no session, so any node can claim it.
+                self.node.release_bridge(client_id).await;
+            }
+        }
+    }
+
+    /// Serves the requests of the target up to [`MoveFrame::Finish`].
+    async fn send(&mut self, stream: &mut MoveStream) -> Result<(), MoveError> {
+        for held in &self.held {
+            let session = describe(held, &self.router).ok_or(MoveError::Unavailable)?;
+            stream.send(MoveFrame::Session { session }).await?;
+        }
+        loop {
+            stream.send(MoveFrame::Done {}).await?;
+            match stream.receive(TARGET_TIMEOUT).await? {
+                MoveFrame::LeaveGroups {} => self
+                    .held
+                    .iter_mut()
+                    .for_each(|it| it.departing.leave_groups()),
+                MoveFrame::Export {} if !self.has_exported => self.export(stream).await?,
+                MoveFrame::Finish {} => return Ok(()),
+                _ => return Err(MoveError::UnexpectedFrame),
+            }
+        }
+    }
+
+    async fn export(&mut self, stream: &mut MoveStream) -> Result<(), MoveError> {
+        self.has_exported = true;
+        let mut queues = Vec::new();
+        for (Held { departing, .. }, position) in self.held.iter_mut().zip(0..) {
+            // The target may have reviewed its sessions before it had the copy.
+            if departing.session().revocation().is_none() {
+                queues.push((position, departing.export().await));
+            }
+        }
+        // The target must not deliver a QoS 2 message whose publisher's packet ID this node could still lose.
+        timeout(
+            STEP_TIMEOUT,
+            self.router.commit_now(self.router.last_recorded()),
+        )
+        .await?;
+        for (session, queue) in queues {
+            let (mut queue, mut is_last) = (queue.into_iter(), false);
+            while !is_last {
+                let (mut entries, now) = (Vec::new(), self.router.now().wall);
+                while entries.len() < FRAME_BYTES
+                    && let Some(entry) = queue.next()
+                {
+                    put_entry(&entry, now, &mut entries);
+                }
+                is_last = queue.as_slice().is_empty();
+                stream
+                    .send(MoveFrame::Queue {
+                        session,
+                        entries,
+                        is_last,
+                    })
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes the sessions that have moved and returns them. Continues the others.
+    async fn settle(mut self, dispatch: &RefCell<Dispatch>) -> Vec<(ClientHash, MoveGuard)> {
+        // The decision can take long, and the target may delete its copies meanwhile.
+        for held in &mut self.held {
+            if self.node.is_session_local(&held.guard.client_id) == Some(true) {
+                held.departing.rejoin_groups();
+            }
+        }
+        let clients: Vec<_> = self.held.iter().map(|it| it.client).collect();
+        let staying = if self.has_exported {
+            assign(self.node, self.store, &clients, self.began_at)
+                .await
+                .1
+        } else {
+            clients.into_iter().collect()
+        };
+        let mut moved = Vec::new();
+        for held in self.held {
+            if staying.contains(&held.client) {
+                held.departing.cancel(dispatch).await;
+                continue;
+            }
+            self.node.directory().remove_bridge(held.client);
+            held.departing.complete(&mut dispatch.borrow_mut());
+            held.connection
+                .into_iter()
+                .for_each(ParkedConnection::leave);
+            moved.push((held.client, held.guard));
+        }
+        self.node
+            .moves()
+            .departed
+            .fetch_add(moved.len() as u64, Ordering::Relaxed);
+        moved
+    }
+}
+
+fn describe(held: &Held, router: &Router) -> Option<HeldSession> {
+    let (mut record, now) = (held.departing.record()?, router.now().wall);
+    record.disconnected_at = held
+        .connection
+        .is_none()
+        .then(|| record.disconnected_at.unwrap_or(now));
+    let snapshot = Change::SessionSnapshot {
+        session: held.departing.session().id,
+        record: Cow::Owned(record),
+    };
+    let mut record = Vec::new();
+    snapshot.write(FormatVersion::for_cluster_version(4), &mut record);
+    let state = held
+        .connection
+        .as_ref()
+        .map(|it| it.state.clone())
+        .unwrap_or_default();
+    let aliases = state
+        .aliases
+        .into_iter()
+        .map(|(alias, topic)| TopicAlias { alias, topic });
+    Some(HeldSession {
+        record,
+        now_ms: now.0,
+        relay: held.connection.as_ref().map_or(0, |it| it.relay_id),
+        sent_bytes: state.sent_bytes,
+        aliases: aliases.collect(),
+    })
+}

@@ -1,0 +1,89 @@
+//! Stream between two nodes for the frames of a move.
+
+use std::io;
+use std::time::Duration;
+
+use dunlin_connection::PreAuthenticated;
+use dunlin_meta::{DecodeError, NodeId};
+use dunlin_peer::LinkStream;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::error::Elapsed;
+use tokio::time::timeout;
+
+use crate::frames::moves::MoveFrame;
+use crate::frames::{decode, encode};
+use crate::metadata::handle::ProposeError;
+use crate::node::Node;
+use crate::serving::relay::send_description;
+
+/// Listener name of the streams with which sessions move between nodes.
+pub const MOVE_LISTENER: &str = "$move";
+/// Maximum time for one step of a move. Connected clients of the moving sessions wait meanwhile.
+pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum size of a frame, which can contain a message of the largest size.
+const MAX_FRAME_BYTES: u32 = 1 << 29;
+/// Number of bytes of a frame that must be transferred within each timeout.
+const PART_BYTES: usize = 1 << 20;
+
+/// Reason why a move is cancelled.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum MoveError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("a node or a disk did not respond in time")]
+    Timeout(#[from] Elapsed),
+    #[error(transparent)]
+    Decode(#[from] DecodeError),
+    #[error("another node has sent an unexpected frame")]
+    UnexpectedFrame,
+    #[error(transparent)]
+    Proposal(#[from] ProposeError),
+    #[error("a node is down, stopping, or short of memory or disk space")]
+    Unavailable,
+}
+
+pub(super) struct MoveStream(pub LinkStream);
+
+impl MoveStream {
+    pub async fn open(node: &Node, to: NodeId) -> Result<Self, MoveError> {
+        let client = PreAuthenticated {
+            listener: MOVE_LISTENER.into(),
+            ..PreAuthenticated::default()
+        };
+        let open = async { send_description(node.open_stream(to).await?, &client).await };
+        Ok(MoveStream(timeout(STEP_TIMEOUT, open).await??))
+    }
+
+    pub async fn send(&mut self, frame: MoveFrame) -> Result<(), MoveError> {
+        let bytes = encode(&frame);
+        let bytes = [&(bytes.len() as u32).to_be_bytes()[..], &bytes].concat();
+        for part in bytes.chunks(PART_BYTES) {
+            timeout(STEP_TIMEOUT, self.0.write_all(part)).await??;
+        }
+        Ok(timeout(STEP_TIMEOUT, self.0.flush()).await??)
+    }
+
+    /// Receives a frame that must begin within `time`.
+    pub async fn receive(&mut self, time: Duration) -> Result<MoveFrame, MoveError> {
+        let length = timeout(time, self.0.read_u32()).await??;
+        if length > MAX_FRAME_BYTES {
+            return Err(DecodeError("frame is too long").into());
+        }
+        let mut bytes = vec![0; length as usize];
+        for part in bytes.chunks_mut(PART_BYTES) {
+            timeout(STEP_TIMEOUT, self.0.read_exact(part)).await??;
+        }
+        Ok(decode(&bytes)?)
+    }
+
+    pub async fn expect(&mut self, frame: MoveFrame, time: Duration) -> Result<(), MoveError> {
+        let is_expected = self.receive(time).await? == frame;
+        is_expected.then_some(()).ok_or(MoveError::UnexpectedFrame)
+    }
+
+    /// Sends a request whose only response is `Done`.
+    pub async fn call(&mut self, request: MoveFrame) -> Result<(), MoveError> {
+        self.send(request).await?;
+        self.expect(MoveFrame::Done {}, STEP_TIMEOUT).await
+    }
+}

@@ -1,0 +1,393 @@
+//! Target of a move: copies sessions from the source, assigns them to its store, and continues their connections.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, HashSet};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use dunlin_connection::{ConnectionState, OpenRelay, PausedRelay};
+use dunlin_journal::{Change, RecordReader, SessionRecord};
+use dunlin_meta::{ClientHash, Command, DecodeError, NodeId, StoreId};
+use dunlin_router::{ArrivingSession, Dispatch, MemoryPressure, Router, Session};
+use dunlin_time::WallTime;
+use tokio::task::spawn_local;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::flush::Flusher;
+use super::settling::{assign, forget_copies};
+use super::stream::{MoveError, MoveStream, STEP_TIMEOUT};
+use crate::clients::moves::MoveGuard;
+use crate::clients::requests::Contest;
+use crate::frames::moves::{HeldSession, HoldRequest, MoveFrame, RelayPosition, read_entries};
+use crate::node::Node;
+
+/// Maximum time for a relay to reach the end of its client's current packet.
+const PAUSE_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// Function that applies the access rules of this node to the copy of a session.
+type Prepare = dyn Fn(&Arc<Session>);
+
+/// This node as the target of moves.
+pub(super) struct Target {
+    pub node: Arc<Node>,
+    pub router: Arc<Router>,
+    pub dispatch: Rc<RefCell<Dispatch>>,
+    pub prepare: Box<Prepare>,
+}
+
+/// Sessions to move from one node.
+#[derive(Default)]
+pub(super) struct Wanted {
+    pub relays: Vec<OpenRelay>,
+    /// See [`HoldRequest::spare`].
+    pub spare: u64,
+    /// See [`HoldRequest::bridges`].
+    pub bridges: Vec<String>,
+}
+
+/// One move in progress.
+struct Batch<'a> {
+    target: &'a Target,
+    store: StoreId,
+    source: MoveStream,
+    flusher: Flusher,
+    /// Copies by the position of their session in the source's response.
+    copies: BTreeMap<u64, Copy>,
+    /// Clients whose copies may be listed in the metadata log.
+    listed: Vec<ClientHash>,
+}
+
+/// Session that the source holds.
+struct Offer {
+    position: u64,
+    client: ClientHash,
+    connection: Option<(PausedRelay, ConnectionState)>,
+    guard: MoveGuard,
+}
+
+struct Copy {
+    offer: Offer,
+    arriving: ArrivingSession,
+    has_queue: bool,
+}
+
+impl Target {
+    /// Returns whether this node can take more sessions.
+    pub fn has_room(&self) -> bool {
+        let router = &self.router;
+        let is_stopping =
+            self.node.is_draining() || router.is_shutting_down() || router.is_moving();
+        let is_short = router.is_storage_low() || router.memory_pressure() > MemoryPressure::Normal;
+        router.is_durable() && !is_stopping && !is_short && self.node.not_ready_reason().is_none()
+    }
+
+    /// Moves sessions from another node to this one. Returns their number.
+    pub async fn take_sessions(
+        self: &Rc<Self>,
+        from: NodeId,
+        wanted: Wanted,
+    ) -> Result<usize, MoveError> {
+        let (node, moves) = (&self.node, self.node.moves());
+        // The index is read first: if the stores change after it, the metadata log refuses the move.
+        let (began_at, owners) = (moves.applied().reached(), moves.stores().owners);
+        let store = node.store_id().filter(|_| owners.contains(&from));
+        let mut batch = Batch {
+            target: self,
+            store: store.ok_or(MoveError::Unavailable)?,
+            source: MoveStream::open(node, from).await?,
+            flusher: Flusher::open(node, &owners).await?,
+            copies: BTreeMap::new(),
+            listed: Vec::new(),
+        };
+        // No client is paused unless all nodes keep up.
+        batch.flush().await?;
+        let offers = batch.request(began_at, wanted).await?;
+        let count = offers.len();
+        let (result, assigned) = match batch.copy(offers).await {
+            Ok(clients) if clients.is_empty() => (Ok(()), HashSet::new()),
+            Ok(clients) => {
+                let (result, assigned) = assign(node, batch.store, &clients, began_at).await;
+                (result.map_err(MoveError::from), assigned)
+            }
+            Err(error) => (Err(error), HashSet::new()),
+        };
+        batch.finish(self, &assigned).await;
+        moves
+            .arrived
+            .fetch_add(assigned.len() as u64, Ordering::Relaxed);
+        moves
+            .cancelled
+            .fetch_add((count - assigned.len()) as u64, Ordering::Relaxed);
+        if assigned.is_empty() {
+            return result.map(|()| 0);
+        }
+        tracing::info!(node = %from, sessions = assigned.len(), "moved persistent sessions from another node to this one");
+        Ok(assigned.len())
+    }
+
+    /// Opens a session that has moved here, and continues its connection if the source has ended its own.
+    async fn open(
+        self: Rc<Self>,
+        Copy {
+            offer,
+            mut arriving,
+            ..
+        }: Copy,
+        has_source_finished: bool,
+    ) {
+        let connection = match offer.connection {
+            Some((relay, _)) if !has_source_finished => {
+                relay.close();
+                None
+            }
+            connection => connection,
+        };
+        // The claim tells the coordinator who owns the client ID. The connection doesn't depend on it, because all
+        // nodes send newer connections to the node with the session.
+        let claim = self
+            .node
+            .claims()
+            .claim(&offer.guard.client_id, Contest::Insist);
+        let _claim = if connection.is_some() {
+            timeout(STEP_TIMEOUT, claim).await.ok()
+        } else {
+            None
+        };
+        arriving.open(&mut self.dispatch.borrow_mut());
+        if let Some((relay, state)) = connection
+            && relay.continue_locally(state).await
+        {
+            return;
+        }
+        arriving.lose_connection(&mut self.dispatch.borrow_mut());
+    }
+}
+
+impl Batch<'_> {
+    async fn flush(&mut self) -> Result<(), MoveError> {
+        self.flusher
+            .flush(&self.target.node, &self.target.router)
+            .await
+    }
+
+    /// Pauses the wanted relays, and returns the sessions that the source holds.
+    async fn request(
+        &mut self,
+        began_at: u64,
+        wanted: Wanted,
+    ) -> Result<Vec<(Offer, SessionRecord)>, MoveError> {
+        let Target { node, router, .. } = self.target;
+        let pausing: Vec<_> = wanted.relays.into_iter().map(OpenRelay::pause).collect();
+        let (deadline, mut paused) = (Instant::now() + PAUSE_TIMEOUT, Vec::new());
+        for relay in pausing {
+            if let Ok(Ok(relay)) = timeout_at(deadline, relay).await {
+                paused.push(relay);
+            }
+        }
+        let relays = paused.iter().map(|it| RelayPosition {
+            id: it.id,
+            forwarded_bytes: it.forwarded_bytes,
+        });
+        let request = HoldRequest {
+            began_at,
+            relays: relays.collect(),
+            spare: wanted.spare,
+            bridges: wanted.bridges,
+        };
+        self.source.send(MoveFrame::Hold { request }).await?;
+        let mut offers = Vec::new();
+        for position in 0.. {
+            let session = match self.source.receive(STEP_TIMEOUT).await? {
+                MoveFrame::Session { session } => session,
+                MoveFrame::Done {} => break,
+                _ => return Err(MoveError::UnexpectedFrame),
+            };
+            let record = read_record(&session, router.now().wall)?;
+            let mut connection = None;
+            if record.disconnected_at.is_none() {
+                let at = paused.iter().position(|relay| relay.id == session.relay);
+                let relay = paused.swap_remove(at.ok_or(MoveError::UnexpectedFrame)?);
+                let aliases = session
+                    .aliases
+                    .into_iter()
+                    .map(|it| (it.alias, it.topic))
+                    .collect();
+                connection = Some((
+                    relay,
+                    ConnectionState {
+                        sent_bytes: session.sent_bytes,
+                        aliases,
+                    },
+                ));
+            }
+            let client_id = Arc::from(&*record.client_id);
+            let guard = node.moves().begin(&client_id, &node.claims().attaching);
+            if let Some((client, guard)) = node.directory().client_hash(&client_id).zip(guard) {
+                offers.push((
+                    Offer {
+                        position,
+                        client,
+                        connection,
+                        guard,
+                    },
+                    record,
+                ));
+            }
+        }
+        Ok(offers)
+    }
+
+    /// Creates durable copies of sessions. Returns the clients whose copies can replace the originals.
+    async fn copy(
+        &mut self,
+        offers: Vec<(Offer, SessionRecord)>,
+    ) -> Result<Vec<ClientHash>, MoveError> {
+        let Target {
+            node,
+            router,
+            dispatch,
+            prepare,
+        } = self.target;
+        if offers.is_empty() {
+            return Ok(Vec::new());
+        }
+        self.listed = offers.iter().map(|(offer, _)| offer.client).collect();
+        let list = Command::SetCopies {
+            store: self.store,
+            clients: self.listed.clone(),
+            are_present: true,
+        };
+        // A copy must not collect a message that the client has already got from the original.
+        let (listed, flushed) =
+            tokio::join!(timeout(STEP_TIMEOUT, node.propose(list)), self.flush());
+        listed??;
+        flushed?;
+        for (offer, record) in offers {
+            if let Some(arriving) = ArrivingSession::new(record, &dispatch.borrow()) {
+                prepare(arriving.session());
+                self.copies.insert(
+                    offer.position,
+                    Copy {
+                        offer,
+                        arriving,
+                        has_queue: false,
+                    },
+                );
+            }
+        }
+        // The view is returned after the effects of the last routes, so that the next flush includes their log entry.
+        let announced = async {
+            node.metadata()
+                .wait_until_logged()
+                .await
+                .and(node.view().await)
+        };
+        timeout(STEP_TIMEOUT, announced)
+            .await?
+            .ok_or(MoveError::Unavailable)?;
+        // From now on, all nodes send new messages to the copies, and the originals have all earlier ones.
+        self.flush().await?;
+        if self.has_shared_subscriptions() {
+            self.source.call(MoveFrame::LeaveGroups {}).await?;
+            self.flush().await?;
+        }
+        self.import().await?;
+        self.flush().await?;
+        let mut clients = Vec::new();
+        for copy in self.copies.values().filter(|it| it.has_queue) {
+            copy.arriving.merge().await;
+            clients.push(copy.offer.client);
+        }
+        timeout(STEP_TIMEOUT, router.commit_now(router.last_recorded())).await?;
+        Ok(clients)
+    }
+
+    fn has_shared_subscriptions(&self) -> bool {
+        self.copies
+            .values()
+            .any(|it| it.arriving.has_shared_subscriptions())
+    }
+
+    /// Stores the queues of the originals.
+    async fn import(&mut self) -> Result<(), MoveError> {
+        let router = &self.target.router;
+        self.source.send(MoveFrame::Export {}).await?;
+        loop {
+            match self.source.receive(2 * STEP_TIMEOUT).await? {
+                MoveFrame::Queue {
+                    session,
+                    entries,
+                    is_last,
+                } => {
+                    if let Some(copy) = self.copies.get_mut(&session) {
+                        copy.arriving
+                            .import(read_entries(&entries, router.now().wall)?);
+                        copy.has_queue = is_last;
+                    }
+                }
+                MoveFrame::Done {} => return Ok(()),
+                _ => return Err(MoveError::UnexpectedFrame),
+            }
+            if router.is_store_busy() {
+                timeout(STEP_TIMEOUT, router.commit_now(router.last_recorded())).await?;
+            }
+            if !self.target.has_room() {
+                return Err(MoveError::Unavailable);
+            }
+        }
+    }
+
+    /// Opens the copies that the metadata log has `assigned` to this node, and deletes the others.
+    async fn finish(mut self, target: &Rc<Target>, assigned: &HashSet<ClientHash>) {
+        // The originals that stay are members of their shared subscriptions again before the copies leave them.
+        let has_source_finished = self.source.call(MoveFrame::Finish {}).await.is_ok();
+        let mut guards = Vec::new();
+        for (_, copy) in self
+            .copies
+            .extract_if(.., |_, it| !assigned.contains(&it.offer.client))
+        {
+            copy.arriving.discard(&mut target.dispatch.borrow_mut());
+            guards.push(copy.offer.guard);
+        }
+        if self.has_shared_subscriptions() {
+            self.collect_passed_on().await;
+        }
+        for mut copy in self.copies.into_values() {
+            copy.arriving.adopt_queue().await;
+            spawn_local(target.clone().open(copy, has_source_finished));
+        }
+        self.listed.retain(|client| !assigned.contains(client));
+        forget_copies(&target.node, &target.router, self.store, self.listed).await;
+    }
+
+    /// Waits for messages of shared subscriptions that are on their way through the source, so that they can be sorted.
+    async fn collect_passed_on(&mut self) {
+        // One flush for each hop. Without them, the messages still arrive, but possibly after newer ones.
+        if self.flush().await.is_ok() {
+            let _ = self.flush().await;
+        }
+    }
+}
+
+/// Decodes the state of a session, and converts its times to the clock of this node.
+fn read_record(session: &HeldSession, now: WallTime) -> Result<SessionRecord, DecodeError> {
+    let (mut reader, mut record) = (RecordReader(&session.record), None);
+    while !reader.0.is_empty() {
+        match (Change::read(&mut reader, &mut Vec::new()), &mut record) {
+            (Ok(Change::SessionSnapshot { record: it, .. }), None) => {
+                record = Some(it.into_owned())
+            }
+            (Ok(Change::Identified { identity, .. }), Some(record)) => {
+                record.identity = Some(identity.into())
+            }
+            _ => return Err(DecodeError("invalid session")),
+        }
+    }
+    let mut record = record.ok_or(DecodeError("invalid session"))?;
+    let convert =
+        |at: WallTime| WallTime(now.0.saturating_sub(session.now_ms.saturating_sub(at.0)));
+    record.disconnected_at = record.disconnected_at.map(convert);
+    Ok(record)
+}
