@@ -47,6 +47,8 @@ pub enum Bug {
     InstanceIgnoresReplica,
     /// A node doesn't restart when it learns that a failover instance serves its store.
     FailoverNotNoticed,
+    /// The copy of a session that moves to another node lacks one of its subscriptions.
+    MovedSubscriptionLost,
     /// A returning node receives its store, but then continues with its outdated log.
     FailbackKeepsOldLog,
     /// A returning node deletes its intact log, so the whole store is copied back.
@@ -134,7 +136,7 @@ const INSIST: u8 = 33;
 const KEPT: u8 = 34;
 
 impl Bug {
-    pub const ALL: [Bug; 46] = [
+    pub const ALL: [Bug; 47] = [
         Bug::VotesNotSynced,
         Bug::MessagesNotSynced,
         Bug::DirectoryNotSynced,
@@ -154,6 +156,7 @@ impl Bug {
         Bug::MinCopiesIgnored,
         Bug::InstanceIgnoresReplica,
         Bug::FailoverNotNoticed,
+        Bug::MovedSubscriptionLost,
         Bug::FailbackKeepsOldLog,
         Bug::WholeStoreCopiedBack,
         Bug::SlowClock,

@@ -39,6 +39,12 @@ impl DeviceLog {
         connection.is_owner_known = owner.is_some();
     }
 
+    /// Records that the session of a connection is on the node that the device is connected to.
+    pub fn unrelayed(&mut self, index: ConnectionIndex) {
+        let connection = &mut self.0.connections[index];
+        connection.owner = connection.node;
+    }
+
     /// Records the end of a connection. `owner_serves` tells whether the node with the session could still act on it.
     pub fn ended(&mut self, index: ConnectionIndex, how: Ending, at: SimTime, owner_serves: bool) {
         self.0.connections[index].end = Some(End {

@@ -2,6 +2,7 @@
 
 mod broker;
 mod copier;
+mod moves;
 mod replicator;
 mod server;
 mod serving;

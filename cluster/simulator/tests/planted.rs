@@ -118,6 +118,7 @@ fn failover_bugs_are_detected() {
         Bug::MinCopiesIgnored,
         Bug::InstanceIgnoresReplica,
         Bug::FailoverNotNoticed,
+        Bug::MovedSubscriptionLost,
         Bug::FailbackKeepsOldLog,
         Bug::WholeStoreCopiedBack,
     ]);

@@ -106,7 +106,8 @@ impl Connection {
 
     /// Returns whether `node` may have had the session. A connection can be relayed to any node.
     pub fn may_be_owned_by(&self, node: NodeIndex) -> bool {
-        node == self.owner || !self.is_owner_known
+        // A persistent session can move to the relaying node until that node notices the end of the connection.
+        node == self.owner || !self.is_owner_known || self.is_persistent && node == self.node
     }
 }
 

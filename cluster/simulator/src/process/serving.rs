@@ -8,13 +8,14 @@ use std::time::Duration;
 use dunlin_connection::{PreAuthenticated, serve};
 use dunlin_net::ByteStream;
 use dunlin_node::{
-    Failback, HANDOVER_LISTENER, NODE_LISTENER, REPLICATION_LISTENER, Replication, exchange_queues,
-    replicate, run_evictions, serve_peers,
+    Failback, HANDOVER_LISTENER, MOVE_LISTENER, NODE_LISTENER, REPLICATION_LISTENER, Replication,
+    exchange_queues, replicate, run_evictions, serve_move, serve_peers,
 };
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};
 
 use super::broker::{Broker, Exit, Role};
+use super::moves::take_sessions;
 use super::replicator::PolledReplicator;
 use super::server::PIPE_BYTES;
 use super::shutdown::shut_down;
@@ -149,6 +150,7 @@ fn serve_other_nodes(broker: &Rc<Broker>) {
         Ok(far)
     };
     spawn_local(exchange_queues(node.clone(), router.clone(), connect));
+    spawn_local(take_sessions(broker.clone()));
 }
 
 /// Serves a stream that another node has opened.
@@ -169,6 +171,11 @@ fn accept(
         REPLICATION_LISTENER => {
             spawn_local(receive_replica(machine.clone(), node.clone(), stream, None))
         }
+        MOVE_LISTENER => spawn_local(serve_move(
+            node.clone(),
+            broker.dispatch.clone(),
+            Box::new(stream),
+        )),
         HANDOVER_LISTENER => {
             let broker = broker.clone();
             spawn_local(async move { broker.coordinator.serve_handover(stream).await })

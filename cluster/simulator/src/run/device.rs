@@ -223,6 +223,10 @@ impl Device {
             State::Open(index, client) => {
                 let (index, mut events) = (*index, Vec::new());
                 let node = world.devices.connection(index).node;
+                let process = world.cluster.nodes[node].process.as_ref();
+                if client.is_connected() && process.is_some_and(|it| it.serves(&self.client_id)) {
+                    world.devices.unrelayed(index);
+                }
                 let has_progress = world.poll_client(node, client, &mut events);
                 for event in events {
                     world.observe(

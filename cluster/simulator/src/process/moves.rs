@@ -1,0 +1,39 @@
+//! Moves of persistent sessions to a simulated node.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dunlin_node::follow_clients;
+use dunlin_router::Session;
+
+use super::broker::Broker;
+use crate::bug::Bug;
+
+/// Values of `cluster.move_after`, of which each process picks one. Most are shorter than a connection usually lasts.
+const STAY_MS: [u64; 4] = [0, 300, 2_000, 60_000];
+
+/// Moves sessions to this node for as long as it runs.
+pub async fn take_sessions(broker: Rc<Broker>) {
+    let pick = broker.machine.environment.random() as usize % STAY_MS.len();
+    let (node, dispatch) = (broker.node.clone(), broker.dispatch.clone());
+    let stay = Some(Duration::from_millis(STAY_MS[pick]));
+    follow_clients(node, dispatch, stay, move |session| {
+        prepare(&broker, session)
+    })
+    .await;
+}
+
+/// Handles that the copy of a moving session was created.
+fn prepare(broker: &Broker, session: &Arc<Session>) {
+    if let Some(store) = broker.node.store_id() {
+        broker.machine.begin_step("copies a moving session", store);
+    }
+    if broker.has_bug(Bug::MovedSubscriptionLost)
+        && let Some(filter) = broker.router.subscriptions_of(session).pop()
+    {
+        broker
+            .router
+            .unsubscribe(session, &filter, broker.dispatch.borrow().counters());
+    }
+}
