@@ -144,6 +144,8 @@ impl Transport for MockTransport {
 
     fn remove_peer(&self, _: NodeId) {}
 
+    fn peer_exited(&self, _: NodeId) {}
+
     fn send(&self, to: NodeId, _: Channel, _: u8, frame: Bytes) -> Result<(), SendError> {
         if let Some(room) = &mut *self.capacity.lock() {
             *room = room.checked_sub(1).ok_or(SendError::Full)?;

@@ -95,6 +95,7 @@ async fn run(
         _ => local.endpoints.worker_count(),
     };
     let paths = Arc::new(LinkPaths::new(control.hello.link, address, workers));
+    let mut exited = std::pin::pin!(peer.exited.notified());
     peer.link_established(control, &connections);
     peer.paths.start(paths.clone());
     local.handler.connected(peer.node);
@@ -126,6 +127,7 @@ async fn run(
                 break (CloseReason::LinkEnded, reason);
             }
             reason = paths.failed() => break (CloseReason::LinkEnded, reason),
+            () = &mut exited => break (CloseReason::LinkEnded, "its process has exited".into()),
             Ok(stop) = stop.wait_for(Option::is_some) => break match *stop {
                 Some(StopReason::Removed) => (CloseReason::Removed, "the node was removed from the cluster".into()),
                 _ => (CloseReason::ShuttingDown, "this node is shutting down".into()),

@@ -154,6 +154,11 @@ impl Transport for QuicTransport {
         }
     }
 
+    fn peer_exited(&self, node: NodeId) {
+        self.local
+            .with_peer(node, |peer| peer.exited.notify_waiters());
+    }
+
     fn send(
         &self,
         to: NodeId,

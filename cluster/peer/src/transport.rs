@@ -74,6 +74,10 @@ pub trait Transport: Send + Sync + 'static {
     /// cluster.
     fn remove_peer(&self, node: NodeId);
 
+    /// Ends the link to `node` and its streams without waiting for a timeout, because the node's process has exited. The
+    /// transport then tries to connect again.
+    fn peer_exited(&self, node: NodeId);
+
     /// Sends a frame. Frames of one channel and stream arrive in order. Only [`Channel::Messages`] has streams other
     /// than 0, which are distributed over several connections.
     fn send(&self, to: NodeId, channel: Channel, stream: u8, frame: Bytes)

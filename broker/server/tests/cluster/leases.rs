@@ -51,6 +51,19 @@ fn a_leader_that_exits_is_marked_as_down_before_an_election_timeout() {
 }
 
 #[test]
+fn relayed_clients_of_a_node_that_exits_do_not_wait_for_the_link_to_time_out() {
+    let _alone = lock_load();
+    let mut nodes = led_by_first("");
+    connect_persistent(&nodes[2], "relayed").0.disconnect();
+    let (mut client, _) = connect_persistent(&nodes[1], "relayed");
+    let begin = Instant::now();
+    nodes[2].crash();
+    assert!(client.read_until_gone().is_none());
+    let waited = begin.elapsed();
+    assert!(waited < Duration::from_secs(2), "{waited:?}");
+}
+
+#[test]
 fn a_lost_leader_is_marked_as_down_after_one_lease_and_other_clients_stay() {
     let _alone = lock_load();
     let nodes = led_by_first("");

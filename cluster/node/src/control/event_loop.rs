@@ -274,6 +274,8 @@ impl Metadata {
                 let down = Command::Down { node, epoch };
                 self.member.proposals.push(down, self.exits.add(node));
                 self.consensus.process_exited(node);
+                // Clients that are relayed to the node must not wait until the link times out.
+                self.transport.peer_exited(node);
             }
             MetadataEvent::WaitUntilLogged(reply) => self.member.barriers.reply_when_logged(reply),
             MetadataEvent::GetView(reply) => {

@@ -42,6 +42,8 @@ pub(crate) struct Peer {
     pub stop: watch::Sender<Option<StopReason>>,
     /// Notified when the peer's addresses change.
     pub addresses_changed: Notify,
+    /// Notified when the peer's process has exited, which ends the current link.
+    pub exited: Notify,
     // Status of the link to the peer. Not locked when frames are sent or received, so the lock is rarely contended.
     pub link_state: Mutex<LinkState>,
 }
@@ -109,6 +111,7 @@ impl Peer {
             incoming,
             stop: watch::Sender::new(None),
             addresses_changed: Notify::new(),
+            exited: Notify::new(),
             link_state: Mutex::new(LinkState {
                 addresses,
                 disconnected_since: Some(Instant::now()),

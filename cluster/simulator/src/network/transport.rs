@@ -50,6 +50,14 @@ impl Transport for SimulatedTransport {
         }
     }
 
+    fn peer_exited(&self, node: NodeId) {
+        let mut state = self.network.lock();
+        if state.direction_state((self.node, node)).is_up {
+            let max_delay = state.conditions.delay;
+            state.end_link(self.node, node, max_delay);
+        }
+    }
+
     fn send(
         &self,
         to: NodeId,
