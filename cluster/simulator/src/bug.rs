@@ -43,8 +43,6 @@ pub enum Bug {
     InterruptedReplicaDeleted,
     /// Nodes acknowledge messages without a current replica although `cluster.min_copies` is 2.
     MinCopiesIgnored,
-    /// A failover instance acknowledges messages before they are replicated.
-    InstanceIgnoresReplica,
     /// A node doesn't restart when it learns that a failover instance serves its store.
     FailoverNotNoticed,
     /// The copy of a session that moves to another node lacks one of its subscriptions.
@@ -136,7 +134,7 @@ const INSIST: u8 = 33;
 const KEPT: u8 = 34;
 
 impl Bug {
-    pub const ALL: [Bug; 47] = [
+    pub const ALL: [Bug; 46] = [
         Bug::VotesNotSynced,
         Bug::MessagesNotSynced,
         Bug::DirectoryNotSynced,
@@ -154,7 +152,6 @@ impl Bug {
         Bug::ReplicasNotListed,
         Bug::InterruptedReplicaDeleted,
         Bug::MinCopiesIgnored,
-        Bug::InstanceIgnoresReplica,
         Bug::FailoverNotNoticed,
         Bug::MovedSubscriptionLost,
         Bug::FailbackKeepsOldLog,

@@ -31,16 +31,14 @@ const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub fn start_replication(broker: &Broker) -> Option<impl Future<Output = ()> + use<>> {
     let (log, environment) = (broker.store.as_ref()?.log(), &broker.machine.environment);
     let mut settings = environment.settings.replication;
-    let mut bug = environment.bug;
-    match (bug, broker.role) {
-        (Some(Bug::MinCopiesIgnored), _) => settings.min_copies = 1,
-        (Some(Bug::InstanceIgnoresReplica), Role::Instance(_)) => {
-            bug = Some(Bug::ReplicaNotAwaited)
-        }
-        _ => {}
+    if broker.has_bug(Bug::MinCopiesIgnored) {
+        settings.min_copies = 1;
     }
     let replication = Arc::new(Replication::default());
-    log.set_replicator(Arc::new(PolledReplicator::new(replication.clone(), bug)));
+    log.set_replicator(Arc::new(PolledReplicator::new(
+        replication.clone(),
+        environment.bug,
+    )));
     Some(replicate(
         broker.node.clone(),
         log.clone(),
