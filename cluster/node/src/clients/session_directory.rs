@@ -37,6 +37,8 @@ pub(crate) struct SessionDirectory {
     /// For session stores that were expected back: the incarnation that has caused the expectation, and the end of the
     /// expectation.
     expected: DashMap<StoreId, (Incarnation, Instant), RandomState>,
+    /// Latest incarnation of each session store that its owner has ended on purpose.
+    stopped: DashMap<StoreId, Incarnation, RandomState>,
     /// Session stores with a replica whose owner was marked as down, and the time until which their failover is expected.
     failing_over: DashMap<StoreId, Instant, RandomState>,
     members_changed: Notify,
@@ -97,6 +99,7 @@ impl SessionDirectory {
         self.sessions.retain(|_, session| session.store != store);
         self.owners.remove(&store);
         self.expected.remove(&store);
+        self.stopped.remove(&store);
         self.failing_over.remove(&store);
     }
 
@@ -134,9 +137,16 @@ impl SessionDirectory {
     }
 
     /// Returns whether a session store will probably be served again within moments, even without a takeover.
-    pub fn is_store_expected(&self, store: StoreId) -> bool {
+    fn is_store_expected(&self, store: StoreId) -> bool {
         let expected = self.expected.get(&store);
         expected.is_some_and(|expected| Instant::now() < expected.1)
+    }
+
+    /// Returns whether the owner of a session store has ended this incarnation on purpose.
+    pub fn has_stopped(&self, store: StoreId, incarnation: Incarnation) -> bool {
+        self.stopped
+            .get(&store)
+            .is_some_and(|it| *it == incarnation)
     }
 
     /// Returns a future that completes when the status of a member or the owner of a store changes after this call.
@@ -164,6 +174,7 @@ impl SessionDirectory {
             let until = Instant::now() + EXPECTED_BACK_WITHIN;
             self.expected
                 .insert(member.store, (store.incarnation, until));
+            self.stopped.insert(member.store, store.incarnation);
         }
     }
 

@@ -130,7 +130,9 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
                 .iter()
                 .map(|instance| instance.id)
                 .collect::<Vec<_>>(),
-            has_stopped: &|store| self.node.directory().is_store_expected(store),
+            has_stopped: &|store, incarnation| {
+                self.node.directory().has_stopped(store, incarnation)
+            },
         };
         for (store, step) in takeover.poll(&situation, Instant::now()) {
             if let Err(error) = self.advance(view, store, step, upkeep).await {

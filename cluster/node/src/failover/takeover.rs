@@ -37,8 +37,8 @@ pub(super) struct Situation<'a> {
     pub replicas: &'a BTreeMap<StoreId, StandbyState>,
     /// Failover instances whose data is on this machine.
     pub instances: &'a [NodeId],
-    /// Returns whether the owner of a store has announced its stop.
-    pub has_stopped: &'a dyn Fn(StoreId) -> bool,
+    /// Returns whether the owner of a store has announced the end of this incarnation.
+    pub has_stopped: &'a dyn Fn(StoreId, Incarnation) -> bool,
 }
 
 /// Step of a takeover.
@@ -122,7 +122,7 @@ impl Takeover {
                 incarnation: store.incarnation,
                 noticed_at: now,
                 silent_for: peer.and_then(silent_for),
-                has_stopped: (situation.has_stopped)(id),
+                has_stopped: (situation.has_stopped)(id, store.incarnation),
                 links,
                 not_before: now,
                 standby: Standby::NotStarted,
@@ -286,7 +286,7 @@ mod tests {
                 }],
                 replicas: &[(STORE, standby)].into(),
                 instances: &[],
-                has_stopped: &|_| false,
+                has_stopped: &|_, _| false,
             };
             let steps = takeover.poll(&situation, start + Duration::from_millis(*ms));
             if steps == [(STORE, TakeoverStep::Load)] {

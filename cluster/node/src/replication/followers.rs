@@ -294,6 +294,8 @@ impl Followers {
 
 #[cfg(test)]
 mod tests {
+    use dunlin_meta::{OutdatedReplica, UnixTime};
+
     use super::*;
     use crate::control::local_member::tests::{command, three_nodes};
     use crate::testing::{id, view_of};
@@ -357,6 +359,19 @@ mod tests {
             let plan = self
                 .followers
                 .plan(&situation, self.start + Duration::from_secs(second));
+            let dropped = self
+                .store
+                .followers
+                .iter()
+                .filter(|node| !plan.followers.contains(node));
+            self.store
+                .outdated
+                .extend(dropped.map(|&node| OutdatedReplica {
+                    node,
+                    since: UnixTime(0),
+                    is_promoted: false,
+                }));
+            self.store.outdated.retain(|_| plan.followers.is_empty());
             self.store.followers = plan.followers;
             plan.streams.iter().map(|node| node.0.get()).collect()
         }

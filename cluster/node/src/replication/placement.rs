@@ -224,13 +224,17 @@ mod tests {
             &nodes[..3],
         );
         let after = settled([before.clone(), vec![vec![nodes[3]]]].concat(), 1, &nodes);
-        assert_eq!(
+        let mut followers: Vec<_> = after.iter().map(|copies| copies[1]).collect();
+        followers.sort_unstable();
+        assert_eq!(followers, nodes);
+        // The new node shares a zone with the first one, so a second replica may have to make room.
+        assert!(
             before
                 .iter()
                 .zip(&after)
                 .filter(|(old, new)| old != new)
-                .count(),
-            1
+                .count()
+                <= 2
         );
     }
 }
