@@ -85,6 +85,8 @@ pub struct Environment {
     pub rng: RefCell<Rng>,
     /// Steps that have begun since the faults last looked.
     pub steps: RefCell<Vec<Step>>,
+    /// Whether sessions follow their clients. Turned off before the final checks, because a move pauses deliveries.
+    pub moves_sessions: Cell<bool>,
 }
 
 impl Environment {
@@ -102,6 +104,7 @@ impl Environment {
             now: Cell::default(),
             rng: RefCell::new(Rng::new(seed ^ 1)),
             steps: RefCell::default(),
+            moves_sessions: Cell::new(true),
         }
     }
 

@@ -322,6 +322,7 @@ impl Run {
         let end = self.world.cluster.now + RECOVERY_TIMEOUT;
         loop {
             self.wait_for_recovery(end)?;
+            self.world.cluster.environment.moves_sessions.set(false);
             // Gives nodes time to deliver the messages that they have queued for each other.
             self.run_for(SETTLE_TIME)?;
             if self.recovery_problem().is_none() {

@@ -32,7 +32,7 @@ impl Cluster {
             spawn_local(follow_clients(
                 node.clone(),
                 dispatch.clone(),
-                stay,
+                move || stay,
                 prepare,
             ));
         }

@@ -161,6 +161,11 @@ impl SessionMoves {
         (!attaching.has(client_id)).then_some(guard)
     }
 
+    /// Returns whether no session is moving from or to this node.
+    pub fn is_idle(&self) -> bool {
+        self.state.lock().moving.is_empty()
+    }
+
     pub(crate) fn is_moving(&self, client_id: &str) -> bool {
         self.state.lock().moving.contains(client_id)
     }

@@ -25,14 +25,14 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Time for which bridges stay in the store of a removed node, so that the sessions of clients move first.
 pub const BRIDGE_DELAY: Duration = Duration::from_secs(3);
 
-/// Moves persistent sessions to this node: those whose clients it has relayed for `stay`, and its share of the sessions
-/// of removed nodes. Without `stay`, sessions only follow their clients after [`hurry_moves`] or the removal of a node.
-/// `prepare` must apply this node's access rules to a new session. Never returns. Must run on the thread of
-/// [`serve_peers`](crate::serve_peers).
+/// Moves persistent sessions to this node: those whose clients it has relayed for the time that `stay` returns, and its
+/// share of the sessions of removed nodes. Without such a time, sessions only follow their clients after [`hurry_moves`]
+/// or the removal of a node. `prepare` must apply this node's access rules to a new session. Never returns. Must run on
+/// the thread of [`serve_peers`](crate::serve_peers).
 pub async fn follow_clients(
     node: Arc<Node>,
     dispatch: Rc<RefCell<Dispatch>>,
-    stay: Option<Duration>,
+    stay: impl Fn() -> Option<Duration>,
     prepare: impl Fn(&Arc<Session>) + 'static,
 ) {
     let router = dispatch.borrow().router().clone();
@@ -45,13 +45,16 @@ pub async fn follow_clients(
     loop {
         sleep(TICK).await;
         let mut needs_pause = false;
-        let batches = plan(&target, stay).await.into_iter().map(|(from, wanted)| {
-            let target = target.clone();
-            (
-                from,
-                spawn_local(async move { target.take_sessions(from, wanted).await }),
-            )
-        });
+        let batches = plan(&target, stay())
+            .await
+            .into_iter()
+            .map(|(from, wanted)| {
+                let target = target.clone();
+                (
+                    from,
+                    spawn_local(async move { target.take_sessions(from, wanted).await }),
+                )
+            });
         for (from, batch) in batches.collect::<Vec<_>>() {
             match batch.await {
                 Ok(Ok(count)) => needs_pause |= count > 0 && !node.moves().is_hurrying(),

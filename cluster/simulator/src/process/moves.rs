@@ -17,7 +17,13 @@ const STAY_MS: [u64; 4] = [0, 300, 2_000, 60_000];
 pub async fn take_sessions(broker: Rc<Broker>) {
     let pick = broker.machine.environment.random() as usize % STAY_MS.len();
     let (node, dispatch) = (broker.node.clone(), broker.dispatch.clone());
-    let stay = Some(Duration::from_millis(STAY_MS[pick]));
+    let environment = broker.machine.environment.clone();
+    let stay = move || {
+        environment
+            .moves_sessions
+            .get()
+            .then(|| Duration::from_millis(STAY_MS[pick]))
+    };
     follow_clients(node, dispatch, stay, move |session| {
         prepare(&broker, session)
     })

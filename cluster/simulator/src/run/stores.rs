@@ -49,6 +49,13 @@ impl Stores {
 /// Returns which store has not returned to its node or lacks a replica after a recovery, or `None` if there is none.
 pub fn recovery_problem(world: &World) -> Option<String> {
     let (cluster, state) = (&world.cluster, world.cluster.state()?);
+    let mut processes = cluster
+        .nodes
+        .iter()
+        .filter_map(|node| node.process.as_ref());
+    if !processes.all(|process| process.node.moves().is_idle()) {
+        return Some("a session is still moving".into());
+    }
     let wanted = cluster
         .environment
         .settings
