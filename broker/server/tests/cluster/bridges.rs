@@ -6,9 +6,8 @@ use std::net::TcpListener;
 use dunlin_codec::Qos;
 use dunlin_testkit::Daemon;
 
-use crate::failover::{WAIT, follower, instances};
+use crate::failover::{WAIT, expect_even_replicas, follower, instances};
 use crate::nodes::{cluster_command, three_nodes_with};
-use crate::replication::expect_replicas;
 
 const DELETED: &str = "deleted the queued messages of a bridge or webhook";
 
@@ -27,7 +26,7 @@ pub fn add_bridge(node: &mut Daemon, far: &TcpListener) -> String {
 /// Starts a cluster whose first node has a bridge with a queued message. Returns the index of that node's follower.
 pub fn cluster_with_a_queue(far: &TcpListener) -> ([Daemon; 3], usize) {
     let mut nodes = three_nodes_with("cluster.takeover = \"1s\"\ncluster.name = \"n{node}\"\n");
-    expect_replicas(&nodes[0], 3);
+    expect_even_replicas(&nodes);
     add_bridge(&mut nodes[0], far);
     nodes[0].expect_status("/api/v1/clients/%24bridge.cloud", 200);
     nodes[0].expect_metric_at_least("subscriptions", 1);

@@ -1,5 +1,6 @@
 //! Failover instances: when they start, which configuration and ports they use, and that they exit.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
@@ -44,6 +45,14 @@ pub fn follower(nodes: &[Daemon], of: usize) -> usize {
     nodes.iter().position(has_copy).expect("a node")
 }
 
+/// Waits until each node has one replica, as the leader places them.
+pub fn expect_even_replicas(nodes: &[Daemon]) {
+    WAIT.until("the replicas are spread", || {
+        let followers: BTreeSet<_> = (0..nodes.len()).map(|of| follower(nodes, of)).collect();
+        followers.len() == nodes.len()
+    });
+}
+
 /// Creates a persistent session at a node that subscribes to the topic `t`.
 pub fn create_session(node: &Daemon, client_id: &str) {
     let (mut client, _) = connect_persistent(node, client_id);
@@ -65,7 +74,7 @@ fn the_takeover_delay_counts_from_the_last_contact() {
     let mut nodes = three_nodes_with(
         "cluster.takeover = \"16s\"\ncluster.lease = \"10s\"\ncluster.name = \"n{node}\"\n",
     );
-    expect_replicas(&nodes[0], 3);
+    expect_even_replicas(&nodes);
     let silent = (0..3).find(|at| own_status(&nodes[*at])["leader"] != true);
     let silent = silent.expect("a node that does not lead");
     let follower = follower(&nodes, silent);
@@ -80,25 +89,10 @@ fn the_takeover_delay_counts_from_the_last_contact() {
 #[test]
 fn an_instance_uses_the_accepted_configuration_and_the_documented_ports() {
     let mut nodes = three_nodes_with("cluster.takeover = \"1s\"\ncluster.name = \"n{node}\"\n");
-    expect_replicas(&nodes[0], 3);
-    // Only the first node has a configured port. If it has no replica, a restart moves one there.
-    let at = (1..3)
-        .find(|at| follower(&nodes, *at) == 0)
-        .unwrap_or_else(|| {
-            nodes[2].crash();
-            let publish = || {
-                nodes[1]
-                    .client("publisher")
-                    .publish_retained("r", b"1", Qos::AtLeastOnce)
-            };
-            WAIT.some("a replica", || {
-                publish();
-                (own_status(&nodes[1])["copy"] == "n0").then_some(())
-            });
-            nodes[2].start_again();
-            expect_replicas(&nodes[0], 3);
-            1
-        });
+    expect_even_replicas(&nodes);
+    // Only the first node has a configured port.
+    let at = (1..3).find(|at| follower(&nodes, *at) == 0);
+    let at = at.expect("each node has a replica");
     create_session(&nodes[at], "patient");
     let [parent, failed, other] = nodes.get_disjoint_mut([0, at, 3 - at]).expect("three");
     let original = fs::read_to_string(parent.file("dunlin.toml")).expect("a file");
@@ -140,9 +134,9 @@ fn an_instance_uses_the_accepted_configuration_and_the_documented_ports() {
 #[test]
 fn an_instance_exits_after_the_failback_even_if_it_hangs() {
     let mut nodes = three_nodes_with("cluster.takeover = \"1s\"\ncluster.name = \"n{node}\"\n");
-    expect_replicas(&nodes[0], 3);
     create_session(&nodes[0], "patient");
     for hangs in [false, true] {
+        expect_even_replicas(&nodes);
         let at = follower(&nodes, 0);
         nodes[0].crash();
         resume(&nodes[at], "patient").disconnect();

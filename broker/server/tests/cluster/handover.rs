@@ -9,7 +9,7 @@ use dunlin_testkit::{Client, Daemon, binary, free_port, properties};
 use rustix::process::{Signal, kill_process};
 use serde_json::Value;
 
-use crate::failover::{WAIT, create_session, follower, instances, resume};
+use crate::failover::{WAIT, create_session, expect_even_replicas, follower, instances, resume};
 use crate::mixed::cluster_of;
 use crate::nodes::{
     ask_for_session, ask_for_session_over, cluster_address, cluster_command, connect_persistent,
@@ -24,7 +24,7 @@ const SETTINGS: &str = "cluster.name = \"n{node}\"\ncluster.takeover = \"1h\"\nd
 
 fn three_replicated_nodes(settings: &str) -> [Daemon; 3] {
     let nodes = three_nodes_with(settings);
-    expect_replicas(&nodes[0], 3);
+    expect_even_replicas(&nodes);
     nodes
 }
 

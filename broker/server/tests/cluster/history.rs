@@ -7,7 +7,7 @@ use dunlin_codec::Qos;
 use dunlin_testkit::{Daemon, Wait, binary};
 use serde_json::{Value, json};
 
-use crate::nodes::{cluster_command, three_nodes_with};
+use crate::nodes::{NO_FAILOVER, cluster_command, three_nodes_with};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -37,7 +37,9 @@ fn state_in(table: &str) -> Option<&str> {
 
 #[test]
 fn the_history_of_a_node_survives_its_failure_and_restart() {
-    let mut nodes = three_nodes_with("cluster.name = \"dunlin-{node}\"\n");
+    let mut nodes = three_nodes_with(&format!(
+        "{NO_FAILOVER}cluster.name = \"dunlin-{{node}}\"\n"
+    ));
     let _clients = ["one", "two"].map(|id| nodes[2].client(id));
     wait_for(&nodes[0], "history", has_two_clients);
     wait_for(&nodes[1], "history", has_two_clients);

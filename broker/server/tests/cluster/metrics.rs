@@ -3,11 +3,13 @@
 use dunlin_codec::{Connect, Property, Qos, Version};
 use dunlin_testkit::{families, properties};
 
-use crate::nodes::three_nodes_with;
+use crate::nodes::{NO_FAILOVER, three_nodes_with};
 
 #[test]
 fn metrics_cover_the_cluster_and_messages_from_other_nodes() {
-    let mut nodes = three_nodes_with("cluster.name = \"dunlin-{node}\"\n");
+    let mut nodes = three_nodes_with(&format!(
+        "{NO_FAILOVER}cluster.name = \"dunlin-{{node}}\"\n"
+    ));
     let mut subscriber = nodes[1].client("subscriber");
     subscriber.subscribe("a", Qos::AtLeastOnce);
     let lasting = properties(&[Property::SessionExpiryInterval(300)]);

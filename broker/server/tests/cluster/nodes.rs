@@ -9,6 +9,9 @@ use tempfile::TempDir;
 
 use crate::networks;
 
+/// Setting for tests of a node that is down or paused, which a failover instance would replace, and which would restart.
+pub const NO_FAILOVER: &str = "cluster.takeover = \"1h\"\n";
+
 pub fn node(port: u16, settings: &str) -> String {
     format!(
         "cluster.address = \"127.0.0.1:{port}\"\n{settings}{}",

@@ -1,6 +1,5 @@
 //! Replicas that fall behind: they catch up, hold acknowledgements, or are promoted. Also three copies, and placement.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::thread::{scope, sleep};
@@ -10,7 +9,7 @@ use dunlin_codec::Qos;
 use dunlin_testkit::{Client, Daemon};
 use rustix::process::Signal;
 
-use crate::failover::{WAIT, create_session, follower, resume};
+use crate::failover::{WAIT, create_session, expect_even_replicas, follower, resume};
 use crate::nodes::{
     cluster_address, cluster_command, connect_persistent, expect_voters, node, own_status,
     three_nodes_with,
@@ -20,14 +19,6 @@ use crate::secret::bootstrapped;
 
 const NAMES: &str = "cluster.name = \"n{node}\"\n";
 const UNLIMITED: &str = "limits.queued_bytes = \"unlimited\"\n";
-
-/// Waits until each node has one replica, as the leader places them.
-fn expect_even_replicas(nodes: &[Daemon]) {
-    WAIT.until("the replicas are spread", || {
-        let followers: BTreeSet<_> = (0..nodes.len()).map(|of| follower(nodes, of)).collect();
-        followers.len() == nodes.len()
-    });
-}
 
 /// Gives the first node so much data that it waits half a minute for its follower, and the session `patient`, which
 /// subscribes to `t`. Returns the three nodes as owner, follower and third node, and a client of the owner.

@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 use dunlin_codec::{Connect, Qos, ReasonCode, Version, Will};
 use rustix::process::Signal;
 
-use crate::nodes::{cluster_command, connect_persistent, three_nodes};
+use crate::nodes::{
+    NO_FAILOVER, cluster_command, connect_persistent, three_nodes, three_nodes_with,
+};
 
 #[test]
 fn a_persistent_session_gets_messages_published_while_its_node_was_down() {
@@ -168,7 +170,7 @@ fn a_minority_disconnects_its_clients_and_recovers() {
 
 #[test]
 fn a_paused_node_disconnects_its_clients_while_the_others_continue() {
-    let nodes = three_nodes();
+    let nodes = three_nodes_with(NO_FAILOVER);
     let mut paused = nodes[0].client("paused");
     let mut subscriber = nodes[1].client("subscriber");
     subscriber.subscribe("t", Qos::AtLeastOnce);

@@ -11,7 +11,7 @@ use dunlin_testkit::{Daemon, binary, free_port};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::nodes::{expect_voters, init_cluster, node};
+use crate::nodes::{NO_FAILOVER, expect_voters, init_cluster, node};
 
 /// Three nodes. The clocks of the last one can be shifted.
 struct Cluster {
@@ -23,8 +23,10 @@ impl Cluster {
     fn start() -> Self {
         let (directory, token) = init_cluster();
         let port = free_port();
-        let one = Daemon::prepared(directory, &node(port, ""));
-        let join = format!("cluster.join = [\"127.0.0.1:{port}\"]\ncluster.token = \"{token}\"\n");
+        let one = Daemon::prepared(directory, &node(port, NO_FAILOVER));
+        let join = format!(
+            "{NO_FAILOVER}cluster.join = [\"127.0.0.1:{port}\"]\ncluster.token = \"{token}\"\n"
+        );
         let two = Daemon::start(&node(0, &join));
 
         let directory = TempDir::new().expect("a directory");
