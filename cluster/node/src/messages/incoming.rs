@@ -132,6 +132,11 @@ impl Incoming {
         if header.receiver_epoch < self.routing.links.own_epoch() {
             return Ok(());
         }
+        // A node that was cut off repeats its unconfirmed batches before it learns of its failover. Their publishers have
+        // sent the messages to the store's new owner again, so QoS 2 messages would arrive twice.
+        if header.number > 0 && self.routing.links.is_replaced(from, header.epoch) {
+            return Ok(());
+        }
         let (state, lanes) = &mut *self.state.lock();
         let lane = lanes.entry((from, header.thread)).or_default();
         let is_new = header.number == 0 || (header.epoch, header.number) > lane.last;

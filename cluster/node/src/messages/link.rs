@@ -70,6 +70,8 @@ pub(crate) struct Link {
     epoch: AtomicU64,
     /// Random number that identifies the node's process in the metadata log.
     process: AtomicU64,
+    /// The node's last epoch before another node took its store over, or `u64::MAX` if there is none.
+    replaced_epoch: AtomicU64,
     /// Whether a retained message for the node was dropped, so that the node must be told.
     has_missed_retained: AtomicBool,
     /// [`LinkMode`] as a number.
@@ -96,6 +98,7 @@ impl Link {
             transport,
             epoch: AtomicU64::new(0),
             process: AtomicU64::new(0),
+            replaced_epoch: AtomicU64::new(u64::MAX),
             has_missed_retained: AtomicBool::new(false),
             mode: AtomicU8::new(LinkMode::Direct as u8),
             switching: Mutex::default(),
@@ -111,6 +114,15 @@ impl Link {
     pub fn set_up(&self, epoch: Epoch, process: u64) {
         self.process.store(process, Ordering::Relaxed);
         self.epoch.store(epoch.0, Ordering::Relaxed);
+    }
+
+    /// Records that another node continues with the store that the node has served in this epoch.
+    pub fn set_replaced(&self, epoch: Epoch) {
+        self.replaced_epoch.store(epoch.0, Ordering::Relaxed);
+    }
+
+    pub fn is_replaced(&self, epoch: Epoch) -> bool {
+        self.replaced_epoch.load(Ordering::Relaxed) == epoch.0
     }
 
     /// Returns the current epoch of the node if the node is up and runs this process.

@@ -46,6 +46,12 @@ impl Links {
         self.load().get(&node).cloned()
     }
 
+    /// Returns whether another node continues with the store that a node has served in this epoch.
+    pub fn is_replaced(&self, node: NodeId, epoch: Epoch) -> bool {
+        let links = self.load();
+        links.get(&node).is_some_and(|link| link.is_replaced(epoch))
+    }
+
     /// Returns the node that runs a process and the node's current epoch, if the node is up.
     pub fn find_process(&self, process: u64) -> Option<(NodeId, Epoch)> {
         let links = self.load();

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use dunlin_meta::{ClusterState, Epoch, Interest, NodeId, Routes, StoreId};
+use dunlin_meta::{ClusterState, Epoch, Interest, MemberStatus, NodeId, Routes, StoreId};
 use dunlin_peer::Transport;
 use dunlin_router::{Recipients, Router};
 
@@ -132,13 +132,19 @@ impl Peers {
     }
 
     /// Updates the routes to a session store after a change of its owner, which is the node that
-    /// serves it.
+    /// serves it. Batches of the previous owner are refused from now on.
     pub fn update_owner(&mut self, id: StoreId, state: &ClusterState) {
         let Some(store) = state.store(id) else {
             return;
         };
         let before = self.owners.insert(id, store.owner);
-        if before.is_some_and(|before| before != store.owner) {
+        if let Some(before) = before.filter(|before| *before != store.owner) {
+            if let Ok(member) = state.member(before)
+                && member.status == MemberStatus::Down
+                && let Some(link) = self.routing.links.get(before)
+            {
+                link.set_replaced(member.epoch);
+            }
             for (filter, interest) in store.interests() {
                 self.set_route(id, filter, interest, state);
             }

@@ -1,7 +1,9 @@
 use std::cell::RefCell;
 
 use dunlin_log::{MemoryDisk, Options};
-use dunlin_meta::{ClientHash, ClusterIdentity, NodeInfo, Refusal, StoreId, TokenHash, Versions};
+use dunlin_meta::{
+    ClientHash, ClusterIdentity, Epoch, NodeInfo, Refusal, StoreId, TokenHash, Versions,
+};
 use dunlin_metrics::Registry;
 use dunlin_router::ports::{Barrier, NoStore, Store};
 use dunlin_router::{AttachRequest, DetachRequest};
@@ -250,6 +252,27 @@ fn three_nodes_with_store(store: Arc<dyn Store>) -> LocalMember {
         up(&mut member, number);
     }
     member
+}
+
+#[test]
+fn batches_of_a_node_are_refused_once_its_store_has_failed_over() {
+    let member = &mut three_nodes();
+    let routing = member.effects.routing.clone();
+    let failed = member.state_machine.state().member(id(2));
+    let (store, epoch) = failed.map(|it| (it.store, it.epoch)).expect("a member");
+    follow(member, store, 2, 3);
+    command(member, 3, Command::Down { node: id(2), epoch });
+    assert!(!routing.links.is_replaced(id(2), epoch));
+    let failover = Command::StartFailover {
+        node: node(4),
+        store,
+        parent: id(3),
+    };
+    command(member, 3, failover);
+    assert!(routing.links.is_replaced(id(2), epoch));
+    // The node may send in its next epoch before this one has applied the failback.
+    let next = Epoch(member.state_machine.state().last_applied() + 1);
+    assert!(!routing.links.is_replaced(id(2), next));
 }
 
 #[test]
