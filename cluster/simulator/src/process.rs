@@ -179,6 +179,11 @@ impl Process {
         self.router.may_serve(self.now().monotonic)
     }
 
+    /// Returns whether a client could get retained messages from the node. A shutdown closes all connections, also new ones.
+    pub fn serves_retained(&self) -> bool {
+        self.may_serve() && !self.router.is_shutting_down()
+    }
+
     /// Returns whether the node has the persistent session of a client.
     pub fn stores(&self, client_id: &str) -> bool {
         let session = self.router.session(client_id);

@@ -195,7 +195,7 @@ impl Run {
             .nodes
             .iter()
             .filter_map(SimulatedNode::running);
-        let nodes = nodes.filter(|process| process.may_serve());
+        let nodes = nodes.filter(|process| process.serves_retained());
         for topic in TOPICS {
             let mut values = nodes.clone().map(|process| process.retained(topic));
             let first = values.next().flatten();
@@ -217,7 +217,7 @@ impl Run {
         }
         for (node, member) in world.cluster.nodes.iter().enumerate() {
             for device in &self.devices {
-                if let Some(process) = member.running().filter(|it| it.may_serve())
+                if let Some(process) = member.running().filter(|it| it.serves_retained())
                     && let Some(number) = process.retained(&device.status_topic)
                     && let Err(violation) = world.devices.check_retained(node, number)
                 {

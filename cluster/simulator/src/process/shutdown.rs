@@ -36,7 +36,10 @@ pub async fn shut_down(broker: &Broker) {
     broker.is_stopping.set(true);
     node.start_draining();
     let prepare = async {
-        broker.coordinator.stop(DRAIN_TIMEOUT).await;
+        // A simulated instance shares the list of instances with its parent, so it would wait for itself.
+        if broker.role == Role::Node {
+            broker.coordinator.stop(DRAIN_TIMEOUT).await;
+        }
         let is_replicated = machine.environment.settings.replication.copies > 1;
         SessionMove::prepare(node, router, is_replicated, started + PREPARATION_TIMEOUT).await
     };
@@ -108,7 +111,9 @@ async fn move_store(broker: &Broker, prepared: SessionMove, reason: ReasonCode) 
     router.set_moving(broker.role == Role::Node);
     router.shut_down(reason, REASON);
     let sessions = router.list_sessions(usize::MAX);
-    let detached = wait_until(|| sessions.iter().all(|session| !session.is_connected()));
+    let detached = wait_until(|| {
+        sessions.iter().all(|session| !session.is_connected()) && !router.has_unconfirmed_wills()
+    });
     let _ = timeout(DETACH_TIMEOUT, detached).await;
     if let Some(record) = prepared.complete(node, router).await {
         machine.begin_step("handovers completed", record.store);
