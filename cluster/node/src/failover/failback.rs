@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use dunlin_meta::StoreId;
 use dunlin_router::Router;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::metadata::view::ClusterView;
 use crate::node::Node;
+use crate::serving::queued_clients::count_waiting;
 
 /// Interval at which a failover instance checks whether it is still needed.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
@@ -29,29 +31,30 @@ impl Failback {
         }
     }
 
-    /// Returns whether the instance should stop and [move](crate::SessionMove) its store: the node that the store belongs
-    /// to has copied and loaded it, or was removed from the cluster and nothing is left in the store.
-    pub fn poll(&mut self, view: &ClusterView, router: &Router, now: Instant) -> bool {
+    /// Returns whether the instance should stop now. `can_end` is the result of [`can_fail_back`].
+    fn poll(&mut self, view: &ClusterView, can_end: bool, now: Instant) -> bool {
         let store = view.state.member(view.me).map(|member| member.store);
         let owner = store
             .ok()
             .and_then(|store| view.state.preferred_owner(store));
         let condition = owner.and_then(|owner| view.conditions.get(&owner.node.id));
         let is_loading = condition.is_some_and(|condition| !condition.unready_reason.is_empty());
-        if is_loading || !can_fail_back(view, router) {
+        if is_loading || !can_end {
             self.superfluous_since = None;
             return false;
         }
         now - *self.superfluous_since.get_or_insert(now) >= SETTLE_TIME && now >= self.not_before
     }
 
-    /// Waits until [`Failback::poll`] returns `true`.
+    /// Waits until the instance should stop and [move](crate::SessionMove) its store: the node that the store belongs to
+    /// has copied and loaded it, or was removed from the cluster and nothing is left in the store.
     pub async fn wait(mut self, node: &Node, router: &Router) {
-        while !node
-            .view()
-            .await
-            .is_some_and(|view| self.poll(&view, router, Instant::now()))
-        {
+        loop {
+            if let Some(view) = node.view().await
+                && self.poll(&view, can_fail_back(&view, router).await, Instant::now())
+            {
+                return;
+            }
             sleep(CHECK_INTERVAL).await;
         }
     }
@@ -59,7 +62,7 @@ impl Failback {
 
 /// Returns whether this node is a failover instance that can end: the node whose session store it serves has a current
 /// replica, or that node was removed from the cluster and neither sessions nor queued messages are left.
-pub(super) fn can_fail_back(view: &ClusterView, router: &Router) -> bool {
+pub(super) async fn can_fail_back(view: &ClusterView, router: &Router) -> bool {
     let state = &view.state;
     let (Ok(member), Some(_)) = (state.member(view.me), state.failover_parent(view.me)) else {
         return false;
@@ -69,9 +72,25 @@ pub(super) fn can_fail_back(view: &ClusterView, router: &Router) -> bool {
             .store(member.store)
             .is_some_and(|it| it.followers.contains(&owner.node.id)),
         None => {
-            let (mut stores, mut sessions) = (state.stores(), state.sessions());
-            !stores.any(|(id, _)| router.has_messages_for(id.get()))
-                && !sessions.any(|(_, session)| session.store == member.store)
+            if state.sessions().any(|(_, it)| it.store == member.store) {
+                return false;
+            }
+            for (store, _) in state.stores() {
+                if !has_delivered(router, store).await {
+                    return false;
+                }
+            }
+            true
         }
     }
+}
+
+/// Returns whether the queue for a store is empty, and its owner has acknowledged all messages that were sent from it.
+async fn has_delivered(router: &Router, store: StoreId) -> bool {
+    let queue = router.node_queue(store.get());
+    if !queue.is_some_and(|queue| queue.is_connected()) {
+        return !router.has_messages_for(store.get());
+    }
+    let waiting = timeout(CHECK_INTERVAL, count_waiting(router, store.get()));
+    waiting.await == Ok(Some(0))
 }

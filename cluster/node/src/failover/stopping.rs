@@ -37,7 +37,7 @@ impl SessionMove {
         deadline: Instant,
     ) -> Option<Self> {
         while let Some(view) = node.view().await {
-            if can_fail_back(&view, router) {
+            if can_fail_back(&view, router).await {
                 return Some(SessionMove::Failback);
             }
             // A node that is connected while an instance serves its store is catching up.
