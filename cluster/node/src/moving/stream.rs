@@ -40,6 +40,8 @@ pub(super) enum MoveError {
     Proposal(#[from] ProposeError),
     #[error("a node is down, stopping, or short of memory or disk space")]
     Unavailable,
+    #[error("this node has no current replica, unlike the node with the sessions")]
+    NoReplica,
 }
 
 pub(super) struct MoveStream(pub LinkStream);

@@ -51,6 +51,7 @@ pub(super) struct Wanted {
 struct Batch<'a> {
     target: &'a Target,
     store: StoreId,
+    from: NodeId,
     source: MoveStream,
     flusher: Flusher,
     /// Copies by the position of their session in the source's response.
@@ -96,12 +97,14 @@ impl Target {
         let mut batch = Batch {
             target: self,
             store: store.ok_or(MoveError::Unavailable)?,
+            from,
             source: MoveStream::open(node, from).await?,
             flusher: Flusher::open(node, &owners).await?,
             copies: BTreeMap::new(),
             listed: Vec::new(),
         };
         // No client is paused unless all nodes keep up.
+        batch.check_replica().await?;
         batch.flush().await?;
         let offers = batch.request(began_at, wanted).await?;
         let count = offers.len();
@@ -170,6 +173,23 @@ impl Batch<'_> {
         self.flusher
             .flush(&self.target.node, &self.target.router)
             .await
+    }
+
+    /// Fails if the move would leave replicated sessions on a single disk. An outdated replica of this node lacks them
+    /// entirely, with all messages that were acknowledged before.
+    async fn check_replica(&self) -> Result<(), MoveError> {
+        let view = self.target.node.view().await;
+        let state = view.ok_or(MoveError::Unavailable)?.state;
+        let has_replica = |store| {
+            state
+                .store(store)
+                .is_some_and(|it| !it.followers.is_empty())
+        };
+        let source = state.member(self.from);
+        if source.is_ok_and(|it| has_replica(it.store)) && !has_replica(self.store) {
+            return Err(MoveError::NoReplica);
+        }
+        Ok(())
     }
 
     /// Pauses the wanted relays, and returns the sessions that the source holds.
@@ -301,6 +321,8 @@ impl Batch<'_> {
             clients.push(copy.offer.client);
         }
         timeout(STEP_TIMEOUT, router.commit_now(router.last_recorded())).await?;
+        // The commit may have completed by dropping the last follower.
+        self.check_replica().await?;
         Ok(clients)
     }
 
