@@ -16,7 +16,9 @@ const SEEDS: u64 = 2_000;
 /// Returns the seed at which the search starts. For a bug that few seeds detect, starting at one of them saves minutes.
 fn first_seed(bug: Bug) -> u64 {
     match bug {
-        Bug::ReplicaNotAwaited => 107,
+        Bug::ReplicaNotAwaited => 11,
+        Bug::MinCopiesIgnored => 51,
+        Bug::StopNotAnnounced => 69,
         _ => 0,
     }
 }

@@ -26,6 +26,13 @@ impl Cluster {
         owner.is_some_and(|it| !it.has_outage && it.running().is_some_and(Process::may_serve))
     }
 
+    /// Returns whether clients can reach a node. A failover instance has no listeners, so it needs a link for relays.
+    pub fn is_reachable_for_clients(&self, index: NodeIndex) -> bool {
+        let node = &self.nodes[index];
+        let mut others = self.regular_nodes().iter();
+        node.instance.is_none() || others.any(|it| self.network.is_linked(node.id(), it.id()))
+    }
+
     /// Records that a fault affects all nodes on a machine.
     pub(super) fn record_fault(&mut self, machine: MachineIndex) {
         (self.planned_stop, self.crashed_alone) = (None, None);

@@ -355,6 +355,7 @@ impl Clients {
                 nodes[*node]
                     .running()
                     .is_some_and(|it| it.serves(client_id))
+                    && world.cluster.is_reachable_for_clients(*node)
             };
             let owners: Vec<_> = (0..nodes.len()).filter(serves).collect();
             if owners.len() > 1 {
