@@ -31,6 +31,7 @@ const AT_START: &[&str] = &[
     "cluster.min_copies",
     "cluster.rebuild_after",
     "cluster.takeover",
+    "cluster.move_after",
     "cluster.join",
     "cluster.secret",
     "cluster.instance",
