@@ -12,7 +12,8 @@ use crate::nodes::{
 
 #[test]
 fn a_persistent_session_gets_messages_published_while_its_node_was_down() {
-    let mut nodes = three_nodes();
+    // Without a replica, the session stays on its node, and the messages wait on that of the publisher.
+    let mut nodes = three_nodes_with("cluster.copies = 1\n");
     let (mut client, _) = connect_persistent(&nodes[2], "patient");
     client.subscribe("t", Qos::ExactlyOnce);
     let mut publisher = nodes[0].client("publisher");
