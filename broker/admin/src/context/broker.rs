@@ -58,7 +58,7 @@ pub struct Admin {
     pub is_stopping: Cell<bool>,
     /// Short descriptions of the cluster's problems for health checks, updated every second.
     pub cluster_problems: RefCell<Vec<String>>,
-    /// What other nodes of the cluster offer to clients, updated every second.
+    /// Capacity of the other nodes for clients, updated every second.
     pub alternatives: Cell<Alternatives>,
 }
 

@@ -1,4 +1,4 @@
-//! Selects one copy of each client's session, and numbers the sessions anew.
+//! Selects one copy of each client's session, and assigns new session IDs.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};

@@ -143,7 +143,7 @@ pub struct Draft {
 }
 
 impl Draft {
-    /// Creates a file beside `target`.
+    /// Creates a temporary file in the directory of `target`.
     ///
     /// # Errors
     /// The directory cannot be written, or `target` is something that a file must not replace, such as a device.

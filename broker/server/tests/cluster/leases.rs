@@ -107,7 +107,7 @@ fn connect_all(node: &Daemon, client_ids: &[String]) -> Vec<ReasonCode> {
     })
 }
 
-/// Returns so many client IDs that each node coordinates some of them.
+/// Returns enough client IDs for each node to coordinate some.
 fn client_ids(prefix: &str) -> Vec<String> {
     (0..30).map(|number| format!("{prefix} {number}")).collect()
 }

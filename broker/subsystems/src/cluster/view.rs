@@ -67,7 +67,7 @@ pub struct OwnCondition {
     pub configuration_error: Option<String>,
 }
 
-/// What other nodes offer to clients that this node sends away.
+/// Capacity of the other nodes for clients that this node sends away.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Alternatives {
     /// Whether this is a node of a cluster in which no other node accepts clients and has free disk space.

@@ -69,7 +69,7 @@ pub(super) struct Plan {
     pub needed: usize,
 }
 
-/// What the owner knows about replication to another node.
+/// State of the replication to one other node.
 #[derive(Default)]
 struct Peer {
     /// Whether the node was a follower. The metadata log forgets this before cluster version 4.

@@ -22,7 +22,7 @@ struct StoreCopies {
     last_replica: Option<(NodeId, SimTime)>,
 }
 
-/// What the loss of a machine means for the session stores.
+/// Effect of the loss of a machine on the session stores.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Damage {
     /// A store would have no copy, or only one that lacks changes which were acknowledged with a current replica.

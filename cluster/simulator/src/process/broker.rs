@@ -66,7 +66,7 @@ pub enum Role {
 
 /// The way in which a process has ended by itself.
 pub enum Exit {
-    /// The process has stopped, and waits for somebody to start it again.
+    /// The process has stopped, and stays down until it is started again.
     Stopped,
     /// The node starts again at once, with the store that it has loaded in advance, if any.
     Restart(Option<Box<Loader>>),
