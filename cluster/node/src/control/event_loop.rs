@@ -271,8 +271,11 @@ impl Metadata {
                 self.member.proposals.push_together(commands, reply);
             }
             MetadataEvent::ProcessEnded(node, epoch) => {
-                let down = Command::Down { node, epoch };
-                self.member.proposals.push(down, self.exits.add(node));
+                // Another node may have got its notice earlier, and has marked the node as down.
+                if let Some(epoch) = epoch {
+                    let down = Command::Down { node, epoch };
+                    self.member.proposals.push(down, self.exits.add(node));
+                }
                 self.consensus.process_exited(node);
                 // Clients that are relayed to the node must not wait until the link times out.
                 self.transport.peer_exited(node);

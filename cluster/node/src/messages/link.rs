@@ -125,11 +125,15 @@ impl Link {
         self.replaced_epoch.load(Ordering::Relaxed) == epoch.0
     }
 
-    /// Returns the current epoch of the node if the node is up and runs this process.
-    pub fn epoch_of(&self, process: u64) -> Option<Epoch> {
+    /// Returns the current epoch of the node, or `None` while it is down.
+    pub fn epoch(&self) -> Option<Epoch> {
         let epoch = self.epoch.load(Ordering::Relaxed);
-        let is_same = epoch != 0 && self.process.load(Ordering::Relaxed) == process;
-        is_same.then_some(Epoch(epoch))
+        (epoch != 0).then_some(Epoch(epoch))
+    }
+
+    /// Returns the number of the process with which the node was last up.
+    pub fn process(&self) -> u64 {
+        self.process.load(Ordering::Relaxed)
     }
 
     /// Adds a message to the next batch of a thread. `put` encodes the message. Returns `false` if

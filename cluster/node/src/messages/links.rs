@@ -52,11 +52,11 @@ impl Links {
         links.get(&node).is_some_and(|link| link.is_replaced(epoch))
     }
 
-    /// Returns the node that runs a process and the node's current epoch, if the node is up.
-    pub fn find_process(&self, process: u64) -> Option<(NodeId, Epoch)> {
+    /// Returns the node that was last up with a process, and the node's epoch unless it is down.
+    pub fn find_process(&self, process: u64) -> Option<(NodeId, Option<Epoch>)> {
         let links = self.load();
-        let mut links = links.values();
-        links.find_map(|link| Some((link.node, link.epoch_of(process)?)))
+        let link = links.values().find(|link| link.process() == process)?;
+        Some((link.node, link.epoch()))
     }
 
     /// Returns confirmations that are complete once all QoS 1 messages published so far are confirmed by their nodes, or

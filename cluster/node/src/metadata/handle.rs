@@ -28,8 +28,8 @@ pub(crate) enum MetadataEvent {
     Command(Command, Option<Reply>),
     /// Commands that must be in one log entry. The reply contains the result of the first command.
     CommandBatch(Vec<Command>, Reply),
-    /// The process of another node has exited, which ends this epoch of the node.
-    ProcessEnded(NodeId, Epoch),
+    /// The process of another node has exited, which ends this epoch of the node unless it is already down.
+    ProcessEnded(NodeId, Option<Epoch>),
     /// Requests a reply once all current subscriptions of this node are in the metadata log.
     WaitUntilLogged(oneshot::Sender<()>),
     /// Requests the current state of the cluster.
