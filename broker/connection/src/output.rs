@@ -25,6 +25,7 @@ use dunlin_router::ports::Durability;
 use dunlin_session::{Delivery, SendOutcome, Server};
 use dunlin_time::Monotonic;
 
+use crate::client::Client;
 use crate::close_reason::CloseReason;
 use crate::listener::ListenerContext;
 use crate::worker::Worker;
@@ -205,8 +206,11 @@ impl Output {
     }
 
     /// Returns whether so much output is waiting that the connection should stop reading.
-    pub fn pauses_reading(&self) -> bool {
-        self.sender.unsent.pauses_reading() || self.is_pending_full()
+    ///
+    /// Another node is read even if it doesn't read. Both ends of its connection follow this rule, so they would
+    /// otherwise wait for each other forever. Receive Maximum limits the acknowledgements that are added meanwhile.
+    pub fn pauses_reading(&self, client: &Client) -> bool {
+        self.sender.unsent.pauses_reading() && !client.is_node() || self.is_pending_full()
     }
 
     /// Returns whether new messages may be sent: the socket has accepted all earlier bytes, and not too much output

@@ -111,7 +111,7 @@ impl Connection {
         let would_copy = back_pressure.is_blocked() && self.partial_packet.is_large();
         would_copy
             || back_pressure.is_full()
-            || self.output.pauses_reading() && !self.draining.is_active()
+            || self.output.pauses_reading(&self.client) && !self.draining.is_active()
             || !self.client.rates.is_unlimited() && self.is_rate_limited(turn)
     }
 

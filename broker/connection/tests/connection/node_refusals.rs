@@ -22,7 +22,7 @@ const REFUSED: u8 = 0x97;
 const NO_SUBSCRIBERS: u8 = 0x10;
 
 /// Connects the simulated other node to the broker.
-async fn connect(broker: &Broker) -> TcpStream {
+pub async fn connect(broker: &Broker) -> TcpStream {
     let limits = ConnectionLimits {
         is_bridge: true,
         is_node: true,
@@ -40,6 +40,11 @@ async fn connect(broker: &Broker) -> TcpStream {
 
 /// Queues QoS 1 messages for the simulated other node, with one byte of payload each.
 fn queue(broker: &Broker, payloads: &[u8]) {
+    queue_payloads(broker, payloads.chunks(1));
+}
+
+/// Queues QoS 1 messages for the simulated other node.
+pub fn queue_payloads<'a>(broker: &Broker, payloads: impl IntoIterator<Item = &'a [u8]>) {
     let mut dispatch = broker
         .router
         .dispatch(None, broker.metrics.register_thread());
@@ -52,7 +57,7 @@ fn queue(broker: &Broker, payloads: &[u8]) {
             topic: "t",
             forwarded: &[],
             provenance: &[],
-            payload: &[*payload],
+            payload,
         };
         let destination = OfflineDestination {
             store_id: 2,

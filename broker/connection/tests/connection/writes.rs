@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use crate::broker::{Broker, RESPONSE_TIMEOUT, assert_nothing_received, read};
 use crate::bursts::subscriber;
+use crate::node_refusals;
 use crate::turns::{SUBACK, SUBSCRIBE, connect, yield_until};
 
 const PINGREQ: [u8; 2] = [0xC0, 0];
@@ -176,6 +177,22 @@ async fn a_paused_node_holds_back_a_batched_connack() {
         assert_nothing_received(&mut client).await;
         broker.router.pause_at(u64::MAX);
         assert_eq!(read(&mut client, 4).await, [0x20, 2, 0, 0]);
+    };
+    LocalSet::new().run_until(run).await;
+}
+
+#[tokio::test]
+async fn another_node_is_read_although_it_does_not_read() {
+    let run = async {
+        let broker = broker_without_size_limit();
+        let mut node = node_refusals::connect(&broker).await;
+        // The message is larger than the buffers of both sockets.
+        node_refusals::queue_payloads(&broker, [&vec![0; 32 << 20][..]]);
+        assert_eq!(read(&mut node, 1).await, [0x32]);
+        node.write_all(&[0x32, 6, 0, 1, b't', 0, 1, 0])
+            .await
+            .unwrap();
+        yield_until(|| broker.metrics.total(Counter::PublishesReceived) == 1).await;
     };
     LocalSet::new().run_until(run).await;
 }
