@@ -111,11 +111,15 @@ impl Peers {
     ) {
         let owner = state.store(store).map(|store| store.owner);
         let serves = |owner| state.member(owner).is_ok_and(|it| it.store == store);
-        let link = match owner {
-            Some(owner) if serves(owner) => self.routing.links.get(owner),
+        let (link, interest) = match owner {
+            // A node that has got its store back still has routes to the failover instance that served it.
+            Some(owner) if owner == self.me && serves(owner) => {
+                (Some(self.unserved_link(store)), Interest::default())
+            }
+            Some(owner) if serves(owner) => (self.routing.links.get(owner), interest),
             // If no node serves the session store, messages for it are queued. If the store was
             // removed, the link is only needed to find its routes in the index.
-            _ => Some(self.unserved_link(store)),
+            _ => (Some(self.unserved_link(store)), interest),
         };
         if let Some(link) = link {
             self.routing.set_route(store, &link, filter, interest);
