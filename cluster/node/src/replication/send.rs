@@ -1,18 +1,19 @@
 //! Sending side of log replication: first the part of the log that the follower is missing, then
 //! each batch as it is written.
 
-use std::collections::BTreeMap;
+mod align;
+
 use std::convert::Infallible;
 use std::io;
 use std::time::Duration;
 
-use dunlin_log::{DiskFile, Log, LogOffset, LogReplica};
+use dunlin_log::{DiskFile, Log, LogOffset};
 use dunlin_meta::NodeId;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 
 use super::frame::{
-    Extent, LogBytes, PIECE_BYTES, ReplicationRequest, ReplicationResponse, read_frame, write_frame,
+    LogBytes, PIECE_BYTES, ReplicationRequest, ReplicationResponse, read_frame, write_frame,
 };
 use super::progress::Replication;
 
@@ -27,8 +28,6 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 const BACKGROUND_PAUSE: Duration = Duration::from_millis(5);
 /// Size of the log data missing on a follower below which commits start to wait for the follower.
 const MAX_MISSING_BYTES: u64 = 1 << 20;
-/// Upper limit for the preallocated space at the end of a segment.
-const MAX_PADDING_BYTES: u64 = 2 << 20;
 
 /// Replication of the log to one follower.
 pub(super) struct ReplicaSender<'a, S> {
@@ -74,99 +73,6 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
         sending.align(&extents).await?;
         sending.sync(READ_TIMEOUT).await?;
         Ok(sending)
-    }
-
-    /// Truncates the follower's replica to the part that matches the local log. Whatever differs was never committed, or
-    /// was given up by a promotion. Segments that the local log has dropped are kept until the follower has caught up,
-    /// because its replica may soon be the only one.
-    async fn align(&mut self, extents: &[Extent]) -> io::Result<()> {
-        let own = self.log.extents();
-        let lengths: BTreeMap<_, _> = extents.iter().map(|it| (it.segment, it.bytes)).collect();
-        let has = |segment| lengths.get(&segment).copied().unwrap_or(0);
-        // Only the end of the common history is read, so that the comparison takes the same time for all stores.
-        let mut newest_common = 0;
-        for &(segment, _) in own.iter().rev() {
-            let header = LogReplica::HEADER_BYTES;
-            if has(segment) >= header && self.is_same(segment, header).await? {
-                newest_common = segment;
-                break;
-            }
-        }
-        let mut kept = BTreeMap::new();
-        for &(segment, bytes) in &own {
-            let offset =
-                if segment < newest_common && self.is_whole(segment, has(segment), bytes)? {
-                    bytes
-                } else if segment <= newest_common {
-                    self.common_bytes(segment, has(segment).min(bytes)).await?
-                } else {
-                    0
-                };
-            kept.insert(segment, offset);
-            self.sent = LogOffset { segment, offset };
-            if offset < bytes {
-                break;
-            }
-        }
-        // The newest segments go first, so that the replica has no gap after an interruption.
-        let oldest = own.first().map_or(0, |(segment, _)| *segment);
-        for (&segment, &has) in lengths.range(oldest..).rev() {
-            let bytes = kept.get(&segment).copied().unwrap_or(0);
-            if has > bytes || has == 0 {
-                let truncate = ReplicationRequest::Truncate { segment, bytes };
-                write_frame(&mut self.stream, &truncate).await?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns whether a replica with the first `has` bytes of a finished segment has all its data. After a power failure,
-    /// the local file can end with preallocated space, which the replica lacks.
-    fn is_whole(&self, segment: u64, has: u64, bytes: u64) -> io::Result<bool> {
-        if has >= bytes || has < LogReplica::HEADER_BYTES || bytes - has > MAX_PADDING_BYTES {
-            return Ok(has == bytes);
-        }
-        let mut rest = vec![0; (bytes - has) as usize];
-        let read = self.log.open_segment(segment)?.read_at(has, &mut rest)?;
-        Ok(read == rest.len() && rest.iter().all(|byte| *byte == 0))
-    }
-
-    /// Returns the number of bytes at the start of a segment that are the same in the local log and
-    /// in the replica. If only the end differs, one node may have lost it in a power failure. The
-    /// common part is kept, because the replica may soon be the only one.
-    async fn common_bytes(&mut self, segment: u64, max: u64) -> io::Result<u64> {
-        if max < LogReplica::HEADER_BYTES {
-            return Ok(0);
-        }
-        if self.is_same(segment, max).await? {
-            return Ok(max);
-        }
-        let (mut equal, mut different) = (0, max);
-        while different - equal > 1 {
-            let middle = equal.midpoint(different);
-            if self.is_same(segment, middle).await? {
-                equal = middle
-            } else {
-                different = middle
-            }
-        }
-        // A header is only written as a whole.
-        Ok(if equal < LogReplica::HEADER_BYTES {
-            0
-        } else {
-            equal
-        })
-    }
-
-    async fn is_same(&mut self, segment: u64, bytes: u64) -> io::Result<bool> {
-        let response = self
-            .request_response(&ReplicationRequest::Check { segment, bytes }, READ_TIMEOUT)
-            .await?;
-        let ReplicationResponse::Checksum { checksum } = response else {
-            return Err(unexpected_response());
-        };
-        let own = LogReplica::checksum_of(&*self.log.open_segment(segment)?, bytes)?;
-        Ok(own == checksum)
     }
 
     /// Sends the existing log to the follower in the background. Commits start to wait for the
@@ -469,6 +375,23 @@ mod tests {
         assert_eq!(open(&replica_disk).1, 1);
         drop(sending);
         receiving.await.expect("no panic").expect("it is written");
+    }
+
+    #[tokio::test]
+    async fn a_replica_that_has_dropped_old_segments_keeps_the_newer_ones() {
+        let (own, replication) = (MemoryDisk::default(), Replication::default());
+        let (log, _) = open(&own);
+        for _ in 0..30 {
+            log.append(&[7; 1000], Urgency::Now);
+            log.commit().expect("it is written");
+        }
+        // The replica is the log of a previous owner, which has compacted it after the failover.
+        let replica_disk = own.copy();
+        let compacted = open(&replica_disk).0.drop_before(3);
+        compacted.expect("older segments");
+        assert!(open(&replica_disk).1 < 30);
+        let (sending, _) = align(&log, &replication, &replica_disk).await;
+        assert_eq!((sending.missing_bytes(), open(&replica_disk).1), (0, 30));
     }
 
     #[tokio::test]
