@@ -13,9 +13,9 @@ use crate::metadata::view::ClusterView;
 const RESTART_INTERVAL: Duration = Duration::from_secs(3);
 /// Time after which a failover instance is killed if it still runs although it was removed from the cluster.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time for which a replica must be unneeded before it is deleted, because this node may not have applied the log entry
-/// yet that makes it a follower.
-const DELETION_DELAY: Duration = Duration::from_secs(2);
+/// Time for which a replica must be unneeded before it is deleted, in leases of the store's owner. The owner may have
+/// proposed to name this node as a follower. Unless it is marked as down, this node applies the entry within that time.
+const DELETION_DELAY_LEASES: u32 = 2;
 /// Time after a failback within which another failure of the node counts as a crash loop.
 const CRASH_LOOP_INTERVAL: Duration = Duration::from_secs(15);
 /// Minimum service of a failover instance, by the number of preceding failovers in a crash loop.
@@ -93,18 +93,17 @@ impl Upkeep {
                 Err(_) => {}
             }
         }
-        // Only a node that is up knows which nodes should have the replicas.
+        // Only a node that is in contact with the leader knows which nodes should have the replicas.
         let is_unneeded = |id: &StoreId| {
-            view.is_up
-                && view
-                    .state
-                    .store(*id)
-                    .is_none_or(|it| !needs_replica(it, view.me))
+            let store = view.state.store(*id);
+            view.is_up && view.hears_leader && store.is_none_or(|it| !needs_replica(it, view.me))
         };
         self.unneeded_since
             .retain(|id, _| idle_replicas.contains(id) && is_unneeded(id));
         for id in idle_replicas.iter().copied().filter(is_unneeded) {
-            if now - *self.unneeded_since.entry(id).or_insert(now) >= DELETION_DELAY {
+            let owner = view.state.store(id).map_or(view.me, |store| store.owner);
+            let delay = DELETION_DELAY_LEASES * view.state.lease(owner);
+            if now - *self.unneeded_since.entry(id).or_insert(now) >= delay {
                 tasks.push(UpkeepTask::DeleteReplica(id));
             }
         }
@@ -145,14 +144,16 @@ mod tests {
         let mut member = three_nodes();
         let stores = [2, 3, 4].map(|store| StoreId::new(store).expect("not 0"));
         follow(&mut member, stores[0], 2, 3);
-        let view = view_of(member.state_machine.state(), 1);
+        let mut view = view_of(member.state_machine.state(), 1);
+        let delay = DELETION_DELAY_LEASES * view.state.lease(view.me);
         let (mut upkeep, now) = (Upkeep::default(), Instant::now());
-        assert_eq!(upkeep.poll(&view, &[], &stores, now), []);
+        // Time without a leader doesn't count.
+        for (delays, hears_leader) in [(0, true), (1, false), (2, true)] {
+            view.hears_leader = hears_leader;
+            assert_eq!(upkeep.poll(&view, &[], &stores, now + delays * delay), []);
+        }
         let deleted = [stores[0], stores[2]].map(UpkeepTask::DeleteReplica);
-        assert_eq!(
-            upkeep.poll(&view, &[], &stores, now + DELETION_DELAY),
-            deleted
-        );
+        assert_eq!(upkeep.poll(&view, &[], &stores, now + 3 * delay), deleted);
     }
 
     #[test]
