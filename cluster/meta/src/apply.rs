@@ -10,7 +10,7 @@ mod replicas;
 mod stores;
 mod transition;
 
-use crate::changes::Changes;
+use crate::changes::{Change, Changes};
 use crate::ids::{ClusterIdentity, Epoch, NodeId};
 use crate::proposal::{Command, Proposal};
 use crate::refusal::Refusal;
@@ -56,6 +56,11 @@ impl ClusterState {
                 lease_ms,
             } => transition.expire(node, epoch, lease_ms).map(|()| vec![]),
         };
+        let has_left = |change: &_| matches!(change, Change::Down { .. } | Change::Removed { .. });
+        if transition.made.iter().any(has_left) {
+            let returned = transition.return_stranded_stores();
+            debug_assert_eq!(returned, Ok(()), "stranded stores and their nodes exist");
+        }
         let made = transition.made;
         debug_assert_eq!(
             invariants::check(self),

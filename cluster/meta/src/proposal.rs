@@ -177,7 +177,7 @@ pub enum Command {
         nodes: Vec<NodeId>,
     },
     /// Lets a node serve a session store from an outdated replica, while the owner and all followers are down. If the
-    /// store was created for this node, the node gets it back at once, also from a current replica.
+    /// store was created for this node, the node gets it back at once.
     Promote {
         /// ID of the session store.
         store: StoreId,

@@ -50,11 +50,10 @@ impl Transition<'_> {
         let is_preferred = state
             .preferred_owner(id)
             .is_some_and(|it| it.node.id == node);
-        let is_current = is_preferred && store.followers.contains(&node);
-        if !is_current && store.outdated_on(node).is_none() {
+        if store.outdated_on(node).is_none() {
             return Err(Refusal::NotOwner);
         }
-        if is_up(&store.owner) || !is_current && store.followers.iter().any(is_up) {
+        if is_up(&store.owner) || store.followers.iter().any(is_up) {
             return Err(Refusal::WrongStatus);
         }
         self.state.stores.get_mut(id)?.promote(Some(node));
@@ -62,6 +61,29 @@ impl Transition<'_> {
             self.move_store(id, node, node)?;
         }
         self.made.push(Change::StoreAssigned { store: id });
+        Ok(())
+    }
+
+    /// Returns each store whose failover instance is down together with its machine, if the only current replica is on
+    /// the node that the store was created for. That node can't take the store by itself, because it is not up, and there
+    /// may be no node left that is.
+    pub fn return_stranded_stores(&mut self) -> Result<(), Refusal> {
+        let state = &*self.state;
+        let is_down = |node| {
+            state
+                .member(node)
+                .is_ok_and(|it| it.status == MemberStatus::Down)
+        };
+        let stranded = state.stores().filter_map(|(id, store)| {
+            let is_lost = is_down(state.failover_parent(store.owner)?) && is_down(store.owner);
+            let returning = state.preferred_owner(id)?.node.id;
+            (is_lost && store.followers == [returning] && state.has_replica_sets())
+                .then_some((id, returning))
+        });
+        for (store, node) in stranded.collect::<Vec<_>>() {
+            self.move_store(store, node, node)?;
+            self.made.push(Change::StoreAssigned { store });
+        }
         Ok(())
     }
 

@@ -6,13 +6,13 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use dunlin_meta::{Command, StoreId};
+use dunlin_meta::StoreId;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::handover::IncomingHandover;
 use super::host::{FailoverHost, InstanceOptions, StandbyState};
-use super::takeover::{Situation, Takeover, TakeoverStep, stranded_stores};
+use super::takeover::{Situation, Takeover, TakeoverStep};
 use super::upkeep::{Upkeep, UpkeepTask};
 use crate::metadata::view::ClusterView;
 use crate::node::Node;
@@ -140,12 +140,6 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
                 tracing::warn!(node_or_store, %error, "cannot serve the sessions of a node that is down or was removed yet, retrying");
                 self.host.kill_standby(store);
                 takeover.failed(store, Instant::now());
-            }
-        }
-        if view.is_up && view.leader == Some(view.me) {
-            for (store, node) in stranded_stores(&view.state) {
-                // If the instance has come up again in the meantime, it keeps the store.
-                let _ = self.node.propose(Command::Promote { store, node }).await;
             }
         }
         outcome

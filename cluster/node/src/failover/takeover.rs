@@ -219,18 +219,6 @@ fn is_orphaned(situation: &Situation<'_>, id: StoreId, store: &SessionStore) -> 
         && (is_inherited || was_interrupted || may_take && is_down(state, store.owner))
 }
 
-/// Returns the stores whose failover instance is lost with its machine, although the node that they belong to has a
-/// current replica, with that node. It cannot take the store by itself, because it is not up.
-pub(super) fn stranded_stores(state: &ClusterState) -> impl Iterator<Item = (StoreId, NodeId)> {
-    state.stores().filter_map(|(id, store)| {
-        let returning = state.preferred_owner(id)?.node.id;
-        let is_lost =
-            is_down(state, store.owner) && is_down(state, state.failover_parent(store.owner)?);
-        (is_lost && store.followers == [returning] && state.has_replica_sets())
-            .then_some((id, returning))
-    })
-}
-
 fn is_down(state: &ClusterState, node: NodeId) -> bool {
     state
         .member(node)

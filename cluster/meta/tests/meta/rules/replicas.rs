@@ -148,9 +148,13 @@ fn a_returning_node_gets_its_store_from_a_lost_instance() {
     log.fail_over(5, 3).expect("it is a follower");
     log.restart(5);
     log.follow(5, &[2], true);
-    assert_eq!(log.promote(2), Err(Refusal::WrongStatus));
     log.down(5).expect("it is up");
-    log.promote(2).expect("it has a current replica");
+    assert_eq!(
+        log.store().owner,
+        node_id(5),
+        "node 3 restarts the instance"
+    );
+    log.down(3).expect("it is up");
     assert_eq!(log.state.member(node_id(5)), Err(Refusal::Removed));
     log.restart(2);
 }
