@@ -5,25 +5,35 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::task::{Wake, Waker};
+use std::time::Duration;
 
 use dunlin_journal::Change;
 use dunlin_session::SessionId;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::timeout;
 
 use crate::ports::{PendingAcks, Urgency};
 use crate::store_log::StoreLog;
+
+/// Maximum wait for the confirmation of a will. Longer than the time after which messages for a node are queued.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) struct UnconfirmedWills {
     store: StoreLog,
     /// Missing confirmations, by session. They are complete at the latest when their nodes are marked as down.
     // Locked while a will is deleted from the store, so that the will of a newer connection is recorded afterwards.
     sessions: Mutex<HashMap<SessionId, Arc<PendingAcks>>>,
+    confirmed: Notify,
 }
 
 impl UnconfirmedWills {
     pub fn new(store: StoreLog) -> Self {
-        let sessions = Mutex::default();
-        UnconfirmedWills { store, sessions }
+        UnconfirmedWills {
+            store,
+            sessions: Mutex::default(),
+            confirmed: Notify::new(),
+        }
     }
 
     /// Deletes the published will of a session from the store once `acks` are complete.
@@ -34,6 +44,21 @@ impl UnconfirmedWills {
         if !acks.wake_on_complete(&deletion) {
             deletion.wake();
         }
+    }
+
+    /// Waits until other nodes have the will of a session or it is in the queues for them, for a few seconds at most.
+    pub async fn wait_for(&self, session: SessionId) {
+        let confirmed = async {
+            loop {
+                let notified = self.confirmed.notified();
+                if !self.contains(session) {
+                    return;
+                }
+                notified.await;
+            }
+        };
+        // A will with QoS 0 is never queued, and an unresponsive node must not block the client.
+        let _ = timeout(CONFIRMATION_TIMEOUT, confirmed).await;
     }
 
     /// Cancels the deletion of a session's will. Call it before a new connection records its own will.
@@ -63,6 +88,7 @@ impl Wake for Deletion {
             let cleared = Change::WillCleared { session };
             self.wills.store.record(&[cleared], Urgency::Now);
             sessions.remove(&session);
+            self.wills.confirmed.notify_waiters();
         }
     }
 }

@@ -66,6 +66,11 @@ impl Router {
                 (session, wait_for_handover(self, receiver).await?)
             }
         };
+        if session.is_stored() && self.unconfirmed_wills.contains(session.id) {
+            // The new connection deletes the will of the previous one from the store.
+            dispatch.borrow_mut().flush();
+            Box::pin(self.unconfirmed_wills.wait_for(session.id)).await;
+        }
         self.resume_or_replace(&request, session, detached, &mut dispatch.borrow_mut())
     }
 

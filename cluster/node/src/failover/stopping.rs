@@ -63,9 +63,11 @@ impl SessionMove {
             .map(SessionMove::Handover)
     }
 
-    /// Moves the store, to whose sessions no client may be attached any more. Takes at most five seconds, and the process
+    /// Moves the store, to whose sessions no client may be attached any more. Takes at most eight seconds, and the process
     /// must exit afterwards. Returns the record for the node's next process if a regular node has handed its store over.
     pub async fn complete(self, node: &Node, router: &Router) -> Option<FailoverRecord> {
+        // A client with a clean session may have completed its CONNECT after the others were disconnected.
+        node.finish_wills().await;
         let SessionMove::Handover(handover) = self else {
             return_store(node, router).await;
             return None;

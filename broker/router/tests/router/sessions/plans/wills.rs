@@ -1,5 +1,7 @@
 //! Wills of persistent sessions in a cluster.
 
+use tokio::time::timeout;
+
 use super::*;
 
 /// Ends the connection of a persistent session with a will, while another node doesn't confirm messages.
@@ -52,7 +54,16 @@ async fn a_qos_2_will_leaves_the_store_when_it_is_published() {
     assert!(!store.has_will.load(Ordering::Relaxed));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
+async fn the_next_connection_waits_until_other_nodes_have_the_will() {
+    let (broker, _, acks) = publish_will(Qos::AtLeastOnce, 60).await;
+    let mut attach = std::pin::pin!(broker.attach("meter", true));
+    assert!(timeout(Duration::from_secs(2), &mut attach).await.is_err());
+    acks.confirm(1);
+    assert!(timeout(Duration::ZERO, attach).await.unwrap().is_ok());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_late_confirmation_keeps_the_will_of_the_next_connection() {
     let (broker, store, acks) = publish_will(Qos::AtLeastOnce, 60).await;
     assert!(broker.attach("meter", true).await.unwrap().state.is_some());
