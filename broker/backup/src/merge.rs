@@ -126,6 +126,11 @@ impl Merge<'_> {
                 entry.message = entry.message.and_then(|id| new_id(session.source, id));
             }
             record.queue.extend(session.delivered);
+            if self.sources[session.source].is_outdated {
+                // The client may use these packet IDs for new messages by now.
+                record.received.clear();
+                record.has_lost_packet_ids = true;
+            }
             let scan = &scans[session.source];
             record.disconnected_at = record.disconnected_at.map(|at| scan.system_time(at));
             summary.sessions += 1;

@@ -11,4 +11,6 @@ pub struct Source {
     pub log: Box<dyn Disk>,
     /// The part of `log` that existed when the backup began. `None` if the store was not in use.
     pub log_at_begin: Option<Box<dyn Disk>>,
+    /// Whether the store may have served clients after the end of `log`.
+    pub is_outdated: bool,
 }

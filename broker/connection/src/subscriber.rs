@@ -2,6 +2,7 @@
 
 mod filter;
 pub(crate) mod node_refusals;
+pub(crate) mod releases;
 pub(crate) mod subscribe;
 
 use std::collections::VecDeque;
@@ -37,8 +38,8 @@ pub(crate) struct Subscriber {
     /// Time at which the client was accepted, in microseconds of the process clock. Messages that arrived earlier were
     /// queued for the client and don't count for latency metrics.
     connected_at_us: u64,
-    /// Time at which a plugin is asked again whether the client may receive a message.
-    access_retry_at: Monotonic,
+    /// Time at which `wait` ends.
+    wait_until: Monotonic,
     /// Messages to send again, if the client is another cluster node and has refused them for lack of disk space.
     pub refusals: NodeRefusals,
     /// Number of messages sent to the client on this connection.
@@ -48,9 +49,18 @@ pub(crate) struct Subscriber {
     recheck_until: Option<NonZeroU32>,
     /// Whether there may be new subscriptions whose retained messages haven't been queued yet.
     pub may_have_retained: bool,
-    /// Whether messages wait until `access_retry_at`, because a plugin couldn't decide about one of them. A separate
-    /// field, because an `Option` would enlarge each connection.
-    waits_for_access: bool,
+    /// Why messages wait until `wait_until` at most. A separate field, because an `Option` of both would enlarge each
+    /// connection.
+    wait: Option<Wait>,
+}
+
+/// Reason why the next message of a client isn't sent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Wait {
+    /// A plugin couldn't decide whether the client may receive the message.
+    Access,
+    /// The client hasn't answered the PUBREL that releases a packet ID for the message.
+    Release,
 }
 
 /// Result of sending queued messages.
@@ -68,21 +78,20 @@ impl Subscriber {
     pub fn new(connected_at_us: u64) -> Self {
         Subscriber {
             connected_at_us,
-            access_retry_at: Monotonic(0),
+            wait_until: Monotonic(0),
             refusals: NodeRefusals::default(),
             messages: 0,
             recheck_until: None,
             // The session's previous connection may have ended before all retained messages for its subscriptions were
             // queued.
             may_have_retained: true,
-            waits_for_access: false,
+            wait: None,
         }
     }
 
     /// Returns the time at which [`Subscriber::deliver`] must be called even if there are no new messages.
     pub fn deadline(&self) -> Option<Monotonic> {
-        let access_retry_at = self.waits_for_access.then_some(self.access_retry_at);
-        [access_retry_at, self.refusals.deadline()]
+        [self.wait.map(|_| self.wait_until), self.refusals.deadline()]
             .into_iter()
             .flatten()
             .min()
@@ -103,12 +112,14 @@ impl Subscriber {
             self.recheck_until = NonZeroU32::new(until);
         }
         let check_all = self.recheck_until.is_some();
+        if self.wait.take_if(|_| self.wait_until <= turn.now.monotonic) == Some(Wait::Release) {
+            releases::give_up(client, worker);
+        }
         let waits_for_node =
             output.accepts_messages() && self.refusals.must_wait(client, output, turn);
         loop {
-            let accepts = output.accepts_messages()
-                && !self.waits_for_access_decision(turn.now.monotonic)
-                && !waits_for_node;
+            let accepts =
+                output.accepts_messages() && self.wait != Some(Wait::Access) && !waits_for_node;
             let limit = if accepts && !turn.is_output_full() {
                 client.mqtt.send_quota().min(MAX_BATCH)
             } else {
@@ -125,6 +136,14 @@ impl Subscriber {
             }
             let sent = batch.len();
             self.send_batch(client, output, turn, &mut batch, check_all);
+            if !batch.is_empty() {
+                client.session.put_back(batch.drain(..));
+                if self.wait.is_none() && releases::is_answer_uncertain(client) {
+                    self.wait_until = turn.now.monotonic + releases::TIMEOUT;
+                    self.wait = Some(Wait::Release);
+                }
+                return DeliverOutcome::Done;
+            }
             if check_all && sent == 0 && !taken.has_deliveries {
                 let now = whole_seconds(turn.now.monotonic);
                 self.recheck_until.take_if(|until| until.get() < now);
@@ -141,12 +160,13 @@ impl Subscriber {
                 return DeliverOutcome::Done;
             }
             // If the queue is empty, the connection is woken by the next message.
-            if sent == 0 || !taken.has_deliveries && !check_all && !self.waits_for_access {
+            if sent == 0 || !taken.has_deliveries && !check_all && self.wait.is_none() {
                 return DeliverOutcome::Done;
             }
         }
     }
 
+    /// Sends the messages in `batch`. Leaves those in it that must wait for an acknowledgement from the client.
     fn send_batch(
         &mut self,
         client: &mut Client,
@@ -163,6 +183,9 @@ impl Subscriber {
                 }
                 continue;
             }
+            if delivery.qos == Qos::ExactlyOnce && !client.mqtt.prepare_qos_2(turn.out) {
+                return batch.push_front(delivery);
+            }
             let now = turn.now.monotonic;
             let decision = if delivery.unchecked || check_all {
                 client.permissions.may_receive(&delivery, now)
@@ -176,8 +199,8 @@ impl Subscriber {
                     // isn't dropped but goes back to the front of the queue.
                     batch.push_front(delivery);
                     client.session.put_back(batch.drain(..));
-                    self.waits_for_access = true;
-                    self.access_retry_at = now + ACCESS_RETRY_INTERVAL;
+                    self.wait = Some(Wait::Access);
+                    self.wait_until = now + ACCESS_RETRY_INTERVAL;
                 }
                 _ => {
                     let counters = &turn.worker.counters;
@@ -227,12 +250,6 @@ impl Subscriber {
             let counters = &turn.worker.counters;
             counters.record_since(timing, arrival.at_us, samples);
         }
-    }
-
-    /// Returns whether messages wait because a plugin couldn't decide whether the client may receive one of them.
-    fn waits_for_access_decision(&mut self, now: Monotonic) -> bool {
-        self.waits_for_access &= now < self.access_retry_at;
-        self.waits_for_access
     }
 
     fn send(

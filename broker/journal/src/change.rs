@@ -99,6 +99,8 @@ pub enum Change<'a> {
     /// A message was removed from the queue of a session because it was sent with QoS 0, acknowledged, refused or
     /// dropped.
     Dequeued { session: SessionId, entry: EntryKey },
+    /// The store has lost changes to a session, so its client may hold packet IDs that aren't recorded.
+    PacketIdsLost { session: SessionId },
     /// The will of a session was published or cancelled.
     WillCleared { session: SessionId },
     /// A message that is still needed, written to the log again so that the old log segment that contains it can be

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeSet, VecDeque};
 
 use dunlin_codec::PacketId;
-use dunlin_session::{MessageId, Will};
+use dunlin_session::{Delivery, MessageId, Outbound, SessionState, Will};
 use dunlin_time::WallTime;
 
 use crate::queue_entry::{DeliveryState, EntryKey, QueueEntry, identifier_bytes};
@@ -25,6 +25,8 @@ pub struct SessionRecord {
     pub subscriptions: Vec<(Box<str>, SubscriptionState)>,
     /// Packet IDs of incoming QoS 2 messages that the client has not released with PUBREL yet.
     pub received: BTreeSet<PacketId>,
+    /// Whether the client may hold packet IDs of outgoing QoS 2 messages that aren't in `queue`.
+    pub has_lost_packet_ids: bool,
     /// Messages to deliver to the client, from oldest to newest.
     pub queue: VecDeque<QueueEntry>,
     /// The log segment that contains the last complete copy of the session. Later changes are in the same segment or
@@ -60,10 +62,21 @@ impl SessionRecord {
             will: will.map(Box::new),
             subscriptions: Vec::new(),
             received: BTreeSet::new(),
+            has_lost_packet_ids: false,
             queue: VecDeque::new(),
             segment: 0,
             bytes: 0,
         }
+    }
+
+    /// Returns the protocol state of the session. `inflight` is the argument of [`Outbound::restore`].
+    pub fn state(&self, inflight: Vec<(PacketId, Option<Delivery>)>) -> SessionState {
+        let mut outbound = Outbound::restore(inflight);
+        if self.has_lost_packet_ids {
+            outbound.assume_unknown_ids();
+        }
+        let received = self.received.clone();
+        SessionState { outbound, received }
     }
 
     pub(crate) fn measure(&self) -> u64 {

@@ -225,6 +225,7 @@ impl StoreState {
             | Change::PubrecReceived { session, .. }
             | Change::PubcompReceived { session, .. }
             | Change::Dequeued { session, .. }
+            | Change::PacketIdsLost { session }
             | Change::WillCleared { session } => self.change_session(session, change),
         }
     }
@@ -400,6 +401,7 @@ fn apply(change: Change<'_>, record: &mut SessionRecord) -> Option<MessageId> {
                 record.set_will(None);
             }
         }
+        Change::PacketIdsLost { .. } => record.has_lost_packet_ids = true,
         Change::WillCleared { .. } => record.set_will(None),
         Change::Identified { identity, .. } => record.set_identity(identity.into()),
         Change::Subscribed {

@@ -173,6 +173,20 @@ impl Log {
         }
     }
 
+    /// Commits all appended records on this thread. For a log without a replicator, while no thread runs it.
+    ///
+    /// # Errors
+    /// The disk has failed or is full.
+    pub fn commit_all(&self) -> io::Result<()> {
+        while self.committed() < self.appended() {
+            if !self.commit().map_err(io::Error::other)? {
+                let reason = self.out_of_space_reason().unwrap_or_default();
+                return Err(io::Error::new(io::ErrorKind::StorageFull, reason));
+            }
+        }
+        Ok(())
+    }
+
     /// Position of the last appended record.
     pub fn appended(&self) -> Position {
         Position(self.appended.load(Ordering::Acquire))

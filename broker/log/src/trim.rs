@@ -3,11 +3,12 @@
 use crate::disk::{Disk, SyncPoint};
 use crate::error::OpenError;
 use crate::format::file_name;
+use crate::outdated::OutdatedMark;
 use crate::recovery::{numbers, open};
 use crate::segment::{ENDS_EARLY, Segment, SegmentEnd};
 
 /// Removes the segments that follow the newest complete log on a disk. Returns whether there is such a log, and removes
-/// all segments if not. Reads all segments.
+/// all segments if not. Reads all segments, and sets the [`OutdatedMark`].
 ///
 /// If the owner of a log drops segments that an outdated replica still lacks, the replica gets the newer ones after a
 /// gap. They form a log of their own only once the replica has caught up. Until then, the segments before the gap are
@@ -49,6 +50,10 @@ pub fn trim_replica(disk: &dyn Disk) -> Result<bool, OpenError> {
             error,
         })?;
     }
+    OutdatedMark(disk).set().map_err(|error| OpenError::Disk {
+        operation: "marking the replica as outdated".into(),
+        error,
+    })?;
     Ok(complete_until > 0)
 }
 

@@ -3,6 +3,7 @@
 mod inflight;
 #[cfg(test)]
 mod tests;
+mod unknown_ids;
 
 use std::collections::VecDeque;
 
@@ -29,6 +30,10 @@ pub struct Outbound {
     /// Number of messages at the front of `inflight` that were sent on this connection. At most `window`.
     sent: u16,
     window: u16,
+    /// Number of packet IDs, counted down from the highest, that the peer may still hold. See `unknown_ids.rs`.
+    unknown_ids: u16,
+    /// Number of connections on which the first PUBREL for an unknown packet ID was sent. 0 once it is answered.
+    first_releases: u8,
     /// Memory use of the inflight messages in bytes.
     bytes: u32,
     /// Memory use of inflight messages, in bytes, above which no more messages are sent.
@@ -69,6 +74,9 @@ impl Outbound {
         self.window = window;
         self.maximum_bytes = maximum_bytes;
         self.sent = 0;
+        self.first_releases = self
+            .unanswered_releases()
+            .map_or(0, |it| it.saturating_add(1));
     }
 
     /// Counts the inflight messages as sent, like [`Outbound::resume`], because another server has sent them on this

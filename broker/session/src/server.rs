@@ -3,6 +3,7 @@
 mod continuation;
 pub(crate) mod receive;
 mod refuse;
+mod unknown_ids;
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU16;

@@ -93,7 +93,7 @@ impl DiskStore {
     ) -> Result<Self, OpenError> {
         let mut scratch = Vec::new();
         let log = Log::open_after(
-            storage,
+            storage.clone(),
             options,
             &cursor,
             &mut |segment, record| {
@@ -109,7 +109,7 @@ impl DiskStore {
                 offset: 0,
                 reason: missing.to_string(),
             })?;
-        Ok(DiskStore {
+        let store = DiskStore {
             log: Arc::new(log),
             pins: Mutex::default(),
             journal: Mutex::new(Journal {
@@ -118,7 +118,9 @@ impl DiskStore {
                 clock_at: Position::default(),
                 scratch: Vec::new(),
             }),
-        })
+        };
+        store.continue_if_outdated(&*storage)?;
+        Ok(store)
     }
 
     /// Commits recorded changes until [`DiskStore::close`] is called. Run it on its own thread.
@@ -301,6 +303,7 @@ impl Store for DiskStore {
         record.disconnected_at = stored.disconnected_at;
         record.subscriptions.clone_from(&stored.subscriptions);
         record.received.clone_from(&stored.received);
+        record.has_lost_packet_ids = stored.has_lost_packet_ids;
         Some(record)
     }
 

@@ -17,6 +17,7 @@
 mod compact;
 mod disk;
 mod inspect;
+mod outdated;
 mod pin;
 mod preload;
 mod restore;

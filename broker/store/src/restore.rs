@@ -13,7 +13,7 @@ use dunlin_journal::{
 use dunlin_metrics::WorkerCounters;
 use dunlin_router::ports::{Store, Urgency};
 use dunlin_router::{RestoredSession, Router};
-use dunlin_session::{Delivery, Outbound, SessionId, SessionState};
+use dunlin_session::{Delivery, SessionId, SessionState};
 use dunlin_time::{Now, WallTime};
 use dunlin_topic::SubscriptionBuf;
 
@@ -187,11 +187,7 @@ fn split_queue(state: &StoreState, record: &SessionRecord) -> (Vec<Delivery>, Se
         }
     }
     queue.shrink_to_fit();
-    let open = SessionState {
-        outbound: Outbound::restore(sent),
-        received: record.received.clone(),
-    };
-    (queue, open)
+    (queue, record.state(sent))
 }
 
 /// Message of the assertion that [`StoreState::finish_recovery`] has found all messages.

@@ -95,6 +95,7 @@ impl Archive {
             store: store.id,
             name: store.node.clone(),
             log: Box::new(self.files(store, None)),
+            is_outdated: true,
             log_at_begin: store
                 .begin
                 .map(|begin| Box::new(self.files(store, Some(begin))) as _),

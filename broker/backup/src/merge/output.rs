@@ -83,15 +83,7 @@ impl Output {
 }
 
 fn commit(log: &Log) -> Result<(), MergeError> {
-    while log.committed() < log.appended() {
-        if !log
-            .commit()
-            .map_err(|error| failed(error.io().to_string()))?
-        {
-            return Err(failed(log.out_of_space_reason().unwrap_or_default()));
-        }
-    }
-    Ok(())
+    log.commit_all().map_err(MergeError::Write)
 }
 
 fn failed(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> MergeError {

@@ -41,7 +41,8 @@ fn sessions_and_messages_with_the_same_ids_stay_separate() {
         b.queue[1].state,
         dunlin_journal::DeliveryState::Sent(packet_id)
     );
-    assert!(b.received.contains(&packet_id));
+    // The client may have used any packet IDs since the backup.
+    assert!(b.received.is_empty() && b.has_lost_packet_ids);
     let own = b.queue[0].message.and_then(|id| state.message(id));
     assert_eq!(own.map(Message::publisher), Some(*id));
 }

@@ -102,6 +102,16 @@ impl Client {
         });
     }
 
+    /// Logs that packet IDs are used again although the client has not confirmed that they are free.
+    #[cold]
+    pub fn report_unanswered_release(&self, counters: &WorkerCounters) {
+        self.report(counters, "PUBREL not answered", "", "", || {
+            "the session continues from a backup or an outdated replica, and the client may drop QoS 2 messages \
+             as duplicates until it is restarted"
+                .into()
+        });
+    }
+
     /// Logs and traces a subscription that the access rules refuse. `plugin` is the name of the plugin that has
     /// decided, if any.
     #[cold]

@@ -29,7 +29,7 @@ use crate::output::socket::Socket;
 use crate::publisher::Publisher;
 use crate::read_access::record_identity;
 use crate::reauthentication::Reauthentication;
-use crate::subscriber::Subscriber;
+use crate::subscriber::{Subscriber, releases};
 use crate::worker::timer::ConnectionTimer;
 use crate::worker::turn::Turn;
 
@@ -239,6 +239,10 @@ impl ConnectingClient {
             rates,
             listener,
         };
+        if client.is_node() {
+            // A store that has lost its latest changes may lack the whole queue for a node, and so the mark on it.
+            client.mqtt.assume_unknown_ids();
+        }
         client.resume_rates(self.admission.recent_rates(), has_assigned_id);
         // The metrics don't count connections of other cluster nodes as clients.
         let counters = &worker.counters;
@@ -332,6 +336,7 @@ async fn wait_for_earlier_connections(router: &Router, session: &Session) {
 
 /// Retransmits the session's unacknowledged messages, except those that the client may no longer receive.
 fn resume(client: &mut Client, turn: &mut Turn<'_, '_>) {
+    releases::check_connections(client, turn.worker);
     let now = turn.now;
     let Client {
         mqtt, permissions, ..

@@ -16,5 +16,6 @@ mod permission;
 mod rate_limits;
 mod reauthentication;
 mod turns;
+mod unknown_ids;
 mod unread_input;
 mod writes;

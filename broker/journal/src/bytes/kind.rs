@@ -44,6 +44,7 @@ kinds! {
         /// Provenance of the message in the next change, which may also have a stamp.
         PROVENANCE = 21
         IDENTIFIED = 22
+        PACKET_IDS_LOST = 23
     }
 }
 

@@ -133,6 +133,7 @@ impl<'a> Change<'a> {
                 session,
                 entry: read_entry_key(reader)?,
             },
+            kind::PACKET_IDS_LOST => Change::PacketIdsLost { session },
             kind::WILL_CLEARED => Change::WillCleared { session },
             kind::SESSION_SNAPSHOT => Change::SessionSnapshot {
                 session,

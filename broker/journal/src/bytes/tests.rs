@@ -286,6 +286,24 @@ fn provenance_and_identity_have_their_own_kinds_from_version_4() {
     }
 }
 
+const PACKET_IDS_LOST: &str = "17c801";
+
+#[test]
+fn the_mark_for_lost_packet_ids_follows_the_snapshot_of_its_session() {
+    let (session, mut record) = (SessionId::new(0, 200), record());
+    record.has_lost_packet_ids = true;
+    let record = Cow::Owned(record);
+    let snapshot = Change::SessionSnapshot { session, record };
+    for (version, is_marked) in [(4, true), (3, false)] {
+        let mut bytes = Vec::new();
+        snapshot.write(FormatVersion::for_cluster_version(version), &mut bytes);
+        assert_eq!(hex(&bytes).ends_with(PACKET_IDS_LOST), is_marked);
+        let mut state = StoreState::recovering();
+        state.read(&bytes, 1, &mut Vec::new()).unwrap();
+        assert_eq!(state.sessions[&session].has_lost_packet_ids, is_marked);
+    }
+}
+
 fn stamp(change: &Change<'_>) -> u64 {
     match change {
         Change::Published { message, .. } | Change::MessageSnapshot { message, .. } => {
@@ -313,6 +331,7 @@ fn each_kind_of_change_has_expected_bytes() {
     let first = |hex: &str| u8::from_str_radix(&hex[..2], 16).unwrap();
     let mut expected: Vec<_> = changes().iter().map(|it| first(it.1)).collect();
     expected.extend(changes_of_version_4().iter().map(|it| first(it.1)));
+    expected.push(first(PACKET_IDS_LOST));
     for kind in 0..=u8::MAX {
         let is_declared = kind::since(kind).is_some();
         assert_eq!(is_declared, expected.contains(&kind), "kind {kind}");

@@ -130,6 +130,11 @@ impl Change<'_> {
             Change::WillCleared { session } => {
                 put_session_change(out, format, kind::WILL_CLEARED, *session, None)
             }
+            Change::PacketIdsLost { session } if format.supports(kind::PACKET_IDS_LOST) => {
+                put_session_change(out, format, kind::PACKET_IDS_LOST, *session, None)
+            }
+            // Older releases have no such mark.
+            Change::PacketIdsLost { .. } => {}
             Change::SessionSnapshot { session, record } => {
                 put_session_change(out, format, kind::SESSION_SNAPSHOT, *session, None);
                 let (old_form, own_kind) = match record.identity.as_deref() {
@@ -139,6 +144,9 @@ impl Change<'_> {
                 put_record(out, record, old_form);
                 if let Some(identity) = own_kind {
                     put_identified(out, format, *session, identity);
+                }
+                if record.has_lost_packet_ids {
+                    Change::PacketIdsLost { session: *session }.write(format, out);
                 }
             }
             change => change.write_of_flow(format, out),

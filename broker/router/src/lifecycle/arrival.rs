@@ -12,7 +12,7 @@ use dunlin_journal::{
     SessionRecord, SubscriptionState,
 };
 use dunlin_metrics::Counter;
-use dunlin_session::{Delivery, MessageId, Outbound, Provenance, SessionState};
+use dunlin_session::{Delivery, MessageId, Provenance, SessionState};
 use dunlin_topic::SubscriptionBuf;
 
 use super::departure::MovedEntry;
@@ -34,7 +34,7 @@ pub struct ArrivingSession {
     filters: Vec<(SubscriptionBuf, SubscriptionState)>,
     /// Queue of the original. It is in the store, but enters the session's queue only after the move is decided.
     imported: Vec<MovedEntry>,
-    inflight: Outbound,
+    state: SessionState,
 }
 
 impl ArrivingSession {
@@ -105,7 +105,7 @@ impl ArrivingSession {
             record,
             filters,
             imported: Vec::new(),
-            inflight: Outbound::default(),
+            state: SessionState::default(),
         })
     }
 
@@ -199,7 +199,7 @@ impl ArrivingSession {
                 MovedEntry::Pending(delivery) => pending.push(delivery),
             }
         }
-        self.inflight = Outbound::restore(sent);
+        self.state = self.record.state(sent);
         self.session.put_back(pending.into_iter());
     }
 
@@ -207,10 +207,7 @@ impl ArrivingSession {
     /// connection: call [`lose_connection`](Self::lose_connection) if it doesn't attach.
     pub fn open(&mut self, dispatch: &mut Dispatch) {
         let (record, now) = (&mut self.record, self.router.now());
-        let state = SessionState {
-            outbound: std::mem::take(&mut self.inflight),
-            received: std::mem::take(&mut record.received),
-        };
+        let state = std::mem::take(&mut self.state);
         let detached = match record.disconnected_at {
             Some(at) => DetachedSession::new(
                 state,

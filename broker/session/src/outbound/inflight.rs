@@ -55,6 +55,12 @@ impl InflightMessages {
         packet_id(self.sequence)
     }
 
+    /// Makes this packet ID, which must be free, the next one to be assigned.
+    pub fn skip_to(&mut self, id: PacketId) {
+        self.reserve(id);
+        self.sequence -= 1;
+    }
+
     /// Assigns this packet ID, which must be free.
     pub fn reserve(&mut self, id: PacketId) {
         // Number of sequence numbers to skip before the next one that maps to this packet ID.
@@ -113,6 +119,10 @@ impl InflightMessages {
             == Some(sequence)
         {
             return Some(expected_index);
+        }
+        // `reserve` can skip almost all IDs for each message, so there may be more cycles of IDs than messages.
+        if last - first > 2 * PACKET_ID_COUNT {
+            return self.find_other(sequence);
         }
         while sequence >= first {
             let at = self

@@ -347,3 +347,52 @@ fn acknowledgements_of_the_wrong_kind_are_refused() {
     assert!(outbound.pubcomp(id(2)).is_err());
     assert!(outbound.puback(id(9)).unwrap().is_none());
 }
+
+fn prepare_qos_2(outbound: &mut Outbound) -> Result<PacketId, Vec<u8>> {
+    let mut out = Vec::new();
+    if outbound.prepare_qos_2(Version::Mqtt311, &mut out) {
+        Ok(outbound.next_packet_id())
+    } else {
+        Err(out)
+    }
+}
+
+#[test]
+fn mqtt_4_3_3_10_an_id_that_the_peer_may_hold_is_released_before_its_use() {
+    let (mut outbound, out) = (connected(3), &mut Vec::new());
+    outbound.assume_unknown_ids();
+    assert_eq!(prepare_qos_2(&mut outbound), Err(vec![0x62, 2, 0, 1]));
+    assert_eq!(prepare_qos_2(&mut outbound), Err(Vec::new()));
+    outbound.pubcomp(id(1)).unwrap();
+    assert_eq!(prepare_qos_2(&mut outbound), Ok(id(1)));
+    outbound.send(delivery(Qos::ExactlyOnce, b""), context(), out);
+    let released = vec![0x62, 2, 0, 2, 0x62, 2, 0, 3];
+    assert_eq!(prepare_qos_2(&mut outbound), Err(released));
+    outbound.pubcomp(id(3)).unwrap();
+    // Two IDs stay in flight, so all messages get the third one.
+    for _ in 0..5 {
+        assert_eq!(prepare_qos_2(&mut outbound), Ok(id(3)));
+        outbound.send(delivery(Qos::ExactlyOnce, b""), context(), out);
+        let received = outbound.pubrec(id(3), ReasonCode::Success, Version::Mqtt311, out);
+        assert!(received.unwrap().is_some() && outbound.pubcomp(id(3)).unwrap());
+    }
+    assert!(outbound.pubcomp(id(2)).unwrap());
+}
+
+#[test]
+fn the_id_of_a_qos_1_message_is_released_after_its_puback() {
+    let (mut outbound, out) = (connected(3), &mut Vec::new());
+    outbound.assume_unknown_ids();
+    for _ in 0..2 {
+        outbound.send(delivery(Qos::AtLeastOnce, b""), context(), out);
+    }
+    for number in 1..=2 {
+        assert_eq!(prepare_qos_2(&mut outbound), Err(Vec::new()));
+        outbound.puback(id(number)).unwrap();
+        let released = prepare_qos_2(&mut outbound).unwrap_err();
+        assert_eq!(released[..4], [0x62, 2, 0, number as u8]);
+        outbound.pubcomp(id(number)).unwrap();
+        assert_eq!(prepare_qos_2(&mut outbound), Ok(id(number)));
+        outbound.send(delivery(Qos::ExactlyOnce, b""), context(), out);
+    }
+}

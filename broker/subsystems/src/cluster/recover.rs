@@ -133,6 +133,7 @@ fn merge(
             name: copy.name.clone(),
             log: Box::new(log),
             log_at_begin: None,
+            is_outdated: !copy.is_current,
         });
     }
     let merge = Merge {

@@ -404,6 +404,7 @@ fn read_record(session: &HeldSession, now: WallTime) -> Result<SessionRecord, De
             (Ok(Change::Identified { identity, .. }), Some(record)) => {
                 record.identity = Some(identity.into())
             }
+            (Ok(Change::PacketIdsLost { .. }), Some(record)) => record.has_lost_packet_ids = true,
             _ => return Err(DecodeError("invalid session")),
         }
     }

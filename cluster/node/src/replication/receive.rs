@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use dunlin_log::{Disk, LogReplica};
+use dunlin_log::{Disk, LogReplica, OutdatedMark};
 use dunlin_meta::{Incarnation, StoreId};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
@@ -114,6 +114,8 @@ impl ReplicaStreams {
         reserve: u64,
         syncs: bool,
     ) -> io::Result<()> {
+        // The mark remains if the owner has returned before an outdated replica was promoted.
+        OutdatedMark(&*disk).remove()?;
         let mut replica = LogReplica::new(disk.clone());
         let extents = replica.extents()?.into_iter();
         let extents = extents.map(|(segment, bytes)| Extent { segment, bytes });

@@ -1,0 +1,32 @@
+//! Clients that don't answer a PUBREL for a packet ID that they don't hold. Their QoS 2 messages must not wait forever.
+
+use std::time::Duration;
+
+use crate::client::Client;
+use crate::worker::Worker;
+
+/// Time for which QoS 2 messages wait for the answer.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
+/// Number of connections that may end without the answer.
+const MAX_CONNECTIONS: u8 = 3;
+
+/// Returns whether messages wait for an answer that the client may never send. Other nodes always answer.
+pub(super) fn is_answer_uncertain(client: &Client) -> bool {
+    client.mqtt.unanswered_releases().is_some() && !client.is_node()
+}
+
+/// Gives up if the client seems to disconnect instead of answering. Call it before a session is resumed.
+pub(crate) fn check_connections(client: &mut Client, worker: &Worker) {
+    if client.mqtt.unanswered_releases() > Some(MAX_CONNECTIONS) {
+        give_up(client, worker);
+    }
+}
+
+/// Sends QoS 2 messages without releasing their packet IDs first, if the client has not answered.
+#[cold]
+pub(super) fn give_up(client: &mut Client, worker: &Worker) {
+    if is_answer_uncertain(client) {
+        client.mqtt.give_up_releases();
+        client.report_unanswered_release(&worker.counters);
+    }
+}

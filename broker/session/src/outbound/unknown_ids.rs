@@ -1,0 +1,114 @@
+//! Packet IDs of QoS 2 messages after the sender has lost a part of its session state.
+//!
+//! The peer keeps the ID of a QoS 2 message until PUBREL, and drops other messages with this ID as duplicates
+//! [MQTT-4.3.3-10]. A sender that continues from a backup or an outdated replica doesn't know which IDs these are. So it
+//! only uses an ID for QoS 2 after the peer has answered a PUBREL for it, and releases no more IDs than it needs at once.
+//!
+//! Some clients ignore a PUBREL for an ID that they don't hold, or disconnect, despite [MQTT-4.3.3-11]. So the first ID is
+//! released alone, and the caller can give up if there is no answer.
+
+use dunlin_codec::{AckKind, PacketId, Qos, ReasonCode, Version, encode_ack};
+
+use super::Outbound;
+
+/// Maximum number of packet IDs that are released in one step.
+const RELEASE_STEP: usize = 32;
+
+impl Outbound {
+    /// Assumes that the peer may hold any packet ID. Has no effect if this is already assumed for some IDs.
+    pub fn assume_unknown_ids(&mut self) {
+        if self.unknown_ids == 0 {
+            self.unknown_ids = u16::MAX;
+        }
+    }
+
+    /// If the peer has not answered the first PUBREL for an unknown packet ID, returns on how many connections it was sent.
+    pub(crate) fn unanswered_releases(&self) -> Option<u8> {
+        self.find_first_release().map(|_| self.first_releases)
+    }
+
+    /// Uses all packet IDs again without releasing them. Only has an effect if there are
+    /// [unanswered releases](Outbound::unanswered_releases).
+    pub(crate) fn give_up_releases(&mut self) {
+        if let Some(at) = self.find_first_release() {
+            self.finish(at);
+            (self.unknown_ids, self.first_releases) = (0, 0);
+        }
+    }
+
+    fn find_first_release(&self) -> Option<usize> {
+        let at = (self.first_releases > 0).then(|| self.inflight.find(PacketId::MIN))??;
+        self.inflight.messages[at].delivery.is_none().then_some(at)
+    }
+
+    /// Chooses the packet ID of the next message, which has QoS 2. Returns `false` if the message must wait for an
+    /// acknowledgement from the peer. [`Outbound::send_quota`] must be greater than 0.
+    #[inline]
+    pub(crate) fn prepare_qos_2(&mut self, version: Version, out: &mut Vec<u8>) -> bool {
+        self.unknown_ids == 0
+            || self.inflight.next_packet_id().get() <= self.known_ids()
+            || self.choose_known_id(version, out)
+    }
+
+    /// Returns the highest packet ID up to which the peer only holds IDs that are in flight.
+    fn known_ids(&self) -> u16 {
+        u16::MAX - self.unknown_ids
+    }
+
+    #[cold]
+    fn choose_known_id(&mut self, version: Version, out: &mut Vec<u8>) -> bool {
+        if self.known_ids() == 0 && !self.release_first_id(version, out) {
+            return false;
+        }
+        let mut is_used = vec![false; self.known_ids().into()];
+        for entry in &self.inflight.messages {
+            if let Some(is_used) = is_used.get_mut(usize::from(entry.packet_id().get() - 1)) {
+                *is_used = true;
+            }
+        }
+        let free = (1..=u16::MAX).zip(is_used).find(|(_, is_used)| !is_used);
+        let Some(id) = free.and_then(|(id, _)| PacketId::new(id)) else {
+            self.release_ids(version, out);
+            return false;
+        };
+        self.inflight.skip_to(id);
+        true
+    }
+
+    /// Sends PUBREL for the first packet ID as soon as it is free. Returns whether the peer has answered.
+    fn release_first_id(&mut self, version: Version, out: &mut Vec<u8>) -> bool {
+        if self.first_releases > 0 && self.find_first_release().is_none() {
+            (self.unknown_ids, self.first_releases) = (u16::MAX - 1, 0);
+            return true;
+        }
+        if self.inflight.find(PacketId::MIN).is_none() {
+            self.release(PacketId::MIN, version, out);
+            self.first_releases = 1;
+        }
+        false
+    }
+
+    /// Sends PUBREL for the lowest unknown packet IDs.
+    fn release_ids(&mut self, version: Version, out: &mut Vec<u8>) {
+        let ids = (self.known_ids()..u16::MAX).filter_map(|known| PacketId::new(known + 1));
+        for id in ids.take(self.send_quota().min(RELEASE_STEP)) {
+            let entry = self.inflight.find(id).map(|at| &self.inflight.messages[at]);
+            match entry.map(|entry| entry.delivery.as_ref().map(|it| it.qos)) {
+                // PUBACK doesn't free an ID that the peer holds for QoS 2, so the ID is released afterwards.
+                Some(Some(Qos::AtLeastOnce)) => return,
+                // The exchange of a QoS 2 message frees the ID.
+                Some(_) => {}
+                None => self.release(id, version, out),
+            }
+            self.unknown_ids -= 1;
+        }
+    }
+
+    /// Sends PUBREL for a free packet ID, which is then in flight until PUBCOMP.
+    fn release(&mut self, id: PacketId, version: Version, out: &mut Vec<u8>) {
+        self.inflight.reserve(id);
+        self.inflight.push(None);
+        self.sent += 1;
+        encode_ack(AckKind::Pubrel, id, ReasonCode::Success, version, out);
+    }
+}

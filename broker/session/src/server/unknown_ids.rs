@@ -1,0 +1,28 @@
+//! Packet IDs that the client may hold although the session doesn't know them. See `outbound/unknown_ids.rs`.
+
+use crate::Server;
+
+impl Server {
+    /// Calls [`Outbound::assume_unknown_ids`](crate::Outbound::assume_unknown_ids).
+    pub fn assume_unknown_ids(&mut self) {
+        self.outbound.assume_unknown_ids();
+    }
+
+    /// Returns whether a QoS 2 message may be sent next. If not, it must wait for an acknowledgement from the client.
+    /// [`Server::send_quota`] must be greater than 0.
+    #[inline]
+    pub fn prepare_qos_2(&mut self, out: &mut Vec<u8>) -> bool {
+        self.outbound.prepare_qos_2(self.version, out)
+    }
+
+    /// If the client has not answered the first PUBREL for an unknown packet ID, returns the number of connections that
+    /// have waited for the answer, including this one.
+    pub fn unanswered_releases(&self) -> Option<u8> {
+        self.outbound.unanswered_releases()
+    }
+
+    /// Stops waiting for [unanswered releases](Server::unanswered_releases), and uses all packet IDs again.
+    pub fn give_up_releases(&mut self) {
+        self.outbound.give_up_releases();
+    }
+}
