@@ -36,13 +36,19 @@ impl SessionLocator for HoldingSessionLocator {
             let needs_session = !request.clean_start || request.may_be_foreign;
             loop {
                 let change = directory.members_changed();
-                let is_remote = directory.owner_of_client(client_id) != Some(node.id());
+                let is_remote = || directory.owner_of_client(client_id) != Some(node.id());
+                let was_remote = is_remote();
                 let located = self.0.locate(request).await;
                 let is_temporary = match located {
                     Ok(_) => false,
                     // A node that is up either responds again or is marked as down.
                     Err(LocateError::Unreachable(..)) => true,
-                    Err(_) => needs_session && is_remote && directory.is_expected_back(client_id),
+                    // The session can move in either direction while the client waits for it.
+                    Err(_) => {
+                        needs_session
+                            && (was_remote || is_remote())
+                            && directory.is_expected_back(client_id)
+                    }
                 };
                 if !is_temporary || node.not_ready_reason().is_some() {
                     return located;

@@ -13,6 +13,9 @@ use crate::violation::{Violation, ViolationKind, Violations};
 /// lease in simulations is 10 seconds.
 const MAX_ADOPTION_TIME: Duration = Duration::from_secs(13);
 
+/// Time for which a will waits for a response of all nodes, plus the time to confirm it with its backup nodes instead.
+const MAX_PUBLICATION_DELAY: Duration = Duration::from_millis(1_200);
+
 /// Checks that a watcher has received each will as often as it should, and not after its device was online again.
 pub fn check(
     records: &Records,
@@ -57,6 +60,7 @@ pub fn check(
         if let [first, _, ..] = times[..]
             && !will.may_be_published_twice(first)
             && !will.may_be_adopted_after(end.at)
+            && !will.may_be_adopted_after(will.published_by())
             && !records
                 .first_delivery(number)
                 .is_some_and(|at| will.may_be_adopted_after(at))
@@ -159,6 +163,14 @@ impl EndedConnection<'_> {
             SimTime::MAX
         } else {
             self.incidents.settled_after(self.end.at)
+        }
+    }
+
+    /// Returns the time by which the will is published. During a fault, its node first waits for unresponsive nodes.
+    fn published_by(&self) -> SimTime {
+        match self.incidents.during(self.end.at, self.end.at).next() {
+            Some(_) => self.end.at + MAX_PUBLICATION_DELAY,
+            None => self.end.at,
         }
     }
 
