@@ -68,6 +68,20 @@ impl<'a> Reader<'a> {
     }
 }
 
+/// Decodes a frame from another node.
+///
+/// # Errors
+/// The bytes are not exactly one frame.
+pub fn decode<T: Wire>(bytes: &[u8]) -> Result<T, DecodeError> {
+    let mut input = Reader(bytes);
+    let frame = input.read()?;
+    if input.is_empty() {
+        Ok(frame)
+    } else {
+        Err(DecodeError("unexpected data after a frame"))
+    }
+}
+
 /// Writes a byte string with its length prefix.
 pub fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) {
     (bytes.len() as u64).put(out);

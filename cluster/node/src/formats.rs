@@ -1,5 +1,5 @@
 //! Tests of the encoding of data that a node sends to other nodes or leaves on disk.
-//! `metadata/consensus`, `replication/frame.rs` and other crates test their own formats.
+//! `metadata/consensus` and other crates test their own formats.
 
 mod clients;
 mod files;

@@ -15,7 +15,7 @@
 //! [`Node`] implements the router's interface to the cluster and runs one thread for the log and
 //! one for confirmations to other nodes. The broker's own threads send messages, and the threads of
 //! `dunlin-peer` receive them. [`NodeBuilder`] lists everything that a node needs from its
-//! environment. MQTT connections of clients and network code are in other crates.
+//! environment. MQTT connections of clients, network code, replication and failover are in other crates.
 //!
 //! # Layers
 //!
@@ -23,8 +23,7 @@
 //!
 //! | Module | Purpose |
 //! |---|---|
-//! | `failover` | Moves of a session store between machines: takeover, handover and failback |
-//! | `replication` | Copies this node's session store to its followers |
+//! | `storage` | Directories of this node's log, of replicas and of failover instances |
 //! | `moving` | Moves persistent sessions to the nodes of their clients, and out of the stores of removed nodes |
 //! | `serving` | Tasks for other nodes: relayed clients, ended sessions, wills, queued messages |
 //! | `node` | [`Node`], its assembly, and the receiving end of the links |
@@ -57,7 +56,6 @@
 
 mod clients;
 mod control;
-mod failover;
 #[cfg(test)]
 mod formats;
 mod frames;
@@ -68,9 +66,9 @@ mod moving;
 mod names;
 mod node;
 mod problems;
-mod replication;
 mod serving;
 mod settings;
+mod storage;
 #[cfg(test)]
 mod testing;
 
@@ -84,15 +82,6 @@ pub use dunlin_meta::{
     AccessDocument, ClusterState, Command, MemberStatus, NodeId, Refusal, StoreId, Versions,
 };
 pub use dunlin_peer::{JoinToken, TokenError, exit_notice};
-pub use failover::coordinator::FailoverCoordinator;
-pub use failover::directories::{FailoverDirectories, replica_directory};
-pub use failover::enrolment::enrol_instance;
-pub use failover::failback::Failback;
-pub use failover::handover::{HANDOVER_LISTENER, OutgoingHandover};
-pub use failover::host::{FailoverHost, InstanceOptions, InstanceState, StandbyState};
-pub use failover::own_log::{complete_failback, has_log};
-pub use failover::returning::{ReturnStep, Returning};
-pub use failover::stopping::SessionMove;
 pub use frames::control::{NodeCondition, NodeMemory};
 pub use joining::authority::{AuthorityError, NodeCredentials};
 pub use joining::bootstrap::{InitialData, join_or_bootstrap};
@@ -109,17 +98,18 @@ pub use moving::requests::{MOVE_LISTENER, serve_move};
 pub use names::{name_of_node, with_node_names};
 pub use node::Node;
 pub use node::builder::{NodeBuilder, NodeParts, SavedLog};
+pub use node::enrolment::enrol_instance;
 pub use node::inbox::{TransportInbox, process_number};
 pub use problems::MISSING_FILE_DIGEST;
 pub use problems::health::{ClusterHealth, MemberState, UnavailableStore};
 pub use problems::problem::{ClusterProblem, ClusterProblemKind};
-pub use replication::progress::Replication;
-pub use replication::receive::{REPLICATION_LISTENER, ReplicaStreams};
-pub use replication::replicator::{ReplicationSettings, replicate};
 pub use serving::evictions::run_evictions;
 pub use serving::exchange::{NODE_LISTENER, exchange_queues};
 pub use serving::holding::HoldingSessionLocator;
+pub use serving::queued_clients::count_waiting;
 pub use serving::queues::PEER_RECEIVE_MAXIMUM;
-pub use serving::relay::{ClusterSessionLocator, open_relay};
+pub use serving::relay::{ClusterSessionLocator, open_relay, send_description};
 pub use serving::tasks::{accept_relayed_clients, serve_peers};
 pub use settings::Settings;
+pub use storage::directories::{FailoverDirectories, replica_directory};
+pub use storage::own_log::{complete_failback, has_log};

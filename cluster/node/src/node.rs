@@ -1,6 +1,7 @@
 //! Public interface of a node.
 
 pub(crate) mod builder;
+pub(crate) mod enrolment;
 pub(crate) mod inbox;
 mod port;
 mod start;
@@ -14,9 +15,10 @@ use std::time::{Duration, SystemTime};
 
 use dunlin_connection::SessionRequest;
 use dunlin_log::Disk;
-use dunlin_meta::{AccessDocument, Command, NodeId, StoreId, UnixTime};
+use dunlin_meta::{AccessDocument, Command, Incarnation, NodeId, StoreId, UnixTime};
 use dunlin_peer::exit_notice::ExitSecret;
 use dunlin_peer::{JoinToken, LinkStream, PeerStatus, REMOVED_MESSAGE, Transport};
+use dunlin_replication::ReplicaStreams;
 use dunlin_router::{NODE_ISOLATED, Router};
 use dunlin_time::Monotonic;
 use parking_lot::Mutex;
@@ -42,7 +44,6 @@ use crate::metadata::handle::{MetadataEvent, MetadataHandle, ProposeError};
 use crate::metadata::view::ClusterView;
 use crate::problems;
 use crate::problems::problem::ClusterProblem;
-use crate::replication::receive::ReplicaStreams;
 
 /// This process's node in the cluster.
 pub struct Node {
@@ -169,12 +170,13 @@ impl Node {
         self.metadata.send(MetadataEvent::Stop);
     }
 
-    pub(crate) fn unix_time(&self) -> UnixTime {
+    /// Returns the time of the system clock, as the metadata log records it.
+    pub fn unix_time(&self) -> UnixTime {
         UnixTime(self.routing.clock.read().system_ms / 1_000)
     }
 
     /// Returns whether the node has stopped and all links to other nodes are closed.
-    pub(crate) fn has_ended(&self) -> bool {
+    pub fn has_ended(&self) -> bool {
         self.has_ended.load(Ordering::Acquire)
     }
 
@@ -229,7 +231,10 @@ impl Node {
     }
 
     /// Opens a byte stream for much data to another node.
-    pub(crate) async fn open_bulk_stream(&self, node: NodeId) -> io::Result<LinkStream> {
+    ///
+    /// # Errors
+    /// There is no link to the node.
+    pub async fn open_bulk_stream(&self, node: NodeId) -> io::Result<LinkStream> {
         self.transport.open_bulk(node).await
     }
 
@@ -313,6 +318,16 @@ impl Node {
         self.will_events.lock().take()
     }
 
+    /// Returns a future that completes when the status of a member or the owner of a store changes after this call.
+    pub fn members_changed(&self) -> impl Future<Output = ()> {
+        self.directory().members_changed()
+    }
+
+    /// Returns whether the owner of a session store has ended this incarnation on purpose.
+    pub fn has_stopped(&self, store: StoreId, incarnation: Incarnation) -> bool {
+        self.directory().has_stopped(store, incarnation)
+    }
+
     pub(crate) fn directory(&self) -> &SessionDirectory {
         &self.directory
     }
@@ -346,7 +361,7 @@ impl Node {
         self.is_draining.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn is_draining(&self) -> bool {
+    pub fn is_draining(&self) -> bool {
         self.is_draining.load(Ordering::Relaxed)
     }
 

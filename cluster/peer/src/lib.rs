@@ -59,6 +59,7 @@ mod transport;
 
 pub use dunlin_meta::NodeId;
 pub use endpoints::close_reason::REMOVED_MESSAGE;
+pub use endpoints::connection::IDLE_TIMEOUT;
 pub use identity::Identity;
 pub use identity::authority::{AUTHORITY_LIFETIME, Authority, CERTIFICATE_LIFETIME, PublicKey};
 pub use identity::certificate::{ClusterId, valid_until};

@@ -5,9 +5,9 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use dunlin_failover::ReplicationSettings;
 use dunlin_log::FaultyDisk;
 use dunlin_meta::{NodeId, NodeInfo, StoreId, Versions};
-use dunlin_node::ReplicationSettings;
 
 use crate::bug::Bug;
 use crate::incidents::MachineIndex;

@@ -15,10 +15,10 @@ use std::time::Duration;
 
 use dunlin_config::{ByteSize, Config, LoadedConfig, StoreKind};
 use dunlin_connection::PreAuthenticated;
+use dunlin_failover::{ReturnStep, Returning};
 use dunlin_journal::FormatVersion;
-use dunlin_node::{
-    FailoverRecord, Node, REPLICATION_LISTENER, ReturnStep, Returning, accept_relayed_clients,
-};
+use dunlin_node::{FailoverRecord, Node, accept_relayed_clients};
+use dunlin_replication::REPLICATION_LISTENER;
 use dunlin_store::Preload;
 use rustix::process::{Signal, set_parent_process_death_signal};
 use serde::{Deserialize, Serialize};

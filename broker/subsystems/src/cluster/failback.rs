@@ -5,7 +5,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_node::{FailoverCoordinator, Node};
+use dunlin_failover::FailoverCoordinator;
+use dunlin_node::Node;
 use tokio::time::sleep;
 
 use super::instances::Instances;

@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use dunlin_config::{Config, ConfigSnapshot, LoadedConfig, StoreKind};
 use dunlin_connection::PreAuthenticated;
+use dunlin_failover::{FailoverCoordinator, HANDOVER_LISTENER, SessionMove};
 use dunlin_net::ByteStream;
-use dunlin_node::{FailoverCoordinator, HANDOVER_LISTENER, Node, SessionMove};
+use dunlin_node::Node;
 use dunlin_router::Router;
 use tokio::task::spawn_local;
 use tokio::time::Instant;

@@ -8,7 +8,7 @@ use std::process::{Child, Command};
 use std::rc::Rc;
 
 use dunlin_config::ConfigSnapshot;
-use dunlin_node::StandbyState;
+use dunlin_failover::StandbyState;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

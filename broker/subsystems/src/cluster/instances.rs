@@ -10,11 +10,9 @@ use std::time::Duration;
 use std::{fs, io};
 
 use dunlin_config::ConfigSnapshot;
+use dunlin_failover::{FailoverHost, InstanceOptions, InstanceState, StandbyState};
 use dunlin_log::{Directory, trim_replica};
-use dunlin_node::{
-    FailoverDirectories, FailoverHost, InstanceOptions, InstanceState, Node, NodeId, StandbyState,
-    StoreId, enrol_instance, replica_directory,
-};
+use dunlin_node::{FailoverDirectories, Node, NodeId, StoreId, enrol_instance, replica_directory};
 use dunlin_router::{MemoryPressure, Router};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;

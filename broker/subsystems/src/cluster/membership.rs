@@ -8,11 +8,11 @@ use std::sync::Arc;
 use dunlin_api::cluster::Cluster as ClusterStatus;
 use dunlin_config::{Config, LoadedConfig};
 use dunlin_connection::{PreAuthenticated, SessionLocator};
+use dunlin_failover::Failback;
 use dunlin_journal::FormatVersion;
 use dunlin_net::ByteStream;
 use dunlin_node::{
-    BRIDGE_DELAY, ClusterHealth, ClusterSessionLocator, Failback, HoldingSessionLocator, Node,
-    run_evictions,
+    BRIDGE_DELAY, ClusterHealth, ClusterSessionLocator, HoldingSessionLocator, Node, run_evictions,
 };
 use dunlin_router::{Dispatch, Router};
 use dunlin_time::Clock;

@@ -8,9 +8,10 @@ use dunlin_config::Config;
 use dunlin_connection::PreAuthenticated;
 use dunlin_net::{AcceptedConnection, ByteStream};
 use dunlin_node::{
-    MOVE_LISTENER, NODE_LISTENER, Node, PEER_RECEIVE_MAXIMUM, REPLICATION_LISTENER,
-    exchange_queues, serve_move, serve_peers,
+    MOVE_LISTENER, NODE_LISTENER, Node, PEER_RECEIVE_MAXIMUM, exchange_queues, serve_move,
+    serve_peers,
 };
+use dunlin_replication::REPLICATION_LISTENER;
 use dunlin_router::{Dispatch, Router};
 use tokio::net::UnixStream;
 use tokio::task::spawn_local;

@@ -7,12 +7,11 @@ use std::thread::Builder;
 use std::time::Duration;
 
 use dunlin_config::{Config, Durability};
+use dunlin_failover::{ReplicationSettings, replicate};
 use dunlin_log::Directory;
 use dunlin_net::ByteStream;
-use dunlin_node::{
-    FailoverDirectories, Node, Replication, ReplicationSettings, StoreId, replica_directory,
-    replicate,
-};
+use dunlin_node::{FailoverDirectories, Node, StoreId, replica_directory};
+use dunlin_replication::Replication;
 use dunlin_store::DiskStore;
 use tokio::runtime;
 use tokio::task::LocalSet;

@@ -31,7 +31,7 @@ pub(super) async fn release_delivered_clients(node: Arc<Node>, router: Arc<Route
 
 /// Returns the number of messages in the queue for a session store that its node has not acknowledged, or `None` while
 /// the node is not connected to the queue.
-pub(crate) async fn count_waiting(router: &Router, store: u16) -> Option<usize> {
+pub async fn count_waiting(router: &Router, store: u16) -> Option<usize> {
     let Some(queue) = router.node_queue(store) else {
         return Some(0);
     };

@@ -112,7 +112,10 @@ pub async fn open_relay(
 }
 
 /// Sends the description of a relayed client at the start of a stream to another node.
-pub(crate) async fn send_description<S: AsyncWrite + Unpin>(
+///
+/// # Errors
+/// The link breaks.
+pub async fn send_description<S: AsyncWrite + Unpin>(
     mut stream: S,
     client: &PreAuthenticated,
 ) -> io::Result<S> {

@@ -40,7 +40,7 @@ pub(crate) const MAX_CONNECTION_NUMBER: u8 = 0b111;
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A link ends if nothing was received from the peer on the control connection for this long.
-pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
+pub const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Number of byte streams that a peer may open to this node at first. `link/streams.rs` raises the limit when needed.
 pub(crate) const INITIAL_MAX_STREAMS: u32 = 1 << 16;

@@ -4,9 +4,10 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
 
+use dunlin_failover::{FailoverHost, InstanceOptions, InstanceState, StandbyState};
 use dunlin_log::{FaultyDisk, trim_replica};
 use dunlin_meta::{Command, NodeId, StoreId};
-use dunlin_node::{FailoverHost, InstanceOptions, InstanceState, Node, StandbyState};
+use dunlin_node::Node;
 
 use super::disks::NodeDisks;
 use super::loader::Loader;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use dunlin_failover::StandbyState;
 use dunlin_log::FaultyDisk;
-use dunlin_node::StandbyState;
 use dunlin_store::Preload;
 
 use crate::environment::Environment;

@@ -10,12 +10,13 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime};
 
 use dunlin_connection::{SessionLocator, Worker, WorkerSettings};
+use dunlin_failover::FailoverCoordinator;
 use dunlin_log::Options;
 use dunlin_meta::{ClusterIdentity, NodeId};
 use dunlin_metrics::Registry;
 use dunlin_node::{
-    ClusterSessionLocator, FailoverCoordinator, FailoverRecord, HoldingSessionLocator, Metadata,
-    Node, NodeBuilder, NodeCredentials, NodeParts, SavedLog, TransportInbox, process_number,
+    ClusterSessionLocator, FailoverRecord, HoldingSessionLocator, Metadata, Node, NodeBuilder,
+    NodeCredentials, NodeParts, SavedLog, TransportInbox, process_number,
 };
 use dunlin_peer::exit_notice::ExitSecret;
 use dunlin_peer::{Identity, MIN_SECRET_BYTES, derive_authority};

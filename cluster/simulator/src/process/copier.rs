@@ -5,11 +5,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use dunlin_connection::PreAuthenticated;
+use dunlin_failover::{ReturnStep, Returning, StandbyState};
 use dunlin_log::{FaultyDisk, trim_replica};
-use dunlin_node::{
-    FailoverRecord, NodeCondition, REPLICATION_LISTENER, ReturnStep, Returning, StandbyState,
-    accept_relayed_clients,
-};
+use dunlin_node::{FailoverRecord, NodeCondition, accept_relayed_clients};
+use dunlin_replication::REPLICATION_LISTENER;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use dunlin_log::{LogOffset, Replicator};
-use dunlin_node::Replication;
+use dunlin_replication::Replication;
 use parking_lot::Mutex;
 
 use crate::bug::Bug;

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_connection::{PreAuthenticated, serve};
+use dunlin_failover::{Failback, HANDOVER_LISTENER, replicate};
 use dunlin_net::ByteStream;
 use dunlin_node::{
-    Failback, HANDOVER_LISTENER, MOVE_LISTENER, NODE_LISTENER, REPLICATION_LISTENER, Replication,
-    exchange_queues, replicate, run_evictions, serve_move, serve_peers,
+    MOVE_LISTENER, NODE_LISTENER, exchange_queues, run_evictions, serve_move, serve_peers,
 };
+use dunlin_replication::{REPLICATION_LISTENER, Replication};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};
 

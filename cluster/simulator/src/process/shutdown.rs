@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dunlin_codec::ReasonCode;
-use dunlin_node::SessionMove;
+use dunlin_failover::SessionMove;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::broker::{Broker, Role};

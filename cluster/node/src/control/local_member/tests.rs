@@ -216,7 +216,7 @@ fn sessions_are_removed_with_their_store() {
 }
 
 /// Sets the node that serves a session store, and the follower that keeps its replica.
-pub(crate) fn follow(member: &mut LocalMember, store_id: StoreId, owner: u64, follower: u64) {
+fn follow(member: &mut LocalMember, store_id: StoreId, owner: u64, follower: u64) {
     let incarnation = member
         .state_machine
         .state()

@@ -4,8 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use dunlin_meta::{NodeId, StoreId};
-
-use crate::node::Node;
+use dunlin_node::Node;
 
 /// Processes and replicas on a node's machine. All processes end with the node's process.
 #[allow(async_fn_in_trait, reason = "all calls are made on one thread")]
@@ -28,7 +27,7 @@ pub trait FailoverHost {
     /// Kills the standby process for a replica, if there is one.
     fn kill_standby(&self, store: StoreId);
 
-    /// Adds a failover instance with this name to the cluster with [`Command::StartFailover`](crate::Command), and
+    /// Adds a failover instance with this name to the cluster with [`Command::StartFailover`](dunlin_meta::Command), and
     /// makes the replica its store, so that it is no longer among the [`replicas`](Self::replicas). The standby process,
     /// if there is one, becomes the process of the instance.
     async fn create_instance(&self, node: &Node, store: StoreId, name: &str) -> io::Result<()>;

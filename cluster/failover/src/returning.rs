@@ -3,8 +3,7 @@
 //! The node stays down and receives the log like any follower, into its outdated log. Once it has caught up, it loads
 //! the log and follows it. The instance keeps the store as long as the node reports a reason why it is not ready.
 
-use crate::metadata::failover_record::FailoverRecord;
-use crate::metadata::view::ClusterView;
+use dunlin_node::{ClusterView, FailoverRecord};
 
 /// Next step of a returning node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +37,7 @@ impl Returning {
         }
     }
 
-    /// Returns the next step. `truncations` is [`ReplicaStreams::truncations`](crate::ReplicaStreams::truncations), and
+    /// Returns the next step. `truncations` is [`ReplicaStreams::truncations`](dunlin_replication::ReplicaStreams::truncations), and
     /// `loads` the number of [`ReturnStep::Load`] steps that are complete.
     pub fn poll(&mut self, view: &ClusterView, truncations: u64, loads: u64) -> ReturnStep {
         let is_unchanged = self.truncations_at_load == Some(truncations);

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dunlin_meta::{NodeId, Refusal, SessionStore, StoreId};
+use dunlin_node::ClusterView;
 use tokio::time::Instant;
 
-use super::host::InstanceState;
-use crate::metadata::view::ClusterView;
+use crate::host::InstanceState;
 
 /// Minimum interval between two starts of the same failover instance, which logs its error each time that it fails.
 const RESTART_INTERVAL: Duration = Duration::from_secs(3);
@@ -23,7 +23,7 @@ const MIN_SERVICE_SECONDS: [u64; 5] = [0, 0, 5, 15, 30];
 
 /// Task for the processes and files on this machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum UpkeepTask {
+pub(crate) enum UpkeepTask {
     /// Start the process of the instance with this ID and name.
     Start(NodeId, String),
     Retire {
@@ -35,7 +35,7 @@ pub(super) enum UpkeepTask {
 
 /// State machine for the failover instances and replicas on one machine.
 #[derive(Default)]
-pub(super) struct Upkeep {
+pub(crate) struct Upkeep {
     started_at: BTreeMap<NodeId, Instant>,
     removed_at: BTreeMap<NodeId, Instant>,
     unneeded_since: BTreeMap<StoreId, Instant>,
@@ -136,15 +136,14 @@ fn needs_replica(store: &SessionStore, node: NodeId) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::control::local_member::tests::{follow, three_nodes};
-    use crate::testing::view_of;
+    use crate::testing::{follow, three_nodes, view_of};
 
     #[test]
     fn only_replicas_of_stores_with_another_follower_are_deleted() {
-        let mut member = three_nodes();
+        let mut state = three_nodes();
         let stores = [2, 3, 4].map(|store| StoreId::new(store).expect("not 0"));
-        follow(&mut member, stores[0], 2, 3);
-        let mut view = view_of(member.state_machine.state(), 1);
+        follow(&mut state, stores[0], 2, 3);
+        let mut view = view_of(&state, 1);
         let delay = DELETION_DELAY_LEASES * view.state.lease(view.me);
         let (mut upkeep, now) = (Upkeep::default(), Instant::now());
         // Time without a leader doesn't count.
@@ -158,10 +157,7 @@ mod tests {
 
     #[test]
     fn a_crash_loop_delays_the_failback() {
-        let (view, store) = (
-            view_of(three_nodes().state_machine.state(), 1),
-            StoreId::new(2).expect("not 0"),
-        );
+        let (view, store) = (view_of(&three_nodes(), 1), StoreId::new(2).expect("not 0"));
         let (mut upkeep, now) = (Upkeep::default(), Instant::now());
         for expected in [0, 0, 5, 15, 30, 30] {
             assert_eq!(upkeep.min_service(store).as_secs(), expected);

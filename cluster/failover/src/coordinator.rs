@@ -7,15 +7,14 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use dunlin_meta::StoreId;
+use dunlin_node::{ClusterView, Node};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::handover::IncomingHandover;
-use super::host::{FailoverHost, InstanceOptions, StandbyState};
-use super::takeover::{Situation, Takeover, TakeoverStep};
-use super::upkeep::{Upkeep, UpkeepTask};
-use crate::metadata::view::ClusterView;
-use crate::node::Node;
+use crate::handover::IncomingHandover;
+use crate::host::{FailoverHost, InstanceOptions, StandbyState};
+use crate::takeover::{Situation, Takeover, TakeoverStep};
+use crate::upkeep::{Upkeep, UpkeepTask};
 
 /// Interval at which the processes and replicas are checked while no member changes.
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
@@ -72,7 +71,7 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
     pub async fn run(&self, delay: Duration) {
         let (mut takeover, mut upkeep) = (Takeover::new(delay), Upkeep::default());
         loop {
-            let changed = self.node.directory().members_changed();
+            let changed = self.node.members_changed();
             let Some(view) = self.node.view().await else {
                 return;
             };
@@ -130,9 +129,7 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
                 .iter()
                 .map(|instance| instance.id)
                 .collect::<Vec<_>>(),
-            has_stopped: &|store, incarnation| {
-                self.node.directory().has_stopped(store, incarnation)
-            },
+            has_stopped: &|store, incarnation| self.node.has_stopped(store, incarnation),
         };
         for (store, step) in takeover.poll(&situation, Instant::now()) {
             if let Err(error) = self.advance(view, store, step, upkeep).await {

@@ -12,10 +12,10 @@ use dunlin_meta::NodeId;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 
-use super::frame::{
+use crate::frame::{
     LogBytes, PIECE_BYTES, ReplicationRequest, ReplicationResponse, read_frame, write_frame,
 };
-use super::progress::Replication;
+use crate::progress::Replication;
 
 /// Timeout for a follower to store a batch of log data. Afterwards, commits continue without the
 /// follower, once the metadata log no longer names it.
@@ -30,11 +30,11 @@ const BACKGROUND_PAUSE: Duration = Duration::from_millis(5);
 const MAX_MISSING_BYTES: u64 = 1 << 20;
 
 /// Replication of the log to one follower.
-pub(super) struct ReplicaSender<'a, S> {
-    pub log: &'a Log,
-    pub replication: &'a Replication,
-    pub to: NodeId,
-    pub stream: S,
+pub struct ReplicaSender<'a, S> {
+    log: &'a Log,
+    replication: &'a Replication,
+    to: NodeId,
+    stream: S,
     /// End of the log data that was sent to the follower or that it already had.
     sent: LogOffset,
     /// Number of the oldest log segment that the follower may have, or 0 if unknown.
@@ -265,7 +265,7 @@ mod tests {
     use tokio::task::JoinHandle;
 
     use super::*;
-    use crate::replication::receive::ReplicaStreams;
+    use crate::receive::ReplicaStreams;
 
     const BEGIN: ReplicationRequest = ReplicationRequest::Begin {
         store: dunlin_meta::StoreId::new(1).expect("not 0"),

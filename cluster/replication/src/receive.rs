@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::oneshot;
 
-use super::frame::{Extent, ReplicationRequest, ReplicationResponse, read_frame, write_frame};
+use crate::frame::{Extent, ReplicationRequest, ReplicationResponse, read_frame, write_frame};
 
 /// Listener name of streams over which another node replicates its log to this one.
 pub const REPLICATION_LISTENER: &str = "$copy";
@@ -35,14 +35,14 @@ impl ReplicaStreams {
     }
 
     /// Returns whether a stream writes the replica of a store.
-    pub(crate) fn is_open(&self, store: StoreId) -> bool {
+    pub fn is_open(&self, store: StoreId) -> bool {
         let streams = self.by_store.lock();
         let sender = streams.get(&store).and_then(|(_, sender)| sender.as_ref());
         sender.is_some_and(|sender| !sender.is_closed())
     }
 
     /// Ends the stream that writes the replica of a store, which releases the replica.
-    pub(crate) fn close(&self, store: StoreId) {
+    pub fn close(&self, store: StoreId) {
         if let Some((_, sender)) = self.by_store.lock().get_mut(&store) {
             *sender = None;
         }

@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use dunlin_meta::Command;
+use dunlin_node::{FailoverRecord, Node};
 use dunlin_router::Router;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::failback::can_fail_back;
-use super::handover::{HandoverObstacle, OutgoingHandover, handover_target};
-use crate::metadata::failover_record::FailoverRecord;
-use crate::node::Node;
+use crate::failback::can_fail_back;
+use crate::handover::{HandoverObstacle, OutgoingHandover, handover_target};
 
 /// Maximum time for which a stopping node waits for a new replica, or for another node to become ready.
 const OBSTACLE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -17,16 +17,12 @@ use std::time::Duration;
 
 use dunlin_connection::PreAuthenticated;
 use dunlin_meta::{Incarnation, Member, MemberStatus, NodeId, StoreId, wire_enum};
+use dunlin_node::{ClusterView, FailoverRecord, Node, send_description};
 use dunlin_peer::LinkStream;
+use dunlin_replication::{read_frame, write_frame};
 use dunlin_router::Router;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
-
-use crate::metadata::failover_record::FailoverRecord;
-use crate::metadata::view::ClusterView;
-use crate::node::Node;
-use crate::replication::frame::{read_frame, write_frame};
-use crate::serving::relay::send_description;
 
 /// Listener name of streams over which a stopping node hands its session store over.
 pub const HANDOVER_LISTENER: &str = "$handover";
@@ -74,7 +70,7 @@ wire_enum! {
 
 /// Reason why a node cannot hand over its session store now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum HandoverObstacle {
+pub(crate) enum HandoverObstacle {
     /// The store has no persistent sessions.
     NoSessions,
     /// The store has no complete replica. A new one may be complete within moments.
@@ -90,7 +86,7 @@ pub(super) enum HandoverObstacle {
 ///
 /// # Errors
 /// The handover is unnecessary, or the cluster could not serve and replicate the sessions without this machine.
-pub(super) fn handover_target(
+pub(crate) fn handover_target(
     view: &ClusterView,
     me: NodeId,
     is_connected: impl Fn(NodeId) -> bool,
@@ -145,7 +141,7 @@ impl OutgoingHandover {
     ///
     /// # Errors
     /// The follower refuses, or the link to it fails.
-    pub(super) async fn prepare(node: &Node, store: StoreId, follower: NodeId) -> io::Result<Self> {
+    pub(crate) async fn prepare(node: &Node, store: StoreId, follower: NodeId) -> io::Result<Self> {
         let client = PreAuthenticated {
             listener: HANDOVER_LISTENER.into(),
             ..PreAuthenticated::default()
@@ -166,7 +162,7 @@ impl OutgoingHandover {
     ///
     /// # Errors
     /// The store has not moved, or the result is unknown. This node is stopping in any case.
-    pub(super) async fn complete(
+    pub(crate) async fn complete(
         mut self,
         node: &Node,
         router: &Router,
@@ -202,7 +198,7 @@ impl OutgoingHandover {
 }
 
 /// Handover as seen by the follower. `S` is the stream from the stopping owner.
-pub(super) struct IncomingHandover<S>(pub S);
+pub(crate) struct IncomingHandover<S>(pub S);
 
 impl<S: AsyncRead + AsyncWrite + Unpin> IncomingHandover<S> {
     /// Reads the owner's request, and returns the store to take over.
@@ -275,7 +271,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> IncomingHandover<S> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::formats::golden::expect_kinds;
+    use crate::testing::golden::expect_kinds;
 
     #[test]
     fn handover_frames_have_the_bytes_of_version_2() {

@@ -2,15 +2,13 @@
 
 use std::io;
 
-use dunlin_meta::wire::{DecodeError, Reader, Wire, put_bytes};
+use dunlin_meta::wire::{DecodeError, Reader, Wire, decode, put_bytes};
 use dunlin_meta::{Incarnation, StoreId, wire_enum, wire_struct};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use crate::frames::{decode, encode};
-
 /// Request from the owner of a log to its follower.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum ReplicationRequest {
+pub enum ReplicationRequest {
     /// Starts the replication of a session store. `syncs` is 1 if the replica must survive a power
     /// loss, or else 0.
     Begin { store: StoreId, syncs: u16 },
@@ -40,7 +38,7 @@ pub(crate) enum ReplicationRequest {
 
 /// Part of a log, encoded as a byte string with its length.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct LogBytes(pub Vec<u8>);
+pub struct LogBytes(pub Vec<u8>);
 
 impl Wire for LogBytes {
     fn put(&self, out: &mut Vec<u8>) {
@@ -100,16 +98,25 @@ const MAX_FRAME_BYTES: u32 = 2 << 20;
 /// Maximum number of log bytes in one replication frame.
 pub(crate) const PIECE_BYTES: usize = 1 << 20;
 
-pub(crate) async fn write_frame(
+/// Writes a frame, preceded by its length.
+///
+/// # Errors
+/// The stream has failed.
+pub async fn write_frame(
     stream: &mut (impl AsyncWrite + Unpin),
     frame: &impl Wire,
 ) -> io::Result<()> {
-    let frame = encode(frame);
-    stream.write_u32(frame.len() as u32).await?;
-    stream.write_all(&frame).await
+    let mut bytes = Vec::new();
+    frame.put(&mut bytes);
+    stream.write_u32(bytes.len() as u32).await?;
+    stream.write_all(&bytes).await
 }
 
-pub(crate) async fn read_frame<T: Wire>(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<T> {
+/// Reads a frame that [`write_frame`] has written.
+///
+/// # Errors
+/// The stream has failed or ended, or the frame is invalid.
+pub async fn read_frame<T: Wire>(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<T> {
     let length = stream.read_u32().await?;
     if length > MAX_FRAME_BYTES {
         return Err(io::Error::other("replication frame is too long"));
@@ -122,7 +129,7 @@ pub(crate) async fn read_frame<T: Wire>(stream: &mut (impl AsyncRead + Unpin)) -
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::formats::golden::{expect_bytes, expect_kinds};
+    use crate::golden::{expect_bytes, expect_kinds};
 
     #[test]
     fn replication_frames_have_the_bytes_of_version_1() {

@@ -9,20 +9,14 @@ use std::time::Duration;
 use dunlin_connection::PreAuthenticated;
 use dunlin_log::Log;
 use dunlin_meta::{Command, NodeId, SessionStore, StoreId};
+use dunlin_node::{ClusterView, Node, send_description};
+use dunlin_replication::{REPLICATION_LISTENER, ReplicaSender, Replication, ReplicationRequest};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep, timeout};
 
-pub use super::followers::ReplicationSettings;
-use super::followers::{Followers, Plan, Situation, StreamEvent};
-use super::frame::ReplicationRequest;
-use super::placement;
-use super::progress::Replication;
-use super::receive::REPLICATION_LISTENER;
-use super::send::ReplicaSender;
-use crate::metadata::view::ClusterView;
-use crate::node::Node;
-use crate::serving::relay;
+use crate::followers::{Followers, Plan, ReplicationSettings, Situation, StreamEvent};
+use crate::placement;
 
 /// Interval between checks whether this node needs another follower for its log.
 const TICK: Duration = Duration::from_millis(100);
@@ -258,7 +252,7 @@ impl Sources {
                 ..PreAuthenticated::default()
             };
             let stream = self.node.open_bulk_stream(to).await?;
-            let stream = relay::send_description(stream, &client).await?;
+            let stream = send_description(stream, &client).await?;
             let mut sender =
                 ReplicaSender::begin(&self.log, &self.replication, to, stream, begin).await?;
             self.report(to, StreamEvent::Responded);

@@ -3,12 +3,9 @@
 use std::time::Duration;
 
 use dunlin_meta::StoreId;
+use dunlin_node::{ClusterView, Node, count_waiting};
 use dunlin_router::Router;
 use tokio::time::{Instant, sleep, timeout};
-
-use crate::metadata::view::ClusterView;
-use crate::node::Node;
-use crate::serving::queued_clients::count_waiting;
 
 /// Interval at which a failover instance checks whether it is still needed.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
@@ -62,7 +59,7 @@ impl Failback {
 
 /// Returns whether this node is a failover instance that can end: the node whose session store it serves has a current
 /// replica, or that node was removed from the cluster and neither sessions nor queued messages are left.
-pub(super) async fn can_fail_back(view: &ClusterView, router: &Router) -> bool {
+pub(crate) async fn can_fail_back(view: &ClusterView, router: &Router) -> bool {
     let state = &view.state;
     let (Ok(member), Some(_)) = (state.member(view.me), state.failover_parent(view.me)) else {
         return false;

@@ -8,7 +8,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::sleep;
 
 use super::{BACKGROUND_PAUSE, READ_TIMEOUT, ReplicaSender, unexpected_response};
-use crate::replication::frame::{Extent, ReplicationRequest, ReplicationResponse, write_frame};
+use crate::frame::{Extent, ReplicationRequest, ReplicationResponse, write_frame};
 
 /// Upper limit for the preallocated space at the end of a segment.
 const MAX_PADDING_BYTES: u64 = 2 << 20;

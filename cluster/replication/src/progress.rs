@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 pub struct Replication {
     /// Notified when this node's log has grown. Unlike a `watch`, it wakes its waiters in a fixed order, which keeps
     /// simulations reproducible.
-    pub(super) grown: Notify,
+    pub(crate) grown: Notify,
     required: Mutex<RequiredFollowers>,
     caught_up: Condvar,
 }
@@ -36,7 +36,7 @@ impl RequiredFollowers {
 impl Replication {
     /// Makes commits wait for the followers that the metadata log names, and for no other nodes except those for which
     /// `is_following` returns `true`. Holds all commits unless `are_enough` is set.
-    pub(super) fn set_followers(
+    pub fn set_followers(
         &self,
         named: &[NodeId],
         is_following: impl Fn(NodeId) -> bool,
@@ -61,12 +61,12 @@ impl Replication {
         self.required.lock().have_stored(end)
     }
 
-    pub(super) fn requires(&self, node: NodeId) -> bool {
+    pub fn requires(&self, node: NodeId) -> bool {
         self.required.lock().nodes.contains_key(&node)
     }
 
     /// Makes commits wait for a follower, or updates the offset up to which it has stored the log.
-    pub(super) fn require(&self, node: NodeId, end: LogOffset) {
+    pub(crate) fn require(&self, node: NodeId, end: LogOffset) {
         self.required.lock().nodes.insert(node, end);
         self.caught_up.notify_all();
     }

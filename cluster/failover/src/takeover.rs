@@ -4,14 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dunlin_meta::{ClusterState, Incarnation, MemberStatus, NodeId, SessionStore, StoreId};
-use dunlin_peer::PeerStatus;
+use dunlin_node::ClusterView;
+use dunlin_peer::{IDLE_TIMEOUT, PeerStatus};
 use tokio::time::Instant;
 
-use super::host::StandbyState;
-use crate::metadata::view::ClusterView;
+use crate::host::StandbyState;
 
-/// Time without a packet after which a link between nodes ends.
-const LINK_TIMEOUT: Duration = Duration::from_secs(4);
 /// Time since the end of a link below which the link has ended together with the process of its node.
 const RECENT_DISCONNECT: Duration = Duration::from_secs(1);
 /// Minimum time that an owner gets to come up after it has connected again.
@@ -30,7 +28,7 @@ const LOAD_AHEAD: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// State of this node that takeovers depend on.
-pub(super) struct Situation<'a> {
+pub(crate) struct Situation<'a> {
     pub view: &'a ClusterView,
     pub peers: &'a [PeerStatus],
     /// Replicas on this machine that may be taken over, with the state of their standby process.
@@ -43,7 +41,7 @@ pub(super) struct Situation<'a> {
 
 /// Step of a takeover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum TakeoverStep {
+pub(crate) enum TakeoverStep {
     /// Start the standby process.
     Load,
     /// Turn the standby process into a failover instance.
@@ -53,7 +51,7 @@ pub(super) enum TakeoverStep {
 }
 
 /// State machine for the takeovers of one node.
-pub(super) struct Takeover {
+pub(crate) struct Takeover {
     /// Value of `cluster.takeover`.
     delay: Duration,
     absences: BTreeMap<StoreId, Absence>,
@@ -229,7 +227,7 @@ fn is_down(state: &ClusterState, node: NodeId) -> bool {
 /// node that exits is marked as down at once. A node that vanishes is marked as down after its link has timed out.
 fn silent_for(peer: &PeerStatus) -> Option<Duration> {
     let disconnected = peer.disconnected_for.filter(|_| peer.links > 0)?;
-    (disconnected >= RECENT_DISCONNECT).then(|| disconnected + LINK_TIMEOUT)
+    (disconnected >= RECENT_DISCONNECT).then(|| disconnected + IDLE_TIMEOUT)
 }
 
 #[cfg(test)]
@@ -237,24 +235,18 @@ mod tests {
     use dunlin_meta::Command;
 
     use super::*;
-    use crate::control::local_member::tests::{command, follow, three_nodes};
-    use crate::testing::{id, peer, view_of};
+    use crate::testing::{apply_command, follow, id, peer, three_nodes, view_of};
 
     const STORE: StoreId = StoreId::new(2).expect("not 0");
 
     /// Returns the milliseconds after which node 1 takes over from node 2, which is down. Its standby loads for
     /// `load_ms`. `link` returns the state of the link to node 2 at a time.
     fn takeover_after(load_ms: u64, link: impl Fn(u64) -> (u64, Option<u64>)) -> u64 {
-        let mut member = three_nodes();
-        follow(&mut member, STORE, 2, 1);
-        let epoch = member
-            .state_machine
-            .state()
-            .member(id(2))
-            .expect("a member")
-            .epoch;
-        command(&mut member, 1, Command::Down { node: id(2), epoch });
-        let view = view_of(member.state_machine.state(), 1);
+        let mut state = three_nodes();
+        follow(&mut state, STORE, 2, 1);
+        let epoch = state.member(id(2)).expect("a member").epoch;
+        apply_command(&mut state, 1, Command::Down { node: id(2), epoch });
+        let view = view_of(&state, 1);
         let (mut takeover, start, mut loaded_at) =
             (Takeover::new(Duration::from_secs(1)), Instant::now(), None);
         let has_taken_over = |ms: &u64| {

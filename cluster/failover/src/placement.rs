@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use dunlin_meta::{Member, MemberStatus, NodeId, StoreId};
-
-use crate::metadata::view::ClusterView;
+use dunlin_node::ClusterView;
 
 /// Cost of two copies of a store in one zone, which outweighs any uneven number of replicas per node.
 const SAME_ZONE: i64 = 1 << 20;
@@ -13,7 +12,7 @@ const SAME_MACHINE: i64 = 1 << 30;
 
 /// Returns the stores whose replicas should move, with their new nodes. Moves a replica only if that improves the
 /// distribution, and never because a node is down, since moving a replica copies the whole store.
-pub(super) fn changes(view: &ClusterView, followers: usize) -> Vec<(StoreId, Vec<NodeId>)> {
+pub(crate) fn changes(view: &ClusterView, followers: usize) -> Vec<(StoreId, Vec<NodeId>)> {
     let state = &view.state;
     let members = state
         .members()
@@ -56,7 +55,7 @@ pub(super) fn changes(view: &ClusterView, followers: usize) -> Vec<(StoreId, Vec
 }
 
 /// Returns the cost of having copies of one store on both nodes, because they can fail together.
-pub(super) fn shared_risk(view: &ClusterView, one: NodeId, other: NodeId) -> i64 {
+pub(crate) fn shared_risk(view: &ClusterView, one: NodeId, other: NodeId) -> i64 {
     let zone = |node| {
         view.state
             .member(node)

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dunlin_meta::{MemberStatus, NodeId, SessionStore, StoreId};
+use dunlin_node::ClusterView;
 use tokio::time::Instant;
 
-use super::placement::shared_risk;
-use crate::metadata::view::ClusterView;
+use crate::placement::shared_risk;
 
 /// Size of a store for which the owner waits one more second for an absent copy.
 const BYTES_PER_SECOND_OF_WAITING: u64 = 4 << 20;
@@ -37,7 +37,7 @@ pub struct ReplicationSettings {
 
 /// Progress of a stream that replicates the log to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum StreamEvent {
+pub(crate) enum StreamEvent {
     /// The node has compared its replica with the log, and has room.
     Responded,
     /// The node has all committed changes, and commits wait for it.
@@ -46,7 +46,7 @@ pub(super) enum StreamEvent {
 }
 
 /// Situation of the owner of a store.
-pub(super) struct Situation<'a> {
+pub(crate) struct Situation<'a> {
     pub view: &'a ClusterView,
     pub store: (StoreId, &'a SessionStore),
     /// Nodes to which the owner has a link.
@@ -58,7 +58,7 @@ pub(super) struct Situation<'a> {
 
 /// Decision of [`Followers::plan`].
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Plan {
+pub(crate) struct Plan {
     /// Nodes to which a stream should replicate the log. Other streams must end.
     pub streams: BTreeSet<NodeId>,
     /// Followers that the metadata log should name.
@@ -85,7 +85,7 @@ struct Peer {
 }
 
 /// State machine that chooses the followers of a store.
-pub(super) struct Followers {
+pub(crate) struct Followers {
     settings: ReplicationSettings,
     peers: BTreeMap<NodeId, Peer>,
     /// Nodes that were chosen last. They are preferred, because they have a part of the log.
@@ -297,8 +297,7 @@ mod tests {
     use dunlin_meta::{OutdatedReplica, UnixTime};
 
     use super::*;
-    use crate::control::local_member::tests::{command, three_nodes};
-    use crate::testing::{id, view_of};
+    use crate::testing::{apply_command, id, three_nodes, view_of};
 
     /// Owner of store 1 in a cluster of three nodes, with a follower on node 2.
     struct Owner {
@@ -311,11 +310,11 @@ mod tests {
 
     impl Owner {
         fn new(min_copies: usize, log_bytes: u64) -> Self {
-            let mut member = three_nodes();
+            let mut state = three_nodes();
             for node in [2, 3] {
-                command(&mut member, node, dunlin_meta::Command::Ready);
+                apply_command(&mut state, node, dunlin_meta::Command::Ready);
             }
-            let view = view_of(member.state_machine.state(), 1);
+            let view = view_of(&state, 1);
             let mut store = view.state.stores().next().expect("a store").1.clone();
             store.followers = vec![id(2)];
             let settings = ReplicationSettings {

@@ -1,0 +1,49 @@
+//! Keeps replicas of session stores, and moves a store between machines: after a failure (takeover), at a planned stop
+//! (handover), and back (failback). This crate starts no processes itself, and `dunlin-replication` sends the logs.
+//!
+//! # Replicas
+//!
+//! The metadata log names the followers of each store. A node is named there once it has caught up and each commit
+//! waits for it. A follower that stops responding is removed there before anything is committed without it. So a named
+//! follower always has all acknowledged changes and can take over. A removed follower keeps its outdated replica.
+//!
+//! The leader decides where replicas belong (`placement.rs`). The owner decides which nodes get its log now
+//! (`followers.rs`), and `replicator.rs` carries this out.
+//!
+//! # Moves of a store
+//!
+//! ```text
+//!  node ── fails or stops ──▶ failover instance on a follower ── node has caught up ──▶ node
+//!          takeover.rs, handover.rs                              failback.rs, returning.rs
+//! ```
+//!
+//! A failover instance is a child process of the follower, which serves the store from the replica as if the failed node
+//! had restarted after a crash. It loads the replica as a *standby* first, without being a member or writing anything.
+//!
+//! The state machines `takeover.rs`, `upkeep.rs`, `failback.rs` and `returning.rs` only decide. `coordinator.rs` and
+//! `stopping.rs` carry out their decisions through [`FailoverHost`], which the broker implements with processes, and the
+//! simulator without.
+#![forbid(unsafe_code)]
+
+mod coordinator;
+mod failback;
+mod followers;
+mod handover;
+mod host;
+mod placement;
+mod replicator;
+mod returning;
+mod stopping;
+mod takeover;
+#[cfg(test)]
+mod testing;
+mod upkeep;
+
+pub use coordinator::FailoverCoordinator;
+pub use failback::Failback;
+pub use followers::ReplicationSettings;
+pub use handover::{HANDOVER_LISTENER, OutgoingHandover};
+pub use host::{FailoverHost, InstanceOptions, InstanceState, StandbyState};
+pub use replicator::replicate;
+pub use returning::{ReturnStep, Returning};
+pub use stopping::SessionMove;

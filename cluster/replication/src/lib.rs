@@ -1,0 +1,28 @@
+//! Synchronous replication of a log over a byte stream. Changes are committed only after all followers have stored them.
+//!
+//! ```text
+//!  owner                                                      follower
+//!  log ── grew ──▶ Replication ──▶ send.rs ── Write, Sync ──▶ receive.rs ──▶ LogReplica, in copies/STORE
+//!   ▲                   │                                         │
+//!   └────── wait ───────┴────────────── Synced ◀──────────────────┘
+//! ```
+//!
+//! A follower receives only what its replica lacks, see `send/align.rs`. This crate opens no streams, and doesn't choose
+//! the followers: `dunlin-failover` does both.
+//!
+//! Start reading in `send.rs`.
+#![forbid(unsafe_code)]
+
+mod frame;
+#[cfg(test)]
+#[path = "../../meta/tests/meta/golden.rs"]
+#[allow(dead_code, reason = "the tests of other crates use the rest")]
+mod golden;
+mod progress;
+mod receive;
+mod send;
+
+pub use frame::{ReplicationRequest, read_frame, write_frame};
+pub use progress::Replication;
+pub use receive::{REPLICATION_LISTENER, ReplicaStreams};
+pub use send::ReplicaSender;
