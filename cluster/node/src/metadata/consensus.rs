@@ -286,13 +286,13 @@ impl Consensus {
         is_stable.then(|| nodes(conf.get_voters()))
     }
 
-    /// Returns whether a node has almost all of the log, as far as this leader knows.
-    pub fn has_caught_up(&self, node: NodeId) -> bool {
+    /// Returns whether a node has almost all of the log, and the entry at `index`, as far as this leader knows.
+    pub fn has_caught_up(&self, node: NodeId, index: u64) -> bool {
         const MAX_MISSING_ENTRIES: u64 = 1_000;
         let progress = self.raw.raft.prs().get(node.0.get());
         let last = self.raw.raft.raft_log.last_index();
         progress.is_some_and(|progress| {
-            progress.matched > 0 && progress.matched + MAX_MISSING_ENTRIES > last
+            progress.matched >= index.max(1) && progress.matched + MAX_MISSING_ENTRIES > last
         })
     }
 

@@ -28,6 +28,9 @@ pub(crate) fn choose_voters(
     // and would fail together with it.
     let may_vote = |node: &&NodeId| state.failover_parent(**node).is_none() && !is_leaving(**node);
     let wanted_voters = state.wanted_voters(members.iter().filter(may_vote).count());
+    // A node refuses links from members that it doesn't know, so it could not vote for them.
+    let newest_epoch = state.members().map(|member| member.epoch.0).max();
+    let has_caught_up = |node| consensus.has_caught_up(node, newest_epoch.unwrap_or_default());
     let candidate = |node: &NodeId| {
         let member = state.member(*node).ok()?;
         if !may_vote(&node) {
@@ -42,7 +45,7 @@ pub(crate) fn choose_voters(
                 true if is_lost(*node) => Rank::Lost,
                 true if member.status == MemberStatus::Down => Rank::Down,
                 true => Rank::Votes,
-                false if member.status == MemberStatus::Ready && consensus.has_caught_up(*node) => {
+                false if member.status == MemberStatus::Ready && has_caught_up(*node) => {
                     Rank::Ready
                 }
                 false => return None,
