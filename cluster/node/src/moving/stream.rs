@@ -40,7 +40,7 @@ pub(super) enum MoveError {
     Proposal(#[from] ProposeError),
     #[error("a node is down, stopping, or short of memory or disk space")]
     Unavailable,
-    #[error("this node has no current replica, unlike the node with the sessions")]
+    #[error("this node has no current replica")]
     NoReplica,
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use dunlin_connection::{ConnectionState, OpenRelay, PausedRelay};
 use dunlin_journal::{Change, RecordReader, SessionRecord};
-use dunlin_meta::{ClientHash, Command, DecodeError, NodeId, StoreId};
+use dunlin_meta::{ClientHash, Command, DecodeError, NodeId, SessionStore, StoreId};
 use dunlin_router::{ArrivingSession, Dispatch, MemoryPressure, Router, Session};
 use dunlin_time::WallTime;
 use tokio::task::spawn_local;
@@ -175,18 +175,22 @@ impl Batch<'_> {
             .await
     }
 
-    /// Fails if the move would leave replicated sessions on a single disk. An outdated replica of this node lacks them
-    /// entirely, with all messages that were acknowledged before.
+    /// Fails if the move would leave sessions without any replica. An outdated replica of this node lacks them entirely,
+    /// whereas one of the source has the messages that were acknowledged before it became outdated.
     async fn check_replica(&self) -> Result<(), MoveError> {
         let view = self.target.node.view().await;
         let state = view.ok_or(MoveError::Unavailable)?.state;
-        let has_replica = |store| {
-            state
-                .store(store)
-                .is_some_and(|it| !it.followers.is_empty())
-        };
-        let source = state.member(self.from);
-        if source.is_ok_and(|it| has_replica(it.store)) && !has_replica(self.store) {
+        let source = state.member(self.from).ok();
+        let (source, own) = (
+            source.and_then(|it| state.store(it.store)),
+            state.store(self.store),
+        );
+        // With `cluster.copies = 1`, stores have neither followers nor places for them.
+        let is_replicated =
+            |it: &SessionStore| !it.followers.is_empty() || !it.placement.is_empty();
+        if own.is_none_or(|it| it.followers.is_empty())
+            && source.into_iter().chain(own).any(is_replicated)
+        {
             return Err(MoveError::NoReplica);
         }
         Ok(())
