@@ -97,6 +97,18 @@ impl Checker {
         subscriptions.insert(filter, subscription);
     }
 
+    /// Returns the session that has published a message.
+    pub fn publisher_of(&self, number: u64) -> SessionIndex {
+        self.messages[number as usize].publisher
+    }
+
+    /// Records that a store continues from a replica that may be outdated, and so forgets the packet IDs of publishers.
+    pub fn forget_packet_ids(&mut self) {
+        for message in &mut self.messages {
+            message.may_be_repeated |= message.acknowledged_at.is_none();
+        }
+    }
+
     /// Records that a store may have lost all its changes from `since` on.
     pub fn roll_back(&mut self, since: SimTime) {
         for message in &mut self.messages {
@@ -158,6 +170,7 @@ impl Checker {
             acknowledged_at: None,
             active_at: SimTime::ZERO,
             is_rolled_back: false,
+            may_be_repeated: false,
         });
         self.messages.len() as u64 - 1
     }

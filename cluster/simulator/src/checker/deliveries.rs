@@ -93,6 +93,7 @@ impl Checker {
             let is_allowed = match message.qos {
                 Qos::AtMostOnce => false,
                 Qos::AtLeastOnce => true,
+                Qos::ExactlyOnce if message.may_be_repeated => true,
                 Qos::ExactlyOnce => match granted_qos {
                     None => true,
                     Some(granted_qos) => qos != Qos::AtMostOnce && granted_qos != Qos::ExactlyOnce,

@@ -35,6 +35,8 @@ pub struct Published {
     pub active_at: SimTime,
     /// Whether the promotion of an outdated replica may have lost the message, or the record of its delivery.
     pub is_rolled_back: bool,
+    /// Whether the publisher had no acknowledgement when an outdated replica was promoted.
+    pub may_be_repeated: bool,
 }
 
 pub struct Session {

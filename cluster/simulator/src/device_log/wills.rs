@@ -230,15 +230,23 @@ impl EndedConnection<'_> {
 
     /// A will may arrive late if the node that has published it has an outage before it can deliver it.
     fn may_be_late(&self, online_delivery: SimTime) -> bool {
+        // A stopping node closes its connections only after it has published their wills and moved its store.
+        let mut stops = self
+            .incidents
+            .absences(self.end.at.saturating_sub(GRACE_TIME), self.end.at);
+        let is_closed_by_stop = self.end.how == Ending::Closed
+            && stops
+                .any(|it| it.kind == IncidentKind::Stopping && it.node == self.connection.owner);
         let mut outages = self.incidents.absences(self.end.at, online_delivery);
-        outages.any(|outage| {
-            if self.connection.may_be_owned_by(outage.node) {
-                outage.kind == IncidentKind::Stopping
-                    || self.end.may_have_published_by(outage.start)
-            } else {
-                self.has_lost_owner_by(online_delivery)
-            }
-        })
+        is_closed_by_stop
+            || outages.any(|outage| {
+                if self.connection.may_be_owned_by(outage.node) {
+                    outage.kind == IncidentKind::Stopping
+                        || self.end.may_have_published_by(outage.start)
+                } else {
+                    self.has_lost_owner_by(online_delivery)
+                }
+            })
     }
 
     /// Returns whether the node with the session had an outage by `time`, so that another node may publish the will.

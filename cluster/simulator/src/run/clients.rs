@@ -168,6 +168,8 @@ impl Clients {
     ) -> Result<bool, Violation> {
         match event {
             ClientEvent::Connected => {
+                let is_own = |number| world.checker.publisher_of(number) == session;
+                world.full_disks.reconnected(is_own);
                 let mut connected = self.connected.iter();
                 let connected = connected.find(|connected| connected.session == session);
                 let own = |connection: &&mut AbandonedConnection| {

@@ -9,6 +9,12 @@ use crate::rng::Rng;
 use crate::run::world::World;
 use crate::time::SimTime;
 
+/// Steps after which a store continues from an outdated copy.
+const OUTDATED_STEPS: [&str; 2] = [
+    "outdated replicas trimmed",
+    "stores returned without catching up",
+];
+
 /// The faults of a simulation run.
 pub struct Faults {
     /// Whether the run injects faults. Set to `false` when the cluster has to recover.
@@ -171,6 +177,9 @@ impl Faults {
         } in world.cluster.environment.steps.take()
         {
             world.checker.counts.add(name);
+            if OUTDATED_STEPS.contains(&name) {
+                world.checker.forget_packet_ids();
+            }
             world
                 .cluster
                 .log(|| format!("machine {machine}, store {store}: {name}"));

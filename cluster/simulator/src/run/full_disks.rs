@@ -28,6 +28,11 @@ impl FullDisks {
         }
     }
 
+    /// Records that the session of a client is connected again, possibly on another node, which may accept its messages.
+    pub fn reconnected(&mut self, is_publisher_of: impl Fn(u64) -> bool) {
+        self.published.retain(|number, _| !is_publisher_of(*number));
+    }
+
     /// Checks a message that was acknowledged without an error.
     ///
     /// # Errors

@@ -49,11 +49,14 @@ impl Stores {
 /// Returns which store has not returned to its node or lacks a replica after a recovery, or `None` if there is none.
 pub fn recovery_problem(world: &World) -> Option<String> {
     let (cluster, state) = (&world.cluster, world.cluster.state()?);
-    let mut processes = cluster
+    let processes = cluster
         .nodes
         .iter()
         .filter_map(|node| node.process.as_ref());
-    if !processes.all(|process| process.node.moves().is_idle()) {
+    if !processes
+        .clone()
+        .all(|process| process.node.moves().is_idle())
+    {
         return Some("a session is still moving".into());
     }
     let wanted = cluster
@@ -72,6 +75,11 @@ pub fn recovery_problem(world: &World) -> Option<String> {
             "has not returned to its node"
         } else if store.followers.len() + 1 < wanted {
             "has too few replicas"
+        } else if processes
+            .clone()
+            .any(|it| it.router.has_messages_for(id.get()))
+        {
+            "has not received the messages that other nodes have queued for it"
         } else {
             return None;
         };
