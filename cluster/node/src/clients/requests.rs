@@ -81,6 +81,14 @@ impl ClaimRequests {
     pub fn last_unless_claimed(&self, client_id: &str) -> Option<u64> {
         (!self.claims.contains_key(client_id)).then_some(self.last)
     }
+
+    /// Returns the number of the oldest pending request that claims a client ID.
+    pub fn first_claim(&self, client_id: &str) -> Option<u64> {
+        self.claims.get(client_id)?;
+        let claims = self.pending.iter();
+        let claims = claims.filter(|(_, it)| it.client_id.as_deref() == Some(client_id));
+        claims.map(|(number, _)| *number).min()
+    }
 }
 
 /// Request about a client ID that is removed when its caller stops waiting.

@@ -205,11 +205,18 @@ impl Claims {
             }
             Some(EvictionRequest::Yield { coordinator, .. }) => {
                 self.attaching.close_yield(&client_id);
-                if keeps {
-                    (coordinator, ClaimFrame::Kept { client_id })
-                } else {
-                    (coordinator, ClaimFrame::Yielded { client_id })
-                }
+                let first_claim = self.requests.lock().first_claim(&client_id);
+                let frame = match first_claim {
+                    _ if keeps => ClaimFrame::Kept { client_id },
+                    // The grant of this claim may be on its way, followed by another request to give up the ID. The
+                    // coordinator would take `Yielded` for the response to that one.
+                    Some(claim) => ClaimFrame::Released {
+                        client_id,
+                        last: claim - 1,
+                    },
+                    None => ClaimFrame::Yielded { client_id },
+                };
+                (coordinator, frame)
             }
         };
         self.send_replies(vec![reply]);

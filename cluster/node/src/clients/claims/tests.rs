@@ -279,3 +279,37 @@ async fn a_claim_that_gives_up_leaves_the_owner_connected() {
     assert_eq!(claim(1).await.err(), Some(ClaimError::Superseded));
     assert!(evicted.try_recv().is_err());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_late_response_to_a_yield_does_not_give_up_a_claim_that_is_being_granted() {
+    let (me, coordinator) = (node(1), node(2));
+    let members = LiveMembers {
+        nodes: vec![me, coordinator],
+        id: 1,
+    };
+    let (evictions, mut evicted) = mpsc::unbounded_channel();
+    let transport = Arc::new(MockTransport::default());
+    let claims = Claims::new(me, transport.clone(), evictions);
+    claims.set_members(members.clone(), Vec::new);
+    let mut client_ids = (0..100).map(|client| format!("client {client}"));
+    let is_its = |client_id: &String| members.coordinator(client_id) == Some(coordinator);
+    let client_id = client_ids.find(is_its).unwrap();
+    let holds = ClaimFrame::Holds {
+        members_id: 1,
+        client_ids: Vec::new(),
+        is_all: true,
+    };
+    claims.receive(coordinator, holds);
+    let request = ClaimFrame::Yield {
+        client_id: client_id.clone(),
+    };
+    claims.receive(coordinator, request);
+    let mut claim = std::pin::pin!(claims.claim(&client_id, Contest::Insist));
+    assert!(timeout(Duration::ZERO, &mut claim).await.is_err());
+    claims.confirm_eviction(&evicted.recv().await.unwrap(), true);
+    let (_, response) = transport.take().pop().unwrap();
+    assert!(matches!(
+        decode(&response),
+        Ok(ClaimFrame::Released { last: 0, .. })
+    ));
+}
