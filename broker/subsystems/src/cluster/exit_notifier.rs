@@ -18,7 +18,7 @@ const UPDATE_INTERVAL: Duration = Duration::from_millis(300);
 const NOTIFICATIONS: u32 = 3;
 
 /// Starts the child process that reports the exit of this broker, and keeps its list of node addresses up to date.
-/// Returns when the node stops or the child process cannot be used.
+/// Returns only if the child process cannot be used.
 pub async fn keep_running(node: Arc<Node>) {
     if let Err(error) = run_child(&node).await {
         tracing::debug!(%error, "cannot run the process that reports a crash to other nodes; they will notice a \
@@ -46,7 +46,8 @@ async fn run_child(node: &Node) -> io::Result<()> {
         }
         sleep(UPDATE_INTERVAL).await;
     }
-    Ok(())
+    // The input stays open, because a stopping node still needs its links to hand its sessions over.
+    std::future::pending().await
 }
 
 fn start() -> io::Result<Child> {

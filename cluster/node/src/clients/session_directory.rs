@@ -8,8 +8,8 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use dashmap::{DashMap, DashSet};
 use dunlin_meta::{
-    ClientHash, ClusterIdentity, ClusterState, Command, Incarnation, MemberStatus, NodeId,
-    PersistentSession, Proposal, StoreId,
+    ClientHash, ClusterIdentity, ClusterState, Command, Epoch, Incarnation, Member, MemberStatus,
+    NodeId, PersistentSession, Proposal, StoreId,
 };
 use foldhash::fast::RandomState;
 use sha2::{Digest, Sha256};
@@ -37,8 +37,8 @@ pub(crate) struct SessionDirectory {
     /// For session stores that were expected back: the incarnation that has caused the expectation, and the end of the
     /// expectation.
     expected: DashMap<StoreId, (Incarnation, Instant), RandomState>,
-    /// Latest incarnation of each session store that its owner has ended on purpose.
-    stopped: DashMap<StoreId, Incarnation, RandomState>,
+    /// Latest incarnation of each session store that its owner has ended on purpose, with the owner's epoch.
+    stopped: DashMap<StoreId, (Incarnation, Epoch), RandomState>,
     /// Session stores with a replica whose owner was marked as down, and the time until which their failover is expected.
     failing_over: DashMap<StoreId, Instant, RandomState>,
     members_changed: Notify,
@@ -146,7 +146,13 @@ impl SessionDirectory {
     pub fn has_stopped(&self, store: StoreId, incarnation: Incarnation) -> bool {
         self.stopped
             .get(&store)
-            .is_some_and(|it| *it == incarnation)
+            .is_some_and(|it| it.0 == incarnation)
+    }
+
+    /// Returns whether a member has ended its last epoch on purpose.
+    pub fn has_left(&self, member: &Member) -> bool {
+        let stop = self.stopped.get(&member.store);
+        stop.is_some_and(|it| it.1 == member.epoch)
     }
 
     /// Returns a future that completes when the status of a member or the owner of a store changes after this call.
@@ -174,7 +180,8 @@ impl SessionDirectory {
             let until = Instant::now() + EXPECTED_BACK_WITHIN;
             self.expected
                 .insert(member.store, (store.incarnation, until));
-            self.stopped.insert(member.store, store.incarnation);
+            self.stopped
+                .insert(member.store, (store.incarnation, member.epoch));
         }
     }
 

@@ -277,8 +277,13 @@ impl Metadata {
                     self.member.proposals.push(down, self.exits.add(node));
                 }
                 self.consensus.process_exited(node);
-                // Clients that are relayed to the node must not wait until the link times out.
-                self.transport.peer_exited(node);
+                // Clients that are relayed to the node must not wait until the link times out. A stopping node closes
+                // its links by itself, and in release 0.2.0 it sends the notice before its handover is complete.
+                let (member, directory) =
+                    (self.state().member(node), &self.member.effects.directory);
+                if !member.is_ok_and(|member| directory.has_left(member)) {
+                    self.transport.peer_exited(node);
+                }
             }
             MetadataEvent::WaitUntilLogged(reply) => self.member.barriers.reply_when_logged(reply),
             MetadataEvent::GetView(reply) => {
