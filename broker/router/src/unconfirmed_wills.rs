@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::task::{Wake, Waker};
 use std::time::Duration;
 
+use dunlin_codec::Qos;
 use dunlin_journal::Change;
 use dunlin_session::SessionId;
 use parking_lot::Mutex;
@@ -16,14 +17,16 @@ use tokio::time::timeout;
 use crate::ports::{PendingAcks, Urgency};
 use crate::store_log::StoreLog;
 
-/// Maximum wait for the confirmation of a will. Longer than the time after which messages for a node are queued.
-const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum wait for the confirmation of a will with QoS 0, which is never queued for an unresponsive node.
+const QOS_0_TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum wait for the confirmation of a will with QoS 1. Long enough for a node to be marked as down by default.
+const QOS_1_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct UnconfirmedWills {
     store: StoreLog,
     /// Missing confirmations, by session. They are complete at the latest when their nodes are marked as down.
     // Locked while a will is deleted from the store, so that the will of a newer connection is recorded afterwards.
-    sessions: Mutex<HashMap<SessionId, Arc<PendingAcks>>>,
+    sessions: Mutex<HashMap<SessionId, (Qos, Arc<PendingAcks>)>>,
     confirmed: Notify,
 }
 
@@ -37,8 +40,8 @@ impl UnconfirmedWills {
     }
 
     /// Deletes the published will of a session from the store once `acks` are complete.
-    pub fn delete_after(self: &Arc<Self>, session: SessionId, acks: Arc<PendingAcks>) {
-        self.sessions.lock().insert(session, acks.clone());
+    pub fn delete_after(self: &Arc<Self>, session: SessionId, qos: Qos, acks: Arc<PendingAcks>) {
+        self.sessions.lock().insert(session, (qos, acks.clone()));
         let wills = self.clone();
         let deletion = Waker::from(Arc::new(Deletion { wills, session }));
         if !acks.wake_on_complete(&deletion) {
@@ -47,7 +50,9 @@ impl UnconfirmedWills {
     }
 
     /// Waits until other nodes have the will of a session or it is in the queues for them, for a few seconds at most.
-    pub async fn wait_for(&self, session: SessionId) {
+    /// Returns whether the will may now be deleted from the store.
+    pub async fn wait_for(&self, session: SessionId) -> bool {
+        let qos = self.sessions.lock().get(&session).map(|(qos, _)| *qos);
         let confirmed = async {
             loop {
                 let notified = self.confirmed.notified();
@@ -57,8 +62,11 @@ impl UnconfirmedWills {
                 notified.await;
             }
         };
-        // A will with QoS 0 is never queued, and an unresponsive node must not block the client.
-        let _ = timeout(CONFIRMATION_TIMEOUT, confirmed).await;
+        if qos == Some(Qos::AtMostOnce) {
+            let _ = timeout(QOS_0_TIMEOUT, confirmed).await;
+            return true;
+        }
+        timeout(QOS_1_TIMEOUT, confirmed).await.is_ok()
     }
 
     /// Cancels the deletion of a session's will. Call it before a new connection records its own will.
@@ -84,7 +92,10 @@ impl Wake for Deletion {
     fn wake(self: Arc<Self>) {
         let (session, mut sessions) = (self.session, self.wills.sessions.lock());
         // The entry may belong to the will of a newer connection.
-        if sessions.get(&session).is_some_and(|it| it.is_complete()) {
+        if sessions
+            .get(&session)
+            .is_some_and(|(_, acks)| acks.is_complete())
+        {
             let cleared = Change::WillCleared { session };
             self.wills.store.record(&[cleared], Urgency::Now);
             sessions.remove(&session);

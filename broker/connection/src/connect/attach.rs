@@ -368,7 +368,7 @@ fn attach_failure(error: &AttachError) -> Failure {
         | AttachError::SessionBytesExceeded
         | AttachError::ShortOfMemory => ReasonCode::QuotaExceeded,
         AttachError::OtherMountPoint => ReasonCode::ClientIdentifierNotValid,
-        AttachError::Store(_) => ReasonCode::ServerUnavailable,
+        AttachError::Store(_) | AttachError::UnconfirmedWill => ReasonCode::ServerUnavailable,
     };
     Failure::new(reason, error.to_string())
 }

@@ -69,7 +69,10 @@ impl Router {
         if session.is_stored() && self.unconfirmed_wills.contains(session.id) {
             // The new connection deletes the will of the previous one from the store.
             dispatch.borrow_mut().flush();
-            Box::pin(self.unconfirmed_wills.wait_for(session.id)).await;
+            if !Box::pin(self.unconfirmed_wills.wait_for(session.id)).await {
+                self.release(&session, detached, self.now(), &mut dispatch.borrow_mut());
+                return Err(AttachError::UnconfirmedWill);
+            }
         }
         self.resume_or_replace(&request, session, detached, &mut dispatch.borrow_mut())
     }

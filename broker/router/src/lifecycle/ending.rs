@@ -60,7 +60,7 @@ impl Dispatch {
                 _ => self.take_pending_acks(),
             };
             let unconfirmed = &router.unconfirmed_wills;
-            unconfirmed.delete_after(session.id, acks.unwrap_or_default());
+            unconfirmed.delete_after(session.id, will.qos, acks.unwrap_or_default());
         }
     }
 

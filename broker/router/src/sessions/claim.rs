@@ -50,6 +50,9 @@ pub enum AttachError {
     /// The client's old connection did not hand over the session in time and still owns it (reason code 0x89).
     #[error("the old connection has not released the session in time")]
     Busy,
+    /// The new connection would delete a will from the store that other nodes may lack (reason code 0x88).
+    #[error("other nodes have not confirmed the will of the previous connection")]
+    UnconfirmedWill,
     /// The session belongs to a client behind another mount point (reason code 0x85).
     #[error(
         "a client on a listener with another mount_point has a session with this client ID: use another ID"

@@ -64,8 +64,18 @@ async fn the_next_connection_waits_until_other_nodes_have_the_will() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_late_confirmation_keeps_the_will_of_the_next_connection() {
+async fn the_next_connection_is_refused_while_a_will_with_qos_1_is_unconfirmed() {
     let (broker, store, acks) = publish_will(Qos::AtLeastOnce, 60).await;
+    let refused = broker.attach("meter", true).await;
+    assert_eq!(refused.unwrap_err(), AttachError::UnconfirmedWill);
+    assert!(store.has_will.load(Ordering::Relaxed) && broker.router.has_unconfirmed_wills());
+    acks.confirm(1);
+    assert!(broker.attach("meter", true).await.unwrap().state.is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_confirmation_keeps_the_will_of_the_next_connection() {
+    let (broker, store, acks) = publish_will(Qos::AtMostOnce, 60).await;
     assert!(broker.attach("meter", true).await.unwrap().state.is_some());
     acks.confirm(1);
     assert!(store.has_will.load(Ordering::Relaxed));
@@ -86,8 +96,8 @@ async fn an_expired_session_ends_after_other_nodes_have_its_will() {
     assert!(!has_session_later());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_expired_session_with_an_unconfirmed_will_is_not_resumed() {
-    let (broker, ..) = publish_will(Qos::AtLeastOnce, 0).await;
+    let (broker, ..) = publish_will(Qos::AtMostOnce, 0).await;
     assert!(broker.attach("meter", true).await.unwrap().state.is_none());
 }
