@@ -82,6 +82,7 @@ impl DeviceLog {
             is_acknowledged: false,
             active_at: now,
             is_rolled_back: false,
+            may_be_repeated: false,
         });
         self.0.messages.len() as u64 - 1
     }
@@ -90,6 +91,13 @@ impl DeviceLog {
     pub fn acknowledged(&mut self, number: u64, now: SimTime) {
         let message = &mut self.0.messages[number as usize];
         (message.is_acknowledged, message.active_at) = (true, now);
+    }
+
+    /// Records that a store continues from a replica that may be outdated, and so forgets the packet IDs of publishers.
+    pub fn forget_packet_ids(&mut self) {
+        for message in &mut self.0.messages {
+            message.may_be_repeated |= !message.is_acknowledged;
+        }
     }
 
     /// Records that a store may have lost all its changes from `since` on.

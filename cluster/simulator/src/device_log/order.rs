@@ -27,7 +27,9 @@ fn check_counts(records: &Records, received: &Received, violations: &mut Violati
         let times = &received.times[number];
         let kind = match times.len() {
             0 if message.is_acknowledged => ViolationKind::MessageLost,
-            2.. if message.qos == Qos::ExactlyOnce => ViolationKind::MessageTwice,
+            2.. if message.qos == Qos::ExactlyOnce && !message.may_be_repeated => {
+                ViolationKind::MessageTwice
+            }
             _ => continue,
         };
         let (message, watcher) = (records.describe_message(number), received.watcher);

@@ -67,6 +67,8 @@ pub struct Message {
     pub active_at: SimTime,
     /// Whether the promotion of an outdated replica may have lost the message, or the record of its delivery.
     pub is_rolled_back: bool,
+    /// Whether the message was unacknowledged when a store forgot the packet IDs that it had received.
+    pub may_be_repeated: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

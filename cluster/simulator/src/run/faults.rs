@@ -179,6 +179,7 @@ impl Faults {
             world.checker.counts.add(name);
             if OUTDATED_STEPS.contains(&name) {
                 world.checker.forget_packet_ids();
+                world.devices.forget_packet_ids();
             }
             world
                 .cluster
