@@ -50,6 +50,7 @@ pub struct Client {
     /// Maximum Packet Size in the client's CONNECT: the broker must not send larger packets [MQTT-3.1.2-24].
     maximum_packet_size: u32,
     last_packet_id: u16,
+    completes_releases: bool,
 }
 
 /// Functions that create and connect test clients.
@@ -69,6 +70,7 @@ impl Client {
             set_aside: VecDeque::new(),
             maximum_packet_size: u32::MAX,
             last_packet_id: 0,
+            completes_releases: false,
         }
     }
 
@@ -76,6 +78,14 @@ impl Client {
     pub fn set_timeout(&mut self, timeout: Duration) {
         let socket = self.stream.set_read_timeout(Some(timeout));
         socket.expect("a socket");
+    }
+
+    /// Makes the client answer each PUBREL by itself, as libraries do. A store that continues from a backup or an outdated
+    /// replica releases packet IDs before it uses them.
+    #[must_use]
+    pub fn completing_releases(mut self) -> Client {
+        self.completes_releases = true;
+        self
     }
 
     /// Sends CONNECT, and returns the client and the CONNACK.
@@ -170,11 +180,16 @@ impl Client {
     }
 
     fn read(&mut self) -> Option<Frame> {
-        let frame = self.read_until_gone();
-        if frame.is_none() {
-            assert!(self.received.is_empty(), "cut: {:02x?}", self.received);
+        loop {
+            let Some(frame) = self.read_until_gone() else {
+                assert!(self.received.is_empty(), "cut: {:02x?}", self.received);
+                return None;
+            };
+            match frame.packet() {
+                Packet::Pubrel(ack) if self.completes_releases => self.pubcomp(ack.packet_id),
+                _ => return Some(frame),
+            }
         }
-        frame
     }
 
     /// Receives the next packet, or `None` if the connection ends, also in the middle of a packet.
@@ -376,6 +391,9 @@ impl Client {
         );
         match (publish.qos, publish.packet_id) {
             (Qos::AtLeastOnce, Some(packet_id)) => self.puback(packet_id),
+            (Qos::ExactlyOnce, Some(packet_id)) if self.completes_releases => {
+                self.pubrec(packet_id)
+            }
             (Qos::ExactlyOnce, Some(packet_id)) => {
                 self.pubrec(packet_id);
                 self.expect_pubrel(packet_id);

@@ -8,9 +8,9 @@ use std::io::{BufRead, BufReader, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::mpsc::{Receiver, channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use dunlin_codec::{Connect, ReasonCode, Version};
 use rustix::process::{Pid, Signal, kill_process};
@@ -21,6 +21,8 @@ use crate::{Client, Wait, binary};
 /// Time limit for each event that a test waits for.
 const TIMEOUT: Duration = Duration::from_secs(30);
 const WAIT: Wait = Wait::up_to(TIMEOUT);
+/// Time limit for a log line while the broker logs other lines.
+const LOG_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// A running `dunlin` process. Dropping it kills the process.
 pub struct Daemon {
@@ -120,8 +122,9 @@ impl Daemon {
     /// Starts an ended process again, and waits until it answers HTTP requests such as `/readyz`.
     pub fn begin_again(&mut self) {
         self.launch_again();
+        let since = Instant::now();
         while self.admin.is_none() {
-            self.read_start_line();
+            self.read_start_line(since);
         }
     }
 
@@ -140,11 +143,12 @@ impl Daemon {
 
     /// Reads the log until the broker is ready for clients.
     fn read_start(&mut self) {
-        while !self.read_start_line().contains("ready for clients") {}
+        let since = Instant::now();
+        while !self.read_start_line(since).contains("ready for clients") {}
     }
 
-    fn read_start_line(&mut self) -> String {
-        let line = self.next_line("it is ready");
+    fn read_start_line(&mut self, since: Instant) -> String {
+        let line = self.next_line("it is ready", since);
         // The failover instances of a node write to the same log.
         if line.contains(" failover_instance=") {
             return String::new();
@@ -226,8 +230,9 @@ impl Daemon {
 
     /// Waits for a log line that contains `text`, and returns it. Lines that were already read are not searched again.
     pub fn expect_log(&mut self, text: &str) -> String {
+        let since = Instant::now();
         loop {
-            let line = self.next_line(text);
+            let line = self.next_line(text, since);
             if line.contains(text) {
                 return line;
             }
@@ -239,7 +244,12 @@ impl Daemon {
         self.before.iter().any(|line| line.contains(text))
     }
 
-    fn next_line(&mut self, wanted: &str) -> String {
+    fn next_line(&mut self, wanted: &str, since: Instant) -> String {
+        assert!(
+            since.elapsed() < LOG_TIMEOUT,
+            "no {wanted:?}: {:#?}",
+            self.before
+        );
         match self.log.recv_timeout(TIMEOUT) {
             Ok(line) => {
                 self.before.push(line.clone());
@@ -252,7 +262,15 @@ impl Daemon {
     /// Waits until the process ends. Returns its exit code and its log.
     pub fn last_words(&mut self) -> (Option<i32>, String) {
         let status = self.wait();
-        self.before.extend(self.log.iter());
+        loop {
+            match self.log.recv_timeout(TIMEOUT) {
+                Ok(line) => self.before.push(line),
+                Err(RecvTimeoutError::Disconnected) => break,
+                Err(RecvTimeoutError::Timeout) => {
+                    panic!("a child process remains: {:#?}", self.before)
+                }
+            }
+        }
         (status.code(), self.before.join("\n"))
     }
 

@@ -63,8 +63,9 @@ fn filled_broker() -> Daemon {
 }
 
 fn expect_content(daemon: &Daemon) {
-    let (mut client, is_present) = resume_with_will(daemon, "ada", 0);
+    let (client, is_present) = resume_with_will(daemon, "ada", 0);
     assert!(is_present);
+    let mut client = client.completing_releases();
     client.expect_message("queued", b"1");
     client.subscribe("kept", Qos::AtLeastOnce);
     client.expect_message("kept", b"2");

@@ -91,7 +91,8 @@ fn a_returning_node_loads_its_store_before_the_failback() {
     let [returning, parent, other] = nodes.get_disjoint_mut([0, at, 3 - at]).expect("three");
     let mut publisher = other.client("publisher");
     connect_persistent(returning, "online").0.disconnect();
-    stop(returning);
+    let log = stop(returning);
+    assert!(log.contains("handed persistent sessions over"), "{log}");
     let mut online = resume_at_once(other, "online");
     for number in 0..RECORDS {
         online.publish_retained(&format!("r/{number}"), b"1", Qos::AtLeastOnce);
@@ -313,16 +314,16 @@ fn a_node_and_its_instances_share_the_memory_limit() {
         || memory_bytes(instance.as_raw_nonzero().get().cast_unsigned(), "RssAnon:");
     // The queue of the offline client makes the instance much larger than its parent.
     let mut publisher = nodes[3 - at].client("publisher");
-    while instance_bytes() < 96 << 20 {
+    WAIT.every_ms(0).until("a large instance", || {
         publisher.publish("t", &[7; 500_000], Qos::AtLeastOnce);
-    }
+        instance_bytes() >= 96 << 20
+    });
     nodes[at].write(
         "dunlin.toml",
         &format!("limits.memory = \"128MiB\"\n{config}"),
     );
     let is_parents = |line: &String| !line.contains("failover_instance=");
-    let mut warnings = std::iter::repeat_with(|| nodes[at].expect_log(" stage="));
-    let warning = warnings.find(is_parents).expect("it repeats");
+    let warning = WAIT.matching(|| nodes[at].expect_log(" stage="), is_parents);
     assert!(warning.contains("WARN"), "{warning}");
 }
 

@@ -16,7 +16,7 @@ use dunlin_testkit::durable::{END, Publisher, Subscriber, Until};
 use dunlin_testkit::{Daemon, scaled};
 use rustix::process::Signal;
 
-use crate::load::lock_load;
+use crate::load::{StopOnDrop, lock_load};
 use crate::nodes::three_nodes_with;
 use crate::replication::expect_replicas;
 use crate::secret::bootstrapped;
@@ -86,6 +86,9 @@ fn play(nodes: &mut [Daemon; 3], count: usize, fail: impl Fn(&mut [Daemon; 3], u
         is_over: &is_over,
     };
     thread::scope(|scope| {
+        // The clients end when their nodes do, so both must also happen if the test fails.
+        let nodes = CrashOnDrop(nodes);
+        let _over = StopOnDrop(&is_over);
         let (acknowledged, heard) = channel();
         for (first, publisher) in publishers.iter_mut().enumerate() {
             let acknowledged = acknowledged.clone();
@@ -98,13 +101,11 @@ fn play(nodes: &mut [Daemon; 3], count: usize, fail: impl Fn(&mut [Daemon; 3], u
         }
         for cycle in 0..count {
             expect(&heard, ACKNOWLEDGEMENTS);
-            let at = cycle % nodes.len();
-            fail(nodes, at);
-            addresses.lock().expect("nobody panicked")[at] = nodes[at].listener(0);
+            let at = cycle % nodes.0.len();
+            fail(nodes.0, at);
+            addresses.lock().expect("nobody panicked")[at] = nodes.0[at].listener(0);
         }
         expect(&heard, ACKNOWLEDGEMENTS);
-        is_over.store(true, Ordering::Relaxed);
-        nodes.iter_mut().for_each(Daemon::crash);
     });
     nodes.iter_mut().for_each(Daemon::launch_again);
     nodes.iter_mut().for_each(Daemon::expect_start);
@@ -112,6 +113,14 @@ fn play(nodes: &mut [Daemon; 3], count: usize, fail: impl Fn(&mut [Daemon; 3], u
     let sum = Totals::of(&publishers, &subscribers);
     println!("{count} times: {sum:?}");
     assert_eq!(sum.lost, 0, "{sum:?}");
+}
+
+struct CrashOnDrop<'a>(&'a mut [Daemon; 3]);
+
+impl Drop for CrashOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.iter_mut().for_each(Daemon::crash);
+    }
 }
 
 fn expect(heard: &Receiver<()>, count: usize) {

@@ -43,9 +43,9 @@ fn metrics_cover_the_cluster_and_messages_from_other_nodes() {
     nodes[0].expect_metric(down, 1);
     // Wait until the connection to the stopped node is closed, because a message sent earlier would count as in flight,
     // not as queued.
-    while nodes[0].metric("cluster_link_up{node=\"dunlin-2\"}") > 0 {
-        std::thread::sleep(std::time::Duration::from_millis(100));
-    }
+    crate::failover::WAIT.until("the link ends", || {
+        nodes[0].metric("cluster_link_up{node=\"dunlin-2\"}") == 0
+    });
     // Messages for the stopped node that are published from now on are queued until it connects again.
     std::thread::sleep(std::time::Duration::from_millis(500));
     publisher.publish("a", b"y", Qos::AtLeastOnce);

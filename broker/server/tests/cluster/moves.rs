@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use crate::bridges::{add_bridge, cluster_with_a_queue};
 use crate::failover::{WAIT, create_session, instances, resume};
+use crate::load::StopOnDrop;
 use crate::nodes::{cluster_command, connect_persistent, own_status, three_nodes_with};
 use crate::replication::expect_replicas;
 
@@ -98,15 +99,6 @@ fn a_connection_continues_with_its_state_when_its_session_moves() {
     watcher.ping();
 }
 
-/// Sets a flag also if the test fails, so that its threads end.
-struct SetOnDrop<'a>(&'a AtomicBool);
-
-impl Drop for SetOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
 /// Receives one packet, and checks that each topic gets consecutive numbers.
 fn receive_in_order(client: &mut Client, next: &mut [u32]) {
     let frame = client.receive();
@@ -153,7 +145,7 @@ fn messages_from_all_nodes_arrive_once_and_in_order_while_a_session_moves() {
     let publishers = Vec::from_iter(nodes.iter().flat_map(|node| kinds.map(|kind| (node, kind))));
     let (mut reader, has_moved) = (resume(&nodes[1], "reader"), &AtomicBool::new(false));
     thread::scope(|scope| {
-        let stop = SetOnDrop(has_moved);
+        let stop = StopOnDrop(has_moved);
         let publishers = publishers
             .iter()
             .enumerate()
@@ -176,9 +168,10 @@ fn messages_from_all_nodes_arrive_once_and_in_order_while_a_session_moves() {
             });
         let publishers: Vec<_> = publishers.collect();
         let mut next = vec![0; publishers.len()];
-        while nodes[1].metric("cluster_relays") > 0 {
+        WAIT.every_ms(0).until("the session moves", || {
             (0..100).for_each(|_| receive_in_order(&mut reader, &mut next));
-        }
+            nodes[1].metric("cluster_relays") == 0
+        });
         drop(stop);
         let counts = publishers
             .into_iter()

@@ -141,7 +141,9 @@ fn an_operator_promotes_an_outdated_replica() {
     cluster_command(third, &["promote", "n0", "--yes"]);
     follower.expect_log("the best remaining replica of these sessions was outdated");
     owner.start_again();
-    resume(owner, "patient").expect_message("t", b"replicated");
+    resume(owner, "patient")
+        .completing_releases()
+        .expect_message("t", b"replicated");
 }
 
 #[test]
@@ -171,7 +173,9 @@ fn an_empty_node_gets_its_sessions_from_an_outdated_replica() {
     fs::remove_dir_all(owner.file("dunlin-data")).expect("a directory");
     owner.start_again();
     follower.expect_log("the best remaining replica of these sessions was outdated");
-    resume(owner, "patient").expect_message("t", b"replicated");
+    resume(owner, "patient")
+        .completing_releases()
+        .expect_message("t", b"replicated");
 }
 
 #[test]

@@ -7,6 +7,7 @@ use dunlin_codec::Qos;
 use dunlin_testkit::{Daemon, free_port};
 use rustix::process::Signal;
 
+use crate::failover::WAIT;
 use crate::nodes::{cluster_command, expect_voters, node};
 
 /// Starts the node that listens on the port at this index of `seeds`.
@@ -99,9 +100,8 @@ fn two_of_three_nodes_leave_and_a_new_one_joins() {
     nodes[2].configure(&instance(2, "second"));
     nodes[2].start_again();
     // Wait until dunlin-1 is no longer listed. Until then, the cluster may check whether sessions of dunlin-1 are left.
-    while names(&nodes[0]) != ["dunlin-0", "dunlin-2"] {
-        thread::sleep(Duration::from_millis(500));
-    }
+    WAIT.every_ms(500)
+        .matching(|| names(&nodes[0]), |it| *it == ["dunlin-0", "dunlin-2"]);
     assert!(nodes[2].file("dunlin-data/removed").exists());
 }
 
@@ -148,9 +148,9 @@ fn a_changed_secret_replaces_the_previous_one() {
         node.start_again();
     }
     cluster_command(&nodes[1], &["rotate-ca", "--overlap", "30s"]);
-    while cluster_command(&nodes[1], &["status"]).contains("must return within") {
-        thread::sleep(Duration::from_secs(1));
-    }
+    WAIT.every_ms(1_000).until("the overlap ends", || {
+        !cluster_command(&nodes[1], &["status"]).contains("must return within")
+    });
     nodes[0].crash();
     std::fs::remove_dir_all(nodes[0].file("dunlin-data")).expect("a directory");
     nodes[0].start_again();

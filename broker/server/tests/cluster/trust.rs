@@ -1,11 +1,10 @@
 //! Certificates of cluster nodes, and their replacement while the cluster runs.
 
-use std::time::Duration;
-
 use dunlin_codec::Qos;
 use dunlin_testkit::Daemon;
 use rustix::process::Signal;
 
+use crate::failover::WAIT;
 use crate::nodes::{
     cluster_address, cluster_command, connect_persistent, expect_voters, node, three_nodes_with,
 };
@@ -59,9 +58,9 @@ fn a_node_that_missed_a_new_authority_logs_how_to_rejoin() {
     nodes[2].signal(Signal::TERM);
     assert!(nodes[2].wait().success());
     cluster_command(&nodes[0], &["rotate-ca", "--overlap", "30s"]);
-    while cluster_command(&nodes[0], &["status"]).contains("must return within") {
-        std::thread::sleep(Duration::from_secs(1));
-    }
+    WAIT.every_ms(1_000).until("the overlap ends", || {
+        !cluster_command(&nodes[0], &["status"]).contains("must return within")
+    });
     nodes[2].launch_again();
     nodes[2].expect_log("Remove that node with `dunlin cluster remove`");
     nodes[2].crash();
