@@ -246,8 +246,6 @@ fn a_backup_needs_every_store_and_includes_those_of_failover_instances() {
     assert!(output(backup(&nodes[0], "backup")).contains("n2 beside"));
     let restored = Daemon::prepared(restore(&nodes[0], &[]), LISTENER);
     let mut client = resume(&restored, "client").completing_releases();
-    assert_eq!(
-        [(); 2].map(|()| client.receive().publish().payload.to_vec()),
-        [b"1", b"2"]
-    );
+    client.expect_message("t", b"1");
+    client.expect_message("t", b"2");
 }
