@@ -1,5 +1,7 @@
 //! Subcommands of `dunlin cluster`.
 
+use std::path::PathBuf;
+
 use clap::{Args, Subcommand};
 use dunlin_subsystems::cluster::MAX_TOKEN_NODES;
 
@@ -62,6 +64,9 @@ pub enum ClusterCommand {
         /// Perform the recovery instead of only showing what would be kept
         #[arg(long)]
         yes: bool,
+        /// Also take the sessions from the data directory of another stopped node; can be repeated
+        #[arg(long, value_name = "DIRECTORY")]
+        from: Vec<PathBuf>,
         /// Prepare this node to join the cluster that another surviving node has created
         #[arg(long, conflicts_with = "nodes")]
         rejoin: bool,

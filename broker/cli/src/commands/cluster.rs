@@ -56,6 +56,7 @@ pub fn cluster(command: ClusterCommand) -> Result<(), String> {
         }
         ClusterCommand::Recover {
             yes,
+            from,
             rejoin,
             without,
             token_options,
@@ -66,6 +67,7 @@ pub fn cluster(command: ClusterCommand) -> Result<(), String> {
             let recovery = Recovery {
                 is_confirmed: yes,
                 rejoins: rejoin,
+                from,
                 without,
                 nodes: token_options.nodes,
             };

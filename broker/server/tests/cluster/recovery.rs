@@ -104,6 +104,28 @@ fn a_second_survivor_rejoins_with_its_own_sessions_and_its_replicas() {
 }
 
 #[test]
+fn messages_between_survivors_are_kept() {
+    let mut nodes = three_nodes_with("cluster.name = \"n{node}\"\ncluster.copies = 1\n");
+    create_session(&nodes[0], "s0");
+    create_session(&nodes[1], "s1");
+    // The message for `s0` stays in the queue of the second node, and no other disk has a copy of it.
+    nodes[0].crash();
+    let mut publisher = nodes[1].client("publisher");
+    publisher.publish("t", b"before", Qos::ExactlyOnce);
+    nodes[1..].iter_mut().for_each(Daemon::crash);
+    let [mut first, second, _] = nodes;
+    let other = second.file("dunlin-data");
+    let other = other.to_str().expect("UTF-8");
+    let twice = recover(&first, &["--from", other, "--from", other]).output();
+    let refusal = String::from_utf8(twice.expect("it runs").stderr).expect("UTF-8");
+    assert!(refusal.contains("each node only once"), "{refusal}");
+    let said = output(recover(&first, &["--yes", "--from", other]));
+    assert!(said.contains("Sessions: 2. Queued messages: 2."), "{said}");
+    first.start_again();
+    (0..2).for_each(|place| expect_session(&first, place));
+}
+
+#[test]
 fn snapshots_of_different_moments_start_with_the_oldest_first() {
     let mut nodes = bootstrapped("cluster.takeover = \"60s\"\n");
     expect_replicas(&nodes[0], 3);

@@ -93,6 +93,11 @@ pub enum CommandError {
     StoreUnavailable(String),
     #[error("--without: this node has no copy of the sessions of another node named {0}")]
     NoCopy(String),
+    #[error(
+        "--from {}: expected the data directory of another node of this cluster, and each node only once",
+        .0.display()
+    )]
+    NoOtherMember(std::path::PathBuf),
     #[error("{0}. Nothing was changed; --without NODE leaves out the replica of a node")]
     Merge(#[from] dunlin_backup::MergeError),
     #[error(transparent)]

@@ -19,15 +19,28 @@ use super::stores::locations;
 use super::view::Recovery;
 
 /// Turns a stopped node into the first node of a new cluster, or prepares it to join one. The node keeps all sessions
-/// of which it has a copy. Returns the text to print. `start` is the command that starts the node.
+/// of which it has a copy, or one of the nodes in [`Recovery::from`]. Returns the text to print. `start` is the command
+/// that starts the node.
 ///
 /// # Errors
-/// The data directory belongs to no cluster, is in use, or has a damaged store.
+/// A data directory belongs to no cluster or to another one, is in use, or has a damaged store.
 pub fn recover(config: &Config, start: &str, recovery: &Recovery) -> Result<String, CommandError> {
     let data = &config.data_dir;
-    let (me, state) = dunlin_node::saved_state(&directory(config))?;
+    let (me, mut state) = dunlin_node::saved_state(&directory(config))?;
+    let mut survivors = vec![(me, data.as_path())];
+    for other in &recovery.from {
+        let (node, known) = dunlin_node::saved_state(&other.join("cluster"))?;
+        if known.cluster() != state.cluster() || survivors.iter().any(|(it, _)| *it == node) {
+            return Err(CommandError::NoOtherMember(other.clone()));
+        }
+        survivors.push((node, other.as_path()));
+        // The longest metadata log knows best which copies are current.
+        if known.last_applied() > state.last_applied() {
+            state = known;
+        }
+    }
     let staging = Staging::begin(data)?;
-    let found = remains::find(data, me, &state)?;
+    let found = remains::find(&survivors, &state)?;
     let is_unknown = |name: &&String| found.iter().skip(1).all(|copy| copy.name != **name);
     if let Some(name) = recovery.without.iter().find(is_unknown) {
         return Err(CommandError::NoCopy(name.clone()));
@@ -72,8 +85,8 @@ pub fn recover(config: &Config, start: &str, recovery: &Recovery) -> Result<Stri
     }
     if !recovery.is_confirmed {
         return Ok(text
-            + "If a node rejoins later, the sessions that the cluster has by then replace its own. If it has newer \
-               data than its copy here, leave the copy out with --without NODE.\nAdd --yes to continue.\n");
+            + "If other nodes have survived, stop them and name copies of their data directories with --from, so that \
+               their sessions and the messages between the nodes are kept.\nAdd --yes to continue.\n");
     }
     let new_cluster = || dunlin_node::bootstrap(&staging.path().join("cluster"), recovery.nodes);
     let token = (!recovery.rejoins).then(new_cluster).transpose()?;
@@ -85,9 +98,9 @@ pub fn recover(config: &Config, start: &str, recovery: &Recovery) -> Result<Stri
     }
     Ok(match token {
         Some(token) => format!(
-            "{text}{}\nOther surviving nodes keep their sessions and replicas if you stop them and run `dunlin cluster \
-             recover --rejoin` there before they join. Start them before clients connect. Messages that nodes without \
-             a copy here had queued for this one are lost.\n",
+            "{text}{}\nNodes that were named with --from join with empty data directories. Other surviving nodes keep \
+             their sessions if you stop them and run `dunlin cluster recover --rejoin` there before they join, but not \
+             the messages that they have queued for this node. Start them before clients connect.\n",
             instructions(config, start, &token, recovery.nodes)
         ),
         None => {

@@ -1,4 +1,4 @@
-//! The copies of session stores in the data directory of a stopped node, for `dunlin cluster recover`.
+//! The copies of session stores in the data directories of stopped nodes, for `dunlin cluster recover`.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,6 +18,8 @@ pub struct StoreCopy {
     pub directory: PathBuf,
     /// Whether the copy had everything that its store has acknowledged, as far as this node knows.
     pub is_current: bool,
+    /// Whether the store was served from this copy, which may therefore be ahead of its current replicas.
+    is_original: bool,
 }
 
 impl StoreCopy {
@@ -35,13 +37,31 @@ impl StoreCopy {
     }
 }
 
-/// Returns one copy of each session store that the node `me` has in its locked data directory, starting with its own
-/// store. Completes interrupted moves of directories, as the start of the node would.
+/// Returns the best copy of each session store that the stopped nodes have in their data directories, starting with the
+/// store of the first node. Completes interrupted moves of directories, as the start of the nodes would.
 ///
 /// # Errors
 /// The disk has failed.
-pub fn find(data: &Path, me: NodeId, state: &ClusterState) -> io::Result<Vec<StoreCopy>> {
+pub fn find(nodes: &[(NodeId, &Path)], state: &ClusterState) -> io::Result<Vec<StoreCopy>> {
+    let mut best = Vec::<StoreCopy>::new();
+    for &(node, data) in nodes {
+        for copy in find_on_node(data, node, state)? {
+            let rank = |it: &StoreCopy| (it.is_current, it.is_original);
+            let is_same = |it: &&mut StoreCopy| it.store.is_some() && it.store == copy.store;
+            match best.iter_mut().find(is_same) {
+                Some(other) if rank(&copy) > rank(other) => *other = copy,
+                Some(_) => {}
+                None => best.push(copy),
+            }
+        }
+    }
+    Ok(best)
+}
+
+/// Returns one copy of each session store that the node `me` has, starting with its own store.
+fn find_on_node(data: &Path, me: NodeId, state: &ClusterState) -> io::Result<Vec<StoreCopy>> {
     let copy = |store: Option<StoreId>, directory, is_current| {
+        let owner = store.and_then(|store| Some(state.store(store)?.owner));
         let member = store.and_then(|store| state.preferred_owner(store));
         let other = || store.map_or("unknown".into(), |store| format!("store-{store}"));
         StoreCopy {
@@ -49,6 +69,7 @@ pub fn find(data: &Path, me: NodeId, state: &ClusterState) -> io::Result<Vec<Sto
             name: member.map_or_else(other, |it| it.node.name.clone()),
             directory,
             is_current,
+            is_original: owner.is_some_and(|it| it == me || state.failover_parent(it) == Some(me)),
         }
     };
     let is_current = |id| {

@@ -1,5 +1,7 @@
 //! State of a cluster's nodes, as this node sees them.
 
+use std::path::PathBuf;
+
 use dunlin_api::cluster::{Log, Node};
 use dunlin_text::prometheus::{labelled_metric, metric_family};
 use prometheus::proto::{MetricFamily, MetricType};
@@ -36,6 +38,8 @@ pub struct Recovery {
     pub is_confirmed: bool,
     /// Whether the node is going to join a cluster that another surviving node has created.
     pub rejoins: bool,
+    /// Data directories of other surviving nodes, whose sessions this node takes over.
+    pub from: Vec<PathBuf>,
     /// Names of the nodes whose replicas are not used.
     pub without: Vec<String>,
     /// Number of other nodes that may join with the token of the new cluster.
