@@ -235,9 +235,14 @@ impl ports::Forwarder for Forwarder {
         if let Some(stamp) = stamp {
             // Every node keeps retained messages, with or without subscribers.
             for link in links.values().filter(|link| link.is_up()) {
-                let mut stores = plan.stores.iter().filter(|store| store.node == link.node.0);
-                let recipients = match stores.next().map(|store| store.action) {
-                    Some(StoreAction::Send) => continue,
+                // After a failover, the routes of a store may still name its previous node.
+                let mut stores = plan.stores.iter();
+                let store = stores.find(|store| store.store_id == link.store.get());
+                let recipients = match store.map(|store| store.action) {
+                    Some(StoreAction::Send) if store.is_some_and(|it| it.node == link.node.0) => {
+                        continue;
+                    }
+                    Some(StoreAction::Send) => Recipients::RetainedOnly,
                     // A retained message cannot wait for the queue, because all nodes that are up
                     // must have it before the publisher is acknowledged.
                     Some(StoreAction::Queue(_)) => Recipients::RetainedOnly,
