@@ -350,6 +350,13 @@ impl Connection {
     #[inline(never)]
     fn delay(&mut self, turn: &Turn<'_, '_>, packet: &Packet<'_>, raw: &[u8]) -> bool {
         let (client, back_pressure) = (&mut self.client, &mut self.publisher.back_pressure);
+        if back_pressure.has_dropped_message()
+            && matches!(packet, Packet::Publish(publish) if publish.packet_id.is_some())
+        {
+            turn.worker.counters.add(Counter::PacketsReceived, 1);
+            turn.worker.counters.add(Counter::PublishesStorageFull, 1);
+            return true;
+        }
         let changes_subscriptions = matches!(packet, Packet::Subscribe(_) | Packet::Unsubscribe(_));
         if changes_subscriptions
             && !back_pressure.is_blocked()

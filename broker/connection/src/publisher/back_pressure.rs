@@ -38,6 +38,8 @@ pub(crate) struct BackPressure {
     timeouts: u8,
     /// Whether the connection is closing, so that its packets no longer wait for slow subscribers and the store.
     is_disabled: bool,
+    /// Whether the closing connection has dropped a message that waited for the store.
+    has_dropped_message: bool,
 }
 
 struct BlockedInput {
@@ -80,6 +82,12 @@ impl BackPressure {
     #[inline]
     pub fn is_blocked(&self) -> bool {
         self.blocked.is_some()
+    }
+
+    /// Returns whether a message above QoS 0 must be dropped without an acknowledgement, because an earlier one was. It
+    /// would otherwise overtake that message, which the client sends again on its next connection [MQTT-4.6.0-6].
+    pub fn has_dropped_message(&self) -> bool {
+        self.has_dropped_message
     }
 
     /// Returns whether reading from the socket should pause, because too many received bytes are waiting.
@@ -163,6 +171,7 @@ impl BackPressure {
         let counter = if !delayed.waits_for_store() {
             Counter::QueueWaits
         } else if self.is_disabled {
+            self.has_dropped_message |= delayed.is_dropped_at(None);
             return counters.add(Counter::PublishesStorageFull, 1);
         } else {
             Counter::StoreWaits
@@ -297,6 +306,8 @@ impl BackPressure {
         self.blocked.as_ref()?;
         let level = self.wait_level(client);
         let mut blocked = self.blocked.take()?;
+        self.has_dropped_message |=
+            matches!(&blocked.reason, WaitReason::Delayed(it) if it.is_dropped_at(level));
         while let Some(next) = self.poll_message(&mut blocked.reason, client, turn, level) {
             blocked.reason = next;
         }

@@ -58,6 +58,11 @@ impl DelayedPublish {
         matches!(self.obstacle, Obstacle::Store)
     }
 
+    /// Returns whether [`DelayedPublish::poll`] drops a message that the client will send again.
+    pub fn is_dropped_at(&self, level: Option<WaitLevel>) -> bool {
+        level.is_none() && self.waits_for_store() && self.message.is_some() && !self.has_qos_0()
+    }
+
     pub fn has_qos_0(&self) -> bool {
         self.message
             .as_ref()
@@ -98,6 +103,11 @@ impl DelayedPublish {
             match retried {
                 Ok(published) => return Poll::Ready(pending.finish(client, turn, published)),
                 Err(obstacle) => self.obstacle = obstacle,
+            }
+            // The caller must see that the message is dropped.
+            if self.is_dropped_at(level) {
+                turn.schedule_next();
+                return Poll::Pending;
             }
         }
     }

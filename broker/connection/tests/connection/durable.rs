@@ -1,6 +1,7 @@
 //! Durability guarantees: the tests check which packets are sent only after the store has committed the corresponding
 //! changes, and which ones don't wait.
 
+use dunlin_metrics::Counter;
 use dunlin_router::ports::Durability;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -252,6 +253,26 @@ async fn a_message_waits_while_the_store_is_busy() {
         assert_nothing_received(&mut publisher).await;
         broker.store.commit();
         assert_eq!(read(&mut publisher, 4).await, [0x40, 2, 0, 7]);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn mqtt_4_6_0_6_no_message_overtakes_one_that_a_closing_connection_has_dropped() {
+    run(async |broker| {
+        let _subscriber = subscriber(broker, b's', 1).await;
+        let mut clean = broker.client(&connect_clean(b'c')).await;
+        send(&mut clean, &[0x82, 6, 0, 1, 0, 1, b'u', 1]).await;
+        assert_eq!(read(&mut clean, 5).await, [0x90, 3, 0, 1, 1]);
+        let mut publisher = broker.client(&connect_clean(b'p')).await;
+        broker.store.set_busy(true);
+        send(&mut publisher, &[0x32, 6, 0, 1, b't', 0, 7, b'x']).await;
+        // This message needs no store, like one that is handled when the store is no longer busy.
+        send(&mut publisher, &[0x32, 6, 0, 1, b'u', 0, 8, b'y']).await;
+        drop(publisher);
+        let dropped = || broker.metrics.total(Counter::PublishesStorageFull);
+        crate::turns::yield_until(|| dropped() == 2).await;
+        assert_nothing_received(&mut clean).await;
     })
     .await;
 }
