@@ -126,6 +126,10 @@ impl Subscriber {
                 );
                 continue;
             };
+            // Another member has finished meanwhile. The end of its session passes its unacknowledged messages on.
+            if missing.load(Ordering::Relaxed) == 0 {
+                return;
+            }
             let frame = frame.expect("a packet, not the end");
             if let Packet::Pubrel(ack) = frame.packet() {
                 client.pubcomp(ack.packet_id);
