@@ -79,7 +79,7 @@ impl fmt::Display for OpenError {
             ),
             OpenError::Newer { file, version } => write!(
                 f,
-                "{file} has format version {version}, and this program knows versions up to 1: \
+                "{file} has format version {version}, and this program knows versions up to 2: \
                  start the newer program that wrote it"
             ),
             OpenError::Refused {

@@ -1,4 +1,4 @@
-//! File format of the log, version 1. All numbers are little endian.
+//! File format of the log. All numbers are little endian.
 //!
 //! ```text
 //! segment = header frame*                     file name: {segment:016x}.log, the first is 1
@@ -8,13 +8,15 @@
 //!           body[length] = records × (length:u32 bytes)
 //! ```
 //!
+//! - `version` is 1 for a segment with records, and 2 for an [attachment](crate::Attachment), which has one batch with one
+//!   record.
 //! - `crc` is the CRC-32 (IEEE) of the other header fields, except for the `tag` of a frame. `body_crc` is that of the
 //!   body.
 //! - `tag` is a secret random number of the segment. Frames with another tag are invalid. This excludes frames that a
 //!   client put into a message, and remains of other files.
 //! - `position` numbers the batches of all segments without gaps. `first` is the position of the segment's first batch.
 //!   A frame without records is a marker that repeats the previous position.
-//! - `oldest` is the oldest segment of the log. Older files are leftovers that are being removed.
+//! - `oldest` is the oldest segment of the log. Older files are attachments, or leftovers that are being removed.
 //! - `synced` is the length of the segment that had been synced when the frame was written. A segment is synced
 //!   completely before the next one is created.
 
@@ -30,14 +32,13 @@ pub const MAX_RECORD_BYTES: usize = 1 << 30;
 pub(crate) const MAX_BATCH_BYTES: u64 = MAX_RECORD_BYTES as u64 + 4;
 
 const MAGIC: [u8; 8] = *b"dunlnlog";
-const VERSION: u32 = 1;
-const LENGTH_BYTES: usize = 4;
+pub(crate) const LENGTH_BYTES: usize = 4;
 
 /// Range of valid segment numbers and batch positions.
 pub(crate) const VALID_NUMBERS: RangeInclusive<u64> = 1..=u64::MAX / 2;
 
 /// Returns the file name of a segment.
-pub(crate) fn file_name(segment: u64) -> String {
+pub fn file_name(segment: u64) -> String {
     format!("{segment:016x}.log")
 }
 
@@ -64,9 +65,17 @@ pub(crate) fn mix(mut bits: u64) -> u64 {
     bits ^ (bits >> 31)
 }
 
+/// Content of a segment. The discriminant is the version in its header.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SegmentKind {
+    Records = 1,
+    Attachment = 2,
+}
+
 /// Header of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
+    pub kind: SegmentKind,
     pub segment: u64,
     pub first: u64,
     pub oldest: u64,
@@ -84,7 +93,7 @@ impl SegmentHeader {
     pub fn encode(&self) -> [u8; HEADER_BYTES as usize] {
         let mut bytes = [0; HEADER_BYTES as usize];
         bytes[0..8].copy_from_slice(&MAGIC);
-        bytes[8..12].copy_from_slice(&VERSION.to_le_bytes());
+        bytes[8..12].copy_from_slice(&(self.kind as u32).to_le_bytes());
         put_u64s(
             &mut bytes[16..],
             [self.segment, self.first, self.oldest, self.tag],
@@ -99,14 +108,17 @@ impl SegmentHeader {
             return Err(HeaderError::Invalid);
         }
         // The version is checked before the checksum, because newer versions may have another header layout.
-        let version = u32_at(bytes, 8);
-        if version > VERSION {
-            return Err(HeaderError::Newer(version));
-        }
-        if version != VERSION || u32_at(bytes, 12) != header_checksum(bytes) {
+        let kind = match u32_at(bytes, 8) {
+            0 => return Err(HeaderError::Invalid),
+            1 => SegmentKind::Records,
+            2 => SegmentKind::Attachment,
+            version => return Err(HeaderError::Newer(version)),
+        };
+        if u32_at(bytes, 12) != header_checksum(bytes) {
             return Err(HeaderError::Invalid);
         }
         Ok(SegmentHeader {
+            kind,
             segment: u64_at(bytes, 16),
             first: u64_at(bytes, 24),
             oldest: u64_at(bytes, 32),
@@ -163,6 +175,11 @@ impl Frame {
         let crc = crc32fast::hash(&bytes[12..]);
         bytes[8..12].copy_from_slice(&crc.to_le_bytes());
         bytes
+    }
+
+    /// Returns whether these bytes are a valid frame without records, whatever its tag is.
+    pub fn is_marker(bytes: &[u8; HEADER_BYTES as usize]) -> bool {
+        Frame::decode(bytes, u64_at(bytes, 0)).is_some_and(|frame| frame.records == 0)
     }
 
     /// Decodes the header of a batch. Returns `None` if the bytes are not one from the segment with this tag.

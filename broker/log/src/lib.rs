@@ -19,7 +19,8 @@
 //! torn write.
 //!
 //! Disk space is reclaimed in whole segments. The caller appends the live records of the oldest segments again, waits
-//! until they are committed, and calls [`Log::drop_before`].
+//! until they are committed, and calls [`Log::drop_before`]. Data that is too large to be replayed or written again
+//! goes into an [`Attachment`], a segment that stays until it is removed by itself.
 //!
 //! The log can be replicated to another machine. A [`Replicator`] is notified of written data, and nothing counts as
 //! committed until it confirms the replication. [`LogReplica`] writes the replica, which can be opened as a [`Log`].
@@ -31,6 +32,7 @@
 //! Start reading in `log.rs`. `format.rs` documents the file format, and `recovery.rs` reads it.
 #![forbid(unsafe_code)]
 
+mod attachment;
 mod cursor;
 mod directory;
 mod disk;
@@ -56,12 +58,13 @@ mod watermark;
 mod window;
 mod writer;
 
+pub use attachment::Attachment;
 pub use cursor::LogCursor;
 pub use directory::{Directory, DirectoryError, create_private_directory};
 pub use disk::{Disk, DiskFile, SyncPoint};
 pub use error::{CommitError, OpenError};
 pub use faulty::{FaultyDisk, SimulatedCrash, SimulatedSyncFailure, is_simulated_fault};
-pub use format::{MAX_RECORD_BYTES, is_segment};
+pub use format::{MAX_RECORD_BYTES, file_name as segment_name, is_segment};
 pub use log::Log;
 pub use memory::MemoryDisk;
 pub use options::{CommitStage, Durability, MAX_SEGMENT_BYTES, Options};

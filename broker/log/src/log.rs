@@ -7,16 +7,16 @@ use std::task::Waker;
 use std::time::Instant;
 
 use dunlin_metrics::HistogramSnapshot;
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::cursor::LogCursor;
 use crate::disk::{Disk, DiskFile};
 use crate::error::{CommitError, OpenError};
-use crate::format::{MAX_BATCH_BYTES, file_name, record_bytes};
+use crate::format::{MAX_BATCH_BYTES, SegmentKind, file_name, record_bytes};
 use crate::options::{CommitStage, MAX_SEGMENT_BYTES, Options};
 use crate::queue::{Appended, Batch, Position, Queue, Urgency};
 use crate::recovery::{self, RecoveryProgress, RecoveryReport, ReplayFn};
-use crate::replicator::Replicator;
+use crate::replicator::{LogOffset, Replicator};
 use crate::segments::Segments;
 use crate::space::SpaceStatus;
 use crate::stats::{Counters, LogStats};
@@ -102,12 +102,16 @@ impl Log {
         let counters = Arc::new(Counters::default());
         let writer = Writer::resume(disk.clone(), &options, recovered, counters.clone())?;
         let position = writer.position();
+        let mut queue = Queue::new(position + 1, writer.end(), &options);
+        if writer.kind() == SegmentKind::Attachment {
+            queue.end_segment();
+        }
         let log = Log {
             disk,
             low_space_bytes: options.low_space_bytes,
             buffer_bytes: options.buffer_bytes,
             found,
-            queue: Mutex::new(Queue::new(position + 1, writer.end(), &options)),
+            queue: Mutex::new(queue),
             wake_committer: Condvar::new(),
             buffered: AtomicUsize::new(0),
             appended: AtomicU64::new(position),
@@ -152,7 +156,35 @@ impl Log {
         let bytes: usize = records.iter().map(|record| record_bytes(record)).sum();
         assert!(bytes as u64 <= MAX_BATCH_BYTES, "records of {bytes} bytes");
         let mut queue = self.queue.lock();
-        let (appended, wakes) = queue.push(records, urgency);
+        let pushed = queue.push(records, urgency);
+        self.announce(queue, pushed)
+    }
+
+    /// Appends an [`Attachment`](crate::Attachment) and returns its segment number. It is durable before all records that
+    /// are appended later, and can be read once [`Log::end`] is in a later segment.
+    ///
+    /// # Panics
+    /// If the content exceeds [`MAX_RECORD_BYTES`](crate::MAX_RECORD_BYTES).
+    pub fn attach(&self, content: &[u8]) -> u64 {
+        let bytes = record_bytes(content);
+        assert!(bytes as u64 <= MAX_BATCH_BYTES, "{bytes} bytes attached");
+        let mut queue = self.queue.lock();
+        let pushed = queue.push_attachment(content);
+        self.announce(queue, pushed).segment
+    }
+
+    /// Starts a new segment with an empty record, so that the current segment can be dropped. Returns its number.
+    pub fn start_segment(&self) -> u64 {
+        self.queue.lock().end_segment();
+        self.append(&[], Urgency::Later).segment
+    }
+
+    /// Makes the result of an append visible to other threads.
+    fn announce(
+        &self,
+        queue: MutexGuard<'_, Queue>,
+        (appended, wakes): (Appended, bool),
+    ) -> Appended {
         self.buffered.store(queue.bytes(), Ordering::Relaxed);
         debug_assert!(
             self.appended() <= appended.position,
@@ -276,9 +308,41 @@ impl Log {
         self.committer.lock().writer.replicator.set(replicator);
     }
 
-    /// Returns the number and length of each segment, oldest first. The length includes unsynced data.
+    /// Returns the number and length of each segment, oldest first. The length includes unsynced data. The numbers of
+    /// older attachments have gaps.
     pub fn extents(&self) -> Vec<(u64, u64)> {
         self.segments.all()
+    }
+
+    /// Returns the first of [`Log::extents`] with at least this number.
+    pub fn extent_from(&self, segment: u64) -> Option<(u64, u64)> {
+        self.segments.first_from(segment)
+    }
+
+    /// Returns the length of a segment, or `None` if it doesn't exist.
+    pub fn segment_bytes(&self, segment: u64) -> Option<u64> {
+        self.segments.length(segment)
+    }
+
+    /// Returns the end of the written data.
+    pub fn end(&self) -> LogOffset {
+        let (segment, offset) = self.segments.newest();
+        LogOffset { segment, offset }
+    }
+
+    /// Returns the segment numbers of all attachments, oldest first.
+    pub fn attachments(&self) -> Vec<u64> {
+        self.segments.attachments()
+    }
+
+    /// Returns a number that changes whenever a segment is removed.
+    pub fn removals(&self) -> u64 {
+        self.segments.removals()
+    }
+
+    /// Returns the disk that contains the log.
+    pub fn disk(&self) -> &Arc<dyn Disk> {
+        &self.disk
     }
 
     /// Opens a segment for reading, up to its length in [`Log::extents`].
@@ -289,9 +353,18 @@ impl Log {
         self.disk.open(&file_name(segment))
     }
 
-    /// Returns the numbers of the oldest segment and of the newest one, to which the log writes.
+    /// Returns the numbers of the oldest segment that is not dropped, and of the newest one, to which the log writes.
     pub fn segment_range(&self) -> (u64, u64) {
-        self.segments.range()
+        (self.segments.oldest(), self.segments.newest().0)
+    }
+
+    /// Returns the number and the total size of the segments that are replayed when the log is opened, without those
+    /// before `from`.
+    pub fn replayed_segments(&self, from: u64) -> (u64, u64) {
+        let mut segments = self.segments.with_records();
+        segments.retain(|(number, _)| *number >= from);
+        let bytes = segments.iter().map(|(_, bytes)| bytes).sum();
+        (segments.len() as u64, bytes)
     }
 
     /// Total size of all segments in bytes, without preallocated space of up to about 1 MiB.
@@ -299,8 +372,8 @@ impl Log {
         self.segments.bytes()
     }
 
-    /// Removes all segments before `segment`. The caller must have appended the records in them that are still needed
-    /// again, and waited until these are committed.
+    /// Removes all segments before `segment`, except attachments. The caller must have appended the records in them that
+    /// are still needed again, and waited until these are committed.
     ///
     /// Blocks commits until the removal is recorded in the log, then removes the files while commits continue. If a
     /// crash restores a removed file, the log ignores it and removes it when it is opened.
@@ -310,21 +383,45 @@ impl Log {
     /// replicated yet. The caller can repeat the call if [`Log::commit`] doesn't fail.
     pub fn drop_before(&self, segment: u64) -> io::Result<()> {
         let _drop_guard = self.drop_lock.lock();
-        let segments = self.segments.before(segment);
-        if segments.is_empty() {
+        let (oldest, newest) = self.segment_range();
+        if segment <= oldest {
             return Ok(());
         }
-        if segment > self.segments.range().1 {
+        if segment > newest {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidInput,
                 "the newest segment cannot be dropped",
             ));
         }
         self.write_drop_marker(segment)?;
-        for number in segments {
-            self.disk.remove(&file_name(number))?;
-            self.segments.remove(number);
+        let segments = self.segments.with_records().into_iter();
+        for (number, _) in segments.take_while(|(number, _)| *number < segment) {
+            self.remove_file(number)?;
         }
+        self.segments.set_oldest(segment);
+        Ok(())
+    }
+
+    /// Removes an attachment before the oldest segment, if it exists. The records that make it obsolete must precede the
+    /// last [`Log::drop_before`], whose marker has synced them. A crash may restore the attachment.
+    ///
+    /// # Errors
+    /// The disk failed, or the log has not dropped the attachment's position yet.
+    pub fn remove_attachment(&self, segment: u64) -> io::Result<()> {
+        let _drop_guard = self.drop_lock.lock();
+        if segment >= self.segments.oldest() {
+            let message = "an attachment after the oldest segment cannot be removed";
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
+        }
+        match self.segments.length(segment) {
+            Some(_) => self.remove_file(segment),
+            None => Ok(()),
+        }
+    }
+
+    fn remove_file(&self, segment: u64) -> io::Result<()> {
+        self.disk.remove(&file_name(segment))?;
+        self.segments.remove(segment);
         Ok(())
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::format::{HEADER_BYTES, push_record, record_bytes};
+use crate::format::{HEADER_BYTES, SegmentKind, push_record, record_bytes};
 use crate::options::Options;
 
 /// Number of a batch in the log. All records of a batch become durable together. Numbers start at 1.
@@ -31,6 +31,8 @@ pub enum Urgency {
 pub(crate) struct Batch {
     pub position: u64,
     pub segment: u64,
+    /// Kind of the batch's segment.
+    pub kind: SegmentKind,
     pub records: u32,
     /// The encoded batch: a header and the records. The header is filled in when the batch is written.
     pub frame: Vec<u8>,
@@ -44,6 +46,7 @@ impl Batch {
         Batch {
             position,
             segment,
+            kind: SegmentKind::Records,
             records: 0,
             frame,
         }
@@ -65,12 +68,14 @@ pub(crate) enum WaitState {
 const MAX_SPARE_BYTES: usize = 1 << 20;
 
 pub(crate) struct Queue {
-    /// Completed batches that are not written yet. Each was completed because its segment is full.
+    /// Completed batches that are not written yet. Each is the last one of its segment.
     closed_batches: VecDeque<Batch>,
     /// The batch to which records are appended. Not written while it is empty.
     open: Batch,
     /// Length that the segment of the open batch will have once all appended records are written.
     segment_end: u64,
+    /// Whether the next record starts a new segment, even if it would fit into the current one.
+    is_segment_ended: bool,
     max_segment_bytes: u64,
     /// Size in bytes of all uncommitted batches, including the one that is being written.
     bytes: usize,
@@ -94,6 +99,7 @@ impl Queue {
             closed_batches: VecDeque::new(),
             open: Batch::open(next, segment, Vec::new()),
             segment_end,
+            is_segment_ended: false,
             max_segment_bytes: options.segment_bytes,
             bytes: 0,
             max_bytes: options.buffer_bytes,
@@ -128,6 +134,22 @@ impl Queue {
         (Appended { position, segment }, wakes)
     }
 
+    /// Appends a batch that has a segment to itself. Returns like [`Queue::push`].
+    pub fn push_attachment(&mut self, content: &[u8]) -> (Appended, bool) {
+        self.end_segment();
+        let pushed = self.push(&[content], Urgency::Later);
+        if !self.failed {
+            self.open.kind = SegmentKind::Attachment;
+        }
+        self.end_segment();
+        pushed
+    }
+
+    /// Makes the next record start a new segment.
+    pub fn end_segment(&mut self) {
+        self.is_segment_ended = true;
+    }
+
     /// Makes all appended records urgent. Returns whether to wake the committer thread.
     pub fn make_urgent(&mut self) -> bool {
         // Records that are appended later are not urgent, unless they join the same batch.
@@ -140,7 +162,8 @@ impl Queue {
         let bytes = records.iter().map(|record| record_bytes(record) as u64);
         let bytes: u64 = bytes.sum();
         let end = self.segment_end + header(&self.open) + bytes;
-        if end > self.max_segment_bytes && self.segment_end > HEADER_BYTES {
+        let is_full = end > self.max_segment_bytes && self.segment_end > HEADER_BYTES;
+        if std::mem::take(&mut self.is_segment_ended) || is_full {
             if self.open.records > 0 {
                 let full = self.next_batch();
                 self.closed_batches.push_back(full);

@@ -1,7 +1,7 @@
 //! Reads a log from disk.
 //!
-//! The last segment tells where the log ends, and which segment is the oldest. Then all segments are read in order.
-//! Nothing is modified until all of them have been verified.
+//! The last segment tells where the log ends, and which segment is the oldest. Then all segments with records are read
+//! in order. Nothing is modified until all of them have been verified.
 //!
 //! Invalid data in the last segment is either a torn write, which is removed, or damage, which is an error. Each frame
 //! contains the length that was synced before it was written. If a frame after the invalid data shows that this data
@@ -10,10 +10,12 @@
 use std::collections::BTreeMap;
 use std::error::Error;
 
+use crate::attachment::kind_of;
 use crate::disk::{Disk, DiskFile};
 use crate::error::OpenError;
-use crate::format::{SegmentHeader, file_name, segment_of, split_records};
+use crate::format::{SegmentHeader, SegmentKind, file_name, segment_of, split_records};
 use crate::segment::{Segment, SegmentEnd, damaged, reading};
+use crate::segments::SegmentFile;
 
 /// Progress of reading a log from disk, for display.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -36,7 +38,7 @@ pub struct RecoveryReport {
     pub segments: (u64, u64),
     /// Number of records in all segments of the log, without those that a cursor had already read.
     pub records: u64,
-    /// Total size of the files of these segments in bytes, including a torn write and preallocated space.
+    /// Total size of these segments and all attachments in bytes, including a torn write and preallocated space.
     pub bytes: u64,
     /// A write at the end of the log that a crash interrupted. With [`Durability::Fsync`](crate::Durability), its
     /// records were never committed.
@@ -75,8 +77,8 @@ pub fn inspect(
 /// Result of reading a log.
 pub(crate) struct Recovered {
     pub found: RecoveryReport,
-    /// Maps the number of each segment to its length, without a torn write.
-    pub segments: BTreeMap<u64, u64>,
+    /// Maps the number of each segment to its kind and length, without a torn write.
+    pub segments: BTreeMap<u64, SegmentFile>,
     /// End of the log. `None` if there are no segments.
     pub tail: Option<Tail>,
 }
@@ -123,12 +125,6 @@ pub(crate) fn read(
     }
     if let Some(tail) = &tail {
         let last = tail.header.segment;
-        found.leftovers.extend(
-            numbers
-                .iter()
-                .filter(|&&number| number < tail.oldest)
-                .map(|&number| file_name(number)),
-        );
         found.segments = (tail.oldest, last);
         if let Some(missing) =
             (tail.oldest..=last).find(|number| numbers.binary_search(number).is_err())
@@ -136,15 +132,24 @@ pub(crate) fn read(
             let file = file_name(missing);
             return Err(OpenError::Missing { file });
         }
-        for number in tail.oldest..=last {
-            let bytes = open(disk, number)?
-                .len()
-                .map_err(|error| reading(number, error))?;
-            segments.insert(number, bytes);
+        for &number in &numbers {
+            let (file, failed) = (open(disk, number)?, |error| reading(number, error));
+            let kind = match (kind_of(&*file).map_err(failed)?, number < tail.oldest) {
+                (Some(SegmentKind::Records), true) => {
+                    found.leftovers.push(file_name(number));
+                    continue;
+                }
+                (Some(kind), _) => kind,
+                // The content of an attachment is usable without its header.
+                (None, true) => SegmentKind::Attachment,
+                (None, false) => SegmentKind::Records,
+            };
+            let bytes = file.len().map_err(failed)?;
+            segments.insert(number, SegmentFile { kind, bytes });
         }
-        found.bytes = segments.values().sum();
+        found.bytes = segments.values().map(|file| file.bytes).sum();
         found.records = replay_all(disk, &segments, tail, replayed, replay, progress)?;
-        segments.insert(last, tail.end);
+        segments.entry(last).and_modify(|it| it.bytes = tail.end);
     }
     Ok(Recovered {
         found,
@@ -236,20 +241,24 @@ fn end_of(
 /// Passes the records of all segments to `replay`, except the `replayed` ones, and returns their number.
 fn replay_all(
     disk: &dyn Disk,
-    segments: &BTreeMap<u64, u64>,
+    segments: &BTreeMap<u64, SegmentFile>,
     tail: &Tail,
     replayed: Option<ReplayedPart>,
     replay: ReplayFn<'_>,
     progress: &mut dyn FnMut(RecoveryProgress),
 ) -> Result<u64, OpenError> {
+    let with_records = segments
+        .values()
+        .filter(|it| it.kind == SegmentKind::Records);
     let mut now = RecoveryProgress {
-        total_bytes: segments.values().sum(),
+        total_bytes: with_records.map(|file| file.bytes).sum(),
         ..RecoveryProgress::default()
     };
     let mut last_progress = 0;
     let mut before = 0;
     let mut position = None;
-    for (&number, &bytes) in segments.range(replayed.map_or(0, |part| part.segment)..) {
+    let first = replayed.map_or(tail.oldest, |part| part.segment);
+    for (&number, &SegmentFile { kind, bytes }) in segments.range(first..) {
         let file = open(disk, number)?;
         let Some(mut segment) = Segment::open(number, &*file)? else {
             return Err(damaged(number, 0, "the segment header is invalid"));
@@ -260,6 +269,10 @@ fn replay_all(
                 0,
                 "batches are missing at the end of the previous segment",
             ));
+        }
+        if kind == SegmentKind::Attachment {
+            position = None;
+            continue;
         }
         let start = replayed.filter(|part| part.segment == number);
         let start = start.map_or(segment.start(), |part| part.end);
@@ -325,8 +338,11 @@ mod tests {
     }
 
     prop_compose! {
-        fn header()(segment in number(), first in number(), oldest in number()) -> SegmentHeader {
-            SegmentHeader { segment, first, oldest, tag: 7 }
+        fn header()(
+            kind in prop_oneof![4 => Just(SegmentKind::Records), 1 => Just(SegmentKind::Attachment)],
+            [segment, first, oldest] in [number(), number(), number()],
+        ) -> SegmentHeader {
+            SegmentHeader { kind, segment, first, oldest, tag: 7 }
         }
     }
 

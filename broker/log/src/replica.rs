@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::disk::{Disk, DiskFile, SyncPoint};
 use crate::format::{HEADER_BYTES, file_name, segment_of};
+use crate::recovery::numbers;
 use crate::window::checksum;
 
 /// Replica of a log that another node owns. It can be opened as a [`Log`](crate::Log), as if that log had been
@@ -158,16 +159,26 @@ impl LogReplica {
         file.sync(SyncPoint::Recovered)
     }
 
+    /// Removes a segment that the log has removed, if the replica has it.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn remove(&self, segment: u64) -> io::Result<()> {
+        match self.disk.remove(&file_name(segment)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        }
+    }
+
     /// Removes all segments of the replica before `segment`. The replica must already contain the marker of the log
     /// that these segments were dropped, and the marker must be synced.
     ///
     /// # Errors
     /// The disk failed.
     pub fn drop_before(&self, segment: u64) -> io::Result<()> {
-        let mut dropped = self.files()?;
-        dropped.retain(|(number, _)| *number < segment);
-        let mut names = dropped.iter().map(|(number, _)| file_name(*number));
-        names.try_for_each(|name| self.disk.remove(&name))
+        let mut dropped = numbers(&*self.disk).map_err(io::Error::other)?;
+        dropped.retain(|number| *number < segment);
+        dropped.iter().try_for_each(|number| self.remove(*number))
     }
 }
 

@@ -5,8 +5,8 @@ use std::io;
 use crate::disk::DiskFile;
 use crate::error::OpenError;
 use crate::format::{
-    Frame, HEADER_BYTES, HeaderError, MAX_BATCH_BYTES, SegmentHeader, VALID_NUMBERS, file_name,
-    split_records,
+    Frame, HEADER_BYTES, HeaderError, MAX_BATCH_BYTES, SegmentHeader, SegmentKind, VALID_NUMBERS,
+    file_name, split_records,
 };
 use crate::window::ReadWindow;
 
@@ -34,7 +34,7 @@ pub(crate) struct SegmentEnd {
 }
 
 /// Callback for each batch or marker in a segment. Its arguments are the offset, the encoded records and the number of
-/// records.
+/// records. It isn't called for attachments.
 pub(crate) type Visit<'a> = &'a mut dyn FnMut(u64, &[u8], u32) -> Result<(), OpenError>;
 
 impl<'a> Segment<'a> {
@@ -117,8 +117,9 @@ impl<'a> Segment<'a> {
                     "the batch has an unexpected position",
                 ));
             }
-            let body = self.body(end.offset, &frame)?;
-            visit(end.offset, body, frame.records)?;
+            if self.header.kind == SegmentKind::Records {
+                visit(end.offset, self.body(end.offset, &frame)?, frame.records)?;
+            }
             end.offset += frame.total_bytes();
             end.synced = frame.synced;
             end.position = frame.position;

@@ -5,66 +5,114 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
+use crate::format::SegmentKind;
+
 /// Numbers and lengths of the segment files on disk.
 pub(crate) struct Segments {
-    // Maps the number of a segment to its length. Locked for single updates and reads, never during I/O.
-    lengths: Mutex<BTreeMap<u64, u64>>,
+    // Locked for single updates and reads, never during I/O.
+    files: Mutex<Files>,
     bytes: AtomicU64,
+    /// Number of segments that were removed since the log was opened.
+    removals: AtomicU64,
+}
+
+struct Files {
+    by_number: BTreeMap<u64, SegmentFile>,
+    /// Number of the oldest segment that is not dropped. All files before it are attachments.
+    oldest: u64,
+}
+
+/// Kind and length of a segment.
+#[derive(Clone, Copy)]
+pub(crate) struct SegmentFile {
+    pub kind: SegmentKind,
+    pub bytes: u64,
 }
 
 impl Segments {
-    pub fn new(lengths: BTreeMap<u64, u64>) -> Self {
+    pub fn new(by_number: BTreeMap<u64, SegmentFile>, oldest: u64) -> Self {
         Segments {
-            bytes: AtomicU64::new(lengths.values().sum()),
-            lengths: Mutex::new(lengths),
+            bytes: AtomicU64::new(by_number.values().map(|file| file.bytes).sum()),
+            files: Mutex::new(Files { by_number, oldest }),
+            removals: AtomicU64::new(0),
         }
     }
 
     /// Adds `bytes` to the length of a segment. Adds the segment if it is new.
-    pub fn add_bytes(&self, segment: u64, bytes: u64) {
-        *self.lengths.lock().entry(segment).or_default() += bytes;
+    pub fn add_bytes(&self, segment: u64, kind: SegmentKind, bytes: u64) {
+        let by_number = &mut self.files.lock().by_number;
+        let empty = SegmentFile { kind, bytes: 0 };
+        by_number.entry(segment).or_insert(empty).bytes += bytes;
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// Returns the length of a segment, or `None` if it doesn't exist.
     pub fn length(&self, segment: u64) -> Option<u64> {
-        self.lengths.lock().get(&segment).copied()
+        Some(self.files.lock().by_number.get(&segment)?.bytes)
     }
 
     /// Forgets a segment whose file was removed.
     pub fn remove(&self, segment: u64) {
-        if let Some(bytes) = self.lengths.lock().remove(&segment) {
-            self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+        if let Some(file) = self.files.lock().by_number.remove(&segment) {
+            self.bytes.fetch_sub(file.bytes, Ordering::Relaxed);
+            self.removals.fetch_add(1, Ordering::Release);
         }
     }
 
-    /// Returns the numbers of all segments older than `segment`, oldest first.
-    pub fn before(&self, segment: u64) -> Vec<u64> {
-        self.lengths
-            .lock()
-            .range(..segment)
-            .map(|(&number, _)| number)
+    pub fn removals(&self) -> u64 {
+        self.removals.load(Ordering::Acquire)
+    }
+
+    /// Notes that all segments before this one are dropped.
+    pub fn set_oldest(&self, segment: u64) {
+        self.files.lock().oldest = segment;
+    }
+
+    /// Returns the number and length of the segments with records that are not dropped, oldest first.
+    pub fn with_records(&self) -> Vec<(u64, u64)> {
+        let files = self.files.lock();
+        let all = files.by_number.range(files.oldest..);
+        all.filter(|(_, file)| file.kind == SegmentKind::Records)
+            .map(extent)
+            .collect()
+    }
+
+    /// Returns the numbers of all attachments, oldest first.
+    pub fn attachments(&self) -> Vec<u64> {
+        let files = self.files.lock();
+        let all = files.by_number.iter();
+        all.filter(|(_, file)| file.kind == SegmentKind::Attachment)
+            .map(|(number, _)| *number)
             .collect()
     }
 
     /// Returns the number and length of all segments, oldest first.
     pub fn all(&self) -> Vec<(u64, u64)> {
-        let segments = self.lengths.lock();
-        segments
-            .iter()
-            .map(|(number, bytes)| (*number, *bytes))
-            .collect()
+        self.files.lock().by_number.iter().map(extent).collect()
     }
 
-    /// Returns the numbers of the oldest and the newest segment.
-    pub fn range(&self) -> (u64, u64) {
-        let segments = self.lengths.lock();
-        let first = segments.first_key_value().map_or(0, |(&number, _)| number);
-        let last = segments.last_key_value().map_or(0, |(&number, _)| number);
-        (first, last)
+    /// Returns the number and length of the first segment from `segment` on.
+    pub fn first_from(&self, segment: u64) -> Option<(u64, u64)> {
+        let files = self.files.lock();
+        files.by_number.range(segment..).next().map(extent)
+    }
+
+    /// Returns the number and length of the newest segment.
+    pub fn newest(&self) -> (u64, u64) {
+        let files = self.files.lock();
+        files.by_number.last_key_value().map_or((0, 0), extent)
+    }
+
+    /// Returns the number of the oldest segment that is not dropped.
+    pub fn oldest(&self) -> u64 {
+        self.files.lock().oldest
     }
 
     pub fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
+}
+
+fn extent((number, file): (&u64, &SegmentFile)) -> (u64, u64) {
+    (*number, file.bytes)
 }

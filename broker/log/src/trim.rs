@@ -1,14 +1,15 @@
 //! Makes a replica usable again whose catch-up was interrupted.
 
+use crate::attachment::kind_of;
 use crate::disk::{Disk, SyncPoint};
 use crate::error::OpenError;
-use crate::format::file_name;
+use crate::format::{SegmentKind, file_name};
 use crate::outdated::OutdatedMark;
 use crate::recovery::{numbers, open};
-use crate::segment::{ENDS_EARLY, Segment, SegmentEnd};
+use crate::segment::{ENDS_EARLY, Segment, SegmentEnd, reading};
 
 /// Removes the segments that follow the newest complete log on a disk. Returns whether there is such a log, and removes
-/// all segments if not. Reads all segments, and sets the [`OutdatedMark`].
+/// all segments if not. Reads all segments except older attachments, and sets the [`OutdatedMark`].
 ///
 /// If the owner of a log drops segments that an outdated replica still lacks, the replica gets the newer ones after a
 /// gap. They form a log of their own only once the replica has caught up. Until then, the segments before the gap are
@@ -22,6 +23,11 @@ pub fn trim_replica(disk: &dyn Disk) -> Result<bool, OpenError> {
     let mut previous = None::<(u64, SegmentEnd)>;
     for &number in &numbers {
         let file = open(disk, number)?;
+        let has = |number| numbers.binary_search(&number).is_ok();
+        let kind = kind_of(&*file).map_err(|error| reading(number, error))?;
+        if kind != Some(SegmentKind::Records) && !has(number - 1) && !has(number + 1) {
+            continue;
+        }
         let Some(mut segment) = Segment::open(number, &*file)? else {
             continue;
         };

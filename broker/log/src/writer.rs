@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::disk::{Disk, DiskFile, SyncPoint, is_out_of_space, rewrite};
 use crate::error::{CommitError, OpenError};
-use crate::format::{Frame, HEADER_BYTES, SegmentHeader, file_name, tag};
+use crate::format::{Frame, HEADER_BYTES, SegmentHeader, SegmentKind, file_name, tag};
 use crate::options::{Durability, Options};
 use crate::queue::Batch;
 use crate::recovery::{Recovered, Tail};
@@ -74,16 +74,17 @@ impl Writer {
         recovered: Recovered,
         counters: Arc<Counters>,
     ) -> Result<Self, WriteError> {
-        let segments = Arc::new(Segments::new(recovered.segments));
         let (position, oldest) = recovered
             .tail
             .as_ref()
             .map_or((0, 1), |tail| (tail.position, tail.oldest));
+        let segments = Arc::new(Segments::new(recovered.segments, oldest));
         let current = match recovered.tail {
             Some(tail) => sync_recovered(&*disk, tail, &counters)?,
             None => {
                 let tag = tag(options.seed, 1);
                 let header = SegmentHeader {
+                    kind: SegmentKind::Records,
                     segment: 1,
                     first: 1,
                     oldest: 1,
@@ -123,6 +124,11 @@ impl Writer {
         (self.current.header.segment, self.current.end)
     }
 
+    /// Returns the kind of the current segment.
+    pub fn kind(&self) -> SegmentKind {
+        self.current.header.kind
+    }
+
     /// Writes a batch to the end of the log.
     ///
     /// If the disk is full, the same batch can be written again later.
@@ -133,7 +139,7 @@ impl Writer {
             "batches are not written in the order of their positions"
         );
         if batch.segment != self.current.header.segment {
-            self.switch(batch.segment)?;
+            self.switch(batch.segment, batch.kind)?;
         }
         let (header, body) = batch.frame.split_at_mut(HEADER_BYTES as usize);
         let frame = Frame::new(
@@ -210,7 +216,8 @@ impl Writer {
             .write_at(current.end, frame)
             .map_err(|error| failed("writing", &name, error))?;
         current.end += bytes;
-        self.segments.add_bytes(current.header.segment, bytes);
+        self.segments
+            .add_bytes(current.header.segment, current.header.kind, bytes);
         debug_assert_eq!(
             self.segments.length(current.header.segment),
             Some(current.end),
@@ -227,7 +234,7 @@ impl Writer {
     }
 
     /// Syncs the current segment unless it is already synced, then creates a new one in which writing continues.
-    fn switch(&mut self, segment: u64) -> Result<(), WriteError> {
+    fn switch(&mut self, segment: u64, kind: SegmentKind) -> Result<(), WriteError> {
         debug_assert_eq!(
             segment,
             self.current.header.segment + 1,
@@ -237,6 +244,7 @@ impl Writer {
             self.current.sync(SyncPoint::Finished, &self.counters)?;
         }
         let header = SegmentHeader {
+            kind,
             segment,
             first: self.position + 1,
             oldest: self.oldest,
@@ -317,7 +325,7 @@ fn create(
     };
     current.sync(SyncPoint::Header, counters)?;
     sync_names(disk, SyncPoint::Created, counters)?;
-    segments.add_bytes(header.segment, HEADER_BYTES);
+    segments.add_bytes(header.segment, header.kind, HEADER_BYTES);
     counters.wrote(HEADER_BYTES);
     Ok(current)
 }

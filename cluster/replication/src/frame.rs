@@ -31,6 +31,8 @@ pub enum ReplicationRequest {
     },
     /// Deletes all log segments of the replica before this one.
     DropBefore { segment: u64 },
+    /// Deletes a log segment that follows an attachment which the log keeps.
+    Remove { segment: u64 },
     /// Requests a response once all previous writes are stored, and synced if `Begin` has requested
     /// this.
     Sync {},
@@ -80,6 +82,7 @@ wire_enum! {
         5 DropBefore { segment }
         6 Sync {}
         41 BeginIncarnation { store incarnation syncs } since 4
+        42 Remove { segment } since 4
     }
     ReplicationResponse {
         1 Segments { extents }
@@ -160,6 +163,7 @@ mod tests {
                 },
                 "29 02 09 01",
             ),
+            (ReplicationRequest::Remove { segment }, "2a 03"),
         ]);
         let extent = Extent { segment, bytes };
         expect_bytes(&extent, "03 c8 01");

@@ -152,6 +152,7 @@ impl ReplicaStreams {
                     bytes,
                 } => replica.write(segment, offset, &bytes.0)?,
                 ReplicationRequest::DropBefore { segment } => replica.drop_before(segment)?,
+                ReplicationRequest::Remove { segment } => replica.remove(segment)?,
                 ReplicationRequest::Sync {} => {
                     if syncs {
                         replica.sync()?;

@@ -3,6 +3,7 @@
 
 mod align;
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::io;
 use std::time::Duration;
@@ -37,8 +38,10 @@ pub struct ReplicaSender<'a, S> {
     stream: S,
     /// End of the log data that was sent to the follower or that it already had.
     sent: LogOffset,
-    /// Number of the oldest log segment that the follower may have, or 0 if unknown.
-    oldest: u64,
+    /// Numbers of the log segments that the follower may have.
+    segments: BTreeSet<u64>,
+    /// Value of [`Log::removals`] when the follower was last told to delete segments.
+    removals: Option<u64>,
     /// End of the log data that the follower has stored.
     stored: LogOffset,
     /// Log segment that is being read, with its number.
@@ -61,7 +64,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
             to,
             stream,
             sent: LogOffset::default(),
-            oldest: 0,
+            segments: BTreeSet::new(),
+            removals: None,
             stored: LogOffset::default(),
             file: None,
         };
@@ -70,6 +74,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
         else {
             return Err(unexpected_response());
         };
+        sending.segments = extents.iter().map(|it| it.segment).collect();
         sending.align(&extents).await?;
         sending.sync(READ_TIMEOUT).await?;
         Ok(sending)
@@ -89,7 +94,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
         }
         self.sync(READ_TIMEOUT).await?;
         self.report_stored();
-        self.send_written(self.written()).await
+        self.send_written(self.log.end()).await
     }
 
     async fn send_written(&mut self, written: LogOffset) -> io::Result<()> {
@@ -107,10 +112,10 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
     /// from now on.
     fn report_stored(&mut self) {
         debug_assert!(
-            self.sent <= self.written(),
+            self.sent <= self.log.end(),
             "a replica is never ahead of its owner: {:?} is after {:?}",
             self.sent,
-            self.written()
+            self.log.end()
         );
         debug_assert!(
             self.sent >= self.stored,
@@ -127,22 +132,13 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
         loop {
             self.drop_old().await?;
             let grown = self.replication.grown.notified();
-            let written = self.written();
+            let written = self.log.end();
             if written <= self.sent {
                 let _ = timeout(BATCH_TIMEOUT, grown).await;
                 continue;
             }
             self.send_written(written).await?;
         }
-    }
-
-    /// Returns the end of the local log.
-    fn written(&self) -> LogOffset {
-        let newest = self.log.extents().pop();
-        newest.map_or(LogOffset::default(), |(segment, offset)| LogOffset {
-            segment,
-            offset,
-        })
     }
 
     fn missing_bytes(&self) -> u64 {
@@ -160,11 +156,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
 
     /// Sends the next bytes of one log segment to the follower, at most up to `end`.
     async fn send_piece(&mut self, end: LogOffset) -> io::Result<()> {
-        let extents = self.log.extents();
-        let extent = extents
-            .iter()
-            .find(|(segment, _)| *segment >= self.sent.segment);
-        let Some(&(segment, bytes)) = extent else {
+        let Some((segment, bytes)) = self.log.extent_from(self.sent.segment) else {
             return Err(io::Error::other("the next segment was already deleted"));
         };
         let offset = if segment == self.sent.segment {
@@ -191,6 +183,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
             segment,
             offset: offset + read as u64,
         };
+        self.segments.insert(segment);
         let request = ReplicationRequest::Write {
             segment,
             offset,
@@ -207,15 +200,27 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
         file.ok_or_else(unexpected_response)
     }
 
+    /// Has the follower delete the segments that the local log has removed.
     async fn drop_old(&mut self) -> io::Result<()> {
-        let segment = self.log.segment_range().0;
-        if segment > self.oldest {
-            self.oldest = segment;
-            write_frame(
-                &mut self.stream,
-                &ReplicationRequest::DropBefore { segment },
-            )
-            .await?;
+        let removals = Some(self.log.removals());
+        if std::mem::replace(&mut self.removals, removals) == removals {
+            return Ok(());
+        }
+        let own = self.log.extents();
+        let first = own.first().map_or(0, |(segment, _)| *segment);
+        let is_kept = |segment| own.binary_search_by_key(&segment, |it| it.0).is_ok();
+        let older = self.segments.range(..self.sent.segment).copied();
+        let removed: Vec<_> = older.filter(|segment| !is_kept(*segment)).collect();
+        if removed.first().is_some_and(|segment| *segment < first) {
+            let request = ReplicationRequest::DropBefore { segment: first };
+            write_frame(&mut self.stream, &request).await?;
+        }
+        for segment in removed {
+            self.segments.remove(&segment);
+            // Only attachments leave gaps, and a log has none while the cluster has nodes that don't know this request.
+            if segment > first {
+                write_frame(&mut self.stream, &ReplicationRequest::Remove { segment }).await?;
+            }
         }
         Ok(())
     }
@@ -392,6 +397,33 @@ mod tests {
         assert!(open(&replica_disk).1 < 30);
         let (sending, _) = align(&log, &replication, &replica_disk).await;
         assert_eq!((sending.missing_bytes(), open(&replica_disk).1), (0, 30));
+    }
+
+    #[tokio::test]
+    async fn attachments_are_sent_once_and_removed_with_the_original() {
+        let (own, replication) = (MemoryDisk::default(), Replication::default());
+        let (log, _) = open(&own);
+        let attach = || {
+            let attachment = log.attach(&[7; 5000]);
+            log.append(&[7; 100], Urgency::Now);
+            log.commit_all().expect("it is written");
+            let dropped = log.drop_before(attachment + 1);
+            dropped.map(|()| attachment).expect("older segments")
+        };
+        let (_, second) = (attach(), attach());
+        let replica_disk = own.copy();
+        attach();
+        log.remove_attachment(second).expect("it is old");
+        let (mut sending, receiving) = align(&log, &replication, &replica_disk).await;
+        assert!((5000..10_000).contains(&sending.missing_bytes()));
+        // The outdated replica is still complete.
+        assert_eq!(open(&replica_disk.copy()).1, 1);
+        sending.catch_up().await.expect("the follower responds");
+        sending.drop_old().await.expect("the follower responds");
+        drop(sending);
+        receiving.await.expect("no panic").expect("it is written");
+        let names = |disk: &MemoryDisk| Vec::from_iter(disk.files().into_iter().map(|it| it.0));
+        assert_eq!(names(&replica_disk), names(&own));
     }
 
     #[tokio::test]

@@ -127,14 +127,14 @@ fn missing_segments_are_reported() {
 fn newer_formats_are_reported() {
     let (disk, _) = written_log(3, 1 << 20);
     let mut bytes = disk.read(FIRST).unwrap();
-    bytes[8] = 2;
+    bytes[8] = 3;
     disk.put(FIRST, bytes);
     let error = open(disk, options()).err().unwrap();
     assert!(
-        matches!(error, OpenError::Newer { version: 2, .. }),
+        matches!(error, OpenError::Newer { version: 3, .. }),
         "{error}"
     );
-    let text = "0000000000000001.log has format version 2, and this program knows versions up to 1";
+    let text = "0000000000000001.log has format version 3, and this program knows versions up to 2";
     assert!(error.to_string().starts_with(text), "{error}");
 }
 

@@ -157,9 +157,9 @@ fn a_missing_segment_is_reported() {
 #[test]
 fn a_newer_format_is_rejected_without_changes() {
     let mut daemon = small_store();
-    change(&daemon, FIRST, |bytes| bytes[8] = 2);
+    change(&daemon, FIRST, |bytes| bytes[8] = 3);
     let expected = format!(
-        "{FIRST} has format version 2, and this program knows versions up to 1: start the newer \
+        "{FIRST} has format version 3, and this program knows versions up to 2: start the newer \
          program that wrote it"
     );
     assert_eq!(refused(&mut daemon), expected);

@@ -57,9 +57,10 @@ impl LocalStore {
         let pinned = disk.clone();
         let pin = spawn_blocking(move || pinned.pin_segments()).await;
         let pin = pin.map_err(io::Error::other)?;
-        let at_begin = disk.log().extents();
-        let newest = at_begin.last().copied().unwrap_or_default();
-        Reply::Pinned(newest).write(stream).await?;
+        let (oldest, end) = (disk.log().segment_range().0, disk.log().end());
+        Reply::Pinned((end.segment, end.offset))
+            .write(stream)
+            .await?;
         expect(stream, CUT).await?;
         // Without this, messages that were delivered a moment ago would be in the backup.
         let written = self.router.commit_now(self.router.last_recorded());
@@ -69,7 +70,7 @@ impl LocalStore {
         if !self.router.may_serve(self.router.now().monotonic) {
             return Err(StoreError::NoLease);
         }
-        if segments.first().map(|it| it.0) != at_begin.first().map(|it| it.0) {
+        if disk.log().segment_range().0 != oldest {
             return Err(StoreError::Compacted);
         }
         Reply::Cut(segments.clone()).write(stream).await?;

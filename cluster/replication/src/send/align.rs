@@ -30,7 +30,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'_, S> {
                 break;
             }
         }
-        let older = own.partition_point(|(segment, _)| *segment < newest_common);
+        // If only an old attachment is common, the segments after it may be the replica's last complete log.
+        let is_dropped = newest_common < self.log.segment_range().0;
+        let compared_from = newest_common + u64::from(is_dropped);
+        let older = own.partition_point(|(segment, _)| *segment < compared_from);
         for &(segment, bytes) in &own[..older] {
             if !self.is_whole(segment, has(segment), bytes)? {
                 self.repair(segment, has(segment), bytes).await?;
