@@ -13,10 +13,11 @@
 //! The merge uses every session and every message in a queue between nodes that a store had at any time between its
 //! begin and its end, and removes the duplicates.
 //!
-//! Each log is read twice. The first pass (`scan.rs`) keeps everything in memory except payloads, and `sessions.rs`
+//! Each log is read twice. The first pass (`scan.rs`) keeps everything in memory except payloads and pages, and `sessions.rs`
 //! selects the sessions. The second pass copies the needed messages to the new log (`output.rs`), and notes which of the
-//! messages between nodes have arrived. `transit.rs` delivers the others.
+//! messages between nodes have arrived. `transit.rs` delivers the others. `backlogs.rs` copies the pages of backlogs.
 
+mod backlogs;
 mod output;
 mod scan;
 mod sessions;
@@ -25,11 +26,12 @@ mod transit;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use dunlin_journal::{Change, MissingMessage};
+use dunlin_journal::{Change, MissingMessage, Page};
 use dunlin_log::Disk;
 use dunlin_session::{Message, MessageId, MessageParts};
 use dunlin_time::{ClockReading, WallTime};
 
+use self::backlogs::PageFiles;
 use self::output::Output;
 use self::scan::{Scan, replay};
 use self::sessions::Sessions;
@@ -59,6 +61,8 @@ pub struct MergeSummary {
     pub retained: usize,
     /// Number of messages that are left out, because they were queued for stores that are not among the sources.
     pub undeliverable: usize,
+    /// Number of queued messages that are left out, because they are damaged.
+    pub damaged: usize,
 }
 
 /// A message of a source that the new store needs.
@@ -90,25 +94,38 @@ impl Merge<'_> {
         let mut needed = self.needed_messages(&scans, &sessions, &mut summary);
         let mut arrivals = Arrivals::expect(&scans, &sessions);
         let mut output = Output::open(target)?;
+        let mut new_pages = Vec::new();
         for (index, (source, scan)) in self.sources.iter().zip(&scans).enumerate() {
-            replay(source, progress, &mut |change| {
+            let convert = |message: &Message| {
+                let parts = MessageParts {
+                    publisher: sessions.publisher(index, message.publisher()),
+                    expires: message.expires().map(|at| scan.system_time(at)),
+                    ..message.parts()
+                };
+                let copy = Message::new(parts, &mut Vec::new());
+                copy.set_stamp(message.stamp());
+                copy
+            };
+            let mut copy_needed = |change: Change<'_>| {
                 arrivals.note(index, &change, &sessions);
                 if let Change::Published { message, .. } | Change::MessageSnapshot { message, .. } =
                     &change
                     && let Some(needed) = message.id().and_then(|id| needed[index].get_mut(&id))
                     && needed.id.is_none()
                 {
-                    let parts = MessageParts {
-                        publisher: sessions.publisher(index, message.publisher()),
-                        expires: message.expires().map(|at| scan.system_time(at)),
-                        ..message.parts()
-                    };
-                    let copy = Message::new(parts, &mut Vec::new());
-                    copy.set_stamp(message.stamp());
-                    needed.id = Some(output.add_message(copy, needed.is_retained)?);
+                    needed.id = Some(output.add_message(convert(message), needed.is_retained)?);
                 }
                 Ok(())
-            })?;
+            };
+            let mut files = PageFiles::new(source);
+            replay(source, progress, &mut copy_needed)?;
+            files.replay(&scan.loaded_pages, &mut copy_needed)?;
+            let pages = self.needed_pages(&sessions, index);
+            new_pages.push(files.copy(pages, &output, |position, message| {
+                arrivals.note_in_page(position, message);
+                convert(message)
+            })?);
+            summary.damaged += scan.damaged + files.damaged;
             if let Some((id, _)) = needed[index].iter().find(|(_, it)| it.id.is_none()) {
                 let missing = MissingMessage(*id);
                 return Err(MergeError::Incomplete(source.name.clone(), missing));
@@ -122,10 +139,15 @@ impl Merge<'_> {
                 continue;
             }
             let mut record = session.record.clone();
-            for entry in &mut record.queue {
+            let tail = record.backlog.iter_mut().flat_map(|it| &mut it.tail);
+            for entry in record.queue.iter_mut().chain(tail) {
                 entry.message = entry.message.and_then(|id| new_id(session.source, id));
             }
-            record.queue.extend(session.delivered);
+            if let Some(backlog) = &mut record.backlog {
+                let copy = |page| new_pages[session.source].get(page).copied();
+                backlog.pages = backlog.pages.iter().filter_map(copy).collect();
+            }
+            record.append(session.delivered);
             if self.sources[session.source].is_outdated {
                 // The client may use these packet IDs for new messages by now.
                 record.received.clear();
@@ -134,7 +156,7 @@ impl Merge<'_> {
             let scan = &scans[session.source];
             record.disconnected_at = record.disconnected_at.map(|at| scan.system_time(at));
             summary.sessions += 1;
-            summary.queued += record.queue.len();
+            summary.queued += record.queued_messages();
             output.add_session(session.id, record)?;
         }
         let clocks = scans.iter().filter_map(|scan| scan.state.clock());
@@ -144,6 +166,19 @@ impl Merge<'_> {
             system_ms,
         }))?;
         Ok(summary)
+    }
+
+    /// Returns the pages in the backlogs of this part that are in one source, each with the position of its session.
+    fn needed_pages(&self, sessions: &Sessions<'_>, source: usize) -> Vec<(usize, Page)> {
+        let mut needed = Vec::new();
+        for (position, session) in sessions.list.iter().enumerate() {
+            if session.source == source && self.part.contains(session.id, &session.record.client_id)
+            {
+                let pages = session.record.backlog.iter().flat_map(|it| &it.pages);
+                needed.extend(pages.map(|page| (position, *page)));
+            }
+        }
+        needed
     }
 
     /// Returns the messages of each source that are queued for this part, between nodes, or retained.
@@ -156,7 +191,7 @@ impl Merge<'_> {
         let mut needed: Vec<_> = scans.iter().map(|_| NeededMessages::new()).collect();
         for session in &sessions.list {
             if self.part.contains(session.id, &session.record.client_id) {
-                let queued = session.record.queue.iter().filter_map(|it| it.message);
+                let queued = session.record.entries().filter_map(|it| it.message);
                 needed[session.source].extend(queued.map(|id| (id, Needed::default())));
             }
         }

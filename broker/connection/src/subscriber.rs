@@ -129,6 +129,9 @@ impl Subscriber {
             let taken = client
                 .session
                 .take(limit, bytes, &mut batch, turn.context.waker());
+            if taken.has_backlog {
+                worker.router.read_ahead(&client.session);
+            }
             if taken.has_control {
                 // If the connection must end, the messages are for the session's next connection.
                 client.session.put_back(batch.drain(..));

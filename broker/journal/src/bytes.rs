@@ -4,10 +4,12 @@
 //! declared in `kind.rs` with the [`FormatVersion`] that introduces it. Until all nodes of a cluster can read that
 //! version, the change is written with older kinds instead (see `format.rs`).
 
+mod backlog;
 mod format;
 mod kind;
 mod large;
 mod number;
+mod page_file;
 mod parts;
 mod read;
 #[cfg(test)]
@@ -17,3 +19,4 @@ mod write;
 pub use format::FormatVersion;
 pub use large::EncodedDeliveries;
 pub use number::{RecordError, RecordReader};
+pub use page_file::PageFileWriter;

@@ -1,12 +1,15 @@
 //! Changes to persistent sessions and retained messages.
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 use dunlin_codec::PacketId;
 use dunlin_session::{Delivery, Message, MessageId, SessionId, Will};
 use dunlin_time::{ClockReading, WallTime};
 
-use crate::{EntryKey, QueueEntry, SessionRecord, SubscriptionState};
+use crate::{
+    DeliveryState, EntryKey, LoadedPage, Page, QueueEntry, SessionRecord, SubscriptionState,
+};
 
 /// A change to a persistent session or a retained message.
 ///
@@ -99,6 +102,29 @@ pub enum Change<'a> {
     /// A message was removed from the queue of a session because it was sent with QoS 0, acknowledged, refused or
     /// dropped.
     Dequeued { session: SessionId, entry: EntryKey },
+    /// A page of a [`Backlog`](crate::Backlog) was written to a file, or pages were dropped.
+    PageStored {
+        session: SessionId,
+        /// Positions of the pages that the new one replaces. If the range is empty, the page is inserted at its start.
+        replaced: Range<usize>,
+        /// Messages that have moved from the tail into the page.
+        from_tail: Vec<MessageId>,
+        page: Option<Page>,
+    },
+    /// The first page of a backlog has moved to the end of the session's queue.
+    PageLoaded {
+        session: SessionId,
+        loaded: LoadedPage,
+        /// The new entries of the queue. Damaged messages have none.
+        entries: Vec<QueueEntry>,
+        /// The messages of `entries`. They aren't written to the log, so the list is empty when the change is read.
+        messages: Vec<Message>,
+    },
+    /// Messages have moved from the tail of a backlog without pages to the end of the session's queue.
+    TailLoaded {
+        session: SessionId,
+        messages: Vec<MessageId>,
+    },
     /// The store has lost changes to a session, so its client may hold packet IDs that aren't recorded.
     PacketIdsLost { session: SessionId },
     /// The will of a session was published or cancelled.
@@ -117,6 +143,17 @@ pub enum Change<'a> {
         session: SessionId,
         record: Cow<'a, SessionRecord>,
     },
+}
+
+impl Change<'_> {
+    /// Returns the ID of the message that this change adds to queues.
+    pub(crate) fn queued_message(&self) -> Option<MessageId> {
+        match self {
+            Change::Published { message, .. } => message.id(),
+            Change::Enqueued { message, .. } => Some(*message),
+            _ => None,
+        }
+    }
 }
 
 /// Effect of a published message on the retained message of its topic.
@@ -143,5 +180,17 @@ impl QueuedDelivery {
             session,
             entry: QueueEntry::from_delivery(delivery),
         }
+    }
+
+    /// Creates the value for a message that is added to the [`Backlog`](crate::Backlog) of `session`.
+    pub fn deferred(session: SessionId, delivery: &Delivery) -> Self {
+        let mut queued = Self::new(session, delivery);
+        queued.entry.state = DeliveryState::Deferred;
+        queued
+    }
+
+    /// Returns whether the message is added to a backlog.
+    pub fn is_deferred(&self) -> bool {
+        self.entry.state == DeliveryState::Deferred
     }
 }

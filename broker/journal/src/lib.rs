@@ -9,7 +9,7 @@
 //!
 //! Every change of this state is recorded as a [`Change`]. The same code applies a change when it happens and when it
 //! is read after a restart, so both result in the same state. [`StoreState`] contains all live data, and where it is in
-//! the log, which is needed to reclaim disk space.
+//! the log, which is needed to reclaim disk space. Of the messages in a [`Backlog`], it knows only their pages.
 //!
 //! This crate uses no disk, clock or lock.
 //!
@@ -18,6 +18,8 @@
 //! releases cannot read.
 #![forbid(unsafe_code)]
 
+mod backlog;
+mod backlog_files;
 mod bytes;
 mod change;
 mod compaction;
@@ -28,7 +30,9 @@ mod session_record;
 mod state;
 mod subscription;
 
-pub use bytes::{EncodedDeliveries, FormatVersion, RecordError, RecordReader};
+pub use backlog::{Amount, Backlog, LoadedPage, MessageSource, Page, PageEntry};
+pub use backlog_files::BacklogFiles;
+pub use bytes::{EncodedDeliveries, FormatVersion, PageFileWriter, RecordError, RecordReader};
 pub use change::{Change, QueuedDelivery, RetainedChange};
 pub use compaction::CompactionItem;
 pub use identity::{ClientIdentity, IdentityDetails};

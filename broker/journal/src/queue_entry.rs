@@ -21,6 +21,8 @@ pub struct QueueEntry {
 /// Progress of the delivery of a message to the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeliveryState {
+    /// The message is in the tail of a [`Backlog`](crate::Backlog).
+    Deferred,
     Pending,
     /// The message was sent with this packet ID. At QoS 1, this change is not synced immediately. After a crash, the
     /// latest messages may therefore appear as pending, and may get the same packet IDs again.

@@ -7,7 +7,7 @@ use std::fmt;
 use dunlin_session::MessageId;
 
 use crate::state::message_bytes;
-use crate::{Change, FormatVersion, RecordError, RecordReader, StoreState};
+use crate::{Change, FormatVersion, RecordError, RecordReader, SessionRecord, StoreState};
 
 /// A queue refers to a message that is not in the log, so a part of the log is missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +59,7 @@ impl StoreState {
             }
             stored.references > 0
         });
+        self.measure_tails();
         if cfg!(debug_assertions) {
             self.check_counts();
         }
@@ -69,7 +70,7 @@ impl StoreState {
     /// every log, even a damaged one.
     fn check_counts(&self) {
         let sessions = self.sessions.values();
-        let queued = sessions.clone().flat_map(|session| &session.queue);
+        let queued = sessions.clone().flat_map(SessionRecord::entries);
         let mut references = BTreeMap::<MessageId, u32>::new();
         for id in queued
             .filter_map(|entry| entry.message)

@@ -7,6 +7,7 @@ use dunlin_codec::PacketId;
 use dunlin_session::{Delivery, MessageId, Outbound, SessionState, Will};
 use dunlin_time::WallTime;
 
+use crate::backlog::Backlog;
 use crate::queue_entry::{DeliveryState, EntryKey, QueueEntry, identifier_bytes};
 use crate::subscription::SubscriptionState;
 
@@ -29,6 +30,8 @@ pub struct SessionRecord {
     pub has_lost_packet_ids: bool,
     /// Messages to deliver to the client, from oldest to newest.
     pub queue: VecDeque<QueueEntry>,
+    /// Messages that follow those in `queue`. Never empty.
+    pub backlog: Option<Box<Backlog>>,
     /// The log segment that contains the last complete copy of the session. Later changes are in the same segment or
     /// newer ones.
     pub(crate) segment: u64,
@@ -64,6 +67,7 @@ impl SessionRecord {
             received: BTreeSet::new(),
             has_lost_packet_ids: false,
             queue: VecDeque::new(),
+            backlog: None,
             segment: 0,
             bytes: 0,
         }
@@ -90,11 +94,40 @@ impl SessionRecord {
                 .sum::<u64>()
             + self.received.len() as u64 * ID_BYTES
             + self.queue.iter().map(QueueEntry::bytes).sum::<u64>()
+            + self.backlog.as_deref().map_or(0, Backlog::bytes)
+    }
+
+    /// Returns the entries that are in memory: those of the queue, and those in the tail of the backlog.
+    pub fn entries(&self) -> impl Iterator<Item = &QueueEntry> {
+        let tail = self.backlog.iter().flat_map(|backlog| &backlog.tail);
+        self.queue.iter().chain(tail)
+    }
+
+    /// Adds pending entries behind all others, to a record that is not part of a [`StoreState`](crate::StoreState).
+    pub fn append(&mut self, entries: impl IntoIterator<Item = QueueEntry>) {
+        for entry in entries {
+            match &mut self.backlog {
+                Some(backlog) if !entry.shared => backlog.tail.push_back(QueueEntry {
+                    state: DeliveryState::Deferred,
+                    ..entry
+                }),
+                _ => self.queue.push_back(entry),
+            }
+        }
+    }
+
+    /// Returns the number of messages in the queue and the backlog.
+    pub fn queued_messages(&self) -> usize {
+        self.queue.len() + self.backlog.as_deref().map_or(0, Backlog::len)
     }
 
     pub(crate) fn push(&mut self, message: MessageId, entry: QueueEntry) {
         self.bytes += entry.bytes();
-        self.queue.push_back(QueueEntry {
+        let entries = match entry.state {
+            DeliveryState::Deferred => &mut self.backlog.get_or_insert_default().tail,
+            _ => &mut self.queue,
+        };
+        entries.push_back(QueueEntry {
             message: Some(message),
             ..entry
         });
@@ -165,7 +198,9 @@ impl SessionRecord {
     /// Whether `bytes` is the size of the current content. Returns `true` without a check if the queue is long.
     pub(crate) fn has_correct_size(&self) -> bool {
         const MAX_CHECKED_ENTRIES: usize = 64;
-        self.queue.len() > MAX_CHECKED_ENTRIES || self.bytes == self.measure()
+        let backlog = self.backlog.as_ref();
+        let in_backlog = backlog.map_or(0, |it| it.pages.len() + it.tail.len());
+        self.queue.len() + in_backlog > MAX_CHECKED_ENTRIES || self.bytes == self.measure()
     }
 
     pub(crate) fn set_identity(&mut self, identity: Box<str>) {

@@ -1,7 +1,9 @@
 //! The sessions and messages that result from all recorded changes.
 
+mod backlogs;
+
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_session::{Message, MessageId, SessionId};
 use dunlin_time::ClockReading;
@@ -9,7 +11,8 @@ use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 
 use crate::{
-    Change, FormatVersion, QueueEntry, QueuedDelivery, RetainedChange, SessionRecord, identity,
+    BacklogFiles, Change, DeliveryState, FormatVersion, LoadedPage, QueueEntry, QueuedDelivery,
+    RetainedChange, SessionRecord, identity,
 };
 
 /// Maximum capacity of the list `StoreState::touched` that is kept after a record was applied.
@@ -22,6 +25,13 @@ pub struct StoreState {
     pub messages: BTreeMap<MessageId, StoredMessage>,
     /// Maps a topic to its retained message.
     pub retained: HashMap<Box<str>, MessageId, RandomState>,
+    /// Sessions whose backlog has a tail.
+    pub with_tail: BTreeSet<SessionId>,
+    pub files: BacklogFiles,
+    /// See [`StoreState::tail_bytes`].
+    tail_bytes: u64,
+    /// Sum of the references to all messages.
+    references: u64,
     /// The highest session ID used so far.
     pub last_session: SessionId,
     /// The highest message ID used so far.
@@ -52,7 +62,9 @@ pub struct StoredMessage {
     pub message: Option<Message>,
     /// Number of queue entries that refer to the message, plus one if it is retained.
     pub(crate) references: u32,
-    /// Log segment that contains the message.
+    /// Number of these entries that are in the tails of backlogs.
+    in_tails: u32,
+    /// Log segment that contains the message, or the record that has loaded it from a page.
     pub(crate) segment: u64,
 }
 
@@ -61,6 +73,7 @@ pub struct StoredMessage {
 pub(crate) struct SegmentContents {
     pub messages: Vec<MessageId>,
     pub sessions: Vec<SessionId>,
+    pub loaded_pages: Vec<LoadedPage>,
 }
 
 impl StoreState {
@@ -145,13 +158,8 @@ impl StoreState {
     /// They must follow through [`StoreState::apply_queued`].
     pub fn apply_large(&mut self, changes: Vec<Change<'_>>, segment: u64) {
         debug_assert!(self.queueing.is_none(), "one large record at a time");
-        let id = match changes.first() {
-            Some(Change::Published { message, .. }) => message.id(),
-            Some(Change::Enqueued { message, .. }) => Some(*message),
-            _ => None,
-        };
-        if let Some(id) = id {
-            self.messages.entry(id).or_default().references += 1;
+        if let Some(id) = changes.first().and_then(Change::queued_message) {
+            self.add_references(id, 1);
             self.queueing = Some(id);
         }
         self.apply(changes, segment);
@@ -214,6 +222,19 @@ impl StoreState {
                 self.insert(session, record, segment);
             }
             Change::SessionEnded { session } => self.remove(session),
+            Change::PageStored {
+                session,
+                replaced,
+                from_tail,
+                page,
+            } => self.page_stored(session, replaced, &from_tail, page),
+            Change::PageLoaded {
+                session,
+                loaded,
+                entries,
+                messages,
+            } => self.page_loaded(session, loaded, (entries, messages), segment),
+            Change::TailLoaded { session, messages } => self.tail_loaded(session, &messages),
             Change::SessionResumed { session, .. }
             | Change::SessionDisconnected { session, .. }
             | Change::Identified { session, .. }
@@ -250,11 +271,17 @@ impl StoreState {
     }
 
     fn queued(&mut self, message: MessageId, queued: Cow<'_, [QueuedDelivery]>) {
-        let mut references = 0;
+        let (mut references, mut in_tails) = (0, 0);
         let mut push = |session: SessionId, entry: QueueEntry| {
             if let Some(record) = self.sessions.get_mut(&session) {
                 references += 1;
                 self.live_bytes += entry.bytes();
+                if entry.state == DeliveryState::Deferred {
+                    in_tails += 1;
+                    if record.backlog.as_ref().is_none_or(|it| it.tail.is_empty()) {
+                        self.with_tail.insert(session);
+                    }
+                }
                 record.push(message, entry);
             }
         };
@@ -268,8 +295,16 @@ impl StoreState {
                 .for_each(|one| push(one.session, one.entry)),
         }
         if references > 0 {
-            self.messages.entry(message).or_default().references += references;
+            self.add_references(message, references);
         }
+        if in_tails > 0 {
+            self.enter_tails(message, in_tails);
+        }
+    }
+
+    fn add_references(&mut self, id: MessageId, count: u32) {
+        self.messages.entry(id).or_default().references += count;
+        self.references += u64::from(count);
     }
 
     /// Stores a message that was written to `segment`, and returns its ID. Returns `None` if the message has no ID,
@@ -297,7 +332,7 @@ impl StoreState {
         if earlier == Some(id) {
             return;
         }
-        self.messages.entry(id).or_default().references += 1;
+        self.add_references(id, 1);
         if let Some(earlier) = earlier {
             self.release(earlier);
         }
@@ -317,6 +352,7 @@ impl StoreState {
         );
         if let Some(stored) = stored {
             stored.references = stored.references.saturating_sub(1);
+            self.references = self.references.saturating_sub(1);
         }
         self.touch(id);
     }
@@ -338,9 +374,12 @@ impl StoreState {
 
     fn insert(&mut self, id: SessionId, mut record: SessionRecord, segment: u64) {
         for message in record.queue.iter().filter_map(|entry| entry.message) {
-            self.messages.entry(message).or_default().references += 1;
+            self.add_references(message, 1);
         }
         self.remove(id);
+        if let Some(backlog) = &record.backlog {
+            self.add_backlog(id, backlog);
+        }
         self.last_session = self.last_session.max(id);
         record.segment = segment;
         self.segments.entry(segment).or_default().sessions.push(id);
@@ -352,6 +391,9 @@ impl StoreState {
     fn remove(&mut self, id: SessionId) {
         if let Some(record) = self.sessions.remove(&id) {
             self.live_bytes -= record.bytes;
+            if let Some(backlog) = &record.backlog {
+                self.remove_backlog(id, backlog);
+            }
             let messages = record.queue.into_iter().filter_map(|entry| entry.message);
             messages.for_each(|message| self.release(message));
         }

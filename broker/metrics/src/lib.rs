@@ -98,6 +98,7 @@ counters! {
     DroppedExpired "messages_dropped_expired_total" "Messages dropped because their expiry interval had passed."
     DroppedTooLarge "messages_dropped_too_large_total" "Messages dropped because they exceed a subscriber's maximum packet size."
     DroppedSessionEnded "messages_dropped_session_ended_total" "Messages dropped with the queue of a session that ended."
+    DroppedDamaged "messages_dropped_damaged_total" "Messages dropped because their copy on disk is damaged."
     DroppedByNode "messages_dropped_by_node_total" "Messages dropped because another node of the cluster can't accept them."
     DroppedMemory "messages_dropped_memory_total" "Messages dropped because the process was over its memory budget."
     RetainedRefused "retained_refused_total" "Retained messages not kept because a retained limit was reached."

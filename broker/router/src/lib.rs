@@ -79,6 +79,7 @@ pub use publish::routing_plan::{
     ShareTarget,
 };
 pub use publish::slices::SliceOutcome;
+pub use queues::backlogs::QueueMemory;
 pub use queues::dropped::report_expired;
 pub use queues::overflow::WaitLevel;
 pub use restore::RestoredSession;

@@ -1,5 +1,6 @@
 //! Queues of sessions: the space in them, and deliveries from any thread.
 
+pub mod backlogs;
 pub mod bridge_limits;
 pub mod capacity;
 pub mod dropped;

@@ -2,15 +2,16 @@
 
 pub mod access;
 pub mod back_pressure;
-pub mod backlog;
 pub mod claim;
 pub mod client_info;
 pub mod control;
+mod deferred;
 pub mod detached;
 pub mod directory;
 pub mod disconnects;
 mod filter_index;
 pub mod inbox;
+pub mod leftovers;
 pub mod memory_limit;
 pub mod mount_points;
 pub mod owner;

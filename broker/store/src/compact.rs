@@ -1,10 +1,16 @@
-//! Compaction: appends the live data of the oldest segment to the log again, then removes the segment.
+//! Compaction: appends the live data of the oldest segments to the log again, then removes these segments.
 //!
 //! Messages and sessions are written completely, in small steps, so that the lock is held only briefly. Later changes
 //! of a session follow its snapshot. A queue may refer to a message that comes later in the log, which
 //! [`StoreState::finish_recovery`](dunlin_journal::StoreState::finish_recovery) checks.
+//!
+//! Files of backlogs are not rewritten. Unused ones are removed together with segments, so that a replica which has the
+//! remaining log also has every record that has made them unused.
+
+pub(crate) mod progress;
 
 use std::io;
+use std::ops::Range;
 
 use dunlin_journal::CompactionItem;
 use dunlin_log::Urgency;
@@ -20,57 +26,102 @@ const MAX_STEP_ITEMS: usize = 4096;
 /// time.
 const MIN_SEGMENTS: u64 = 2;
 
+/// Maximum number of segments that are removed together.
+const MAX_REMOVED_SEGMENTS: u64 = 32;
+/// Number of rewritten bytes after which the cleared segments are removed before further ones are rewritten.
+const MAX_REWRITTEN_BYTES: usize = 1024 * 1024;
+
 impl DiskStore {
     /// Runs one step of compaction if the store is worth compacting. Returns whether the caller should run the next
     /// step immediately.
     ///
     /// # Errors
-    /// The oldest log segment could not be removed. The next step tries it again.
+    /// An old file could not be removed. A later step tries it again.
     pub fn compact(&self) -> io::Result<bool> {
         let (oldest, newest) = self.log.segment_range();
         if oldest == newest || self.log.is_behind() {
             return Ok(false);
         }
-        let obsolete_at = {
-            let mut journal = self.journal.lock();
-            if journal.obsolete_at.is_none() {
-                if journal.state.is_behind_log()
-                    || !self.is_worth_compacting(&journal, newest - oldest + 1)
-                {
-                    return Ok(false);
+        let next = self.journal.lock().compaction.cleared_before.max(oldest);
+        let is_pinned = self.pins.lock().contain(next);
+        let mut journal = self.journal.lock();
+        if journal.compaction.removal.is_none() {
+            let may_continue = next == oldest
+                || !is_pinned
+                    && next - oldest < MAX_REMOVED_SEGMENTS
+                    && journal.compaction.rewritten_bytes < MAX_REWRITTEN_BYTES;
+            if may_continue && next < newest && self.is_worth_compacting(&journal, next) {
+                if self.rewrite_live_data(&mut journal, next) == Step::Done {
+                    journal.compaction.cleared_before = next + 1;
                 }
-                if self.rewrite_live_data(&mut journal, oldest) == Step::More {
-                    return Ok(true);
-                }
+                return Ok(true);
+            } else if next == oldest {
+                return Ok(false);
             }
-            // The newer records that replace the segment's data may not be committed yet. The segment must be kept
-            // until they are.
-            *journal.obsolete_at.get_or_insert(self.log.appended())
-        };
-        if self.log.committed() < obsolete_at {
+        }
+        let Journal {
+            state, compaction, ..
+        } = &mut *journal;
+        let removal = || (self.log.appended(), state.files.removable_after(next - 1));
+        let (obsolete_at, files) = compaction.removal.get_or_insert_with(removal);
+        // The newer records that replace the segments' data may not be committed yet. The segments must be kept until
+        // they are.
+        if self.log.committed() < *obsolete_at {
             return Ok(false);
         }
+        let files = files.clone();
+        drop(journal);
+        self.remove_segments(oldest..next, &files)
+    }
+
+    /// Removes cleared segments and unused files, unless a backup needs them. Returns whether they were removed.
+    fn remove_segments(&self, segments: Range<u64>, files: &[u64]) -> io::Result<bool> {
         let pins = self.pins.lock();
         // A backup must not fill the disk. It fails instead.
-        if pins.contain(oldest) && self.log.low_space_reason().is_none() {
+        if pins.contain(segments.end - 1) && self.log.low_space_reason().is_none() {
             return Ok(false);
         }
-        self.log.drop_before(oldest + 1)?;
-        drop(pins);
+        self.log.drop_before(segments.end)?;
         let mut journal = self.journal.lock();
-        journal.state.forget_segment(oldest);
-        journal.obsolete_at = None;
+        segments.for_each(|segment| journal.state.forget_segment(segment));
+        (
+            journal.compaction.removal,
+            journal.compaction.rewritten_bytes,
+        ) = (None, 0);
+        drop(journal);
+        for &file in files {
+            self.log.remove_attachment(file)?;
+            self.journal.lock().state.files.forget_file(file);
+        }
         Ok(true)
     }
 
-    /// Whether the log has more than `MIN_SEGMENTS` segments and is more than twice as large as its live data.
-    fn is_worth_compacting(&self, journal: &Journal, segments: u64) -> bool {
-        let bytes = self.log.bytes();
-        segments > MIN_SEGMENTS && bytes > journal.state.live_bytes * 2
+    /// Whether the log from segment `from` on has more than `MIN_SEGMENTS` segments and is more than twice as large as its
+    /// live data.
+    fn is_worth_compacting(&self, journal: &Journal, from: u64) -> bool {
+        let (segments, bytes) = self.log.replayed_segments(from);
+        let is_large = segments > MIN_SEGMENTS && bytes > journal.state.live_bytes * 2;
+        (is_large || from < journal.compaction.forced_before) && !journal.state.is_behind_log()
+    }
+
+    /// Has the whole log compacted if that frees more space in unused files of backlogs than it writes.
+    pub(crate) fn reclaim_files(&self) {
+        let mut journal = self.journal.lock();
+        let unused = journal.state.files.unused();
+        let bytes: u64 = unused.filter_map(|it| self.log.segment_bytes(it)).sum();
+        let is_running = self.log.segment_range().0 < journal.compaction.forced_before;
+        if bytes > journal.state.live_bytes && !is_running {
+            journal.compaction.forced_before = self.log.start_segment();
+        }
     }
 
     fn rewrite_live_data(&self, journal: &mut Journal, segment: u64) -> Step {
-        let Journal { state, scratch, .. } = journal;
+        let Journal {
+            state,
+            scratch,
+            compaction,
+            ..
+        } = journal;
         let mut bytes = 0;
         for _ in 0..MAX_STEP_ITEMS {
             scratch.clear();
@@ -83,6 +134,7 @@ impl DiskStore {
                 }
             }
             bytes += scratch.len();
+            compaction.rewritten_bytes += scratch.len();
             if bytes > MAX_STEP_BYTES {
                 break;
             }

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::Waker;
+use std::time::Duration;
 
 use dunlin_journal::{
     Change, EncodedDeliveries, FormatVersion, QueueEntry, QueuedDelivery, SessionRecord, StoreState,
@@ -18,13 +19,16 @@ use dunlin_session::SessionId;
 use dunlin_time::ClockReading;
 use parking_lot::Mutex;
 
+use crate::compact::progress::Compaction;
+use crate::pager_signal::PagerSignal;
 use crate::pin::{Pins, SegmentPin};
 use crate::preload::Preload;
+use crate::recovery;
 
 /// A store that keeps sessions, queues and retained messages through restarts and power loss.
 ///
 /// [`DiskStore::restore`] loads the stored data into a router. The store needs two threads: one for [`DiskStore::run`],
-/// and one that calls [`DiskStore::compact`].
+/// and one that calls [`DiskStore::compact`] and [`Pager::step`](crate::Pager::step).
 pub struct DiskStore {
     pub(crate) log: Arc<Log>,
     // Locked to write a record, for a step of compaction, or to read the state. The lock ensures that changes are
@@ -32,14 +36,15 @@ pub struct DiskStore {
     pub(crate) journal: Mutex<Journal>,
     // Locked to add a pin, and while segments are removed.
     pub(crate) pins: Mutex<Pins>,
+    pub(crate) pager: PagerSignal,
+    /// Number of messages that were dropped when the store was opened, because they are damaged.
+    pub(crate) damaged_at_start: usize,
 }
 
 pub(crate) struct Journal {
     /// Sessions and messages in the log that are still needed.
     pub state: StoreState,
-    /// Set when the oldest log segment contains no live data. The segment can be removed once the log is committed up
-    /// to this position.
-    pub obsolete_at: Option<Position>,
+    pub compaction: Compaction,
     /// Position in the log at which the time was last recorded since the store was opened.
     clock_at: Position,
     pub scratch: Vec<u8>,
@@ -102,19 +107,18 @@ impl DiskStore {
             },
             progress,
         )?;
-        state
-            .finish_recovery()
-            .map_err(|missing| OpenError::Damaged {
-                file: format!("{:016x}.log", log.segment_range().1),
-                offset: 0,
-                reason: missing.to_string(),
-            })?;
+        let damaged_at_start = recovery::finish(&mut state, &*storage, log.segment_range().1)?;
+        for file in log.attachments() {
+            state.files.add_file(file);
+        }
         let store = DiskStore {
             log: Arc::new(log),
             pins: Mutex::default(),
+            pager: PagerSignal::new(),
+            damaged_at_start,
             journal: Mutex::new(Journal {
                 state,
-                obsolete_at: None,
+                compaction: Compaction::default(),
                 clock_at: Position::default(),
                 scratch: Vec::new(),
             }),
@@ -150,9 +154,26 @@ impl DiskStore {
         self.pins.lock().add()
     }
 
+    /// Blocks until the [`Pager`](crate::Pager) may have work or the store is closed, but at most for `timeout`.
+    pub fn wait_for_pager_work(&self, timeout: Duration) {
+        self.pager.wait(timeout);
+    }
+
+    /// Sets the memory use of tails that wakes the pager, and returns whether they have reached it.
+    pub(crate) fn set_spill_limit(&self, limit: u64) -> bool {
+        let journal = self.journal.lock();
+        let bytes = journal.state.tail_bytes();
+        if self.pager.set_spill_limit(limit, bytes) {
+            // Publishers wait for the next commit before they ask again whether the store is busy.
+            self.log.append(&[], dunlin_log::Urgency::Now);
+        }
+        bytes >= limit
+    }
+
     /// Makes [`DiskStore::run`] commit the remaining changes and return.
     pub fn close(&self) {
         self.log.close();
+        self.pager.wake();
     }
 
     /// Returns the format version of new records. It starts as the oldest one that can read the store.
@@ -191,16 +212,19 @@ impl DiskStore {
 
     /// Returns the total size of the files, and the size of the live data in them.
     pub fn bytes(&self) -> (u64, u64) {
-        (self.log.bytes(), self.journal.lock().state.live_bytes)
+        let state = &self.journal.lock().state;
+        (
+            self.log.bytes(),
+            state.live_bytes + state.files.used_bytes(),
+        )
     }
 
     /// Number of segment files of the log.
     pub fn segment_count(&self) -> u64 {
-        let (oldest, newest) = self.log.segment_range();
-        newest - oldest + 1
+        self.log.extents().len() as u64
     }
 
-    /// Number of stored messages. A message in several queues counts once.
+    /// Number of stored messages in memory. A message in several queues counts once.
     pub fn message_count(&self) -> u64 {
         self.journal.lock().state.messages.len() as u64
     }
@@ -232,7 +256,7 @@ impl DiskStore {
 
     /// Writes changes to the log as one record, and applies them. `large` contains the sessions of the first change if
     /// there are very many.
-    fn append(
+    pub(crate) fn append(
         &self,
         Journal { state, scratch, .. }: &mut Journal,
         changes: &[Change<'_>],
@@ -252,6 +276,7 @@ impl DiskStore {
             Some(_) => state.apply_large(changes, appended.segment),
             None => state.apply(changes, appended.segment),
         }
+        self.pager.note_tails(state.tail_bytes());
         if scratch.capacity() > MAX_SCRATCH_BYTES {
             *scratch = Vec::new();
         }
@@ -270,7 +295,7 @@ impl Store for DiskStore {
     }
 
     fn is_busy(&self) -> bool {
-        self.log.is_behind()
+        self.log.is_behind() || self.pager.is_behind()
     }
 
     fn is_overloaded(&self) -> bool {
@@ -323,6 +348,10 @@ impl Store for DiskStore {
             self.append(&mut journal, &snapshot, None, Urgency::Later);
         }
         true
+    }
+
+    fn load_requested(&self) {
+        self.pager.wake();
     }
 
     fn commit_now(&self) {

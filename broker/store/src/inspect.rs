@@ -7,6 +7,8 @@ use dunlin_log::{Disk, OpenError, RecoveryProgress, RecoveryReport};
 use dunlin_session::Message;
 use dunlin_time::WallTime;
 
+use crate::recovery;
+
 /// All live data of a store, read into memory.
 pub struct StoreContents {
     /// Number and size of the log files, and whether a write was interrupted.
@@ -23,12 +25,12 @@ pub struct StoreTotals {
     /// Number of messages in the queues of all sessions, including those in flight. A message in several queues counts
     /// several times.
     pub queued: usize,
-    /// Number of expired messages in queues, which are not delivered any more.
+    /// Number of expired messages in queues, which are not delivered any more, without those in backlogs.
     pub queued_expired: usize,
     /// Number of retained messages, including expired ones.
     pub retained: usize,
     pub retained_expired: usize,
-    /// Number of different stored messages. A message in several queues counts once.
+    /// Number of different stored messages, without those in the pages of backlogs. A message in several queues counts once.
     pub messages: usize,
     /// Approximate size of the live data in the log.
     pub live_bytes: u64,
@@ -52,13 +54,7 @@ pub fn inspect(
         },
         progress,
     )?;
-    state
-        .finish_recovery()
-        .map_err(|missing| OpenError::Damaged {
-            file: format!("{:016x}.log", found.segments.1),
-            offset: 0,
-            reason: missing.to_string(),
-        })?;
+    recovery::finish(&mut state, storage, found.segments.1)?;
     Ok(StoreContents { found, state })
 }
 
@@ -74,12 +70,12 @@ impl StoreContents {
             retained: state.retained.len(),
             retained_expired: retained.filter(|message| expired(message)).count(),
             messages: state.messages.len(),
-            live_bytes: state.live_bytes,
+            live_bytes: state.live_bytes + state.files.used_bytes(),
             ..StoreTotals::default()
         };
         for session in state.sessions.values() {
             totals.expired_sessions += usize::from(is_expired(session, now));
-            totals.queued += session.queue.len();
+            totals.queued += session.queued_messages();
             let messages = session.queue.iter().filter_map(|entry| entry.message);
             let messages = messages.filter_map(|id| state.message(id));
             totals.queued_expired += messages.filter(|message| expired(message)).count();

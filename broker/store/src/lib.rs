@@ -9,7 +9,8 @@
 //!
 //! [`DiskStore`] writes changes as records of a log (`dunlin-log`). It also applies them to a
 //! [`StoreState`](dunlin_journal::StoreState) in memory, which tells the compaction which data is still live. The
-//! router has its own copy of the queues and retained messages; it doesn't read from this store while it runs.
+//! router has its own copy of the queues and retained messages. Only the store has the backlog of a long queue: the
+//! [`Pager`] writes it to files, and passes its messages to the router when the client needs them.
 //!
 //! Start reading in `disk.rs`. [`inspect()`] reads a store for command-line tools.
 #![forbid(unsafe_code)]
@@ -18,14 +19,20 @@ mod compact;
 mod disk;
 mod inspect;
 mod outdated;
+mod page_reader;
+mod pager;
+mod pager_signal;
 mod pin;
 mod preload;
+mod recovery;
 mod restore;
 #[cfg(test)]
 mod tests;
 
 pub use disk::DiskStore;
 pub use inspect::{StoreContents, StoreTotals, inspect};
+pub use page_reader::PageReader;
+pub use pager::{NextStep, Pager, PagerOptions};
 pub use pin::SegmentPin;
 pub use preload::Preload;
 pub use restore::RestoreSummary;

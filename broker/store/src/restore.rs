@@ -10,10 +10,10 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use dunlin_journal::{
     Change, ClientIdentity, DeliveryState, QueueEntry, SessionRecord, StoreState,
 };
-use dunlin_metrics::WorkerCounters;
+use dunlin_metrics::{Counter, WorkerCounters};
 use dunlin_router::ports::{Store, Urgency};
 use dunlin_router::{RestoredSession, Router};
-use dunlin_session::{Delivery, SessionId, SessionState};
+use dunlin_session::{Delivery, Message, SessionId, SessionState};
 use dunlin_time::{Now, WallTime};
 use dunlin_topic::SubscriptionBuf;
 
@@ -28,6 +28,8 @@ pub struct RestoreSummary {
     pub queued: usize,
     /// Number of retained messages.
     pub retained: usize,
+    /// Number of queued messages that were dropped because they are damaged.
+    pub damaged: usize,
 }
 
 impl DiskStore {
@@ -40,6 +42,7 @@ impl DiskStore {
         router.reserve_numbers(state.last_session);
         let mut restored = RestoreSummary {
             sessions: state.sessions.len(),
+            damaged: self.damaged_at_start,
             ..RestoreSummary::default()
         };
         let expired = restore_retained(state, router, now.wall, &mut restored);
@@ -54,6 +57,16 @@ impl DiskStore {
             }
             queued
         });
+        for record in state.sessions.values() {
+            if let Some(backlog) = &record.backlog
+                && let Some(session) = router.session(&record.client_id)
+            {
+                let amount = state.backlog_amount(backlog);
+                restored.queued += amount.messages;
+                session.restore_deferred(amount);
+            }
+        }
+        cells.add(Counter::DroppedDamaged, restored.damaged as u64);
         drop(journal);
         for topic in expired {
             let topic = (&*topic).into();
@@ -181,7 +194,9 @@ fn split_queue(state: &StoreState, record: &SessionRecord) -> (Vec<Delivery>, Se
     let mut sent = Vec::new();
     for entry in &record.queue {
         match entry.state {
-            DeliveryState::Pending => queue.extend(delivery(state, entry)),
+            DeliveryState::Deferred | DeliveryState::Pending => {
+                queue.extend(delivery(state, entry))
+            }
             DeliveryState::Sent(id) => sent.push((id, delivery(state, entry))),
             DeliveryState::PubrecReceived(id) => sent.push((id, None)),
         }
@@ -196,8 +211,13 @@ const MISSING_MESSAGE: &str = "a verified store lacks a message that is queued o
 fn delivery(state: &StoreState, entry: &QueueEntry) -> Option<Delivery> {
     let message = state.message(entry.message?);
     debug_assert!(message.is_some(), "{MISSING_MESSAGE}");
-    Some(Delivery {
-        message: message?.clone(),
+    Some(stored_delivery(message?.clone(), entry))
+}
+
+/// Returns the delivery for a queue entry. The access rules may have changed since the message was queued.
+pub(crate) fn stored_delivery(message: Message, entry: &QueueEntry) -> Delivery {
+    Delivery {
+        message,
         identifiers: entry.identifiers.clone(),
         // Placeholder for the shared subscription, which the router fills in.
         group: entry.shared.then_some(NonZeroU32::MAX),
@@ -205,5 +225,5 @@ fn delivery(state: &StoreState, entry: &QueueEntry) -> Option<Delivery> {
         retain: entry.retain,
         unchecked: true,
         stored: true,
-    })
+    }
 }

@@ -1,13 +1,14 @@
 //! The store for sessions and retained messages, and its threads.
 
 pub mod error;
+mod maintenance;
 pub mod restore;
 pub mod standby;
 pub mod version;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::sync::mpsc::{Sender, channel};
 use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -17,15 +18,14 @@ use dunlin_log::{Directory, Durability, Options};
 use dunlin_metrics::WorkerCounters;
 use dunlin_router::Router;
 use dunlin_router::ports::{NoStore, Store};
-use dunlin_store::{DiskStore, Preload};
+use dunlin_store::{DiskStore, Pager, PagerOptions, Preload};
 use dunlin_time::{Clock, ClockReading};
 
 use self::error::StorageError;
+use crate::wiring;
 
 /// Size in bytes of the files (segments) that make up the store's log. Disk space is reclaimed in whole segments.
 const SEGMENT_BYTES: u64 = 16 * 1024 * 1024;
-/// Interval at which the store is checked for disk space to reclaim.
-const COMPACTION_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval at which the progress of loading the store is logged.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// Exit code of the broker after a disk failure (EX_IOERR).
@@ -155,6 +155,12 @@ impl Storage {
                 records = disk.recovery_report().records,
                 "data_dir loaded"
             );
+            if restored.damaged > 0 {
+                tracing::error!(
+                    messages = restored.damaged,
+                    "queued messages in data_dir are damaged, dropping them: check the disk"
+                );
+            }
             let limits = router.settings().retained;
             let (messages, bytes) = router.total_retained();
             if messages > limits.messages || bytes > limits.bytes {
@@ -206,20 +212,26 @@ pub struct StoreThreads {
 }
 
 impl StoreThreads {
-    /// Starts the thread that reclaims disk space. Call this after replication has started, because the replica on
-    /// another node may still need old parts of the log.
+    /// Starts the thread that pages backlogs and reclaims disk space. Call this after replication has started, because the
+    /// replica on another node may still need old parts of the log.
     ///
     /// # Errors
     /// The thread cannot be started.
-    pub fn start_compaction(&mut self) -> std::io::Result<()> {
+    pub fn start_maintenance(
+        &mut self,
+        router: &Arc<Router>,
+        config: &Config,
+    ) -> std::io::Result<()> {
         let Some(disk) = self.disk.clone() else {
             return Ok(());
         };
         let (compacting, keep_running) = channel();
         self.compacting = Some(compacting);
+        let options = PagerOptions::for_memory(wiring::effective_limits(config).memory_bytes);
+        let pager = Pager::new(disk.clone(), router.clone(), options);
         let compact = Builder::new()
             .name("compact".into())
-            .spawn(move || compact(&disk, &keep_running))?;
+            .spawn(move || maintenance::run(&disk, pager, &keep_running))?;
         self.threads.push(compact);
         Ok(())
     }
@@ -249,20 +261,5 @@ fn write(disk: &DiskStore) {
     if let Err(error) = disk.run() {
         tracing::error!(%error, "cannot read or write data_dir, exiting to protect stored data: check the disk, then start the broker again");
         std::process::exit(DISK_FAILED_EXIT_CODE);
-    }
-}
-
-fn compact(disk: &DiskStore, keep_running: &Receiver<()>) {
-    let mut pause = Duration::ZERO;
-    while keep_running.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
-        let more = disk.compact().unwrap_or_else(|error| {
-            tracing::warn!(%error, "cannot delete an old file of the store, it takes up disk space");
-            false
-        });
-        pause = if more {
-            Duration::ZERO
-        } else {
-            COMPACTION_INTERVAL
-        };
     }
 }

@@ -6,6 +6,7 @@
 //!
 //! The crate contains no broker. It runs the binary that Cargo has built, so a change in the broker doesn't rebuild it.
 
+pub mod backlog;
 mod client;
 mod daemon;
 pub mod durable;

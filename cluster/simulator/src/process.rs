@@ -202,6 +202,12 @@ impl Process {
         stored.map(|session| session.client_id.clone()).collect()
     }
 
+    /// Returns whether a connected client has messages in a backlog.
+    pub fn is_delivering_backlog(&self) -> bool {
+        let mut sessions = self.router.list_sessions(usize::MAX).into_iter();
+        sessions.any(|session| session.is_connected() && session.deferred().messages > 0)
+    }
+
     /// Returns whether the node reports that the disk of the node with this name is full.
     pub fn reports_full_disk(&self, name: &str) -> bool {
         self.status.has_full_disk(name)
@@ -324,9 +330,9 @@ impl Process {
                         return exit.map(Some);
                     }
                 }
-                while let Some(store) = store
-                    && store.commit().map_err(io::Error::other)?
-                {}
+                if commits {
+                    broker.run_store()?;
+                }
                 if let Some(running) = metadata
                     && !running.turn(instant)?
                 {

@@ -16,8 +16,9 @@ const SEEDS: u64 = 2_000;
 /// Returns the seed at which the search starts. For a bug that few seeds detect, starting at one of them saves minutes.
 fn first_seed(bug: Bug) -> u64 {
     match bug {
-        Bug::ReplicaNotAwaited => 11,
-        Bug::MinCopiesIgnored => 51,
+        Bug::ReplicaNotAwaited => 19,
+        Bug::MinCopiesIgnored => 90,
+        Bug::StandbyNotFollowing => 73,
         Bug::StopNotAnnounced => 69,
         _ => 0,
     }

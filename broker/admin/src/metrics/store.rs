@@ -61,7 +61,7 @@ pub fn gauges(storage: &Storage, recovery_time: Duration) -> Vec<MetricSample> {
         ),
         MetricSample::new(
             "store_messages",
-            "Stored messages, queued or retained. A message in several queues counts once.",
+            "Stored messages in memory, queued or retained. A message in several queues counts once.",
             disk.message_count(),
         ),
         MetricSample::new(

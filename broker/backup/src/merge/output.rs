@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::io;
 use std::sync::Arc;
 
-use dunlin_journal::{Change, FormatVersion, SessionRecord};
+use dunlin_journal::{Change, FormatVersion, Page, PageFileWriter, SessionRecord};
 use dunlin_log::{Disk, Log, Options, Urgency};
 use dunlin_session::{Message, MessageId, SessionId};
 use dunlin_time::ClockReading;
@@ -52,6 +52,13 @@ impl Output {
         let message = Cow::Owned(message);
         self.append(&Change::MessageSnapshot { message, retained })?;
         Ok(id)
+    }
+
+    /// Writes a file of backlogs, and returns its pages.
+    pub fn add_file(&self, file: PageFileWriter) -> Result<Vec<Page>, MergeError> {
+        let log = self.log.as_ref();
+        let pages = file.finish(|content| log.map_or(0, |log| log.attach(content)));
+        log.map_or(Ok(()), commit).map(|()| pages)
     }
 
     pub fn add_session(

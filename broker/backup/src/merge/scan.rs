@@ -4,12 +4,15 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 use std::error::Error;
 
-use dunlin_journal::{Change, QueueEntry, QueuedDelivery, RecordReader, SessionRecord, StoreState};
+use dunlin_journal::{
+    Change, LoadedPage, QueueEntry, QueuedDelivery, RecordReader, SessionRecord, StoreState,
+};
 use dunlin_log::LogCursor;
 use dunlin_router::NODE_CLIENT_ID_PREFIX;
 use dunlin_session::{Message, MessageId, MessageParts, SessionId};
 use dunlin_time::WallTime;
 
+use super::backlogs::PageFiles;
 use crate::error::MergeError;
 use crate::source::Source;
 
@@ -19,6 +22,10 @@ pub(super) struct Scan {
     pub store: u16,
     /// State at the end of the log. It also has the messages that are no longer needed.
     pub state: StoreState,
+    /// Pages with messages that are in queues, but not in the log.
+    pub loaded_pages: Vec<LoadedPage>,
+    /// Number of these messages that are damaged.
+    pub damaged: usize,
     /// Last state of the sessions that have ended after the begin of the backup, possibly because they have moved.
     pub ended: BTreeMap<SessionId, SessionRecord>,
     /// Messages that were queued for other nodes at the begin of the backup or later, in the order of their queues.
@@ -41,6 +48,8 @@ impl Scan {
         let mut scan = Scan {
             store: source.store,
             state: StoreState::recovering(),
+            loaded_pages: Vec::new(),
+            damaged: 0,
             ended: BTreeMap::new(),
             in_transit: Vec::new(),
             node_queues: None,
@@ -61,6 +70,9 @@ impl Scan {
                 scan.begin();
             }
         }
+        let mut files = PageFiles::new(source);
+        scan.loaded_pages = files.fill(&mut scan.state, outline)?;
+        scan.damaged = files.damaged;
         Ok(scan)
     }
 
@@ -101,8 +113,11 @@ impl Scan {
                     session, client_id, ..
                 } => node_queues.extend(queue_target(client_id).map(|target| (*session, target))),
                 Change::SessionEnded { session } => {
-                    let record = self.state.sessions.get(session);
-                    self.ended.extend(record.map(|it| (*session, it.clone())));
+                    if let Some(mut record) = self.state.sessions.get(session).cloned() {
+                        // A session that has moved had no backlog, and no other ended session is needed.
+                        record.backlog = None;
+                        self.ended.insert(*session, record);
+                    }
                 }
                 _ => {}
             }

@@ -67,6 +67,12 @@ impl<'a> Arrivals<'a> {
         }
     }
 
+    /// Notes a message in a page of the backlog of the session at `position`.
+    pub fn note_in_page(&mut self, position: usize, message: &Message) {
+        let id = global_id(message).filter(|id| self.in_transit.contains(id));
+        self.arrived.extend(id.map(|id| (id, position, false)));
+    }
+
     fn has(&self, id: Option<GlobalId>, position: usize, shared: bool) -> bool {
         id.is_some_and(|id| self.arrived.contains(&(id, position, shared)))
     }

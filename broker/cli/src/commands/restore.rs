@@ -128,6 +128,10 @@ fn unpack(
         bar.set(done, total);
     });
     let merged = merged.map_err(at(path))?;
+    if merged.damaged > 0 {
+        let messages = count(merged.damaged, "queued message");
+        eprintln!("Warning: left out {messages}, which the broker's disk had damaged.");
+    }
     Ok(format!(
         "{}, {}, {}, {} and {}",
         count(merged.sessions, "session"),

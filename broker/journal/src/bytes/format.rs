@@ -50,6 +50,12 @@ impl FormatVersion {
         self.supports(kind::PROVENANCE)
     }
 
+    /// Returns whether this format version can keep a part of a queue in a [`Backlog`](crate::Backlog).
+    #[must_use]
+    pub fn has_backlogs(self) -> bool {
+        self.supports(kind::DEFERRED)
+    }
+
     /// Returns whether this format version has a kind of change for the identity of a client.
     pub(crate) fn has_identities(self) -> bool {
         self.supports(kind::IDENTIFIED)

@@ -45,6 +45,11 @@ kinds! {
         PROVENANCE = 21
         IDENTIFIED = 22
         PACKET_IDS_LOST = 23
+        /// Like `ENQUEUED`, for the entries that go into backlogs.
+        DEFERRED = 24
+        PAGE_STORED = 25
+        PAGE_LOADED = 26
+        TAIL_LOADED = 27
     }
 }
 

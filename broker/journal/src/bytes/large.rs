@@ -2,12 +2,19 @@
 
 use super::format::FormatVersion;
 use super::number::put_number;
-use super::parts::put_queued_delivery;
+use super::parts::{begin_deferred, put_queued_delivery};
 use crate::{Change, QueuedDelivery};
 
 /// Encoded list of the sessions to whose queues a message is added.
 #[derive(Debug, Default)]
 pub struct EncodedDeliveries {
+    direct: List,
+    /// Entries that go into backlogs.
+    deferred: List,
+}
+
+#[derive(Debug, Default)]
+struct List {
     count: usize,
     bytes: Vec<u8>,
 }
@@ -15,9 +22,14 @@ pub struct EncodedDeliveries {
 impl EncodedDeliveries {
     /// Adds sessions to the list.
     pub fn extend(&mut self, queued: &[QueuedDelivery]) {
-        self.count += queued.len();
         for one in queued {
-            put_queued_delivery(&mut self.bytes, one);
+            let list = if one.is_deferred() {
+                &mut self.deferred
+            } else {
+                &mut self.direct
+            };
+            list.count += 1;
+            put_queued_delivery(&mut list.bytes, one);
         }
     }
 
@@ -31,7 +43,11 @@ impl EncodedDeliveries {
         change.write(format, out);
         // Both changes end with their list, which is only the number 0 if it is empty.
         out.pop();
-        put_number(out, self.count as u64);
-        out.extend_from_slice(&self.bytes);
+        put_number(out, self.direct.count as u64);
+        out.extend_from_slice(&self.direct.bytes);
+        if self.deferred.count > 0 {
+            begin_deferred(out, change.queued_message(), self.deferred.count);
+            out.extend_from_slice(&self.deferred.bytes);
+        }
     }
 }

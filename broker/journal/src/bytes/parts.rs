@@ -6,6 +6,7 @@ use dunlin_codec::{PacketId, Qos};
 use dunlin_session::{Message, MessageId, MessageParts, SessionId, Will};
 use dunlin_time::WallTime;
 
+use super::kind;
 use super::number::{RecordError, RecordReader, put_bytes, put_number};
 use crate::{
     DeliveryState, EntryKey, QueueEntry, QueuedDelivery, SubscriptionFlags, SubscriptionState,
@@ -112,6 +113,17 @@ pub(super) fn read_message(
     scratch: &mut Vec<u8>,
 ) -> Result<Message, RecordError> {
     let id = read_message_id(reader)?;
+    let message = read_content(reader, provenance, scratch)?;
+    message.set_id(id);
+    Ok(message)
+}
+
+/// Reads what [`put_message`] has written.
+pub(super) fn read_content(
+    reader: &mut RecordReader<'_>,
+    provenance: &[u8],
+    scratch: &mut Vec<u8>,
+) -> Result<Message, RecordError> {
     let publisher = SessionId::from_u64(reader.number()?);
     let flags = reader.byte()?;
     let expires = reader.number()?.checked_sub(1).map(WallTime);
@@ -129,9 +141,7 @@ pub(super) fn read_message(
         provenance,
         payload: reader.bytes()?,
     };
-    let message = Message::new(parts, scratch);
-    message.set_id(id);
-    Ok(message)
+    Ok(Message::new(parts, scratch))
 }
 
 pub(super) fn read_message_id(reader: &mut RecordReader<'_>) -> Result<MessageId, RecordError> {
@@ -141,11 +151,25 @@ pub(super) fn read_message_id(reader: &mut RecordReader<'_>) -> Result<MessageId
 /// Maximum capacity reserved for a list before its elements are read, because its encoded length may be invalid.
 const MAX_RESERVED_ENTRIES: u64 = 1024;
 
-pub(super) fn put_queued(out: &mut Vec<u8>, queued: &[QueuedDelivery]) {
-    put_number(out, queued.len() as u64);
-    for one in queued {
+/// Writes the list at the end of a change that queues a message. Entries for backlogs follow as a change of their own.
+pub(super) fn put_queued(out: &mut Vec<u8>, message: Option<MessageId>, queued: &[QueuedDelivery]) {
+    let deferred = || queued.iter().filter(|one| one.is_deferred());
+    let count = deferred().count();
+    put_number(out, (queued.len() - count) as u64);
+    for one in queued.iter().filter(|one| !one.is_deferred()) {
         put_queued_delivery(out, one);
     }
+    if count > 0 {
+        begin_deferred(out, message, count);
+        deferred().for_each(|one| put_queued_delivery(out, one));
+    }
+}
+
+/// Writes the start of a change that adds a message to `count` backlogs.
+pub(super) fn begin_deferred(out: &mut Vec<u8>, message: Option<MessageId>, count: usize) {
+    out.push(kind::DEFERRED);
+    put_number(out, message.map_or(0, MessageId::get));
+    put_number(out, count as u64);
 }
 
 pub(super) fn put_queued_delivery(out: &mut Vec<u8>, queued: &QueuedDelivery) {

@@ -24,6 +24,12 @@ impl<'a> Change<'a> {
                 message: read_message_id(reader)?,
                 queued: read_queued(reader)?.into(),
             }),
+            kind::DEFERRED => {
+                let (message, mut queued) = (read_message_id(reader)?, read_queued(reader)?);
+                (queued.iter_mut()).for_each(|it| it.entry.state = DeliveryState::Deferred);
+                let queued = queued.into();
+                Ok(Change::Enqueued { message, queued })
+            }
             kind::CLOCK => Ok(Change::Clock(ClockReading {
                 wall: WallTime(reader.number()?),
                 system_ms: reader.number()?,
@@ -139,6 +145,9 @@ impl<'a> Change<'a> {
                 session,
                 record: Cow::Owned(read_record(reader)?),
             },
+            kind::PAGE_STORED | kind::PAGE_LOADED | kind::TAIL_LOADED => {
+                return Change::read_of_backlog(kind, session, reader);
+            }
             kind => return Change::read_of_flow(kind, session, reader),
         })
     }

@@ -47,12 +47,12 @@ impl Change<'_> {
                 put_number(out, message.id().map_or(0, MessageId::get));
                 put_message(out, message);
                 out.push(*retained as u8);
-                put_queued(out, queued);
+                put_queued(out, message.id(), queued);
             }
             Change::Enqueued { message, queued } => {
                 put_kind(out, format, kind::ENQUEUED);
                 put_number(out, message.get());
-                put_queued(out, queued);
+                put_queued(out, Some(*message), queued);
             }
             Change::MessageSnapshot { message, retained } => {
                 put_prefixes(out, format, message);
@@ -148,6 +148,21 @@ impl Change<'_> {
                 if record.has_lost_packet_ids {
                     Change::PacketIdsLost { session: *session }.write(format, out);
                 }
+                for change in record.backlog.iter().flat_map(|it| it.changes(*session)) {
+                    change.write(format, out);
+                }
+            }
+            Change::PageStored { session, .. } => {
+                put_session_change(out, format, kind::PAGE_STORED, *session, None);
+                self.write_of_backlog(out);
+            }
+            Change::PageLoaded { session, .. } => {
+                put_session_change(out, format, kind::PAGE_LOADED, *session, None);
+                self.write_of_backlog(out);
+            }
+            Change::TailLoaded { session, .. } => {
+                put_session_change(out, format, kind::TAIL_LOADED, *session, None);
+                self.write_of_backlog(out);
             }
             change => change.write_of_flow(format, out),
         }
@@ -227,7 +242,7 @@ fn put_record(out: &mut Vec<u8>, record: &SessionRecord, identity: Option<&str>)
         put_number(out, entry.message.map_or(0, MessageId::get));
         put_entry(out, entry);
         let (flow, packet_id) = match entry.state {
-            DeliveryState::Pending => (0, None),
+            DeliveryState::Deferred | DeliveryState::Pending => (0, None),
             DeliveryState::Sent(id) => (1, Some(id)),
             DeliveryState::PubrecReceived(id) => (2, Some(id)),
         };

@@ -78,6 +78,7 @@ impl ArrivingSession {
         router.restore(restored, now, dispatch.counters());
         dispatch.counters().add(Counter::SessionsCreated, 1);
         let (session, _) = router.sessions.hold(&record.client_id)?;
+        session.set_moving(true);
         router
             .sessions
             .memory
@@ -145,6 +146,7 @@ impl ArrivingSession {
     /// Removes the collected messages that the original has too, and stores the imported ones in front of the rest. Call
     /// it when no imported message can arrive again. After a commit, the copy can replace the original.
     pub async fn merge(&self) {
+        self.router.load_backlog(&self.session).await;
         self.router.queues.deliver_to(self.session.worker());
         let imported = self.imported.iter().filter_map(MovedEntry::delivery);
         let ids: HashSet<_> = imported.filter_map(identity_of).collect();
@@ -201,6 +203,7 @@ impl ArrivingSession {
         }
         self.state = self.record.state(sent);
         self.session.put_back(pending.into_iter());
+        self.session.set_moving(false);
     }
 
     /// Lets connections attach to the session. If its client was connected to the original, the session waits for this

@@ -75,6 +75,7 @@ impl DepartingSession {
 
     /// Holds a session whose connection neither reads nor writes until the move has ended.
     pub fn parked(router: &Arc<Router>, session: Arc<Session>, inflight: Outbound) -> Self {
+        session.set_moving(true);
         DepartingSession {
             router: router.clone(),
             session,
@@ -138,8 +139,14 @@ impl DepartingSession {
         }
     }
 
+    /// Waits until the session's backlog is in memory. If this is cancelled, the loaded messages stay there.
+    pub async fn load_backlog(&self) {
+        self.router.load_backlog(&self.session).await;
+    }
+
     /// Returns the inflight and queued messages, oldest first. Commit the store before the copy may replace the session.
     pub async fn export(&mut self) -> Vec<MovedEntry> {
+        self.load_backlog().await;
         self.router.queues.deliver_to(self.session.worker());
         let sent = self
             .inflight
@@ -178,6 +185,7 @@ impl DepartingSession {
 
     /// Continues the session on this node. A parked connection may continue afterwards.
     pub async fn cancel(mut self, dispatch: &RefCell<Dispatch>) {
+        self.session.set_moving(false);
         self.rejoin_groups();
         let (router, unmarked) = (&self.router, &mut self.unmarked);
         if !unmarked.is_empty() {

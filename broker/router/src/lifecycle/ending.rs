@@ -163,9 +163,12 @@ impl Dispatch {
         router.queues.deliver_to(session.worker());
         let unacknowledged = state.outbound.take_shared();
         let ended = session.is_stored().then_some(session.id);
-        let mut queue = session.end();
+        let (mut queue, deferred) = session.end();
         if is_copy {
             queue.retain(|delivery| delivery.group.is_some());
+        } else {
+            let counters = self.counters();
+            counters.add(Counter::DroppedSessionEnded, deferred as u64);
         }
         if may_defer && queue.len() > MAX_FREED_AT_ONCE {
             self.discard_later(&mut queue);
@@ -183,7 +186,7 @@ impl Dispatch {
             self.counters()
                 .add(Counter::DroppedSessionEnded, queue.len() as u64);
             let messages = std::mem::take(queue).into_iter();
-            // If the backlog is full, it returns the messages, and they are freed here.
+            // If the list is full, it returns the messages, and they are freed here.
             drop(self.router().sessions.discarded.push(messages));
         }
     }

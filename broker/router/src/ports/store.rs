@@ -68,6 +68,9 @@ pub trait Store: Send + Sync + 'static {
         true
     }
 
+    /// Tells the store that [`Router::next_load_request`](crate::Router::next_load_request) has a new session.
+    fn load_requested(&self) {}
+
     /// Commits all recorded changes as soon as possible, as if they had [`Urgency::Now`].
     fn commit_now(&self) {}
 

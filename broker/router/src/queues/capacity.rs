@@ -1,5 +1,6 @@
 //! Space in the queues of sessions: their limits, and which messages are dropped for others.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,6 +11,7 @@ use dunlin_metrics::{Counter, WorkerCounters};
 use dunlin_session::Delivery;
 use dunlin_time::Clock;
 
+use super::backlogs::{Backlogs, QueueMemory};
 use super::bridge_limits::BridgeLimits;
 use super::dropped::{self, BridgeDrops};
 use super::overflow::Overflow;
@@ -32,6 +34,7 @@ pub(crate) struct Capacity {
     pub bridge_drops: BridgeDrops,
     pub bridge_limits: BridgeLimits,
     pub overflow: Overflow,
+    pub backlogs: Backlogs,
     /// Whether the disk is low on space. Clients' messages above QoS 0 and retained messages are then refused.
     pub is_storage_low: AtomicBool,
     node_queue_bytes: usize,
@@ -49,6 +52,7 @@ impl Capacity {
             bridge_drops: BridgeDrops::default(),
             bridge_limits: BridgeLimits::default(),
             overflow: Overflow::new(settings, clock),
+            backlogs: Backlogs::new(),
             is_storage_low: AtomicBool::new(false),
             node_queue_bytes: settings.node_queue_bytes,
             clock,
@@ -167,19 +171,25 @@ impl Capacity {
     }
 
     /// Reserves space for a delivery in a session's queue. A full queue is handled as in [`Capacity::push`]. See
-    /// [`Session::reserve`].
+    /// [`Session::reserve_or_defer`].
     pub fn reserve(
         &self,
         session: &Session,
         delivery: &Delivery,
+        memory: Option<QueueMemory>,
         counters: &WorkerCounters,
-    ) -> PushOutcome {
-        let limits = &self.limits_of(session);
-        let reserve = |limits: &QueueLimits| session.reserve(delivery, limits);
-        match reserve(limits) {
+    ) -> (PushOutcome, bool) {
+        let (limits, is_deferred) = (&self.limits_of(session), Cell::new(false));
+        let reserve = |limits: &QueueLimits| {
+            let (outcome, deferred) = session.reserve_or_defer(delivery, limits, memory);
+            is_deferred.set(deferred);
+            outcome
+        };
+        let outcome = match reserve(limits) {
             PushOutcome::Full => self.offer_to_full(session, delivery, limits, counters, reserve),
             pushed => pushed,
-        }
+        };
+        (outcome, is_deferred.get())
     }
 
     /// Frees space for a new message in a session's full queue. Drops denied or expired messages, or else some QoS 0
@@ -292,7 +302,7 @@ impl Capacity {
     pub fn shed_largest(&self, sessions: Vec<Arc<Session>>, counters: &WorkerCounters) {
         let mut queues: Vec<_> = sessions
             .into_iter()
-            .map(|session| (session.queued_bytes(), session))
+            .map(|it| (it.queued_bytes().saturating_sub(it.deferred().bytes), it))
             .filter(|(bytes, _)| *bytes > 0)
             .collect();
         queues.sort_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));

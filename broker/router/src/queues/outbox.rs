@@ -85,7 +85,7 @@ impl Outbox {
     }
 
     /// Reserves space in the queue of a session, which may belong to another thread. The delivery is added to the queue
-    /// after the store has recorded its message.
+    /// after the store has recorded its message, or goes into the session's backlog.
     fn reserve(
         &mut self,
         capacity: &Capacity,
@@ -94,10 +94,17 @@ impl Outbox {
         is_stored: bool,
         slow_consumer: &mut Option<Arc<Session>>,
     ) -> bool {
-        let outcome = capacity.reserve(session, &delivery, &self.counters);
+        let memory = is_stored.then(|| capacity.backlogs.memory_for(session, &delivery));
+        let (outcome, is_deferred) =
+            capacity.reserve(session, &delivery, memory.flatten(), &self.counters);
         let is_accepted = note_outcome(session, outcome, slow_consumer);
         if !outcome.is_queued() {
             return is_accepted;
+        }
+        if is_deferred {
+            let queued = QueuedDelivery::deferred(session.id, &delivery);
+            self.stored.push(queued);
+            return true;
         }
         if is_stored {
             delivery.stored = true;

@@ -15,6 +15,7 @@ use dunlin_topic::{Cursor, TopicName};
 
 use super::store::Retained;
 use crate::ports::{PluginTime, Urgency};
+use crate::queues::backlogs::QueueMemory;
 use crate::queues::capacity::Capacity;
 use crate::queues::outbox::add_timestamp_if_requested;
 use crate::sessions::access;
@@ -148,9 +149,8 @@ impl Retained {
             if !session.is_stored() || delivery.qos == Qos::AtMostOnce {
                 // This returns no error: there is no limit, and only the calling connection can end the session.
                 let _ = session.push(delivery, &UNLIMITED);
-            } else if session.reserve(&delivery, &UNLIMITED).is_queued() {
-                delivery.stored = true;
-                self.record_retained(session, delivery);
+            } else {
+                self.store_retained(session, delivery);
             }
         }
         match scan.from {
@@ -159,16 +159,25 @@ impl Retained {
         }
     }
 
-    fn record_retained(&self, session: &Session, delivery: Delivery) {
-        let queued = [QueuedDelivery::new(session.id, &delivery)];
+    fn store_retained(&self, session: &Session, mut delivery: Delivery) {
+        // The message must not overtake older ones in a backlog, but starts none.
+        let memory = Some(QueueMemory::UNLIMITED);
+        let queued = match session.reserve_or_defer(&delivery, &UNLIMITED, memory) {
+            (outcome, _) if !outcome.is_queued() => return,
+            (_, true) => [QueuedDelivery::deferred(session.id, &delivery)],
+            (_, false) => [QueuedDelivery::new(session.id, &delivery)],
+        };
         let change = Change::Published {
             message: Cow::Borrowed(&delivery.message),
             retained: RetainedChange::Untouched,
             queued: queued[..].into(),
         };
         self.store.record(&[change], Urgency::Now);
-        // Adding the delivery can't fail here, because only the calling connection can end the session.
-        session.push_reserved(delivery);
+        if !queued[0].is_deferred() {
+            delivery.stored = true;
+            // Adding the delivery can't fail here, because only the calling connection can end the session.
+            session.push_reserved(delivery);
+        }
     }
 }
 

@@ -1,7 +1,9 @@
-//! The router's access to stored data: the store's log of changes, and retained messages.
+//! The router's access to stored data: the store's log of changes, retained messages and backlogs.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Waker;
+use std::time::Duration;
 
 use dunlin_journal::Change;
 use dunlin_session::{Message, MessageParts};
@@ -10,10 +12,12 @@ use dunlin_topic::{Cursor, ScanPage, TopicFilter, TopicName};
 
 use super::Router;
 use crate::ports::{Commit, Durability, Urgency};
+use crate::queues::backlogs::QueueMemory;
 use crate::retained::limits::RetainedLimit;
 use crate::retained::merge::MergedRetained;
 use crate::retained::values::NAMES_PER_STEP;
 use crate::retained::withholding::WithholdCheck;
+use crate::sessions::session::Session;
 
 /// Log of changes.
 impl Router {
@@ -183,5 +187,46 @@ impl Router {
     /// until all nodes know this. Returns whether there are more to remove.
     pub fn purge_retained_tombstones(&self, stamp: u64) -> bool {
         self.retained.purge_tombstones(stamp)
+    }
+}
+
+/// Backlogs, from which the store moves messages into queues.
+impl Router {
+    /// Sets how much of each persistent queue stays in memory. Only a store that handles
+    /// [`Router::next_load_request`] may limit this.
+    pub fn set_queue_memory(&self, memory: QueueMemory) {
+        self.queues.capacity.backlogs.set_memory(memory);
+    }
+
+    /// Asks the store for the next messages of a session's backlog, if the session needs them soon.
+    pub fn read_ahead(&self, session: &Arc<Session>) {
+        if self.queues.capacity.backlogs.request(session) {
+            self.store.load_requested();
+        }
+    }
+
+    /// Returns the number of sessions that wait for messages from their backlogs.
+    pub fn load_requests(&self) -> usize {
+        self.queues.capacity.backlogs.request_count()
+    }
+
+    /// Returns the session that has waited longest for messages from its backlog. Pass them to
+    /// [`Session::end_deferral`], and then call [`Router::end_load_request`].
+    pub fn next_load_request(&self) -> Option<Arc<Session>> {
+        self.queues.capacity.backlogs.next_request()
+    }
+
+    /// Ends the request of a session, and adds a new one if the session still needs messages.
+    pub fn end_load_request(&self, session: &Arc<Session>) {
+        session.end_load_request();
+        self.queues.capacity.backlogs.request(session);
+    }
+
+    /// Waits until the whole queue of a moving session is in memory.
+    pub(crate) async fn load_backlog(&self, session: &Arc<Session>) {
+        while session.deferred().messages > 0 {
+            self.read_ahead(session);
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
     }
 }

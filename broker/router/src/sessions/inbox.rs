@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::task::Waker;
 
 use dunlin_codec::Qos;
+use dunlin_journal::Amount;
 use dunlin_session::Delivery;
 use dunlin_time::Monotonic;
 
@@ -16,7 +17,8 @@ pub(super) struct Inbox {
     pub(super) queue: VecDeque<Delivery>,
     /// Bytes of the queued deliveries, and of those that have reserved space.
     pub(super) bytes: usize,
-    /// Number of messages that have reserved space in the queue: they wait in a mailbox, or for their record in the store.
+    /// Number of messages that have reserved space in the queue: they wait in a mailbox or for their record in the store,
+    /// or are [deferred](super::deferred).
     pub(super) reserved: u32,
     pub(super) cold_state: Option<Box<ColdState>>,
     /// Waker of the connection while it waits for deliveries or control messages.
@@ -51,6 +53,17 @@ pub(super) struct Congestion {
     pub(super) idle_since: Option<Monotonic>,
 }
 
+/// State of a queue that has [deferred](super::deferred) messages.
+#[derive(Default)]
+pub(super) struct Deferred {
+    pub(super) amount: Amount,
+    /// Bytes that the client must take until it needs the first deferred message. Later deliveries that stay in memory
+    /// don't count, because they would otherwise keep the deferred ones waiting.
+    pub(super) ahead_bytes: usize,
+    /// Whether the store has been asked to load messages.
+    pub(super) is_requested: bool,
+}
+
 /// State that idle sessions don't need, boxed to keep them small.
 #[derive(Default)]
 pub(super) struct ColdState {
@@ -64,12 +77,15 @@ pub(super) struct ColdState {
     /// Whether the client is still connected to the session's original on another node. The queue then behaves like that
     /// of a connected client.
     pub(super) is_awaiting_client: bool,
+    pub(super) deferred: Option<Box<Deferred>>,
+    /// Whether the session is moving between nodes, so that it starts no backlog.
+    pub(super) is_moving: bool,
     /// Recent messages of the current connection.
     pub(super) traffic: TrafficMeter,
 }
 
 impl Inbox {
-    /// Returns the number of queued messages.
+    /// Returns the number of queued messages in memory.
     #[inline]
     pub(super) fn len(&self) -> usize {
         self.queue.len() + self.in_bursts()
@@ -162,6 +178,7 @@ impl Inbox {
             batch.push_back(delivery);
         }
         self.subtract(size);
+        self.note_front_changed(self.bytes + size);
     }
 
     /// Subtracts the bytes of deliveries that were removed from the queue.
@@ -201,6 +218,8 @@ impl Inbox {
             state.control.is_empty()
                 && state.congestion.is_none()
                 && state.in_bursts == 0
+                && state.deferred.is_none()
+                && !state.is_moving
                 && !state.is_awaiting_client
                 && state.refused_qos_0.is_none()
                 && state.traffic.is_empty()

@@ -5,12 +5,14 @@ use std::sync::atomic::Ordering;
 use std::task::Waker;
 
 use dunlin_codec::Qos;
+use dunlin_journal::Amount;
 use dunlin_session::{Delivery, Identifiers, Message};
 use parking_lot::MutexGuard;
 
 use super::access;
 use super::inbox::{Inbox, Phase};
 use super::session::{NEVER, Session};
+use crate::queues::backlogs::QueueMemory;
 use crate::settings::QueueLimits;
 
 /// Result of adding a delivery to a session's queue.
@@ -44,6 +46,8 @@ pub struct TakeOutcome {
     pub has_control: bool,
     /// Whether the session's queue still has deliveries.
     pub has_deliveries: bool,
+    /// Whether the store has further messages. The caller must then call [`Router::read_ahead`](crate::Router::read_ahead).
+    pub has_backlog: bool,
 }
 
 /// Locked queue of a session that has space for some deliveries; see [`Session::lock_space_for`].
@@ -135,13 +139,36 @@ impl Session {
     /// acknowledged, and that the store records a message before its acknowledgement or removal.
     #[inline]
     pub(crate) fn reserve(&self, delivery: &Delivery, limits: &QueueLimits) -> PushOutcome {
+        self.reserve_or_defer(delivery, limits, None).0
+    }
+
+    /// Like [`Session::reserve`]. With `memory`, the delivery may be [deferred](super::deferred), which the second result
+    /// tells. The caller must then record it as such, and not push it.
+    #[inline]
+    pub(crate) fn reserve_or_defer(
+        &self,
+        delivery: &Delivery,
+        limits: &QueueLimits,
+        memory: Option<QueueMemory>,
+    ) -> (PushOutcome, bool) {
         let mut inbox = self.inbox.lock();
         if let Some(refused) = self.check_capacity(&mut inbox, delivery, limits) {
-            return refused;
+            return (refused, false);
         }
-        inbox.bytes += delivery.memory_bytes();
-        inbox.reserved += delivery.message.count() as u32;
-        self.pushed(&inbox, limits)
+        let is_deferred = memory.is_some_and(|memory| {
+            inbox.defers(if inbox.is_connected {
+                memory.connected_bytes
+            } else {
+                memory.offline_bytes
+            })
+        });
+        if is_deferred {
+            inbox.defer(Amount::one(delivery.memory_bytes()));
+        } else {
+            inbox.bytes += delivery.memory_bytes();
+            inbox.reserved += delivery.message.count() as u32;
+        }
+        (self.pushed(&inbox, limits), is_deferred)
     }
 
     /// Adds a delivery to the queue, in the space that [`Session::reserve`] has reserved. Returns the delivery if the
@@ -219,6 +246,7 @@ impl Session {
         let taken = TakeOutcome {
             has_control: inbox.has_control(),
             has_deliveries: !is_empty,
+            has_backlog: inbox.deferred().messages > 0,
         };
         drop(inbox);
         wakers.into_iter().for_each(Waker::wake);
@@ -228,6 +256,7 @@ impl Session {
     /// Puts deliveries back at the front of the queue, for example because the client has reached its Receive Maximum.
     pub fn put_back(&self, deliveries: impl DoubleEndedIterator<Item = Delivery>) {
         let mut inbox = self.inbox.lock();
+        let bytes_before = inbox.bytes;
         inbox.queue.reserve_exact(deliveries.size_hint().0);
         for delivery in deliveries.rev() {
             inbox.bytes += delivery.memory_bytes();
@@ -236,6 +265,7 @@ impl Session {
             inbox.count_burst(&delivery);
             inbox.queue.push_front(delivery);
         }
+        inbox.note_front_changed(bytes_before);
     }
 
     /// Sets whether QoS 0 messages are queued for a connected client. A bridge refuses them while it can't reach the
@@ -303,5 +333,65 @@ impl Session {
             return Some(PushOutcome::Full);
         }
         None
+    }
+}
+
+/// [Deferred](super::deferred) messages.
+impl Session {
+    /// Returns the number and size of the queued messages that are not in memory.
+    pub fn deferred(&self) -> Amount {
+        self.inbox.lock().deferred()
+    }
+
+    /// Counts the backlog that the store has for a restored session.
+    pub fn restore_deferred(&self, amount: Amount) {
+        self.inbox.lock().defer(amount);
+    }
+
+    /// Removes the oldest messages from the backlog, and adds their deliveries to the queue. `amount` includes messages
+    /// that were dropped instead.
+    pub fn end_deferral(&self, amount: Amount, deliveries: Vec<Delivery>) {
+        let mut inbox = self.inbox.lock();
+        if inbox.phase == Phase::Ended {
+            return;
+        }
+        inbox.release_deferred(amount);
+        let dropped = amount.messages.saturating_sub(deliveries.len());
+        let has_loaded = !deliveries.is_empty();
+        let mut wakers = Vec::new();
+        for delivery in deliveries {
+            inbox.bytes += delivery.memory_bytes();
+            self.note_expiry(&delivery);
+            wakers.extend(inbox.push(delivery));
+        }
+        let in_memory = inbox.bytes - inbox.deferred().bytes;
+        if let Some(deferred) = inbox.deferred_mut().filter(|_| has_loaded) {
+            deferred.ahead_bytes = in_memory;
+        }
+        if dropped > 0 {
+            wakers.extend(self.release_publishers(&mut inbox, dropped));
+        }
+        drop(inbox);
+        wakers.into_iter().for_each(Waker::wake);
+    }
+
+    /// Returns whether the store must be asked to load messages, and hasn't been yet.
+    pub(crate) fn begin_load_request(&self, read_ahead_bytes: usize) -> bool {
+        let mut inbox = self.inbox.lock();
+        inbox.needs_load(read_ahead_bytes)
+            && (inbox.deferred_mut())
+                .is_some_and(|it| !std::mem::replace(&mut it.is_requested, true))
+    }
+
+    /// Notes that the store has handled a request to load messages.
+    pub(crate) fn end_load_request(&self) {
+        if let Some(deferred) = self.inbox.lock().deferred_mut() {
+            deferred.is_requested = false;
+        }
+    }
+
+    /// Sets whether the session is moving to or from another node. Its whole queue is in memory meanwhile.
+    pub(crate) fn set_moving(&self, is_moving: bool) {
+        self.inbox.lock().cold_state().is_moving = is_moving;
     }
 }

@@ -144,7 +144,7 @@ impl Session {
 
     /// Returns the number of queued messages.
     pub fn queue_len(&self) -> usize {
-        self.inbox.lock().len()
+        self.queue_usage().0
     }
 
     /// Returns the number of queued messages, including those that wait in a mailbox or for their record in the store.
@@ -155,10 +155,10 @@ impl Session {
     /// Returns the number of queued messages and their bytes.
     pub fn queue_usage(&self) -> (usize, usize) {
         let inbox = self.inbox.lock();
-        (inbox.len(), inbox.bytes)
+        (inbox.len() + inbox.deferred().messages, inbox.bytes)
     }
 
-    /// Returns the oldest queued message.
+    /// Returns the oldest queued message in memory.
     pub fn oldest_message(&self) -> Option<Message> {
         let inbox = self.inbox.lock();
         inbox.queue.front().map(|oldest| oldest.message.clone())
@@ -186,7 +186,7 @@ impl Session {
         self.inbox.lock().cold_state().is_awaiting_client = true;
     }
 
-    /// Returns a copy of the queue, with one delivery for each message.
+    /// Returns a copy of the queue in memory, with one delivery for each message.
     pub(crate) fn queued(&self) -> Vec<Delivery> {
         let mut inbox = self.inbox.lock();
         inbox.split_bursts();

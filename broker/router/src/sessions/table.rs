@@ -10,9 +10,9 @@ use dunlin_journal::Change;
 use dunlin_session::{Delivery, SessionId, SessionState};
 use dunlin_time::Clock;
 
-use super::backlog::Backlog;
 use super::detached::DetachedSession;
 use super::directory::{Directory, DirectoryEntry, SessionOwner};
+use super::leftovers::Leftovers;
 use super::memory_limit::SessionMemory;
 use super::session::{NODE_CLIENT_ID_PREFIX, Session};
 use crate::ports::Urgency;
@@ -23,7 +23,7 @@ pub(crate) struct SessionTable {
     pub directory: Directory,
     pub memory: Arc<SessionMemory>,
     /// Messages from the long queues of ended sessions, whose memory isn't freed yet.
-    pub discarded: Backlog<Delivery>,
+    pub discarded: Leftovers<Delivery>,
     pub(super) store: StoreLog,
     pub(super) maximum_sessions: usize,
     clock: Clock,
@@ -41,7 +41,7 @@ impl SessionTable {
         SessionTable {
             directory: Directory::new(clock.now().monotonic, memory.clone()),
             memory,
-            discarded: Backlog::new(),
+            discarded: Leftovers::new(),
             store,
             maximum_sessions: settings.maximum_sessions,
             clock,

@@ -81,13 +81,15 @@ impl Session {
         removed
     }
 
-    /// Ends the session's queue: returns all queued messages and accepts no more.
-    pub(crate) fn end(&self) -> VecDeque<Delivery> {
+    /// Ends the session's queue: returns the messages in memory and the number of the others, and accepts no more.
+    pub(crate) fn end(&self) -> (VecDeque<Delivery>, usize) {
         let mut inbox = self.inbox.lock();
         inbox.phase = Phase::Ended;
+        let deferred = inbox.deferred();
+        inbox.release_deferred(deferred);
         inbox.bytes = 0;
         inbox.split_bursts();
-        std::mem::take(&mut inbox.queue)
+        (std::mem::take(&mut inbox.queue), deferred.messages)
     }
 }
 

@@ -13,7 +13,7 @@ use super::sorted::SortedSubscriptions;
 use super::subscriber::{Niche, SessionTarget};
 use super::target::Target;
 use crate::ports::{Barrier, Cluster, LocalInterest, RemoteMembers};
-use crate::sessions::backlog::Backlog;
+use crate::sessions::leftovers::Leftovers;
 use crate::sessions::memory_limit::{SessionMemory, filter_bytes};
 use crate::sessions::session::Session;
 use crate::sessions::subscriptions::{RetainedScan, SessionSubscriptions};
@@ -60,7 +60,7 @@ pub(crate) struct Subscriptions {
     pub groups: Groups,
     pub sorted: SortedSubscriptions,
     /// Subscriptions of ended sessions that are still in the topic index.
-    leftovers: Backlog<(Arc<Session>, SubscriptionBuf)>,
+    leftovers: Leftovers<(Arc<Session>, SubscriptionBuf)>,
     /// Interface to the other nodes; unset outside a cluster. Set at most once, before the first
     /// [`Dispatch`](crate::Dispatch) is created.
     cluster: OnceLock<Arc<dyn Cluster>>,
@@ -75,7 +75,7 @@ impl Subscriptions {
             index: SubscriptionIndex::new(),
             groups: Groups::new(),
             sorted: SortedSubscriptions::new(),
-            leftovers: Backlog::new(),
+            leftovers: Leftovers::new(),
             cluster: OnceLock::new(),
             memory,
             store,

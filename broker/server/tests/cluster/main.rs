@@ -3,6 +3,7 @@
 mod access;
 mod api;
 mod back_pressure;
+mod backlogs;
 mod backup;
 mod bridges;
 mod error_messages;

@@ -1,7 +1,9 @@
 //! Replicas that fall behind: they catch up, hold acknowledgements, or are promoted. Also three copies, and placement.
 
 use std::fs;
+use std::io::Read;
 use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
 use std::thread::{scope, sleep};
 use std::time::Duration;
 
@@ -41,20 +43,24 @@ fn large_store(nodes: &mut [Daemon; 3]) -> ([&mut Daemon; 3], Client) {
     )
 }
 
-/// Returns the file of the first log segment in a directory, which a new copy of the store would replace or rewrite.
-fn first_segment(node: &Daemon, directory: &str) -> Option<(u64, i64, i64)> {
-    let file =
-        fs::metadata(node.file(&format!("dunlin-data/{directory}/0000000000000001.log"))).ok()?;
+/// Returns the identity of the oldest file of a backlog in a directory, which a new copy of the store would replace or
+/// rewrite. Compaction leaves these files alone.
+fn first_backlog_file(node: &Daemon, directory: &str) -> Option<(u64, i64, i64)> {
+    let files = fs::read_dir(node.file(&format!("dunlin-data/{directory}"))).ok()?;
+    let is_attachment = |path: &PathBuf| {
+        let mut start = [0; 9];
+        let read = fs::File::open(path).and_then(|mut file| file.read_exact(&mut start));
+        read.is_ok() && start == *b"dunlnlog\x02"
+    };
+    let paths = files.flatten().map(|file| file.path());
+    let file = paths.filter(is_attachment).min()?.metadata().ok()?;
     Some((file.ino(), file.mtime(), file.mtime_nsec()))
 }
 
 /// Returns the directory of the large replica on a node.
 fn large_replica(node: &Daemon) -> Option<String> {
-    let stores = (1..=3).map(|store| format!("copies/{store}"));
-    stores.into_iter().find(|it| {
-        node.file(&format!("dunlin-data/{it}/0000000000000002.log"))
-            .exists()
-    })
+    let mut stores = (1..=3).map(|store| format!("copies/{store}"));
+    stores.find(|it| first_backlog_file(node, it).is_some())
 }
 
 /// Lets the owner acknowledge a message that its follower lacks, and kills the owner.
@@ -70,7 +76,10 @@ fn pauses_failovers_and_restarts_copy_no_store() {
     let mut nodes = three_nodes_with(&format!("{NAMES}{UNLIMITED}"));
     let ([owner, follower, third], mut publisher) = large_store(&mut nodes);
     let replica = large_replica(follower).expect("a replica");
-    let before = (first_segment(owner, "."), first_segment(follower, &replica));
+    let before = (
+        first_backlog_file(owner, "."),
+        first_backlog_file(follower, &replica),
+    );
 
     follower.signal(Signal::STOP);
     publisher.publish("t", b"paused", Qos::ExactlyOnce);
@@ -96,7 +105,10 @@ fn pauses_failovers_and_restarts_copy_no_store() {
     expect_replicas(owner, 3);
 
     assert_eq!(
-        (first_segment(owner, "."), first_segment(follower, &replica)),
+        (
+            first_backlog_file(owner, "."),
+            first_backlog_file(follower, &replica)
+        ),
         before
     );
     assert_eq!(large_replica(third), None);

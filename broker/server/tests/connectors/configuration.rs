@@ -38,10 +38,12 @@ fn a_check_warns_about_foreign_placeholders_and_queues_that_exceed_the_memory() 
         "limits.memory = \"512 MiB\"\n{}",
         connector(&Database::start())
     );
-    let (is_valid, report) = check(&format!("{valid}queued_bytes = \"128 MiB\"\n"));
+    let (is_valid, report) = check(&format!("{valid}queued_bytes = \"4 GiB\"\n"));
     assert!(is_valid && !report.contains("warning"), "{report}");
     let mustache = valid.replace("\"m\"", "\"{{topic.1}}\"");
-    let (is_valid, report) = check(&format!("{mustache}queued_bytes = \"4 GiB\"\n"));
+    let (is_valid, report) = check(&format!(
+        "store = \"memory\"\n{mustache}queued_bytes = \"4 GiB\"\n"
+    ));
     for part in [
         "connectors[0].config.measurement: {{topic}} is not a placeholder",
         "connectors[0].queued_bytes: the queues of connectors and webhooks may grow to 4 GiB",

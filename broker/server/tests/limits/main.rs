@@ -1,6 +1,7 @@
 //! Limits against abuse: exceeding a limit is counted in a metric, and doesn't affect other clients.
 
 mod back_pressure;
+mod backlogs;
 mod connections;
 mod logged;
 mod memory;

@@ -79,8 +79,11 @@ pub fn recover(config: &Config, start: &str, recovery: &Recovery) -> Result<Stri
         let merged = merge(data, &copies, &locations(&state), target.as_deref())?;
         text += &format!(
             "Sessions: {}. Queued messages: {}. Retained messages: {}. Lost messages that were queued for other \
-             stores: {}.\n",
-            merged.sessions, merged.queued, merged.retained, merged.undeliverable
+             stores or are damaged: {}.\n",
+            merged.sessions,
+            merged.queued,
+            merged.retained,
+            merged.undeliverable + merged.damaged
         );
     }
     if !recovery.is_confirmed {

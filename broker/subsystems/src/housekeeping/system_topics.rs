@@ -59,6 +59,7 @@ pub const DROP_COUNTERS: &[Counter] = &[
     Counter::DroppedTooLarge,
     Counter::DroppedByNode,
     Counter::DroppedMemory,
+    Counter::DroppedDamaged,
 ];
 
 impl Default for SystemTopics {

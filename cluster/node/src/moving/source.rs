@@ -90,7 +90,7 @@ impl Source<'_> {
         let directory = self.node.directory();
         let client = directory.client_hash(client_id)?;
         let session = directory.session(client)?;
-        let has_room = self.queued_bytes < MAX_BATCH_BYTES;
+        let has_room = self.queued_bytes < MAX_BATCH_BYTES && self.fits_into_memory(client_id);
         if !has_room || session.store != self.store || session.generation.0 > self.began_at {
             return None;
         }
@@ -100,6 +100,12 @@ impl Source<'_> {
                 .moves()
                 .begin(client_id, &self.node.claims().attaching)?,
         ))
+    }
+
+    /// Returns whether the backlog of a session can be loaded for a move. If not, it must be delivered from here first.
+    fn fits_into_memory(&self, client_id: &str) -> bool {
+        let backlog = self.router.session(client_id).map(|it| it.deferred().bytes);
+        backlog.is_none_or(|bytes| bytes <= self.router.settings().node_queue_bytes)
     }
 
     fn add(
@@ -190,6 +196,9 @@ impl Source<'_> {
             .iter()
             .filter(|it| it.starts_with(BRIDGE_CLIENT_ID_PREFIX))
         {
+            if !self.fits_into_memory(client_id) {
+                continue;
+            }
             self.node.moves().stop_bridge(client_id);
             let Some(begun) = self.begin(&client_id.as_str().into()) else {
                 continue;
@@ -229,6 +238,7 @@ impl Source<'_> {
         for (Held { departing, .. }, position) in self.held.iter_mut().zip(0..) {
             // The target may have reviewed its sessions before it had the copy.
             if departing.session().revocation().is_none() {
+                timeout(STEP_TIMEOUT, departing.load_backlog()).await?;
                 queues.push((position, departing.export().await));
             }
         }

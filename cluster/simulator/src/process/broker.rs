@@ -22,7 +22,7 @@ use dunlin_peer::exit_notice::ExitSecret;
 use dunlin_peer::{Identity, MIN_SECRET_BYTES, derive_authority};
 use dunlin_router::ports::{NoStore, Store};
 use dunlin_router::{Dispatch, Router, Settings};
-use dunlin_store::{DiskStore, Preload};
+use dunlin_store::{DiskStore, NextStep, Pager, PagerOptions, Preload};
 use dunlin_time::Clock;
 use tokio::sync::Notify;
 
@@ -38,6 +38,9 @@ const LEASES: [Duration; 4] = [
     Duration::from_secs(5),
     Duration::from_secs(10),
 ];
+
+/// Approximate memory use of a message without padding.
+const MESSAGE_BYTES: usize = 100;
 
 const CLUSTER: ClusterIdentity = ClusterIdentity {
     id: 1,
@@ -81,6 +84,7 @@ pub struct Broker {
     pub router: Arc<Router>,
     /// The session store. A copier has none.
     pub store: Option<Arc<DiskStore>>,
+    pager: Option<RefCell<Pager>>,
     /// Publishes messages that don't come from a client connection, such as delayed wills.
     pub dispatch: Rc<RefCell<Dispatch>>,
     pub server: Server,
@@ -134,6 +138,13 @@ impl Broker {
         if let Some(store) = &store {
             store.restore(&router, clock.now(), &metrics.register_thread());
         }
+
+        // Half of the processes have backlogs, which the others get in failovers.
+        let paging = match process as usize / LEASES.len() % 2 {
+            0 => small_pages(MESSAGE_BYTES + environment.settings.padding_bytes),
+            _ => PagerOptions::for_memory(None),
+        };
+        let pager = (store.clone()).map(|store| Pager::new(store, router.clone(), paging).into());
 
         let log = SavedLog::open(Arc::new(disks.metadata), process)?;
         let inbox = TransportInbox::new();
@@ -192,6 +203,7 @@ impl Broker {
             )),
             router,
             store,
+            pager,
             server: Server::new(worker),
             has_started: Cell::new(false),
             is_stopping: Cell::new(false),
@@ -204,7 +216,27 @@ impl Broker {
         })
     }
 
+    /// Does the work of the store's threads, except compaction: writes changes to the disk, and pages backlogs.
+    pub fn run_store(&self) -> io::Result<()> {
+        let (Some(store), Some(pager)) = (&self.store, &self.pager) else {
+            return Ok(());
+        };
+        let mut pager = pager.borrow_mut();
+        while (pager.step()? == NextStep::Now) | store.commit().map_err(io::Error::other)? {}
+        Ok(())
+    }
+
     pub fn has_bug(&self, bug: Bug) -> bool {
         self.machine.environment.has_bug(bug)
+    }
+}
+
+/// Returns sizes with which a few messages of this size make a backlog with several files.
+fn small_pages(message_bytes: usize) -> PagerOptions {
+    PagerOptions {
+        memory_bytes: 0,
+        queue_bytes: 4 * message_bytes,
+        file_bytes: 6 * message_bytes,
+        page_bytes: 4 * message_bytes,
     }
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::process::Process;
 use crate::run::world::World;
 use crate::time::SimTime;
 use crate::violation::ViolationKind;
@@ -58,6 +59,9 @@ pub fn recovery_problem(world: &World) -> Option<String> {
         .all(|process| process.node.moves().is_idle())
     {
         return Some("a session is still moving".into());
+    }
+    if processes.clone().any(Process::is_delivering_backlog) {
+        return Some("a connected client still has a backlog".into());
     }
     let wanted = cluster
         .environment

@@ -1,6 +1,6 @@
-//! Checks that the queues of connectors and webhooks fit into memory.
+//! Checks that the queues of connectors and webhooks fit into memory, if there is no store on disk.
 
-use dunlin_config::{Config, MachineResources};
+use dunlin_config::{Config, MachineResources, StoreKind};
 use dunlin_subsystems::wiring::system_queue_limits;
 use dunlin_text::display::format_bytes;
 
@@ -9,6 +9,9 @@ const MEMORY_FACTOR: u64 = 2;
 
 /// Returns a warning if the broker runs out of memory before the configured `queued_bytes` are reached.
 pub fn memory_warning(config: &Config, machine: &MachineResources) -> Option<String> {
+    if config.store == StoreKind::Disk {
+        return None;
+    }
     let (memory, name) = match config.limits.resolve(machine).memory_bytes {
         Some(limit) => (limit, "limits.memory"),
         None => (machine.memory_bytes, "the memory of this machine"),

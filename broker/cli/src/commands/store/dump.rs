@@ -52,9 +52,12 @@ fn session(state: &StoreState, session: &SessionRecord, payloads: bool) -> Value
         "will": session.will.as_deref().map(|one| will(one, payloads)),
         "subscriptions": subscriptions.map(subscription).collect::<Vec<_>>(),
         "received": session.received.iter().map(|id| id.get()).collect::<Vec<_>>(),
-        "queue_length": session.queue.len(),
+        "queue_length": session.queued_messages(),
         "queue": queue.map(|one| entry(state, one)).collect::<Vec<_>>(),
     });
+    if let Some(backlog) = &session.backlog {
+        value["backlog_length"] = backlog.len().into();
+    }
     if let Some(identity) = identity {
         value["user"] = identity.user.into();
         value["listener"] = identity.listener.into();
@@ -86,7 +89,7 @@ fn subscription((filter, state): &(Box<str>, SubscriptionState)) -> Value {
 
 fn entry(state: &StoreState, entry: &QueueEntry) -> Value {
     let (flow, packet_id) = match entry.state {
-        DeliveryState::Pending => ("waiting", None),
+        DeliveryState::Deferred | DeliveryState::Pending => ("waiting", None),
         DeliveryState::Sent(id) => ("sent", Some(id.get())),
         DeliveryState::PubrecReceived(id) => ("received", Some(id.get())),
     };

@@ -46,9 +46,9 @@ section! {
         /// Maximum number of queued messages, instead of `limits.queued_messages`. Further messages
         /// are dropped and counted.
         pub queued_messages: u32 = DEFAULT_QUEUED_MESSAGES; 1..=4_294_967_295,
-        /// Maximum bytes of queued messages, instead of `limits.queued_bytes`. The queue is also
-        /// kept in memory. `"auto"` is a quarter of `limits.memory`, shared equally among all
-        /// webhooks and connectors with `topics`.
+        /// Maximum bytes of queued messages, instead of `limits.queued_bytes`. `"auto"` is a
+        /// quarter of `limits.memory`, shared equally among all webhooks and connectors with
+        /// `topics`.
         pub queued_bytes: Auto<ByteSize> = Auto(None); 1024..=u64::MAX,
         /// Maximum number of messages per batch, in both directions. A crash or failover repeats at
         /// most one batch.

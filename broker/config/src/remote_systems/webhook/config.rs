@@ -77,9 +77,9 @@ section! {
         /// Maximum number of queued messages. Further messages are dropped and counted. `"auto"` is
         /// 2,000,000, or `limits.queued_messages` if that is higher.
         pub queued_messages: Auto<u32> = Auto(None); 1..=4_294_967_295,
-        /// Maximum bytes of queued messages. The queue is also kept in memory. `"auto"` is a quarter
-        /// of `limits.memory`, shared equally among all webhooks and connectors with `topics`, or
-        /// `limits.queued_bytes` if that is higher.
+        /// Maximum bytes of queued messages. `"auto"` is a quarter of `limits.memory`, shared
+        /// equally among all webhooks and connectors with `topics`, or `limits.queued_bytes` if that
+        /// is higher.
         pub queued_bytes: Auto<ByteSize> = Auto(None); 1024..=u64::MAX,
         /// Maximum number of messages per request.
         pub batch_messages: u16 = 100; 1..=10_000,

@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 
 use parking_lot::Mutex;
 
-/// Maximum number of items in a backlog.
+/// Maximum number of items that wait.
 const MAX_ITEMS: usize = 8_000_000;
 
 /// Items that wait for cleanup, oldest first.
-pub(crate) struct Backlog<T> {
+pub(crate) struct Leftovers<T> {
     // No other lock is taken while this one is held.
     batches: Mutex<Batches<T>>,
 }
@@ -19,9 +19,9 @@ struct Batches<T> {
     items: usize,
 }
 
-impl<T> Backlog<T> {
+impl<T> Leftovers<T> {
     pub fn new() -> Self {
-        Backlog {
+        Leftovers {
             batches: Mutex::new(Batches {
                 list: VecDeque::new(),
                 items: 0,
@@ -32,7 +32,7 @@ impl<T> Backlog<T> {
     /// Adds a batch of items, without visiting them.
     ///
     /// # Errors
-    /// Returns the items if the backlog is full.
+    /// Returns the items if too many are waiting.
     pub fn push<I>(&self, items: I) -> Result<(), I>
     where
         I: ExactSizeIterator<Item = T> + Send + 'static,
@@ -69,11 +69,11 @@ mod tests {
 
     #[test]
     fn items_are_taken_in_order_and_free_their_space() {
-        let backlog = Backlog::new();
-        assert!(backlog.push(0..2).is_ok());
-        assert!(backlog.push(2..MAX_ITEMS).is_ok());
-        assert!(backlog.push(0..3).is_err());
-        assert_eq!(backlog.take(3), [0, 1, 2]);
-        assert!(backlog.push(0..3).is_ok());
+        let leftovers = Leftovers::new();
+        assert!(leftovers.push(0..2).is_ok());
+        assert!(leftovers.push(2..MAX_ITEMS).is_ok());
+        assert!(leftovers.push(0..3).is_err());
+        assert_eq!(leftovers.take(3), [0, 1, 2]);
+        assert!(leftovers.push(0..3).is_ok());
     }
 }

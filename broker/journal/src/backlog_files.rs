@@ -1,0 +1,104 @@
+//! The use of the files that contain pages.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+
+use dunlin_time::WallTime;
+
+use crate::Page;
+
+/// The pages in each file. A file without pages can be removed, once no record of the log refers to its messages.
+#[derive(Debug, Default)]
+pub struct BacklogFiles {
+    by_number: BTreeMap<u64, FileUse>,
+    /// Files without pages.
+    unused: BTreeSet<u64>,
+    /// Number of pages that expire in each second.
+    expiries: BTreeMap<u64, u64>,
+}
+
+#[derive(Debug, Default)]
+struct FileUse {
+    pages: u64,
+    /// Sum of [`Page::file_bytes`].
+    bytes: u64,
+    /// Newest log segment with a [`Change::PageLoaded`](crate::Change::PageLoaded) for this file.
+    loaded_in: u64,
+}
+
+impl BacklogFiles {
+    /// Notes that a file exists, so that it is removed if it has no pages.
+    pub fn add_file(&mut self, file: u64) {
+        if self.by_number.entry(file).or_default().pages == 0 {
+            self.unused.insert(file);
+        }
+    }
+
+    /// Forgets a file that was removed.
+    pub fn forget_file(&mut self, file: u64) {
+        debug_assert!(self.unused.contains(&file), "a removed file has no pages");
+        self.unused.remove(&file);
+        self.by_number.remove(&file);
+    }
+
+    /// Returns the files with pages, and the number of bytes that these pages use.
+    pub fn used(&self) -> impl Iterator<Item = (u64, u64)> {
+        let used = self.by_number.iter().filter(|(_, it)| it.pages > 0);
+        used.map(|(file, it)| (*file, it.bytes))
+    }
+
+    /// Returns the number of bytes that all pages use.
+    pub fn used_bytes(&self) -> u64 {
+        self.used().map(|(_, bytes)| bytes).sum()
+    }
+
+    /// Returns the files without pages.
+    pub fn unused(&self) -> impl Iterator<Item = u64> {
+        self.unused.iter().copied()
+    }
+
+    /// Returns whether all messages of some page have expired.
+    pub fn has_expired(&self, now: WallTime) -> bool {
+        let first = self.expiries.first_key_value();
+        first.is_some_and(|(second, _)| *second <= now.0 / 1000)
+    }
+
+    /// Returns the files that can be removed after the log segments up to `segment`.
+    pub fn removable_after(&self, segment: u64) -> Vec<u64> {
+        let older = self.unused.range(..=segment).copied();
+        let is_free = |file: &u64| self.by_number[file].loaded_in <= segment;
+        older.filter(is_free).collect()
+    }
+
+    pub(crate) fn add_page(&mut self, page: &Page) {
+        let file = self.by_number.entry(page.file).or_default();
+        file.pages += 1;
+        file.bytes += u64::from(page.file_bytes);
+        self.unused.remove(&page.file);
+        *self.expiries.entry(expiry_second(page)).or_default() += 1;
+    }
+
+    pub(crate) fn remove_page(&mut self, page: &Page) {
+        if let Some(file) = self.by_number.get_mut(&page.file) {
+            file.pages -= 1;
+            file.bytes -= u64::from(page.file_bytes);
+        }
+        self.add_file(page.file);
+        if let Entry::Occupied(mut pages) = self.expiries.entry(expiry_second(page)) {
+            *pages.get_mut() -= 1;
+            if *pages.get() == 0 {
+                pages.remove();
+            }
+        }
+    }
+
+    /// Keeps a file until a log segment is dropped, because a record in this segment refers to its messages.
+    pub(crate) fn keep_until(&mut self, file: u64, segment: u64) {
+        self.by_number.entry(file).or_default().loaded_in = segment;
+        self.add_file(file);
+    }
+}
+
+fn expiry_second(page: &Page) -> u64 {
+    page.expires.0.div_ceil(1000)
+}

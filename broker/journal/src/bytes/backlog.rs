@@ -1,0 +1,128 @@
+//! Encodes and decodes the changes that move messages of a backlog.
+
+use dunlin_session::{MessageId, SessionId};
+use dunlin_time::WallTime;
+
+use super::kind;
+use super::number::{RecordError, RecordReader, put_number};
+use super::parts::{put_entry, read_entry, read_message_id};
+use crate::{Change, LoadedPage, Page, QueueEntry};
+
+impl Change<'_> {
+    /// Writes the fields that follow the session in a change of a backlog.
+    pub(super) fn write_of_backlog(&self, out: &mut Vec<u8>) {
+        match self {
+            Change::PageStored {
+                replaced,
+                from_tail,
+                page,
+                ..
+            } => {
+                put_number(out, replaced.start as u64);
+                put_number(out, replaced.len() as u64);
+                put_ids(out, from_tail);
+                out.push(page.is_some().into());
+                page.iter().for_each(|page| put_page(out, page));
+            }
+            Change::PageLoaded {
+                loaded, entries, ..
+            } => {
+                put_page(out, &loaded.page);
+                put_number(out, loaded.first.get());
+                let ids: Vec<_> = entries.iter().filter_map(|it| it.message).collect();
+                put_ids(out, &ids);
+                entries.iter().for_each(|entry| put_entry(out, entry));
+            }
+            Change::TailLoaded { messages, .. } => put_ids(out, messages),
+            _ => debug_assert!(false, "the change belongs to no backlog"),
+        }
+    }
+
+    /// Reads what [`Change::write_of_backlog`] has written.
+    pub(super) fn read_of_backlog(
+        kind: u8,
+        session: SessionId,
+        reader: &mut RecordReader<'_>,
+    ) -> Result<Self, RecordError> {
+        Ok(match kind {
+            kind::PAGE_STORED => {
+                let start: usize = reader.number_as()?;
+                Change::PageStored {
+                    session,
+                    replaced: start..start.saturating_add(reader.number_as()?),
+                    from_tail: read_ids(reader)?,
+                    page: (reader.byte()? != 0)
+                        .then(|| read_page(reader))
+                        .transpose()?,
+                }
+            }
+            kind::PAGE_LOADED => {
+                let (page, first) = (read_page(reader)?, read_message_id(reader)?);
+                let ids = read_ids(reader)?.into_iter().map(Some);
+                let entry = |message| {
+                    Ok(QueueEntry {
+                        message,
+                        ..read_entry(reader)?
+                    })
+                };
+                Change::PageLoaded {
+                    session,
+                    loaded: LoadedPage { page, first },
+                    entries: ids.map(entry).collect::<Result<_, _>>()?,
+                    messages: Vec::new(),
+                }
+            }
+            _ => Change::TailLoaded {
+                session,
+                messages: read_ids(reader)?,
+            },
+        })
+    }
+}
+
+fn put_page(out: &mut Vec<u8>, page: &Page) {
+    put_number(out, page.file);
+    let sizes = [page.messages, page.memory_bytes, page.file_bytes];
+    for number in [page.offset, page.length].into_iter().chain(sizes) {
+        put_number(out, number.into());
+    }
+    put_number(out, page.accepted_ms);
+    // `Page::NEVER` becomes 0.
+    put_number(out, page.expires.0.wrapping_add(1));
+}
+
+fn read_page(reader: &mut RecordReader<'_>) -> Result<Page, RecordError> {
+    let page = Page {
+        file: reader.number()?,
+        offset: reader.number_as()?,
+        length: reader.number_as()?,
+        messages: reader.number_as()?,
+        memory_bytes: reader.number_as()?,
+        file_bytes: reader.number_as()?,
+        accepted_ms: reader.number()?,
+        expires: WallTime(reader.number()?.wrapping_sub(1)),
+    };
+    let is_plausible = page.messages <= page.length && page.length <= Page::MAX_LIST_BYTES;
+    is_plausible
+        .then_some(page)
+        .ok_or(RecordError("invalid page"))
+}
+
+/// Writes each ID as the difference to the previous one, which is usually small and positive.
+fn put_ids(out: &mut Vec<u8>, ids: &[MessageId]) {
+    put_number(out, ids.len() as u64);
+    let mut previous = 0;
+    for id in ids {
+        put_number(out, id.get().wrapping_sub(previous));
+        previous = id.get();
+    }
+}
+
+fn read_ids(reader: &mut RecordReader<'_>) -> Result<Vec<MessageId>, RecordError> {
+    let (mut ids, mut id) = (Vec::new(), 0u64);
+    for _ in 0..reader.number()? {
+        id = id.wrapping_add(reader.number()?);
+        ids.push(MessageId::from_u64(id).ok_or(RecordError("message has no ID"))?);
+    }
+    Ok(ids)
+}

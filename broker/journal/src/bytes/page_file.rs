@@ -1,0 +1,294 @@
+//! Format of the files that contain pages.
+//!
+//! ```text
+//! file    = message* list*
+//! message = crc:u32 provenance stamp publisher flags expiry topic properties payload
+//! list    = crc:u32 (offset length options)*
+//! ```
+//!
+//! A list names the messages of one [`Page`] by their positions, so pages of several sessions can share a message. Each
+//! `crc` is the CRC-32 of the rest of its message or list, little endian. The other fields are encoded as in changes.
+
+use std::ops::Range;
+
+use dunlin_session::{Message, Provenance};
+use foldhash::fast::RandomState;
+use hashbrown::HashMap;
+
+use super::number::{RecordError, RecordReader, put_bytes, put_number};
+use super::parts::{put_entry, put_message, read_content, read_entry};
+use crate::{MessageSource, Page, PageEntry, QueueEntry};
+
+const CHECKSUM_BYTES: usize = 4;
+
+/// Encodes the pages of one file. The caller must keep the file below 4 GiB.
+#[derive(Default)]
+pub struct PageFileWriter {
+    /// The encoded messages.
+    messages: Vec<u8>,
+    /// The encoded lists.
+    lists: Vec<u8>,
+    /// Maps each message to its index in `slots`.
+    known: HashMap<MessageSource, u32, RandomState>,
+    slots: Vec<Slot>,
+    /// The pages with the slots of their messages. Their offsets refer to `lists`.
+    pages: Vec<(Page, Vec<u32>)>,
+}
+
+/// Position of a message in the file, and the number of entries that refer to it.
+struct Slot {
+    offset: u32,
+    length: u32,
+    users: u32,
+}
+
+impl PageFileWriter {
+    /// Returns the current size of the file.
+    pub fn bytes(&self) -> usize {
+        self.messages.len() + self.lists.len()
+    }
+
+    /// Adds a page, and returns its index in the result of [`PageFileWriter::finish`].
+    pub fn add(&mut self, entries: &[PageEntry]) -> usize {
+        let start = begin_block(&mut self.lists);
+        let mut slots = Vec::with_capacity(entries.len());
+        for entry in entries {
+            let index = self.slot_of(entry);
+            let slot = &mut self.slots[index as usize];
+            slot.users += 1;
+            put_number(&mut self.lists, slot.offset.into());
+            put_number(&mut self.lists, slot.length.into());
+            put_entry(&mut self.lists, &entry.entry);
+            slots.push(index);
+        }
+        let (offset, length) = end_block(&mut self.lists, start);
+        let first = entries.first();
+        let provenance = first.and_then(|it| Provenance::decode(it.message.provenance()));
+        let expiries = entries.iter().map(|it| it.message.expires());
+        let page = Page {
+            file: 0,
+            offset,
+            length,
+            messages: entries.len() as u32,
+            memory_bytes: entries.iter().map(|it| it.memory_bytes() as u32).sum(),
+            file_bytes: length,
+            accepted_ms: provenance.map_or(0, |it| it.accepted_ms),
+            expires: (expiries.map(|at| at.unwrap_or(Page::NEVER)).max()).unwrap_or(Page::NEVER),
+        };
+        self.pages.push((page, slots));
+        self.pages.len() - 1
+    }
+
+    fn slot_of(&mut self, entry: &PageEntry) -> u32 {
+        *self.known.entry(entry.source).or_insert_with(|| {
+            let out = &mut self.messages;
+            let start = begin_block(out);
+            put_bytes(out, entry.message.provenance());
+            put_number(out, entry.message.stamp());
+            put_message(out, &entry.message);
+            let (offset, length) = end_block(out, start);
+            self.slots.push(Slot {
+                offset,
+                length,
+                users: 0,
+            });
+            self.slots.len() as u32 - 1
+        })
+    }
+
+    /// Passes the content of the file to `store`, which returns the file's number. Returns the pages.
+    pub fn finish(mut self, store: impl FnOnce(&[u8]) -> u64) -> Vec<Page> {
+        let lists_at = self.messages.len() as u32;
+        self.messages.extend_from_slice(&self.lists);
+        let file = store(&self.messages);
+        let share = |index: &u32| {
+            let slot = &self.slots[*index as usize];
+            slot.length.div_ceil(slot.users)
+        };
+        let complete = |(page, slots): &(Page, Vec<u32>)| Page {
+            file,
+            offset: lists_at + page.offset,
+            file_bytes: page.file_bytes + slots.iter().map(share).sum::<u32>(),
+            ..*page
+        };
+        self.pages.iter().map(complete).collect()
+    }
+}
+
+impl Page {
+    /// Returns the messages of the page, with `None` for each damaged one. `read` fills a buffer with the content of the
+    /// file from an offset. It leaves zeros for missing bytes.
+    ///
+    /// # Errors
+    /// `read` has failed.
+    pub fn read<E>(
+        &self,
+        mut read: impl FnMut(u64, &mut [u8]) -> Result<(), E>,
+    ) -> Result<Vec<Option<PageEntry>>, E> {
+        let (mut bytes, mut scratch) = (vec![0; self.length as usize], Vec::new());
+        read(self.offset.into(), &mut bytes)?;
+        let list = self.read_list(&bytes).unwrap_or_default();
+        let mut entries = Vec::with_capacity(self.messages as usize);
+        // Messages that follow each other in the file are read together.
+        for run in list.chunk_by(|(one, _), (next, _)| one.end == next.start) {
+            let (start, end) = (run[0].0.start, run[run.len() - 1].0.end);
+            bytes.clear();
+            bytes.resize((end - start) as usize, 0);
+            read(start.into(), &mut bytes)?;
+            for (place, entry) in run {
+                let block = &bytes[(place.start - start) as usize..(place.end - start) as usize];
+                let message = read_message(block, &mut scratch).ok();
+                entries.push(message.map(|message| PageEntry {
+                    message,
+                    entry: entry.clone(),
+                    source: MessageSource::File {
+                        file: self.file,
+                        offset: place.start,
+                    },
+                }));
+            }
+        }
+        entries.resize(self.messages as usize, None);
+        Ok(entries)
+    }
+
+    /// Returns the position and the options of each message.
+    fn read_list(&self, block: &[u8]) -> Result<Vec<(Range<u32>, QueueEntry)>, RecordError> {
+        let (mut reader, mut list) = (verified(block)?, Vec::new());
+        while !reader.is_empty() {
+            let start: u32 = reader.number_as()?;
+            let end = start.checked_add(reader.number_as()?);
+            let end = end.filter(|end| *end <= self.offset);
+            let end = end.ok_or(RecordError("message is outside the file"))?;
+            list.push((start..end, read_entry(&mut reader)?));
+        }
+        Ok(list)
+    }
+}
+
+fn read_message(block: &[u8], scratch: &mut Vec<u8>) -> Result<Message, RecordError> {
+    let mut reader = verified(block)?;
+    let (provenance, stamp) = (reader.bytes()?, reader.number()?);
+    let message = read_content(&mut reader, provenance, scratch)?;
+    message.set_stamp(stamp);
+    Ok(message)
+}
+
+/// Leaves room for a checksum, and returns its position.
+fn begin_block(out: &mut Vec<u8>) -> usize {
+    out.extend_from_slice(&[0; CHECKSUM_BYTES]);
+    out.len() - CHECKSUM_BYTES
+}
+
+/// Fills in the checksum of the last block, and returns the block's offset and length.
+fn end_block(out: &mut [u8], start: usize) -> (u32, u32) {
+    let (checksum, content) = out[start..].split_at_mut(CHECKSUM_BYTES);
+    checksum.copy_from_slice(&crc32fast::hash(content).to_le_bytes());
+    (start as u32, (out.len() - start) as u32)
+}
+
+/// Returns the content of a block if its checksum is right.
+fn verified(block: &[u8]) -> Result<RecordReader<'_>, RecordError> {
+    match block.split_first_chunk() {
+        Some((checksum, content)) if u32::from_le_bytes(*checksum) == crc32fast::hash(content) => {
+            Ok(RecordReader(content))
+        }
+        _ => Err(RecordError("wrong checksum")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use dunlin_codec::Qos;
+    use dunlin_session::{Identifiers, MessageId, MessageParts, SessionId};
+    use dunlin_time::WallTime;
+
+    use super::*;
+    use crate::DeliveryState;
+
+    fn entry(number: u8) -> PageEntry {
+        let parts = MessageParts {
+            publisher: SessionId::new(0, 3),
+            qos: Qos::ExactlyOnce,
+            retain: false,
+            expires: Some(WallTime(number.into())),
+            topic: "t",
+            forwarded: &[],
+            provenance: &[],
+            payload: &[number],
+        };
+        PageEntry {
+            message: Message::new(parts, &mut Vec::new()),
+            entry: QueueEntry {
+                message: None,
+                identifiers: Identifiers::None,
+                state: DeliveryState::Pending,
+                qos: Qos::AtLeastOnce,
+                retain: false,
+                shared: false,
+            },
+            source: MessageSource::Log(MessageId::from_u64(number.into()).unwrap()),
+        }
+    }
+
+    /// Returns a file with two pages that share the message 2.
+    fn file() -> (Vec<u8>, Vec<Page>) {
+        let (mut writer, mut bytes) = (PageFileWriter::default(), Vec::new());
+        writer.add(&[entry(1), entry(2)]);
+        writer.add(&[entry(3), entry(2)]);
+        let pages = writer.finish(|content| {
+            bytes = content.to_vec();
+            7
+        });
+        (bytes, pages)
+    }
+
+    fn payloads(file: &[u8], page: &Page) -> Vec<Option<u8>> {
+        let Ok(entries) = page.read(|offset, into| {
+            into.copy_from_slice(&file[offset as usize..][..into.len()]);
+            Ok::<_, Infallible>(())
+        });
+        let payload = |entry: Option<PageEntry>| Some(entry?.message.payload()[0]);
+        entries.into_iter().map(payload).collect()
+    }
+
+    #[test]
+    fn files_have_the_bytes_of_version_4() {
+        let hex: String = file().0.iter().map(|byte| format!("{byte:02x}")).collect();
+        let expected = "1bc07300 00000302020174000101 04422652 00000302030174000102 2a422438 00000302040174000103 \
+                        e91c1b0d 000e01000e0e0100 8d380f26 1c0e01000e0e0100";
+        assert_eq!(hex, expected.replace(' ', ""));
+    }
+
+    #[test]
+    fn pages_share_messages_and_their_size() {
+        let (bytes, pages) = file();
+        assert_eq!(payloads(&bytes, &pages[0]), [Some(1), Some(2)]);
+        assert_eq!(payloads(&bytes, &pages[1]), [Some(3), Some(2)]);
+        assert_eq!(
+            pages[0].file_bytes + pages[1].file_bytes,
+            bytes.len() as u32
+        );
+        assert_eq!((pages[1].file, pages[1].expires), (7, WallTime(3)));
+    }
+
+    #[test]
+    fn damage_loses_one_message_or_one_page() {
+        let (whole, pages) = file();
+        for at in 0..whole.len() {
+            let mut bytes = whole.clone();
+            bytes[at] ^= 0x10;
+            let read: Vec<_> = pages.iter().flat_map(|it| payloads(&bytes, it)).collect();
+            let expected = match (at / 14, at < pages[1].offset as usize) {
+                (0, _) => [None, Some(2), Some(3), Some(2)],
+                (1, _) => [Some(1), None, Some(3), None],
+                (2, _) => [Some(1), Some(2), None, Some(2)],
+                (_, true) => [None, None, Some(3), Some(2)],
+                (_, false) => [Some(1), Some(2), None, None],
+            };
+            assert_eq!(read, expected, "byte {at}");
+        }
+    }
+}

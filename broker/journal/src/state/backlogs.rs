@@ -1,0 +1,339 @@
+//! Effect of changes on backlogs, and the changes that move their messages.
+
+use std::borrow::Cow;
+use std::ops::Range;
+
+use dunlin_codec::Qos;
+use dunlin_session::{Message, MessageId, SessionId};
+
+use super::{StoreState, message_bytes};
+use crate::{
+    Amount, Backlog, Change, DeliveryState, EntryKey, LoadedPage, MessageSource, Page, PageEntry,
+    QueueEntry,
+};
+
+/// Approximate memory that the store and the router need for each queue entry, in bytes.
+const ENTRY_MEMORY_BYTES: u64 = 64;
+
+impl StoreState {
+    /// Returns the backlog of a session, if it has one.
+    pub fn backlog(&self, session: SessionId) -> Option<&Backlog> {
+        self.sessions.get(&session)?.backlog.as_deref()
+    }
+
+    /// Returns the size of a backlog.
+    pub fn backlog_amount(&self, backlog: &Backlog) -> Amount {
+        let tail = self.tail(backlog).map(|it| Amount::one(it.memory_bytes()));
+        backlog.pages.iter().map(Amount::from).chain(tail).sum()
+    }
+
+    /// Returns the messages in the tail of a backlog, oldest first.
+    pub fn tail<'s>(&'s self, backlog: &'s Backlog) -> impl Iterator<Item = PageEntry> + 's {
+        backlog.tail.iter().filter_map(|entry| {
+            let id = entry.message?;
+            Some(PageEntry {
+                message: self.message(id)?.clone(),
+                entry: entry.clone(),
+                source: MessageSource::Log(id),
+            })
+        })
+    }
+
+    /// Returns the approximate memory that all tails need, in bytes.
+    pub fn tail_bytes(&self) -> u64 {
+        self.tail_bytes
+    }
+
+    /// Returns the approximate memory that all messages and queue entries need, in bytes.
+    pub fn memory_bytes(&self) -> u64 {
+        self.live_bytes + self.references * ENTRY_MEMORY_BYTES
+    }
+
+    /// Returns the change that moves the first page of a backlog into the queue, and assigns IDs to its messages. `content`
+    /// has `None` for each damaged message.
+    pub fn load_page(
+        &self,
+        session: SessionId,
+        page: Page,
+        content: &[Option<PageEntry>],
+    ) -> Change<'static> {
+        let first = MessageId::from_u64(self.last_message + 1).expect("the sum is at least 1");
+        let loaded = LoadedPage { page, first };
+        let (mut entries, mut messages) = (Vec::new(), Vec::new());
+        for (id, content) in loaded.ids().zip(content) {
+            if let Some(PageEntry { message, entry, .. }) = content {
+                message.set_id(id);
+                messages.push(message.clone());
+                entries.push(QueueEntry {
+                    message: Some(id),
+                    ..entry.clone()
+                });
+            }
+        }
+        Change::PageLoaded {
+            session,
+            loaded,
+            entries,
+            messages,
+        }
+    }
+
+    /// Returns the loaded pages with messages that a queue needs, but whose content the log lacks. Pass them to
+    /// [`StoreState::fill_page`] before [`StoreState::finish_recovery`].
+    pub fn unread_pages(&self) -> Vec<LoadedPage> {
+        let is_unread = |id| {
+            let stored = self.messages.get(&id);
+            stored.is_some_and(|it| it.references > 0 && it.message.is_none())
+        };
+        let loaded = self.segments.values().flat_map(|it| &it.loaded_pages);
+        loaded
+            .filter(|page| page.ids().any(is_unread))
+            .copied()
+            .collect()
+    }
+
+    /// Adds the content of a loaded page. Removes damaged messages from the queues, and returns their number.
+    pub fn fill_page(
+        &mut self,
+        loaded: LoadedPage,
+        content: impl IntoIterator<Item = Option<Message>>,
+    ) -> usize {
+        let mut damaged = Vec::new();
+        for (id, message) in loaded.ids().zip(content) {
+            let stored = self.messages.get_mut(&id);
+            let Some(stored) = stored.filter(|it| it.references > 0 && it.message.is_none()) else {
+                continue;
+            };
+            match message {
+                Some(message) => {
+                    message.set_id(id);
+                    self.live_bytes += message_bytes(&message);
+                    stored.message = Some(message);
+                }
+                None => damaged.push(id),
+            }
+        }
+        if !damaged.is_empty() {
+            self.remove_from_queues(&damaged);
+        }
+        damaged.len()
+    }
+
+    /// Removes messages from all queues. `sorted` contains their IDs.
+    fn remove_from_queues(&mut self, sorted: &[MessageId]) {
+        let is_removed = |id| sorted.binary_search(&id).is_ok();
+        let mut changes = Vec::new();
+        for (&session, record) in &self.sessions {
+            for entry in (record.queue.iter()).filter(|it| it.message.is_some_and(is_removed)) {
+                let (message, shared) = (entry.message, entry.shared);
+                changes.push(match entry.state {
+                    // The client may have the message, so its packet ID must still be released.
+                    DeliveryState::Sent(packet_id) if entry.qos == Qos::ExactlyOnce => {
+                        Change::PubrecReceived { session, packet_id }
+                    }
+                    _ => Change::Dequeued {
+                        session,
+                        entry: EntryKey { message, shared },
+                    },
+                });
+            }
+        }
+        self.apply(
+            changes,
+            self.segments.last_key_value().map_or(0, |it| *it.0),
+        );
+    }
+
+    /// Applies [`Change::PageStored`].
+    pub(super) fn page_stored(
+        &mut self,
+        session: SessionId,
+        replaced: Range<usize>,
+        from_tail: &[MessageId],
+        page: Option<Page>,
+    ) {
+        self.replace_pages(session, replaced, page);
+        for entry in self.take_tail(session, from_tail) {
+            entry.message.into_iter().for_each(|id| self.release(id));
+        }
+    }
+
+    /// Applies [`Change::TailLoaded`].
+    pub(super) fn tail_loaded(&mut self, session: SessionId, messages: &[MessageId]) {
+        let entries = self.take_tail(session, messages);
+        self.extend_queue(session, entries);
+    }
+
+    /// Applies [`Change::PageLoaded`].
+    pub(super) fn page_loaded(
+        &mut self,
+        session: SessionId,
+        loaded: LoadedPage,
+        (entries, messages): (Vec<QueueEntry>, Vec<Message>),
+        segment: u64,
+    ) {
+        // While a log is read, the session can be unknown here. Its snapshot follows, and may refer to these messages.
+        let contents = self.segments.entry(segment).or_default();
+        contents.loaded_pages.push(loaded);
+        self.files.keep_until(loaded.page.file, segment);
+        let last = (loaded.first.get() - 1).saturating_add(loaded.page.messages.into());
+        self.last_message = self.last_message.max(last);
+        let is_known = self.sessions.contains_key(&session);
+        let mut messages = messages.into_iter();
+        for id in entries.iter().filter_map(|entry| entry.message) {
+            let stored = self.messages.entry(id).or_default();
+            stored.segment = segment;
+            stored.references += u32::from(is_known);
+            self.references += u64::from(is_known);
+            if let Some(message) = messages.next() {
+                self.live_bytes += message_bytes(&message);
+                stored.message = Some(message);
+            }
+            contents.messages.push(id);
+            if !is_known && !self.recovering {
+                self.touched.push(id);
+            }
+        }
+        self.replace_pages(session, 0..1, None);
+        self.extend_queue(session, entries);
+    }
+
+    fn extend_queue(&mut self, session: SessionId, entries: Vec<QueueEntry>) {
+        let Some(record) = self.sessions.get_mut(&session) else {
+            return;
+        };
+        let bytes: u64 = entries.iter().map(QueueEntry::bytes).sum();
+        record.bytes += bytes;
+        self.live_bytes += bytes;
+        let state = DeliveryState::Pending;
+        let pending = entries.into_iter().map(|it| QueueEntry { state, ..it });
+        record.queue.extend(pending);
+    }
+
+    fn replace_pages(&mut self, session: SessionId, replaced: Range<usize>, page: Option<Page>) {
+        let Some(record) = self.sessions.get_mut(&session) else {
+            return;
+        };
+        let (before, pages) = (
+            record.bytes,
+            &mut record.backlog.get_or_insert_default().pages,
+        );
+        let start = replaced.start.min(pages.len());
+        for page in pages.drain(start..replaced.end.clamp(start, pages.len())) {
+            self.files.remove_page(&page);
+            record.bytes -= Page::RECORD_BYTES;
+        }
+        if let Some(page) = page {
+            self.files.add_page(&page);
+            record.bytes += Page::RECORD_BYTES;
+            // Doubling the capacity would waste up to half of the memory that a backlog needs.
+            if pages.len() == pages.capacity() {
+                pages.reserve_exact(pages.len() / 8 + 1);
+            }
+            pages.insert(start, page);
+        }
+        record.backlog.take_if(|backlog| backlog.is_empty());
+        self.live_bytes = self.live_bytes - before + record.bytes;
+    }
+
+    /// Removes entries from the tail of a backlog, and returns them. Their messages keep their references.
+    fn take_tail(&mut self, session: SessionId, messages: &[MessageId]) -> Vec<QueueEntry> {
+        let Some(record) = self.sessions.get_mut(&session) else {
+            return Vec::new();
+        };
+        let Some(backlog) = &mut record.backlog else {
+            return Vec::new();
+        };
+        // The entries are usually the first ones. Those of a large record can have another order in the log.
+        let mut take = |id: &MessageId| {
+            let at = backlog.tail.iter().position(|it| it.message == Some(*id))?;
+            backlog.tail.remove(at)
+        };
+        let taken: Vec<_> = messages.iter().filter_map(&mut take).collect();
+        if backlog.tail.is_empty() {
+            backlog.tail.shrink_to_fit();
+            self.with_tail.remove(&session);
+        }
+        record.backlog.take_if(|backlog| backlog.is_empty());
+        let bytes: u64 = taken.iter().map(QueueEntry::bytes).sum();
+        record.bytes -= bytes;
+        self.live_bytes -= bytes;
+        for id in taken.iter().filter_map(|entry| entry.message) {
+            self.leave_tail(id);
+        }
+        taken
+    }
+
+    /// Counts the backlog of a session that is added.
+    pub(super) fn add_backlog(&mut self, session: SessionId, backlog: &Backlog) {
+        backlog.pages.iter().for_each(|it| self.files.add_page(it));
+        for id in backlog.tail.iter().filter_map(|entry| entry.message) {
+            self.add_references(id, 1);
+            self.enter_tails(id, 1);
+            self.with_tail.insert(session);
+        }
+    }
+
+    /// Frees the backlog of a session that is removed.
+    pub(super) fn remove_backlog(&mut self, session: SessionId, backlog: &Backlog) {
+        (backlog.pages.iter()).for_each(|it| self.files.remove_page(it));
+        for id in backlog.tail.iter().filter_map(|entry| entry.message) {
+            self.leave_tail(id);
+            self.release(id);
+        }
+        if !backlog.tail.is_empty() {
+            self.with_tail.remove(&session);
+        }
+    }
+
+    /// Counts new entries of a message in tails.
+    pub(super) fn enter_tails(&mut self, id: MessageId, count: u32) {
+        if let Some(stored) = self.messages.get_mut(&id) {
+            let before = tail_bytes(stored.message.as_ref(), stored.in_tails);
+            stored.in_tails += count;
+            self.tail_bytes += tail_bytes(stored.message.as_ref(), stored.in_tails) - before;
+        }
+    }
+
+    fn leave_tail(&mut self, id: MessageId) {
+        if let Some(stored) = self.messages.get_mut(&id) {
+            let before = tail_bytes(stored.message.as_ref(), stored.in_tails);
+            stored.in_tails -= 1;
+            let freed = before - tail_bytes(stored.message.as_ref(), stored.in_tails);
+            // While a log is read, the content of a message can follow its entries.
+            self.tail_bytes = self.tail_bytes.saturating_sub(freed);
+        }
+    }
+
+    /// Computes [`StoreState::tail_bytes`] from the messages.
+    pub(crate) fn measure_tails(&mut self) {
+        let stored = self.messages.values();
+        let each = stored.map(|it| tail_bytes(it.message.as_ref(), it.in_tails));
+        self.tail_bytes = each.sum();
+    }
+}
+
+/// Returns the memory that a message with this number of entries in tails needs.
+fn tail_bytes(message: Option<&Message>, entries: u32) -> u64 {
+    let message = message.filter(|_| entries > 0);
+    message.map_or(0, message_bytes) + u64::from(entries) * ENTRY_MEMORY_BYTES
+}
+
+impl Backlog {
+    /// Returns the changes that add this backlog to a session without one.
+    pub(crate) fn changes(&self, session: SessionId) -> impl Iterator<Item = Change<'static>> {
+        let pages = self.pages.iter().enumerate();
+        let pages = pages.map(move |(at, page)| Change::PageStored {
+            session,
+            replaced: at..at,
+            from_tail: Vec::new(),
+            page: Some(*page),
+        });
+        let tail = self.tail.iter().filter_map(move |entry| {
+            let (message, entry) = (entry.message?, entry.clone());
+            let queued = Cow::Owned(vec![crate::QueuedDelivery { session, entry }]);
+            Some(Change::Enqueued { message, queued })
+        });
+        pages.chain(tail)
+    }
+}

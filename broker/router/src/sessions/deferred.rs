@@ -1,0 +1,85 @@
+//! Messages of a queue that only the store has, in the session's [backlog](dunlin_journal::Backlog).
+//!
+//! A deferred message keeps the space that it has reserved in the queue, so limits and back-pressure apply as if it were
+//! in memory. While a queue has deferred messages, it defers all further ones that it can, which keeps their order.
+
+use dunlin_journal::Amount;
+
+use super::inbox::{Deferred, Inbox};
+
+impl Inbox {
+    /// Returns the size of the backlog.
+    #[inline]
+    pub(super) fn deferred(&self) -> Amount {
+        let deferred = self.cold_state.as_ref().and_then(|it| it.deferred.as_ref());
+        deferred.map_or_else(Amount::default, |it| it.amount)
+    }
+
+    #[inline]
+    pub(super) fn deferred_mut(&mut self) -> Option<&mut Deferred> {
+        self.cold_state.as_mut()?.deferred.as_deref_mut()
+    }
+
+    fn is_moving(&self) -> bool {
+        self.cold_state.as_ref().is_some_and(|it| it.is_moving)
+    }
+
+    /// Returns whether the next message goes into the backlog, if the queue may have `max_bytes` in memory.
+    #[inline]
+    pub(super) fn defers(&self, max_bytes: usize) -> bool {
+        self.deferred().messages > 0 || self.bytes >= max_bytes && !self.is_moving()
+    }
+
+    /// Reserves space for messages in the backlog.
+    pub(super) fn defer(&mut self, amount: Amount) {
+        let ahead_bytes = self.bytes;
+        let deferred = self.cold_state().deferred.get_or_insert_with(|| {
+            Box::new(Deferred {
+                ahead_bytes,
+                ..Deferred::default()
+            })
+        });
+        deferred.amount = deferred.amount + amount;
+        self.bytes = self.bytes.saturating_add(amount.bytes);
+        self.reserved += amount.messages as u32;
+    }
+
+    /// Frees the space of messages that have left the backlog.
+    pub(super) fn release_deferred(&mut self, amount: Amount) {
+        let before = self.deferred();
+        debug_assert!(
+            before.messages >= amount.messages && before.bytes >= amount.bytes,
+            "{amount:?} have left a backlog with {before:?}"
+        );
+        let Some(state) = &mut self.cold_state else {
+            return;
+        };
+        let rest = before.without(amount);
+        state.deferred.take_if(|_| rest.messages == 0);
+        state.deferred.iter_mut().for_each(|it| it.amount = rest);
+        let freed = before.without(self.deferred());
+        self.subtract(freed.bytes);
+        self.reserved -= freed.messages as u32;
+    }
+
+    /// Notes that deliveries have left the front of the queue, or were put back, so that the queue no longer has
+    /// `bytes_before`.
+    #[inline]
+    pub(super) fn note_front_changed(&mut self, bytes_before: usize) {
+        let bytes = self.bytes;
+        if let Some(deferred) = self.deferred_mut() {
+            let ahead = deferred.ahead_bytes.saturating_add(bytes);
+            deferred.ahead_bytes = ahead.saturating_sub(bytes_before);
+        }
+    }
+
+    /// Returns whether fewer than `read_ahead_bytes` precede the backlog, or the session needs all its messages.
+    #[inline]
+    pub(super) fn needs_load(&self, read_ahead_bytes: usize) -> bool {
+        let deferred = self.cold_state.as_ref().and_then(|it| it.deferred.as_ref());
+        deferred.is_some_and(|it| {
+            let ahead = it.ahead_bytes.min(self.bytes - it.amount.bytes);
+            self.is_moving() || self.is_connected && ahead < read_ahead_bytes
+        })
+    }
+}

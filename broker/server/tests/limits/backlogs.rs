@@ -1,0 +1,82 @@
+//! Queues that are longer than the memory allows.
+
+use std::process::Command;
+
+use dunlin_codec::{Packet, Qos, Version};
+use dunlin_testkit::backlog::{LONG_QUEUES, PAYLOAD_BYTES, drain, fill};
+use dunlin_testkit::{Client, Daemon, LISTENER, Program, Wait, binary};
+use tempfile::TempDir;
+
+fn resume(daemon: &Daemon) -> Client {
+    Client::resuming(daemon, Version::Mqtt5, "away").0
+}
+
+/// Returns a broker whose offline client has this many messages queued.
+fn with_backlog(settings: &str, messages: u32) -> Daemon {
+    let daemon = Daemon::with(&format!("{LONG_QUEUES}{settings}"));
+    let mut client = resume(&daemon);
+    client.subscribe("t", Qos::AtLeastOnce);
+    client.disconnect();
+    fill(&mut daemon.client("publisher"), 0..messages);
+    daemon
+}
+
+#[test]
+fn a_queue_can_be_larger_than_the_memory() {
+    const MESSAGES: u32 = 24_000;
+    let mut daemon = with_backlog("limits.memory = \"256 MiB\"\n", MESSAGES);
+    assert!(u64::from(MESSAGES) * PAYLOAD_BYTES > 256 << 20);
+    daemon.crash();
+    daemon.start_again();
+    daemon.expect_metric("queued_messages", MESSAGES.into());
+    drain(&mut resume(&daemon), 0..5000);
+    daemon.crash();
+    daemon.start_again();
+    let mut client = resume(&daemon);
+    fill(&mut daemon.client("publisher"), MESSAGES..MESSAGES + 100);
+    drain(&mut client, 5000..MESSAGES + 100);
+    client.ping();
+    Wait::seconds(30).until("the disk is freed", || {
+        daemon.metric("store_bytes") < 20 << 20
+    });
+}
+
+#[test]
+fn a_retained_message_does_not_overtake_a_backlog() {
+    let daemon = with_backlog("", 2000);
+    (daemon.client("publisher")).publish_retained("r", b"newest", Qos::AtLeastOnce);
+    let mut client = resume(&daemon);
+    // SUBSCRIBE to `r` with QoS 1. The client's own method would expect the SUBACK before the queued messages.
+    client.send_bytes(&[0x82, 7, 0, 1, 0, 0, 1, b'r', 1]);
+    let mut last = 0;
+    loop {
+        let frame = client.receive();
+        let Packet::Publish(publish) = frame.packet() else {
+            continue;
+        };
+        if publish.topic == "r" {
+            break;
+        }
+        last = u32::from_be_bytes(*publish.payload.first_chunk().expect("a number"));
+        client.puback(publish.packet_id.expect("QoS 1"));
+    }
+    assert_eq!(last, 1999);
+}
+
+#[test]
+fn a_backup_restores_a_backlog_without_loading_it() {
+    let daemon = with_backlog("", 5000);
+    drain(&mut resume(&daemon), 0..1000);
+    let (file, directory) = (daemon.file("backup"), TempDir::new().expect("a directory"));
+    let run = |arguments: &[&str]| {
+        let mut command = Command::new(binary());
+        Program::start(command.args(arguments).arg(&file).current_dir(&directory)).succeed()
+    };
+    run(&["backup", "--admin", &daemon.admin().to_string()]);
+    run(&["restore"]);
+    let restored = Daemon::prepared(directory, &format!("{LONG_QUEUES}{LISTENER}"));
+    assert!(restored.metric("store_messages") < 2000);
+    let mut client = resume(&restored);
+    drain(&mut client, 1000..5000);
+    client.ping();
+}

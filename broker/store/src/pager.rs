@@ -1,0 +1,180 @@
+//! Moves the messages of backlogs between memory and files.
+//!
+//! ```text
+//!  queue ◀── load.rs ── pages ◀── spill.rs ── tail
+//!    ▲                    ↺ sweep.rs            │
+//!    └───────────────── load.rs ────────────────┘
+//! ```
+//!
+//! Only the pager removes messages from a backlog or changes its pages, so these stay as they are between two locks of the
+//! journal, unless the session ends.
+
+mod load;
+mod new_file;
+mod spill;
+mod sweep;
+mod sweep_progress;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::sync::Arc;
+
+use dunlin_journal::{Amount, Page, PageEntry};
+use dunlin_metrics::{Counter, Incident, Recipient, WorkerCounters};
+use dunlin_router::{MemoryPressure, QueueMemory, Router, Session};
+use dunlin_session::SessionId;
+
+use self::sweep_progress::Sweep;
+use crate::DiskStore;
+use crate::page_reader::PageReader;
+
+/// Sizes that determine the memory use and the files of backlogs, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct PagerOptions {
+    /// Memory for stored messages. Above it, queues start a backlog much earlier. Tails may use the same amount again.
+    pub memory_bytes: u64,
+    /// Part of one queue that stays in memory.
+    pub queue_bytes: usize,
+    /// Messages of one backlog that go into one file.
+    pub file_bytes: usize,
+    /// Messages that are read together.
+    pub page_bytes: usize,
+}
+
+impl PagerOptions {
+    /// Returns the options for a process that may use this much memory.
+    pub fn for_memory(process_bytes: Option<u64>) -> Self {
+        PagerOptions {
+            memory_bytes: (process_bytes.unwrap_or(u64::MAX) / 8).clamp(8 << 20, 256 << 20),
+            queue_bytes: 8 << 20,
+            file_bytes: 4 << 20,
+            page_bytes: 256 << 10,
+        }
+    }
+}
+
+/// Tells when the pager needs its next step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum NextStep {
+    /// After [`DiskStore::wait_for_pager_work`], or about every 100 ms.
+    WhenWoken,
+    /// In about a millisecond, because a client waits for messages that aren't in the log yet.
+    Soon,
+    Now,
+}
+
+/// Lets the queues of a router have backlogs. Its steps block on the disk, so it needs a thread without connections.
+pub struct Pager {
+    store: Arc<DiskStore>,
+    router: Arc<Router>,
+    counters: Arc<WorkerCounters>,
+    options: PagerOptions,
+    reader: PageReader,
+    /// Session whose tail was written last.
+    last_spilled: SessionId,
+    sweep: Sweep,
+    /// Failure of a read in the current step.
+    error: Option<io::Error>,
+}
+
+impl Pager {
+    /// Creates the pager of a store that was [restored](DiskStore::restore) into `router`.
+    pub fn new(store: Arc<DiskStore>, router: Arc<Router>, options: PagerOptions) -> Self {
+        let pager = Pager {
+            store,
+            counters: router.metrics().register_thread(),
+            router,
+            options,
+            reader: PageReader::default(),
+            last_spilled: SessionId::default(),
+            sweep: Sweep::default(),
+            error: None,
+        };
+        pager.set_queue_memory();
+        pager
+    }
+
+    /// Does a limited amount of work, and returns when to continue.
+    ///
+    /// # Errors
+    /// A file could not be read. Other backlogs were served, and later steps try again.
+    pub fn step(&mut self) -> io::Result<NextStep> {
+        self.set_queue_memory();
+        let mut next = self.load();
+        // New files would wait in memory.
+        if !self.store.log.is_behind() && (self.spill() | self.sweep()) {
+            next = NextStep::Now;
+        }
+        self.error.take().map_or(Ok(next), Err)
+    }
+
+    fn set_queue_memory(&self) {
+        let (options, state) = (&self.options, &self.store.journal.lock().state);
+        let is_scarce = state.memory_bytes() > options.memory_bytes + state.tail_bytes()
+            || self.router.memory_pressure() > MemoryPressure::Normal;
+        self.router
+            .set_queue_memory(if !state.format.has_backlogs() {
+                QueueMemory::UNLIMITED
+            } else if is_scarce {
+                QueueMemory {
+                    connected_bytes: options.page_bytes,
+                    offline_bytes: 0,
+                    read_ahead_bytes: options.page_bytes.div_ceil(16),
+                }
+            } else {
+                QueueMemory {
+                    connected_bytes: options.queue_bytes,
+                    offline_bytes: options.queue_bytes,
+                    read_ahead_bytes: 4 * options.page_bytes,
+                }
+            });
+    }
+
+    /// Returns whether the log has written the file of a page.
+    fn is_written(&self, page: &Page) -> bool {
+        page.file < self.store.log.end().segment
+    }
+
+    /// Returns the messages of a page, or `None` if the disk has failed.
+    fn read(&mut self, page: &Page) -> Option<Vec<Option<PageEntry>>> {
+        let read = self.reader.read(&**self.store.log.disk(), page);
+        read.map_err(|error| self.error = Some(error)).ok()
+    }
+
+    /// Returns the router's session with this ID, unless it has ended.
+    fn session(&self, id: SessionId) -> Option<Arc<Session>> {
+        let journal = self.store.journal.lock();
+        let client_id = journal.state.sessions.get(&id)?.client_id.clone();
+        drop(journal);
+        self.router.session(&client_id).filter(|it| it.id == id)
+    }
+
+    fn report_damaged(&self, session: &Session, file: u64, messages: usize) {
+        self.counters.add(Counter::DroppedDamaged, messages as u64);
+        let (client_id, file) = (&*session.client_id, dunlin_log::segment_name(file));
+        let incidents = self.counters.incidents();
+        incidents.record(Recipient(client_id), "damaged", || Incident {
+            event: "message dropped",
+            client_id: Some(client_id.into()),
+            cause: format!("{messages} queued messages in {file} are damaged: check the disk"),
+            ..Incident::default()
+        });
+    }
+}
+
+/// Takes entries until they need `bytes`.
+fn take_bytes(entries: impl Iterator<Item = PageEntry>, bytes: usize) -> Vec<PageEntry> {
+    let mut taken = 0;
+    let fits = |entry: &PageEntry| {
+        let had_room = taken < bytes;
+        taken += entry.memory_bytes();
+        had_room
+    };
+    entries.take_while(fits).collect()
+}
+
+fn amount_of(entries: &[PageEntry]) -> Amount {
+    let each = entries.iter().map(|it| Amount::one(it.memory_bytes()));
+    each.sum()
+}

@@ -1,0 +1,79 @@
+//! Moves the oldest messages of backlogs into their queues.
+
+use dunlin_journal::{Amount, Change, Page, PageEntry};
+use dunlin_router::Session;
+use dunlin_router::ports::Urgency;
+use dunlin_session::Delivery;
+
+use super::{NextStep, Pager, amount_of, take_bytes};
+use crate::restore::stored_delivery;
+
+/// Maximum number of pages that one step loads.
+const MAX_LOADS: usize = 64;
+
+impl Pager {
+    /// Loads a page for each of the sessions that have waited longest.
+    pub(super) fn load(&mut self) -> NextStep {
+        let mut has_loaded = false;
+        for _ in 0..self.router.load_requests().min(MAX_LOADS) {
+            if let Some(session) = self.router.next_load_request() {
+                has_loaded |= self.load_next(&session);
+                self.router.end_load_request(&session);
+            }
+        }
+        match self.router.load_requests() {
+            0 => NextStep::WhenWoken,
+            _ if has_loaded => NextStep::Now,
+            _ => NextStep::Soon,
+        }
+    }
+
+    /// Returns `false` if the next messages of a session are not available yet.
+    fn load_next(&mut self, session: &Session) -> bool {
+        let mut journal = self.store.journal.lock();
+        let Some(backlog) = journal.state.backlog(session.id) else {
+            return false;
+        };
+        if let Some(&page) = backlog.pages.front() {
+            drop(journal);
+            return self.load_page(session, page);
+        }
+        let entries = take_bytes(journal.state.tail(backlog), self.options.page_bytes);
+        let loaded = Change::TailLoaded {
+            session: session.id,
+            messages: entries.iter().filter_map(|it| it.entry.message).collect(),
+        };
+        (self.store).append(&mut journal, &[loaded], None, Urgency::Later);
+        drop(journal);
+        session.end_deferral(amount_of(&entries), deliveries(entries));
+        true
+    }
+
+    fn load_page(&mut self, session: &Session, page: Page) -> bool {
+        if !self.is_written(&page) {
+            self.store.log.commit_now();
+            return false;
+        }
+        let Some(content) = self.read(&page) else {
+            return false;
+        };
+        let mut journal = self.store.journal.lock();
+        let loaded = journal.state.load_page(session.id, page, &content);
+        (self.store).append(&mut journal, &[loaded], None, Urgency::Later);
+        drop(journal);
+        let (amount, intact) = (
+            Amount::from(&page),
+            deliveries(content.into_iter().flatten()),
+        );
+        if intact.len() < amount.messages {
+            self.report_damaged(session, page.file, amount.messages - intact.len());
+        }
+        session.end_deferral(amount, intact);
+        true
+    }
+}
+
+fn deliveries(entries: impl IntoIterator<Item = PageEntry>) -> Vec<Delivery> {
+    let delivery = |it: PageEntry| stored_delivery(it.message, &it.entry);
+    entries.into_iter().map(delivery).collect()
+}

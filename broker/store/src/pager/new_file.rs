@@ -1,0 +1,120 @@
+//! Writes a file with pages of any number of backlogs, and replaces their earlier copies.
+
+use dunlin_journal::{Amount, Change, Page, PageEntry, PageFileWriter};
+use dunlin_router::ports::Urgency;
+use dunlin_session::{MessageId, SessionId};
+
+use super::{Pager, amount_of};
+
+/// A file that is being assembled in memory.
+#[derive(Default)]
+pub(super) struct NewFile {
+    writer: PageFileWriter,
+    replacements: Vec<Replacement>,
+}
+
+/// The origin of a new page's messages.
+struct Replacement {
+    session: SessionId,
+    /// Successive pages with the first messages.
+    pages: Vec<Page>,
+    from_tail: Vec<MessageId>,
+    /// Messages of `pages` that could not be read.
+    damaged: Amount,
+    /// Index of the new page in the file. `None` if all messages are damaged.
+    index: Option<usize>,
+}
+
+impl Pager {
+    /// Returns whether a file should get no more backlogs. It has room beyond the messages of the first one, so that others
+    /// can share them.
+    pub(super) fn is_full(&self, file: &NewFile) -> bool {
+        file.writer.bytes() >= self.options.file_bytes / 2 * 3
+    }
+
+    /// Adds one page with the messages of `pages` and `tail`. Returns `false`, and adds nothing, if the disk has failed.
+    pub(super) fn add_page(
+        &mut self,
+        file: &mut NewFile,
+        session: SessionId,
+        pages: &[Page],
+        tail: &[PageEntry],
+    ) -> bool {
+        let mut entries = Vec::new();
+        for page in pages {
+            let Some(content) = self.read(page) else {
+                return false;
+            };
+            entries.extend(content.into_iter().flatten());
+        }
+        let expected: Amount = pages.iter().map(Amount::from).sum();
+        let damaged = expected.without(amount_of(&entries));
+        let all = if entries.is_empty() {
+            tail
+        } else {
+            entries.extend_from_slice(tail);
+            &entries
+        };
+        file.replacements.push(Replacement {
+            session,
+            pages: pages.into(),
+            from_tail: tail.iter().filter_map(|it| it.entry.message).collect(),
+            damaged,
+            index: (!all.is_empty()).then(|| file.writer.add(all)),
+        });
+        true
+    }
+
+    /// Appends a file to the log, followed by the records that make backlogs use its pages.
+    pub(super) fn write_file(&self, file: NewFile) {
+        let mut written = Vec::new();
+        if file.writer.bytes() > 0 {
+            written = file.writer.finish(|content| self.store.log.attach(content));
+        }
+        for replacement in file.replacements {
+            let (session, old) = (replacement.session, &replacement.pages);
+            let page = replacement.index.map(|index| written[index]);
+            if self.replace_pages(session, old, replacement.from_tail, page)
+                && replacement.damaged.messages > 0
+                && let Some(session) = self.session(session)
+            {
+                self.report_damaged(&session, old[0].file, replacement.damaged.messages);
+                session.end_deferral(replacement.damaged, Vec::new());
+            }
+        }
+        if let Some(page) = written.first() {
+            self.store.journal.lock().state.files.add_file(page.file);
+            self.store.log.commit_now();
+        }
+    }
+
+    /// Records that `page` replaces successive pages, or follows all others if `old` is empty. Returns `false` if the
+    /// backlog no longer has these pages.
+    pub(super) fn replace_pages(
+        &self,
+        session: SessionId,
+        old: &[Page],
+        from_tail: Vec<MessageId>,
+        page: Option<Page>,
+    ) -> bool {
+        let mut journal = self.store.journal.lock();
+        let Some(backlog) = journal.state.backlog(session) else {
+            return false;
+        };
+        let start = match old.first() {
+            Some(first) => backlog.pages.iter().position(|it| it == first),
+            None => Some(backlog.pages.len()),
+        };
+        let Some(start) = start else {
+            return false;
+        };
+        let stored = Change::PageStored {
+            session,
+            replaced: start..start + old.len(),
+            from_tail,
+            page,
+        };
+        (self.store).append(&mut journal, &[stored], None, Urgency::Later);
+        true
+    }
+}

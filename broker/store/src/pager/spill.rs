@@ -1,0 +1,95 @@
+//! Writes the tails of backlogs to files.
+
+use std::ops::Bound::{Excluded, Unbounded};
+
+use dunlin_journal::{Backlog, Page, PageEntry};
+use dunlin_session::SessionId;
+
+use super::new_file::NewFile;
+use super::{Pager, amount_of, take_bytes};
+
+/// Number of small pages that are worth merging with a tail of about their size. Each message of a slowly growing backlog
+/// is then written again whenever the backlog has become four times as long, up to the size of a page.
+const MERGED_PAGES: usize = 3;
+
+impl Pager {
+    /// Writes one file if the tails need too much memory. Returns whether it did.
+    pub(super) fn spill(&mut self) -> bool {
+        if !self.store.set_spill_limit(self.spill_limit()) {
+            return false;
+        }
+        // Backlogs take turns, and none is visited twice for one file.
+        let (mut file, first) = (NewFile::default(), self.last_spilled);
+        for (mut after, until) in [(Excluded(first), None), (Unbounded, Some(first))] {
+            while !self.is_full(&file) {
+                let journal = self.store.journal.lock();
+                let state = &journal.state;
+                let next = state.with_tail.range((after, Unbounded)).next().copied();
+                let next = next.filter(|next| until.is_none_or(|until| *next <= until));
+                let Some((session, backlog)) = next.and_then(|it| Some((it, state.backlog(it)?)))
+                else {
+                    break;
+                };
+                let tail = take_bytes(state.tail(backlog), self.options.file_bytes);
+                let merged = self.pages_to_merge(backlog, amount_of(&tail).bytes);
+                drop(journal);
+                (after, self.last_spilled) = (Excluded(session), session);
+                self.add_tail(&mut file, session, &merged, &tail);
+            }
+        }
+        self.write_file(file);
+        true
+    }
+
+    /// Returns the memory that tails may use. Many backlogs get more, so that their pages aren't tiny.
+    fn spill_limit(&self) -> u64 {
+        let tails = self.store.journal.lock().state.with_tail.len() as u64;
+        let for_all = tails * self.options.page_bytes as u64 / 16;
+        let at_least = 2 * self.options.file_bytes as u64;
+        for_all.min(self.options.memory_bytes).max(at_least)
+    }
+
+    /// Returns the last pages of a backlog if they should be written again, together with a tail of this size.
+    fn pages_to_merge(&self, backlog: &Backlog, mut bytes: usize) -> Vec<Page> {
+        let mut count = 0;
+        loop {
+            let (similar, mut total) = (2 * bytes, bytes);
+            let joins = |page: &&Page| {
+                total += page.memory_bytes as usize;
+                let is_small = page.memory_bytes as usize <= similar;
+                is_small && total <= self.options.page_bytes && self.is_written(page)
+            };
+            let earlier = backlog.pages.iter().rev().skip(count).take_while(joins);
+            let sizes: Vec<_> = earlier.map(|page| page.memory_bytes as usize).collect();
+            if sizes.len() < MERGED_PAGES {
+                let merged = backlog.pages.range(backlog.pages.len() - count..);
+                return merged.copied().collect();
+            }
+            count += sizes.len();
+            bytes += sizes.iter().sum::<usize>();
+        }
+    }
+
+    fn add_tail(
+        &mut self,
+        file: &mut NewFile,
+        session: SessionId,
+        merged: &[Page],
+        mut tail: &[PageEntry],
+    ) {
+        if !merged.is_empty() && self.add_page(file, session, merged, tail) {
+            return;
+        }
+        while !tail.is_empty() {
+            let mut bytes = 0;
+            let fills_page = |entry: &PageEntry| {
+                bytes += entry.memory_bytes();
+                bytes >= self.options.page_bytes
+            };
+            let last = tail.iter().position(fills_page);
+            let (page, rest) = tail.split_at(last.map_or(tail.len(), |last| last + 1));
+            self.add_page(file, session, &[], page);
+            tail = rest;
+        }
+    }
+}

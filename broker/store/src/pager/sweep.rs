@@ -1,0 +1,124 @@
+//! Frees disk space: drops expired pages, and moves pages out of files that are mostly unused.
+
+use std::ops::Bound::{self, Excluded, Unbounded};
+use std::time::Duration;
+
+use dunlin_journal::Amount;
+use dunlin_metrics::Counter;
+use dunlin_router::report_expired;
+use dunlin_session::SessionId;
+use dunlin_time::Now;
+
+use super::Pager;
+use super::new_file::NewFile;
+
+/// Interval between sweeps. A file whose use has changed within it is probably being delivered, and stays.
+const INTERVAL: Duration = Duration::from_secs(2);
+/// Maximum number of sessions that one step searches, and of pages that it drops or moves.
+const MAX_STEP_ITEMS: usize = 1024;
+/// Maximum number of files whose pages one sweep moves.
+const MAX_SPARSE_FILES: usize = 64;
+/// Upper bound for the bytes of a file that belong to no page.
+const FILE_OVERHEAD_BYTES: u64 = 256;
+
+impl Pager {
+    /// Starts or continues a sweep. Returns whether it has more to do.
+    pub(super) fn sweep(&mut self) -> bool {
+        let now = self.router.now();
+        if let Some(from) = self.sweep.search_from {
+            self.search(from, now);
+        } else if !self.sweep.expired.is_empty() {
+            self.drop_expired();
+        } else if !self.sweep.moved.is_empty() {
+            self.move_pages();
+        } else if now.monotonic >= self.sweep.next_at {
+            self.sweep.next_at = now.monotonic + INTERVAL;
+            self.begin_sweep(now);
+        } else {
+            return false;
+        }
+        true
+    }
+
+    fn begin_sweep(&mut self, now: Now) {
+        self.reader.close_files();
+        self.store.reclaim_files();
+        let journal = self.store.journal.lock();
+        let files = &journal.state.files;
+        let (used, has_expired): (Vec<_>, _) =
+            (files.used().collect(), files.has_expired(now.wall));
+        drop(journal);
+        let (log, sweep) = (&self.store.log, &mut self.sweep);
+        let before = std::mem::take(&mut sweep.candidates);
+        let (mut small, mut sparse) = (Vec::new(), Vec::new());
+        for (file, used) in used {
+            let size = log.segment_bytes(file).unwrap_or(0);
+            let list = if 2 * used + FILE_OVERHEAD_BYTES < size {
+                &mut sparse
+            } else if 4 * used < self.options.file_bytes as u64 {
+                &mut small
+            } else {
+                continue;
+            };
+            sweep.candidates.insert(file, used);
+            list.extend((before.get(&file) == Some(&used)).then_some(file));
+        }
+        // Small files only join others, because they would stay small on their own.
+        if !sparse.is_empty() {
+            sparse.append(&mut small);
+        }
+        sweep.sparse = sparse.into_iter().take(MAX_SPARSE_FILES).collect();
+        sweep.search_from = (has_expired || !sweep.sparse.is_empty()).then_some(Unbounded);
+    }
+
+    fn search(&mut self, from: Bound<SessionId>, now: Now) {
+        let (journal, sweep) = (self.store.journal.lock(), &mut self.sweep);
+        sweep.search_from = None;
+        let sessions = journal.state.sessions.range((from, Unbounded));
+        for (&id, session) in sessions.take(MAX_STEP_ITEMS) {
+            sweep.search_from = Some(Excluded(id));
+            for page in session.backlog.iter().flat_map(|it| &it.pages) {
+                if page.expires <= now.wall {
+                    sweep.expired.push((id, *page));
+                } else if sweep.sparse.contains(&page.file) {
+                    sweep.moved.push((id, *page));
+                }
+            }
+        }
+        drop(journal);
+        if sweep.search_from.is_none() {
+            // Pages are taken from the end. The oldest ones are found fastest, and those of one file share messages.
+            sweep.expired.reverse();
+            (sweep.moved).sort_by_key(|(_, page)| std::cmp::Reverse((page.file, page.offset)));
+        }
+    }
+
+    fn drop_expired(&mut self) {
+        for _ in 0..MAX_STEP_ITEMS {
+            let Some((id, page)) = self.sweep.expired.pop() else {
+                return;
+            };
+            if self.replace_pages(id, &[page], Vec::new(), None)
+                && let Some(session) = self.session(id)
+            {
+                report_expired(&session, None, &self.counters);
+                let others = u64::from(page.messages).saturating_sub(1);
+                self.counters.add(Counter::DroppedExpired, others);
+                session.end_deferral(Amount::from(&page), Vec::new());
+            }
+        }
+    }
+
+    fn move_pages(&mut self) {
+        let mut file = NewFile::default();
+        for _ in 0..MAX_STEP_ITEMS {
+            let is_full = self.is_full(&file);
+            let Some((session, page)) = self.sweep.moved.pop_if(|_| !is_full) else {
+                break;
+            };
+            // If the page has left its backlog since the search, `write_file` ignores the copy.
+            self.add_page(&mut file, session, &[page], &[]);
+        }
+        self.write_file(file);
+    }
+}

@@ -1,0 +1,219 @@
+//! Tests of backlogs with a real router, through restarts, power failures and damage.
+
+mod broker;
+
+use std::time::Duration;
+
+use dunlin_log::{FaultyDisk, MemoryDisk, OpenError, segment_name};
+use dunlin_metrics::Counter;
+use proptest::prelude::*;
+
+use self::broker::{Broker, OPTIONS, PAYLOAD_BYTES};
+use crate::PagerOptions;
+
+/// Returns a broker whose client "a" has this many messages queued.
+fn with_backlog(disk: &MemoryDisk, messages: u32) -> Broker {
+    let broker = Broker::with_sessions(disk.clone(), OPTIONS, &[("a", "a")]);
+    (0..messages).for_each(|number| broker.publish("a", number));
+    broker.settle();
+    broker
+}
+
+fn disk_bytes(disk: &MemoryDisk) -> usize {
+    disk.files().iter().map(|(_, bytes)| bytes.len()).sum()
+}
+
+#[test]
+fn a_long_queue_leaves_memory_and_is_not_read_at_the_start() {
+    let disk = MemoryDisk::default();
+    let broker = with_backlog(&disk, 5000);
+    assert_eq!(broker.session("a").queue_len(), 5000);
+    assert!(broker.store.message_count() < 100);
+    let broker = Broker::start(disk.clone(), OPTIONS).unwrap();
+    assert!(broker.store.recovery_report().records < 500);
+    assert!(broker.store.message_count() < 100);
+    assert_eq!(broker.session("a").queue_len(), 5000);
+    assert_eq!(broker.receive("a", usize::MAX), Vec::from_iter(0..5000));
+    assert_eq!(broker.session("a").queue_usage(), (0, 0));
+    broker.settle();
+    assert_eq!(broker.store.log.attachments(), []);
+    assert!(disk_bytes(&disk) < 20_000, "{}", disk_bytes(&disk));
+}
+
+#[test]
+fn a_message_for_many_backlogs_is_stored_once() {
+    let (disk, names) = (MemoryDisk::default(), ["a", "b", "c", "d", "e", "f"]);
+    let broker = Broker::with_sessions(disk.clone(), OPTIONS, &names.map(|name| (name, "t")));
+    (0..2000).for_each(|number| broker.publish("t", number));
+    broker.settle();
+    assert!(
+        disk_bytes(&disk) < 2 * 2000 * PAYLOAD_BYTES,
+        "{}",
+        disk_bytes(&disk)
+    );
+    for name in names {
+        assert_eq!(broker.receive(name, usize::MAX), Vec::from_iter(0..2000));
+    }
+}
+
+#[test]
+fn slowly_growing_backlogs_have_few_pages() {
+    let names = Vec::from_iter((0..100).map(|number| number.to_string()));
+    let sessions = Vec::from_iter(names.iter().map(|name| (&**name, &**name)));
+    let options = PagerOptions {
+        memory_bytes: 0,
+        page_bytes: 1 << 20,
+        ..OPTIONS
+    };
+    let broker = Broker::with_sessions(MemoryDisk::default(), options, &sessions);
+    for number in 0..100 {
+        names.iter().for_each(|name| broker.publish(name, number));
+    }
+    for name in &names {
+        let id = broker.session(name).id;
+        let pages = (broker.store.journal.lock().state.backlog(id)).map(|it| it.pages.len());
+        assert!(matches!(pages, Some(1..=12)), "{pages:?}");
+        assert_eq!(broker.receive(name, usize::MAX), Vec::from_iter(0..100));
+    }
+}
+
+#[test]
+fn a_forgotten_session_pins_no_other_data() {
+    let disk = MemoryDisk::default();
+    let broker = Broker::with_sessions(disk.clone(), OPTIONS, &[("a", "#"), ("forgotten", "rare")]);
+    for number in 0..5000 {
+        broker.publish(if number % 50 == 0 { "rare" } else { "a" }, number);
+    }
+    assert_eq!(broker.receive("a", usize::MAX).len(), 5000);
+    broker.settle();
+    assert!(
+        disk_bytes(&disk) < 4 * 100 * PAYLOAD_BYTES,
+        "{}",
+        disk_bytes(&disk)
+    );
+    let broker = Broker::start(disk, OPTIONS).unwrap();
+    let expected = Vec::from_iter((0..5000).step_by(50));
+    assert_eq!(broker.receive("forgotten", usize::MAX), expected);
+}
+
+#[test]
+fn the_end_of_a_session_frees_its_files() {
+    let broker = with_backlog(&MemoryDisk::default(), 1000);
+    broker.end("a");
+    broker.settle();
+    assert_eq!(broker.total(Counter::DroppedSessionEnded), 1000);
+    assert_eq!(broker.store.log.attachments(), []);
+}
+
+#[test]
+fn expired_pages_are_dropped_without_a_client() {
+    let broker = with_backlog(&MemoryDisk::default(), 100);
+    for number in 100..2000 {
+        broker.publish_with("a", number, Some(Duration::from_secs(5)));
+    }
+    (2000..2100).for_each(|number| broker.publish("a", number));
+    broker.settle();
+    let expired = broker.total(Counter::DroppedExpired) as usize;
+    assert!((1850..=1900).contains(&expired), "{expired}");
+    assert_eq!(broker.session("a").queue_len(), 2100 - expired);
+    let mut received = broker.receive("a", usize::MAX);
+    received.retain(|number| !(100..2000).contains(number));
+    assert_eq!(received, Vec::from_iter((0..100).chain(2000..2100)));
+}
+
+#[test]
+fn damage_loses_only_its_own_message() {
+    // The second client has the page in its queue when the broker restarts.
+    for received_before in [0, 20] {
+        let disk = MemoryDisk::default();
+        let broker = with_backlog(&disk, 1000);
+        let mut received = broker.receive("a", received_before);
+        broker.store.log.commit_all().unwrap();
+        let marker = 25u32.to_be_bytes().repeat(4);
+        let names = broker.store.log.attachments().into_iter().map(segment_name);
+        for name in names {
+            let mut bytes = disk.read(&name).unwrap();
+            if let Some(at) = bytes.windows(marker.len()).position(|it| it == marker) {
+                bytes[at] ^= 1;
+                disk.put(&name, bytes);
+            }
+        }
+        let broker = Broker::start(disk, OPTIONS).unwrap();
+        received.extend(broker.receive("a", usize::MAX));
+        assert_eq!(received, Vec::from_iter((0..25).chain(26..1000)));
+        assert_eq!(broker.total(Counter::DroppedDamaged), 1);
+    }
+}
+
+#[test]
+fn a_missing_file_is_named_at_the_start() {
+    let disk = MemoryDisk::default();
+    let name = segment_name(with_backlog(&disk, 1000).store.log.attachments()[1]);
+    dunlin_log::Disk::remove(&disk, &name).unwrap();
+    let error = Broker::start(disk, OPTIONS).err().unwrap();
+    assert!(matches!(&error, OpenError::Missing { file } if *file == name));
+}
+
+#[derive(Clone, Debug)]
+enum Action {
+    /// Publishes a number of messages for one of the two sessions, or for both.
+    Publish(usize, u32),
+    Receive(usize, usize),
+    Wait,
+    /// The power fails after this number of further disk operations.
+    FailPower(u64),
+}
+
+fn action() -> impl Strategy<Value = Action> {
+    prop_oneof![
+        4 => (0..3usize, 1..120u32).prop_map(|(topic, count)| Action::Publish(topic, count)),
+        3 => (0..2usize, 1..100usize).prop_map(|(client, count)| Action::Receive(client, count)),
+        1 => Just(Action::Wait),
+        2 => (0..150u64).prop_map(Action::FailPower),
+    ]
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn committed_messages_arrive_in_order_despite_power_failures(
+        seed: u64,
+        is_memory_scarce: bool,
+        actions in prop::collection::vec(action(), 1..25),
+    ) {
+        const CLIENTS: [&str; 2] = ["a", "b"];
+        const TOPICS: [&str; 3] = ["a/0", "0/b", "a/b"];
+        let memory_bytes = if is_memory_scarce { 0 } else { OPTIONS.memory_bytes };
+        let options = PagerOptions { memory_bytes, ..OPTIONS };
+        let mut disk = FaultyDisk::new(seed);
+        let mut broker = Broker::with_sessions(disk.clone(), options, &[("a", "a/+"), ("b", "+/b")]);
+        let (mut committed, mut received) = ([vec![], vec![]], [vec![], vec![]]);
+        let mut numbers = 0..;
+        for action in actions.into_iter().chain([Action::FailPower(0), Action::Wait]) {
+            match action {
+                Action::Publish(topic, count) => for number in numbers.by_ref().take(count as usize) {
+                    broker.publish(TOPICS[topic], number);
+                    for client in (0..2).filter(|it| [*it, 2].contains(&topic) && !broker.has_failed()) {
+                        committed[client].push(number);
+                    }
+                },
+                Action::Receive(client, count) => received[client].extend(broker.receive(CLIENTS[client], count)),
+                Action::Wait => broker.settle(),
+                Action::FailPower(after) => disk.crash_at(disk.operations() + after),
+            }
+            if broker.has_failed() {
+                disk = FaultyDisk::with_content(&disk.after_power_loss(), seed);
+                broker = Broker::start(disk.clone(), options).unwrap();
+            }
+        }
+        let broker = Broker::start(disk.after_power_loss(), options).unwrap();
+        for (client, (committed, mut received)) in committed.into_iter().zip(received).enumerate() {
+            received.extend(broker.receive(CLIENTS[client], usize::MAX));
+            let mut seen = std::collections::HashSet::new();
+            received.retain(|number| committed.binary_search(number).is_ok() && seen.insert(*number));
+            prop_assert_eq!(received, committed);
+        }
+        prop_assert_eq!(broker.total(Counter::DroppedDamaged), 0);
+    }
+}

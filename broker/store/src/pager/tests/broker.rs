@@ -1,0 +1,211 @@
+//! A router with a store and a pager, whose steps run on the test's thread.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::task::Waker;
+use std::time::Duration;
+
+use dunlin_codec::{Qos, RetainHandling, SubscriptionOptions};
+use dunlin_journal::{Change, EntryKey, FormatVersion};
+use dunlin_log::{Disk, OpenError, Options};
+use dunlin_metrics::{Counter, Registry};
+use dunlin_router::ports::{Store, Urgency};
+use dunlin_router::{
+    AttachRequest, DetachRequest, Dispatch, Origin, Router, Session, Settings, SubscribeRequest,
+};
+use dunlin_session::{Message, MessageParts, SessionId, SessionState};
+use dunlin_time::{Clock, ManualClock, WallTime};
+use dunlin_topic::SubscriptionBuf;
+
+use crate::{DiskStore, NextStep, Pager, PagerOptions};
+
+pub const PAYLOAD_BYTES: usize = 200;
+
+/// Sizes with which a queue keeps about 8 messages in memory, and a file has 30.
+pub const OPTIONS: PagerOptions = PagerOptions {
+    memory_bytes: 1 << 20,
+    queue_bytes: 2 << 10,
+    file_bytes: 8 << 10,
+    page_bytes: 2 << 10,
+};
+
+pub struct Broker {
+    pub store: Arc<DiskStore>,
+    router: Arc<Router>,
+    pager: RefCell<Pager>,
+    dispatch: RefCell<Dispatch>,
+    clock: &'static ManualClock,
+    has_failed: Cell<bool>,
+}
+
+impl Broker {
+    pub fn start(disk: impl Disk, options: PagerOptions) -> Result<Self, OpenError> {
+        let log_options = Options {
+            segment_bytes: 16 << 10,
+            low_space_bytes: 0,
+            ..Options::default()
+        };
+        let store = Arc::new(DiskStore::open(Arc::new(disk), log_options, &mut |_| ())?);
+        store.allow_format(FormatVersion::NEWEST);
+        let clock: &'static ManualClock = Box::leak(Box::new(ManualClock::at(WallTime(1))));
+        let (metrics, mut settings) = (Arc::new(Registry::default()), Settings::default());
+        settings.queue.messages = usize::MAX;
+        let router = Router::new(
+            settings,
+            Clock::manual(clock),
+            store.clone(),
+            metrics.clone(),
+        );
+        store.restore(&router, router.now(), &metrics.register_thread());
+        Ok(Broker {
+            pager: Pager::new(store.clone(), router.clone(), options).into(),
+            dispatch: router.dispatch(Some(0), metrics.register_thread()).into(),
+            store,
+            router,
+            clock,
+            has_failed: Cell::new(false),
+        })
+    }
+
+    /// Starts a broker with offline sessions, given by their client IDs and filters.
+    pub fn with_sessions(
+        disk: impl Disk,
+        options: PagerOptions,
+        sessions: &[(&str, &str)],
+    ) -> Self {
+        let broker = Self::start(disk, options).unwrap();
+        for (client_id, filter) in sessions {
+            let request = SubscribeRequest {
+                subscription: SubscriptionBuf::new(*filter).unwrap(),
+                options: SubscriptionOptions {
+                    qos: Qos::AtLeastOnce,
+                    no_local: false,
+                    retain_as_published: false,
+                    retain_handling: RetainHandling::DoNotSend,
+                },
+                identifier: None,
+                unchecked: false,
+            };
+            let session = broker.attach(client_id);
+            let counters = broker.router.metrics().register_thread();
+            broker.router.subscribe(&session, request, &counters);
+            broker.detach(&session, u32::MAX);
+        }
+        broker.run();
+        broker
+    }
+
+    pub fn session(&self, client_id: &str) -> Arc<Session> {
+        self.router.session(client_id).unwrap()
+    }
+
+    pub fn total(&self, counter: Counter) -> u64 {
+        self.router.metrics().total(counter)
+    }
+
+    /// Returns whether an operation of the disk has failed.
+    pub fn has_failed(&self) -> bool {
+        self.has_failed.get()
+    }
+
+    /// Publishes a message whose payload repeats a number, and commits it.
+    pub fn publish(&self, topic: &str, number: u32) {
+        self.publish_with(topic, number, None);
+    }
+
+    pub fn publish_with(&self, topic: &str, number: u32, expiry: Option<Duration>) {
+        let parts = MessageParts {
+            publisher: SessionId::SERVER,
+            qos: Qos::AtLeastOnce,
+            retain: false,
+            expires: expiry.map(|expiry| self.router.now().wall + expiry),
+            topic,
+            forwarded: &[],
+            provenance: &[],
+            payload: &number.to_be_bytes().repeat(PAYLOAD_BYTES / 4),
+        };
+        let message = Message::new(parts, &mut Vec::new());
+        let published = (self.dispatch.borrow_mut()).publish_message(&message, Origin::Untracked);
+        assert_eq!(published.full, 0);
+        self.run();
+    }
+
+    /// Connects a client, which acknowledges up to `limit` messages. Returns their numbers.
+    pub fn receive(&self, client_id: &str, limit: usize) -> Vec<u32> {
+        let (session, mut numbers) = (self.attach(client_id), Vec::new());
+        while numbers.len() < limit && session.queue_len() > 0 && !self.has_failed() {
+            let (mut batch, count) = (VecDeque::new(), (limit - numbers.len()).min(5));
+            let taken = session.take(count, usize::MAX, &mut batch, Waker::noop());
+            for delivery in &batch {
+                let number = delivery.message.payload().first_chunk().unwrap();
+                numbers.push(u32::from_be_bytes(*number));
+                let (session, entry) = (session.id, EntryKey::from_delivery(delivery));
+                (self.store).record(&[Change::Dequeued { session, entry }], Urgency::Later);
+            }
+            if taken.has_backlog {
+                self.router.read_ahead(&session);
+            }
+            let waiting = session.deferred();
+            self.run();
+            let is_stuck = batch.is_empty() && session.deferred() == waiting;
+            assert!(!is_stuck || self.has_failed(), "{waiting:?} are not loaded");
+        }
+        self.detach(&session, u32::MAX);
+        numbers
+    }
+
+    pub fn end(&self, client_id: &str) {
+        self.detach(&self.attach(client_id), 0);
+    }
+
+    /// Lets enough time pass for several sweeps.
+    pub fn settle(&self) {
+        for _ in 0..10 {
+            self.clock.advance(Duration::from_secs(2));
+            self.run();
+        }
+    }
+
+    /// Runs the pager, the compaction and the log until all are idle.
+    fn run(&self) {
+        let step = || {
+            let has_paged = self.pager.borrow_mut().step().ok()? == NextStep::Now;
+            Some(has_paged | self.store.compact().ok()? | self.store.commit().ok()?)
+        };
+        while !self.has_failed() {
+            match step() {
+                Some(true) => {}
+                Some(false) => return,
+                None => self.has_failed.set(true),
+            }
+        }
+    }
+
+    fn attach(&self, client_id: &str) -> Arc<Session> {
+        let request = AttachRequest {
+            client_id: &client_id.into(),
+            clean_start: false,
+            session_expiry: u32::MAX,
+            will: None,
+            worker: 0,
+            connection_number: self.router.next_number(),
+            mount_points: None,
+        };
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_time()
+            .build();
+        let attached = self.router.attach(request, &self.dispatch);
+        runtime.unwrap().block_on(attached).unwrap().session
+    }
+
+    fn detach(&self, session: &Arc<Session>, session_expiry: u32) {
+        let request = DetachRequest {
+            state: SessionState::default(),
+            session_expiry,
+            will: None,
+        };
+        let dispatch = &mut self.dispatch.borrow_mut();
+        (self.router).detach(session, request, self.router.now(), dispatch);
+    }
+}

@@ -1,0 +1,67 @@
+//! Wakes the thread of the pager, and slows publishers down if the pager can't keep up.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex};
+
+/// Multiple of the spill limit from which the store counts as busy.
+const BUSY_FACTOR: u64 = 2;
+
+pub(crate) struct PagerSignal {
+    // No other lock is taken while it is held.
+    has_work: Mutex<bool>,
+    wake: Condvar,
+    /// Memory use of tails from which they are written to files.
+    spill_limit: AtomicU64,
+    /// Whether tails need far more memory than they should. Changed only while the journal is locked.
+    is_behind: AtomicBool,
+}
+
+impl PagerSignal {
+    pub fn new() -> Self {
+        PagerSignal {
+            has_work: Mutex::new(false),
+            wake: Condvar::new(),
+            spill_limit: AtomicU64::new(u64::MAX),
+            is_behind: AtomicBool::new(false),
+        }
+    }
+
+    pub fn wake(&self) {
+        *self.has_work.lock() = true;
+        self.wake.notify_one();
+    }
+
+    /// Notes the memory use of tails after a record.
+    #[inline]
+    pub fn note_tails(&self, bytes: u64) {
+        let limit = self.spill_limit.load(Ordering::Relaxed);
+        if bytes >= limit {
+            if bytes / BUSY_FACTOR >= limit {
+                self.is_behind.store(true, Ordering::Relaxed);
+            }
+            self.wake();
+        }
+    }
+
+    pub fn is_behind(&self) -> bool {
+        self.is_behind.load(Ordering::Relaxed)
+    }
+
+    /// Blocks until [`PagerSignal::wake`] has been called, but at most for `timeout`.
+    pub fn wait(&self, timeout: Duration) {
+        let mut has_work = self.has_work.lock();
+        if !*has_work {
+            self.wake.wait_for(&mut has_work, timeout);
+        }
+        *has_work = false;
+    }
+
+    /// Sets the memory use of tails that wakes the pager. Returns whether the pager was behind, and has caught up with tails
+    /// of this size.
+    pub fn set_spill_limit(&self, limit: u64, tail_bytes: u64) -> bool {
+        self.spill_limit.store(limit, Ordering::Relaxed);
+        tail_bytes / BUSY_FACTOR < limit && self.is_behind.swap(false, Ordering::Relaxed)
+    }
+}

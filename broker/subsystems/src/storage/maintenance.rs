@@ -1,0 +1,37 @@
+//! The thread that pages backlogs and compacts the store.
+
+use std::sync::mpsc::{Receiver, TryRecvError};
+use std::time::{Duration, Instant};
+
+use dunlin_store::{DiskStore, NextStep, Pager};
+
+/// Interval at which an idle store is checked for disk space to reclaim.
+const IDLE_INTERVAL: Duration = Duration::from_millis(100);
+/// Pause while a client waits for messages that are not in the log yet.
+const SHORT_PAUSE: Duration = Duration::from_millis(1);
+/// Minimum interval between log lines about failed reads.
+const ERROR_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Runs until the sender of `keep_running` is dropped and the store is closed.
+pub fn run(disk: &DiskStore, mut pager: Pager, keep_running: &Receiver<()>) {
+    let mut next_error_at = Instant::now();
+    while keep_running.try_recv() == Err(TryRecvError::Empty) {
+        let next = pager.step().unwrap_or_else(|error| {
+            if Instant::now() >= next_error_at {
+                next_error_at = Instant::now() + ERROR_INTERVAL;
+                tracing::error!(%error, "cannot read queued messages from data_dir, trying again: check the disk");
+            }
+            NextStep::WhenWoken
+        });
+        let is_compacting = disk.compact().unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot delete an old file of the store, it takes up disk space");
+            false
+        });
+        match next {
+            _ if is_compacting => {}
+            NextStep::Now => {}
+            NextStep::Soon => disk.wait_for_pager_work(SHORT_PAUSE),
+            NextStep::WhenWoken => disk.wait_for_pager_work(IDLE_INTERVAL),
+        }
+    }
+}
