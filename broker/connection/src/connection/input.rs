@@ -205,7 +205,7 @@ impl Connection {
             }
             if let Some(topic) = known_topic
                 && used >= bursts_from
-                && !self.publisher.back_pressure.is_blocked()
+                && self.publisher.back_pressure.passes_messages()
                 && let Some(burst) = burst::find(&self.client, turn, &bytes[used..], topic)
             {
                 bursts_from = used + burst.packets.len();
@@ -227,7 +227,7 @@ impl Connection {
             let known_text = known_topic.map_or("", TopicName::as_str);
             match decode_publish(&bytes[used..], version, maximum, known_text) {
                 Ok(Some((publish, length)))
-                    if !self.publisher.back_pressure.is_blocked()
+                    if self.publisher.back_pressure.passes_messages()
                         && self.client.rates.allow(1, length, now) =>
                 {
                     self.client.rates.charge_bytes(length, now);

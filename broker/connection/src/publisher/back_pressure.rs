@@ -84,6 +84,12 @@ impl BackPressure {
         self.blocked.is_some()
     }
 
+    /// Returns whether every message is handled at once, without waiting or being dropped.
+    #[inline]
+    pub fn passes_messages(&self) -> bool {
+        !self.is_blocked() && !self.has_dropped_message
+    }
+
     /// Returns whether a message above QoS 0 must be dropped without an acknowledgement, because an earlier one was. It
     /// would otherwise overtake that message, which the client sends again on its next connection [MQTT-4.6.0-6].
     pub fn has_dropped_message(&self) -> bool {

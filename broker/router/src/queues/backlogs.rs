@@ -79,7 +79,7 @@ impl Backlogs {
         may_defer.then(|| self.memory())
     }
 
-    /// Adds a request if the session needs messages from its backlog and has none. Returns whether it was added.
+    /// Adds a request for a session that needs messages from its backlog, unless one is pending. Returns `true` if it is new.
     pub fn request(&self, session: &Arc<Session>) -> bool {
         let is_new = session.begin_load_request(self.memory().read_ahead_bytes);
         if is_new {
