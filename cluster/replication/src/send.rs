@@ -217,7 +217,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
         }
         for segment in removed {
             self.segments.remove(&segment);
-            // Only attachments leave gaps, and a log has none while the cluster has nodes that don't know this request.
+            // Older nodes never get this request, because logs have attachments only from cluster version 4 on.
             if segment > first {
                 write_frame(&mut self.stream, &ReplicationRequest::Remove { segment }).await?;
             }
