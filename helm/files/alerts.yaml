@@ -47,8 +47,18 @@ groups:
         annotations:
           summary: "{{ $labels.pod }} drops messages for slow or offline clients"
           description: >-
-            {{ $value | humanize }} messages in ten minutes. The log names the clients. limits.queued_messages and
-            limits.queued_bytes set the maximum length of a queue.
+            {{ $value | humanize }} messages in ten minutes. The log names the clients. limits.disk,
+            limits.queued_messages and limits.queued_bytes set the maximum length of a queue.
+      - alert: DunlinQueueSpaceLow
+        expr: >-
+          dunlin_backlog_bytes{$pods} / dunlin_backlog_limit_bytes{$pods} > 0.75
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Queues on {{ $labels.pod }} use {{ $value | humanizePercentage }} of their disk space"
+          description: >-
+            The largest queue is full from 95 % of limits.disk, and the dashboard names it. Enlarge the volume, repair the
+            consumer, or purge the queue.
       - alert: DunlinClientsRefused
         expr: >-
           increase(dunlin_connections_over_limit_total{$pods}[10m])

@@ -2,12 +2,14 @@
 
 use dunlin_bridge::BlockingMessage;
 use dunlin_config::remote_systems::local_client_id;
-use dunlin_router::{BRIDGE_CLIENT_ID_PREFIX, Session};
+use dunlin_router::{BRIDGE_CLIENT_ID_PREFIX, QueueUsage, Session, WhenFull};
 use dunlin_subsystems::bridges::BridgeStats;
 use dunlin_text::display::{format_bytes, format_thousands};
 use dunlin_text::timestamps::format_utc;
 
 use crate::context::Admin;
+use crate::forecast::{QueueForecast, seconds_since};
+use crate::queue_state::effect_of_full;
 
 /// Maximum number of characters of a topic in the description of a blocking message.
 const MAX_TOPIC_CHARS: usize = 200;
@@ -29,8 +31,12 @@ pub struct BridgeState {
     pub bytes_limit: usize,
     /// Whether the queue stores QoS 0 messages like all others. Doesn't apply to MQTT bridges.
     pub queues_qos_0: bool,
-    /// Whether the queue drops new messages.
+    /// Whether the queue has no room for new messages.
     pub is_queue_full: bool,
+    /// Whether `limits.disk` is the reason for this.
+    pub is_disk_full: bool,
+    pub when_full: WhenFull,
+    pub forecast: QueueForecast,
     /// Number of messages that didn't fit into the queue.
     pub queue_dropped: u64,
 }
@@ -78,18 +84,28 @@ impl BridgeState {
         let mut state = BridgeState {
             stats,
             queue_limit: limits.messages,
-            bytes_limit: limits.bytes,
-            queues_qos_0: limits.keep_qos_0,
+            bytes_limit: limits.total_bytes(),
+            when_full: limits.when_full,
+            queues_qos_0: limits.upgrades_qos_0,
             queue_dropped: router.dropped_for_bridge(&client_id),
             ..BridgeState::default()
         };
         let Some(session) = router.session(&client_id) else {
             return state;
         };
-        let (messages, bytes) = session.queue_usage();
+        let QueueUsage { total, backlog } = session.usage();
+        let (messages, bytes) = (total.messages, total.bytes);
         // A queue refuses a message that would exceed its limit, so it is full before it has reached the limit.
         let average_bytes = bytes / messages.max(1);
-        state.is_queue_full = messages >= limits.messages || bytes + average_bytes > limits.bytes;
+        state.is_disk_full = limits.closes(backlog);
+        state.is_queue_full = messages >= limits.messages
+            || bytes + average_bytes > state.bytes_limit
+            || state.is_disk_full;
+        state.forecast = QueueForecast::read(admin, &session);
+        // The oldest message has left the queue while the remote system retries it.
+        let blocking = state.stats.status.blocking.as_ref();
+        let blocked_for = blocking.and_then(|it| it.timestamp).map(seconds_since);
+        state.forecast.age = state.forecast.age.max(blocked_for);
         state.bytes = bytes;
         state.queued = if session.is_connected() {
             messages + state.stats.status.taken as usize
@@ -149,6 +165,7 @@ impl BridgeState {
     /// Returns the configuration keys that limit the queue.
     pub fn limit_keys(&self) -> &'static str {
         match self.stats.kind {
+            _ if self.is_disk_full => "limits.disk",
             "connector" => "queued_messages and queued_bytes of the connector",
             "webhook" => "queued_messages and queued_bytes of the webhook",
             _ => "limits.queued_messages, limits.queued_bytes",
@@ -208,8 +225,8 @@ impl BridgeState {
     pub fn effect_text(&self) -> String {
         let queue = self.queue_text();
         if self.is_queue_full {
-            let keys = self.limit_keys();
-            format!("Its queue is full ({queue}), so new messages are dropped ({keys}).")
+            let (keys, effect) = (self.limit_keys(), effect_of_full(self.when_full));
+            format!("Its queue is full ({queue}), so {effect} ({keys}).")
         } else if self.is_mqtt() {
             format!("QoS 1 and 2 are queued: {queue}. QoS 0 is dropped.")
         } else if self.queues_qos_0 {

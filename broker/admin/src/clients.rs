@@ -7,5 +7,6 @@ pub mod list;
 mod merge;
 mod order;
 mod page;
+pub mod purge;
 pub mod subscriptions;
 mod summary;

@@ -7,6 +7,7 @@ mod live_stats;
 mod mqtt;
 pub mod records;
 mod tokens;
+pub mod trends;
 
 pub use broker::Admin;
 pub use config::{ActiveConfig, ReloadError, ReloadRequest, Reloaded};

@@ -36,6 +36,7 @@ mod clients;
 mod cluster;
 mod context;
 mod explain;
+mod forecast;
 mod http;
 mod messages;
 mod metrics;

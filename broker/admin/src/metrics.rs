@@ -6,6 +6,7 @@ pub mod exposition;
 mod limits;
 mod plugins;
 mod process;
+mod queues;
 pub mod stats;
 mod store;
 mod traffic;

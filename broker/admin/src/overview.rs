@@ -2,6 +2,7 @@
 
 pub mod alarm_checks;
 pub mod alarms;
+mod backlogs;
 mod bridges;
 pub mod census;
 pub mod events;

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use dunlin_journal::Amount;
 use dunlin_metrics::IncidentRecord;
-use dunlin_router::{QueueLimits, Router, Session};
+use dunlin_router::{QueueLimits, QueueUsage, Router, Session, WhenFull};
 
 /// Percentage of a limit from which a queue is nearly full.
 const NEARLY_FULL_PERCENT: usize = 80;
@@ -19,16 +20,19 @@ pub const BACK_PRESSURE_TEXT: &str =
 pub struct ClientQueueState {
     pub messages: usize,
     pub bytes: usize,
+    /// Part of the queue that is only on disk.
+    pub backlog: Amount,
     pub limits: QueueLimits,
     pub drops: Option<IncidentRecord>,
 }
 
 impl ClientQueueState {
     pub fn read(router: &Router, session: &Session) -> Self {
-        let (messages, bytes) = session.queue_usage();
+        let QueueUsage { total, backlog } = session.usage();
         ClientQueueState {
-            messages,
-            bytes,
+            messages: total.messages,
+            bytes: total.bytes,
+            backlog,
             limits: router.queue_limits(session),
             drops: router.queue_drops(&session.client_id),
         }
@@ -36,7 +40,9 @@ impl ClientQueueState {
 
     /// Returns whether the queue has no room at this moment.
     pub fn is_full(&self) -> bool {
-        self.limits.are_reached(self.messages, self.bytes)
+        let (messages, bytes, backlog) = (self.messages, self.bytes, self.backlog);
+        let total = Amount { messages, bytes };
+        self.limits.are_reached(QueueUsage { total, backlog })
     }
 
     /// Returns whether the queue has dropped messages a moment ago and still has messages.
@@ -59,8 +65,13 @@ impl ClientQueueState {
         let percent =
             |used: usize, limit: usize| (used as f64 * 100.0 / limit.max(1) as f64).min(100.0);
         let by_messages = percent(self.messages, self.limits.messages);
-        let by_bytes = percent(self.bytes, self.limits.bytes);
-        if by_bytes > by_messages {
+        let by_bytes = match self.backlog.messages {
+            0 => percent(self.bytes, self.limits.bytes),
+            _ => percent(self.bytes, self.limits.total_bytes()),
+        };
+        if self.limits.closes(self.backlog) {
+            (100, "limits.disk")
+        } else if by_bytes > by_messages {
             (by_bytes.round() as usize, "limits.queued_bytes")
         } else {
             (by_messages.round() as usize, "limits.queued_messages")
@@ -70,6 +81,15 @@ impl ClientQueueState {
     /// Returns the number of dropped messages.
     pub fn dropped(&self) -> u64 {
         self.drops.as_ref().map_or(0, |drops| drops.count)
+    }
+}
+
+/// Returns what a full queue does, as a clause.
+pub fn effect_of_full(when_full: WhenFull) -> &'static str {
+    match when_full {
+        WhenFull::DropNew => "new messages are dropped",
+        WhenFull::DropOldest => "the oldest messages are dropped",
+        WhenFull::Refuse => "new messages are refused",
     }
 }
 
@@ -94,10 +114,12 @@ mod tests {
         ClientQueueState {
             messages,
             bytes,
+            backlog: Amount::default(),
             limits: QueueLimits {
                 messages: 10_000,
                 bytes: 8 << 20,
                 keep_qos_0: false,
+                ..QueueLimits::default()
             },
             drops: dropped_seconds_ago.map(|seconds| IncidentRecord {
                 number: 1,

@@ -50,14 +50,22 @@ responses! {
         pub queue_limit: Option<u64>,
         /// Size of the messages in the queue.
         pub queued_bytes: Option<u64>,
-        /// Maximum for `queued_bytes`; null if there is none.
+        /// Maximum for `queued_bytes`; null if there is none besides `limits.disk`.
         pub queue_limit_bytes: Option<Option<u64>>,
         /// Limit that the queue reaches first: `messages` or `bytes`.
         pub queue_limited_by: Option<String>,
-        /// Whether the queue drops new messages.
+        /// Whether the queue has no room for new messages.
         pub queue_full: Option<bool>,
         /// Number of messages that didn't fit into the queue.
         pub queue_dropped: Option<u64>,
+        /// Behaviour of the full queue: `drop_new`, `drop_oldest` or `refuse`.
+        pub when_full: Option<String>,
+        /// Age of the oldest queued message; null if there is none.
+        pub queue_age_seconds: Option<Option<u64>>,
+        /// Estimated time until the queue is full; null unless it grows or is full.
+        pub queue_full_in_seconds: Option<Option<u64>>,
+        /// Estimated time until the queue is empty; null unless it shrinks.
+        pub queue_drained_in_seconds: Option<Option<u64>>,
         /// Number of messages that were dropped in either direction, including `queue_dropped`.
         pub dropped: Option<u64>,
         /// Time of the last delivery in milliseconds since 1970; null if there was none.

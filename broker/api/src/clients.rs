@@ -85,7 +85,7 @@ responses! {
         /// Recent ends of the client's connections.
         pub disconnects: Vec<Disconnect>,
     } optional {
-        /// Maximum size of the queued messages; null if there is none.
+        /// Maximum size of the queued messages; null if there is none besides `limits.disk`.
         pub queue_limit_bytes: Option<Option<u64>>,
         /// Whether the queue is full, or was full a moment ago.
         pub queue_full: Option<bool>,
@@ -93,6 +93,20 @@ responses! {
         pub queue_dropped: Option<u64>,
         /// Time at which the queue last dropped a message, in milliseconds since 1970.
         pub queue_dropped_at: Option<Option<u64>>,
+        /// Behaviour of the full queue: `drop_new`, `drop_oldest` or `refuse`.
+        pub when_full: Option<String>,
+        /// Age of the oldest queued message; null if there is none.
+        pub queue_age_seconds: Option<Option<u64>>,
+        /// Estimated time until the queue is full; null unless it grows or is full.
+        pub queue_full_in_seconds: Option<Option<u64>>,
+        /// Estimated time until the queue is empty; null unless it shrinks.
+        pub queue_drained_in_seconds: Option<Option<u64>>,
+    }
+
+    /// Result of purging a queue.
+    pub struct Purged {
+        /// Number of deleted messages.
+        pub purged: u64,
     }
 
     /// Client with its connection, queue and subscriptions.

@@ -167,6 +167,9 @@ pub enum Command {
         /// Skip the one message that blocks this bridge, webhook or connector, and publish it as a dead letter
         #[arg(long, value_name = "NAME", conflicts_with = "reconnect")]
         skip: Option<String>,
+        /// Delete all queued messages of this bridge, webhook or connector
+        #[arg(long, value_name = "NAME", conflicts_with_all = ["reconnect", "skip"])]
+        purge: Option<String>,
         #[command(flatten)]
         api: ApiOptions,
     },

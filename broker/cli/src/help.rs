@@ -46,6 +46,7 @@ const GROUPS: &[(&str, &[&str])] = &[
             "users",
             "acl",
             "disconnect",
+            "purge",
             "reload",
             "drain",
             "cluster",

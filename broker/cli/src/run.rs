@@ -33,8 +33,14 @@ pub fn run<E: std::error::Error>(
         Command::Bridges {
             reconnect,
             skip,
+            purge,
             api,
-        } => bridges(&api, reconnect.as_deref(), skip.as_deref()),
+        } => bridges(
+            &api,
+            reconnect.as_deref(),
+            skip.as_deref(),
+            purge.as_deref(),
+        ),
         Command::Trace { target, api } => live::trace(&api, &target),
         Command::Bench { scenario } => match scenario.run() {
             Ok(true) => Ok(()),

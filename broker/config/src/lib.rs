@@ -49,7 +49,9 @@ pub use sections::access::{AccessConfig, AccessOverrides, AnonymousAccess};
 pub use sections::admin::{AdminConfig, AdminRole, AdminToken};
 pub use sections::bans::BansConfig;
 pub use sections::cluster::ClusterConfig;
-pub use sections::limits::{EffectiveLimits, LimitsConfig, MachineResources, MemoryBudget};
+pub use sections::limits::{
+    EffectiveLimits, LimitsConfig, MachineResources, MemoryBudget, WhenFull,
+};
 pub use sections::listener::{
     Durability, ListenerConfig, Protocol, ProxyTls, TlsConfig, WebSocketConfig,
 };

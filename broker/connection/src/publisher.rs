@@ -30,7 +30,7 @@ use sampler::Sampler;
 
 /// Reason String for a message that no subscriber can take.
 const QUEUES_FULL: &str = "the queues of all subscribers are full (limits.queued_messages, \
-                           limits.queued_bytes, limits.memory)";
+                           limits.queued_bytes, limits.disk, limits.memory)";
 
 /// Client as a publisher of messages, including its will.
 pub(crate) struct Publisher {
@@ -259,6 +259,7 @@ impl Publisher {
             spans::record_processed(worker, client, topic.as_str(), publish, result);
         }
         match published {
+            Ok(published) if published.is_refused => return Err(PublishRefusal::QueueFull),
             Ok(published) if !published.is_complete() => {
                 let message = UnfinishedPublish::new(client, turn, published, acknowledgement);
                 self.back_pressure.wait_for_fan_out(message);

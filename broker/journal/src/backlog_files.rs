@@ -13,6 +13,8 @@ pub struct BacklogFiles {
     by_number: BTreeMap<u64, FileUse>,
     /// Files without pages.
     unused: BTreeSet<u64>,
+    /// Sum of [`Page::file_bytes`] of all pages.
+    used_bytes: u64,
     /// Number of pages that expire in each second.
     expiries: BTreeMap<u64, u64>,
 }
@@ -49,7 +51,7 @@ impl BacklogFiles {
 
     /// Returns the number of bytes that all pages use.
     pub fn used_bytes(&self) -> u64 {
-        self.used().map(|(_, bytes)| bytes).sum()
+        self.used_bytes
     }
 
     /// Returns the files without pages.
@@ -74,6 +76,7 @@ impl BacklogFiles {
         let file = self.by_number.entry(page.file).or_default();
         file.pages += 1;
         file.bytes += u64::from(page.file_bytes);
+        self.used_bytes += u64::from(page.file_bytes);
         self.unused.remove(&page.file);
         *self.expiries.entry(expiry_second(page)).or_default() += 1;
     }
@@ -82,6 +85,7 @@ impl BacklogFiles {
         if let Some(file) = self.by_number.get_mut(&page.file) {
             file.pages -= 1;
             file.bytes -= u64::from(page.file_bytes);
+            self.used_bytes -= u64::from(page.file_bytes);
         }
         self.add_file(page.file);
         if let Entry::Occupied(mut pages) = self.expiries.entry(expiry_second(page)) {

@@ -16,6 +16,7 @@ use crate::format::{MAX_BATCH_BYTES, SegmentKind, file_name, record_bytes};
 use crate::options::{CommitStage, MAX_SEGMENT_BYTES, Options};
 use crate::queue::{Appended, Batch, Position, Queue, Urgency};
 use crate::recovery::{self, RecoveryProgress, RecoveryReport, ReplayFn};
+use crate::repairs::Repairs;
 use crate::replicator::{LogOffset, Replicator};
 use crate::segments::Segments;
 use crate::space::SpaceStatus;
@@ -42,6 +43,7 @@ pub struct Log {
     /// Position up to which all records have reached each stage, indexed by [`CommitStage`].
     stages: [Watermark; 3],
     space: SpaceStatus,
+    repairs: Repairs,
     segments: Arc<Segments>,
     counters: Arc<Counters>,
     // Locked while segments are removed, so that only one call removes segments at a time.
@@ -106,6 +108,7 @@ impl Log {
         if writer.kind() == SegmentKind::Attachment {
             queue.end_segment();
         }
+        let repairs = Repairs::new(disk.clone(), writer.segments().clone());
         let log = Log {
             disk,
             low_space_bytes: options.low_space_bytes,
@@ -117,6 +120,7 @@ impl Log {
             appended: AtomicU64::new(position),
             stages: [(); 3].map(|()| Watermark::new(position)),
             space: SpaceStatus::default(),
+            repairs,
             segments: writer.segments().clone(),
             counters,
             committer: Mutex::new(Committer {
@@ -306,6 +310,12 @@ impl Log {
     /// call waits for the current commit.
     pub fn set_replicator(&self, replicator: Arc<dyn Replicator>) {
         self.committer.lock().writer.replicator.set(replicator);
+        self.repairs.set_replicated();
+    }
+
+    /// Returns the requests to repair attachments from a replica.
+    pub fn repairs(&self) -> &Repairs {
+        &self.repairs
     }
 
     /// Returns the number and length of each segment, oldest first. The length includes unsynced data. The numbers of

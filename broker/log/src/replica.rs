@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use crate::disk::{Disk, DiskFile, SyncPoint};
+use crate::disk::{Disk, DiskFile, SyncPoint, read_exact_at};
 use crate::format::{HEADER_BYTES, file_name, segment_of};
 use crate::recovery::numbers;
 use crate::window::checksum;
@@ -84,6 +84,17 @@ impl LogReplica {
     /// The disk failed.
     pub fn checksum(&self, segment: u64, bytes: u64) -> io::Result<u64> {
         Self::checksum_of(&*self.disk.open(&file_name(segment))?, bytes)
+    }
+
+    /// Returns up to `bytes` of a segment from `offset`. Returns fewer only at the end of its file.
+    ///
+    /// # Errors
+    /// The disk failed, or the replica doesn't have the segment.
+    pub fn read(&self, segment: u64, offset: u64, bytes: u64) -> io::Result<Vec<u8>> {
+        let file = self.disk.open(&file_name(segment))?;
+        let mut content = vec![0; file.len()?.saturating_sub(offset).min(bytes) as usize];
+        read_exact_at(&*file, offset, &mut content)?;
+        Ok(content)
     }
 
     /// Returns the CRC-32 of the first bytes of a file, to compare a segment with its replica.

@@ -46,6 +46,15 @@ impl Segments {
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
+    /// Raises the length of a segment that was cut short, if it still exists.
+    pub fn extend_to(&self, segment: u64, bytes: u64) {
+        if let Some(file) = self.files.lock().by_number.get_mut(&segment) {
+            let added = bytes.saturating_sub(file.bytes);
+            file.bytes += added;
+            self.bytes.fetch_add(added, Ordering::Relaxed);
+        }
+    }
+
     /// Returns the length of a segment, or `None` if it doesn't exist.
     pub fn length(&self, segment: u64) -> Option<u64> {
         Some(self.files.lock().by_number.get(&segment)?.bytes)

@@ -5,4 +5,5 @@ pub mod attach;
 pub mod departure;
 pub mod detach;
 pub mod ending;
+pub mod purge;
 pub mod revocation;

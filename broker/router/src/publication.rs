@@ -174,6 +174,9 @@ pub struct Published {
     pub matched: usize,
     /// Number of recipients that don't get the message, because their queue is full or memory is short.
     pub full: usize,
+    /// Whether no recipient has got the message, because the queue of one is full and
+    /// [refuses](crate::WhenFull::Refuse) it.
+    pub is_refused: bool,
     /// Whether the message has set or cleared the retained message of its topic.
     pub is_retained: bool,
     /// Subscriber whose queue is more than half full, preferably one whose queue is full. The publisher should pause; see
@@ -189,6 +192,15 @@ impl Published {
     pub(crate) fn incomplete(remaining: oneshot::Receiver<Published>) -> Self {
         Published {
             remaining: Some(remaining),
+            ..Published::default()
+        }
+    }
+
+    pub(crate) fn refused() -> Self {
+        Published {
+            matched: 1,
+            full: 1,
+            is_refused: true,
             ..Published::default()
         }
     }

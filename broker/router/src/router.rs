@@ -13,7 +13,7 @@ use dunlin_journal::{FormatVersion, SubscriptionFlags};
 use dunlin_metrics::{Counter, IncidentRecord, Registry, WorkerCounters};
 use dunlin_session::SessionId;
 use dunlin_time::{Clock, Monotonic, Now};
-use dunlin_topic::SubscriptionBuf;
+use dunlin_topic::{SubscriptionBuf, TopicFilter};
 use parking_lot::Mutex;
 
 use crate::acceptance::SerialRanges;
@@ -23,6 +23,7 @@ use crate::memory::MemoryPressure;
 use crate::ports::{Barrier, Cluster, LocalMembers, Store};
 use crate::queues::capacity::Capacity;
 use crate::queues::dropped;
+use crate::queues::limits::QueueLimits;
 use crate::queues::mailbox::Queues;
 use crate::queues::overflow::WaitLevel;
 use crate::restore::RestoredSession;
@@ -32,7 +33,7 @@ use crate::sessions::disconnects::{DisconnectRecord, DisconnectRecords};
 use crate::sessions::memory_limit::SessionMemory;
 use crate::sessions::session::{NODE_CLIENT_ID_PREFIX, QueueOwner, Session};
 use crate::sessions::table::SessionTable;
-use crate::settings::{QueueLimits, Settings};
+use crate::settings::Settings;
 use crate::store_log::StoreLog;
 use crate::subscriptions::observe::ObserverHandle;
 use crate::subscriptions::subscribe::{SubscribeOutcome, SubscribeRequest, Subscriptions};
@@ -119,6 +120,21 @@ impl Router {
     ) {
         let until = self.now().monotonic + duration;
         self.queues.paused.set(publishers, level, until);
+    }
+
+    /// Refuses messages above QoS 0 that match a filter and go to other nodes, for `duration`. A queue there is full.
+    pub fn refuse_remotely(&self, filter: TopicFilter<'_>, duration: Duration) {
+        (self.queues.refused).add(filter, self.now().monotonic + duration);
+    }
+
+    /// Returns the filters that other nodes must [refuse](Router::refuse_remotely), because a queue on this node is full.
+    pub fn refused_filters(&self) -> Vec<Box<str>> {
+        self.queues.capacity.refused_filters()
+    }
+
+    /// Waits until [`Router::refused_filters`] may have a new filter. For a single task.
+    pub async fn wait_for_refused_filter(&self) {
+        self.queues.capacity.refusing.added.notified().await;
     }
 
     /// Sets the check for delayed and stored wills, and for the wills of failed nodes.
@@ -272,7 +288,7 @@ impl Router {
         // Only deliveries above QoS 0 stay in the queue until the remote system has accepted them.
         let upgrades_qos = self.settings.upgrade_qos
             || session.owner() == QueueOwner::Bridge
-                && own_limits().is_some_and(|it| it.keep_qos_0);
+                && own_limits().is_some_and(|it| it.upgrades_qos_0);
         self.subscriptions
             .subscribe(session, request, upgrades_qos, counters)
     }
@@ -341,7 +357,8 @@ impl Router {
     /// Returns the queue limits of the remote system with this client ID, even if it has no session yet.
     pub fn bridge_limits(&self, client_id: &str) -> QueueLimits {
         let own = self.queues.capacity.bridge_limits.get(client_id);
-        own.unwrap_or(self.settings.queue)
+        let is_stored = self.session(client_id).is_none_or(|it| it.is_stored());
+        (self.queues.capacity).resolve(own.unwrap_or(self.settings.queue), is_stored)
     }
 
     /// Returns the number of messages that didn't fit into a client's queue, and the time of the latest.

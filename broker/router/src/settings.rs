@@ -2,27 +2,7 @@
 
 use std::time::Duration;
 
-/// Limits of one session's queue.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct QueueLimits {
-    /// Maximum number of queued messages, not counting inflight ones.
-    pub messages: usize,
-    /// Maximum bytes of the queued messages. A message that is queued for several sessions counts in full for each. An
-    /// empty queue accepts a single larger message.
-    pub bytes: usize,
-    /// Whether QoS 0 messages are queued for offline sessions.
-    pub keep_qos_0: bool,
-}
-
-impl QueueLimits {
-    /// Returns whether a queue with this content counts as full for operators.
-    pub fn are_reached(&self, messages: usize, bytes: usize) -> bool {
-        // A queue refuses a message that would exceed the limit, so it stops below it. A few very large messages say
-        // little about the size of the next one.
-        let next_bytes = (bytes / messages.max(1)).min(self.bytes / 5).max(1);
-        messages >= self.messages || bytes.saturating_add(next_bytes) > self.bytes
-    }
-}
+use crate::queues::limits::{QueueLimits, WhenFull};
 
 /// Limits for the number and the total size of retained messages. They apply only to messages from clients of this
 /// node.
@@ -44,9 +24,11 @@ pub struct Settings {
     /// Time without progress of a connected client after which its full queue drops messages above QoS 0. Until then,
     /// their publishers wait.
     pub back_pressure_timeout: Duration,
-    /// Maximum bytes of the messages that this node queues for all sessions on one other cluster node. If `queue.bytes`
-    /// is greater, it applies instead.
+    /// Maximum bytes of the messages that this node queues in memory for all sessions on one other cluster node. If
+    /// `queue.bytes` is greater, it applies instead.
     pub node_queue_bytes: usize,
+    /// Behaviour of a full queue for another node.
+    pub node_when_full: WhenFull,
     /// Limits for the number and the total size of retained messages.
     pub retained: RetainedLimits,
     /// Whether messages are delivered with the QoS of the subscription, even if they were published with a lower one.
@@ -68,13 +50,10 @@ impl Default for Settings {
     fn default() -> Self {
         Settings {
             workers: 1,
-            queue: QueueLimits {
-                messages: 10_000,
-                bytes: 8 * 1024 * 1024,
-                keep_qos_0: false,
-            },
+            queue: QueueLimits::default(),
             back_pressure_timeout: Duration::from_secs(3),
             node_queue_bytes: 128 * 1024 * 1024,
+            node_when_full: WhenFull::DropNew,
             retained: RetainedLimits {
                 messages: 1_000_000,
                 bytes: 128 * 1024 * 1024,

@@ -78,7 +78,8 @@ fn run_broker(
         .map_err(Error::Runtime)?;
     runtime.block_on(async {
         let mut signals = Signals::new().map_err(Error::Signals)?;
-        tokio::task::spawn_local(housekeeping::enable_large_pages());
+        let memory = wiring::effective_limits(&initial.loaded.config).memory_bytes;
+        tokio::task::spawn_local(housekeeping::enable_large_pages(memory));
         let supervisor = Rc::new(Supervisor::from_env());
         let started = crate::start::start(
             request,

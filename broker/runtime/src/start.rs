@@ -283,7 +283,7 @@ async fn start_core(
     startup.set_stage(StartupStage::Configuring);
     cluster.start_replication(&storage, loaded)?;
     store_threads
-        .start_maintenance(&router, &loaded.config)
+        .start_maintenance(&router, loaded)
         .map_err(Error::StoreThreads)?;
     let traces = Arc::default();
     let gate = cluster.sessions().map(ClientGate::new);

@@ -168,7 +168,7 @@ impl Outbound {
 
     /// Removes matching inflight messages, so that they aren't retransmitted. For QoS 2, the packet ID stays in use,
     /// and PUBREL is sent: the peer may have received the message.
-    pub(crate) fn remove_deliveries(
+    pub fn remove_deliveries(
         &mut self,
         mut is_removed: impl FnMut(&Delivery) -> bool,
     ) -> Vec<(PacketId, Delivery)> {

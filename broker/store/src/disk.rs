@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Waker;
 use std::time::Duration;
 
@@ -15,10 +16,11 @@ use dunlin_log::{
 };
 use dunlin_metrics::HistogramSnapshot;
 use dunlin_router::ports::{Commit, Durability, Store, StoreError, Urgency};
-use dunlin_session::SessionId;
+use dunlin_session::{Provenance, SessionId};
 use dunlin_time::ClockReading;
 use parking_lot::Mutex;
 
+use crate::backlog_space::BacklogSpace;
 use crate::compact::progress::Compaction;
 use crate::pager_signal::PagerSignal;
 use crate::pin::{Pins, SegmentPin};
@@ -37,6 +39,10 @@ pub struct DiskStore {
     // Locked to add a pin, and while segments are removed.
     pub(crate) pins: Mutex<Pins>,
     pub(crate) pager: PagerSignal,
+    /// Whether the format of new records has backlogs.
+    has_backlogs: AtomicBool,
+    /// Disk budget of all backlogs, in bytes.
+    pub(crate) backlog_limit: AtomicU64,
     /// Number of messages that were dropped when the store was opened, because they are damaged.
     pub(crate) damaged_at_start: usize,
 }
@@ -115,6 +121,8 @@ impl DiskStore {
             log: Arc::new(log),
             pins: Mutex::default(),
             pager: PagerSignal::new(),
+            has_backlogs: state.format.has_backlogs().into(),
+            backlog_limit: u64::MAX.into(),
             damaged_at_start,
             journal: Mutex::new(Journal {
                 state,
@@ -217,6 +225,15 @@ impl DiskStore {
             self.log.bytes(),
             state.live_bytes + state.files.used_bytes(),
         )
+    }
+
+    /// Returns the disk space that backlogs use, and their budget.
+    pub fn backlog_space(&self) -> BacklogSpace {
+        let state = &self.journal.lock().state;
+        BacklogSpace {
+            used: state.files.used_bytes() + state.tail_bytes(),
+            limit: self.backlog_limit.load(Ordering::Relaxed),
+        }
     }
 
     /// Number of segment files of the log.
@@ -350,6 +367,20 @@ impl Store for DiskStore {
         true
     }
 
+    fn has_backlogs(&self) -> bool {
+        self.has_backlogs.load(Ordering::Relaxed)
+    }
+
+    fn backlog_since(&self, session: SessionId) -> Option<u64> {
+        let state = &self.journal.lock().state;
+        let backlog = state.backlog(session)?;
+        if let Some(page) = backlog.pages.front() {
+            return (page.accepted_ms > 0).then_some(page.accepted_ms);
+        }
+        let first = state.tail(backlog).next()?;
+        Some(Provenance::decode(first.message.provenance())?.accepted_ms)
+    }
+
     fn load_requested(&self) {
         self.pager.wake();
     }
@@ -361,6 +392,7 @@ impl Store for DiskStore {
     fn allow_format(&self, format: FormatVersion) {
         let state = &mut self.journal.lock().state;
         state.format = state.format.max(format);
+        (self.has_backlogs).store(state.format.has_backlogs(), Ordering::Relaxed);
     }
 
     fn last_recorded(&self) -> Commit {

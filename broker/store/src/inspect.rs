@@ -1,12 +1,15 @@
 //! Reads a store without a broker and without modifying it.
 
+use std::collections::BTreeMap;
+use std::io;
 use std::time::Duration;
 
 use dunlin_journal::{SessionRecord, StoreState};
-use dunlin_log::{Disk, OpenError, RecoveryProgress, RecoveryReport};
+use dunlin_log::{Disk, OpenError, RecoveryProgress, RecoveryReport, segment_name};
 use dunlin_session::Message;
 use dunlin_time::WallTime;
 
+use crate::page_reader::PageReader;
 use crate::recovery;
 
 /// All live data of a store, read into memory.
@@ -59,6 +62,23 @@ pub fn inspect(
 }
 
 impl StoreContents {
+    /// Reads all pages of backlogs. Returns the number of damaged messages in each file that has some.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn damaged_backlogs(&self, disk: &dyn Disk) -> io::Result<BTreeMap<String, usize>> {
+        let backlogs = self.state.sessions.values().flat_map(|it| &it.backlog);
+        let mut pages = Vec::from_iter(backlogs.flat_map(|it| &it.pages));
+        pages.sort_unstable_by_key(|page| (page.file, page.offset));
+        let (mut reader, mut damaged) = (PageReader::default(), BTreeMap::new());
+        for page in pages {
+            for _ in reader.read(disk, page)?.iter().filter(|it| it.is_none()) {
+                *damaged.entry(segment_name(page.file)).or_default() += 1;
+            }
+        }
+        Ok(damaged)
+    }
+
     /// Counts the live data. Sessions and messages that have expired at `now` are included, and also counted
     /// separately.
     pub fn totals(&self, now: WallTime) -> StoreTotals {

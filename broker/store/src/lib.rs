@@ -15,7 +15,10 @@
 //! Start reading in `disk.rs`. [`inspect()`] reads a store for command-line tools.
 #![forbid(unsafe_code)]
 
+mod backlog_space;
+mod budget;
 mod compact;
+mod discard;
 mod disk;
 mod inspect;
 mod outdated;
@@ -29,6 +32,7 @@ mod restore;
 #[cfg(test)]
 mod tests;
 
+pub use backlog_space::BacklogSpace;
 pub use disk::DiskStore;
 pub use inspect::{StoreContents, StoreTotals, inspect};
 pub use page_reader::PageReader;

@@ -17,17 +17,26 @@ mod sweep_progress;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use dunlin_journal::{Amount, Page, PageEntry};
+use dunlin_log::RepairState;
 use dunlin_metrics::{Counter, Incident, Recipient, WorkerCounters};
-use dunlin_router::{MemoryPressure, QueueMemory, Router, Session};
+use dunlin_router::{MemoryPressure, Paging, QueueMemory, Router, Session};
 use dunlin_session::SessionId;
+use dunlin_time::Monotonic;
 
 use self::sweep_progress::Sweep;
 use crate::DiskStore;
+use crate::budget::Budget;
 use crate::page_reader::PageReader;
+
+/// Maximum time for which a queue waits for the repair of a damaged file, because no replica is reachable.
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Sizes that determine the memory use and the files of backlogs, in bytes.
 #[derive(Clone, Copy, Debug)]
@@ -40,6 +49,8 @@ pub struct PagerOptions {
     pub file_bytes: usize,
     /// Messages that are read together.
     pub page_bytes: usize,
+    /// Disk budget of all backlogs.
+    pub disk_bytes: u64,
 }
 
 impl PagerOptions {
@@ -50,6 +61,22 @@ impl PagerOptions {
             queue_bytes: 8 << 20,
             file_bytes: 4 << 20,
             page_bytes: 256 << 10,
+            disk_bytes: u64::MAX,
+        }
+    }
+
+    /// Returns the options for a disk budget. A small one makes the other sizes smaller, because they need disk space too.
+    #[must_use]
+    pub fn with_disk(self, disk_bytes: u64) -> Self {
+        let share = |divisor: u64, size: usize| {
+            (disk_bytes / divisor).clamp(16 << 10, size as u64) as usize
+        };
+        PagerOptions {
+            memory_bytes: self.memory_bytes.min(disk_bytes / 4),
+            queue_bytes: share(8, self.queue_bytes),
+            file_bytes: share(64, self.file_bytes),
+            page_bytes: share(256, self.page_bytes),
+            disk_bytes,
         }
     }
 }
@@ -70,7 +97,11 @@ pub struct Pager {
     router: Arc<Router>,
     counters: Arc<WorkerCounters>,
     options: PagerOptions,
+    paging: Paging,
+    budget: Budget,
     reader: PageReader,
+    /// Damaged files, with the end of the wait for their repair.
+    repairs: BTreeMap<u64, Monotonic>,
     /// Session whose tail was written last.
     last_spilled: SessionId,
     sweep: Sweep,
@@ -81,18 +112,29 @@ pub struct Pager {
 impl Pager {
     /// Creates the pager of a store that was [restored](DiskStore::restore) into `router`.
     pub fn new(store: Arc<DiskStore>, router: Arc<Router>, options: PagerOptions) -> Self {
-        let pager = Pager {
+        let counters = router.metrics().register_thread();
+        let mut pager = Pager {
             store,
-            counters: router.metrics().register_thread(),
+            paging: Paging::new(router.clone(), counters.clone()),
+            counters,
             router,
             options,
+            budget: Budget::default(),
             reader: PageReader::default(),
+            repairs: BTreeMap::new(),
             last_spilled: SessionId::default(),
             sweep: Sweep::default(),
             error: None,
         };
-        pager.set_queue_memory();
+        pager.set_options(options);
         pager
+    }
+
+    /// Replaces the options, for example because the disk has grown.
+    pub fn set_options(&mut self, options: PagerOptions) {
+        self.options = options;
+        (self.store.backlog_limit).store(options.disk_bytes, Ordering::Relaxed);
+        self.set_queue_memory();
     }
 
     /// Does a limited amount of work, and returns when to continue.
@@ -101,6 +143,7 @@ impl Pager {
     /// A file could not be read. Other backlogs were served, and later steps try again.
     pub fn step(&mut self) -> io::Result<NextStep> {
         self.set_queue_memory();
+        (self.budget).enforce(&self.store, &self.router, &self.paging);
         let mut next = self.load();
         // New files would wait in memory.
         if !self.store.log.is_behind() && (self.spill() | self.sweep()) {
@@ -113,22 +156,21 @@ impl Pager {
         let (options, state) = (&self.options, &self.store.journal.lock().state);
         let is_scarce = state.memory_bytes() > options.memory_bytes + state.tail_bytes()
             || self.router.memory_pressure() > MemoryPressure::Normal;
-        self.router
-            .set_queue_memory(if !state.format.has_backlogs() {
-                QueueMemory::UNLIMITED
-            } else if is_scarce {
-                QueueMemory {
-                    connected_bytes: options.page_bytes,
-                    offline_bytes: 0,
-                    read_ahead_bytes: options.page_bytes.div_ceil(16),
-                }
-            } else {
-                QueueMemory {
-                    connected_bytes: options.queue_bytes,
-                    offline_bytes: options.queue_bytes,
-                    read_ahead_bytes: 4 * options.page_bytes,
-                }
-            });
+        self.paging.set_memory(if !state.format.has_backlogs() {
+            QueueMemory::UNLIMITED
+        } else if is_scarce {
+            QueueMemory {
+                connected_bytes: options.page_bytes,
+                offline_bytes: 0,
+                read_ahead_bytes: options.page_bytes.div_ceil(16),
+            }
+        } else {
+            QueueMemory {
+                connected_bytes: options.queue_bytes,
+                offline_bytes: options.queue_bytes,
+                read_ahead_bytes: 4 * options.page_bytes,
+            }
+        });
     }
 
     /// Returns whether the log has written the file of a page.
@@ -136,10 +178,41 @@ impl Pager {
         page.file < self.store.log.end().segment
     }
 
-    /// Returns the messages of a page, or `None` if the disk has failed.
+    /// Returns the messages of a page, or `None` if the disk has failed or the file is being repaired.
     fn read(&mut self, page: &Page) -> Option<Vec<Option<PageEntry>>> {
+        if self.repairs.contains_key(&page.file) && self.waits_for_repair(page.file) {
+            return None;
+        }
         let read = self.reader.read(&**self.store.log.disk(), page);
+        let is_intact = read.as_ref().is_ok_and(|it| it.iter().all(Option::is_some));
+        if !is_intact && !self.repairs.contains_key(&page.file) {
+            let log = &self.store.log;
+            self.repairs
+                .retain(|file, _| log.segment_bytes(*file).is_some());
+            (self.repairs).insert(page.file, self.router.now().monotonic + REPAIR_TIMEOUT);
+            if self.waits_for_repair(page.file) {
+                return None;
+            }
+        }
         read.map_err(|error| self.error = Some(error)).ok()
+    }
+
+    /// Returns whether a replica may still provide an intact copy of a damaged file. Each file is repaired only once.
+    fn waits_for_repair(&mut self, file: u64) -> bool {
+        let now = self.router.now().monotonic;
+        let Some(until) = self.repairs.get_mut(&file).filter(|until| now < **until) else {
+            return false;
+        };
+        let state = self.store.log.repairs().request(file);
+        if state != RepairState::Pending {
+            *until = now;
+            self.reader.close_files();
+            (self.counters).add(
+                Counter::FilesRepaired,
+                (state == RepairState::Repaired).into(),
+            );
+        }
+        state == RepairState::Pending
     }
 
     /// Returns the router's session with this ID, unless it has ended.

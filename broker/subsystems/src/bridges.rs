@@ -90,7 +90,9 @@ impl Bridges {
                 access: access.with_managed(&self.managed),
                 inflight_bytes: limits.map(|limits| limits.inflight_bytes),
             };
-            let queue = limits.map(|limits| wiring::system_queue_limits(config, limits));
+            let mut systems = config.remote_systems.iter().map(|(_, system)| system);
+            let system = systems.find(|system| system.name() == name);
+            let queue = system.map(|system| wiring::system_queue_limits(config, system));
             self.router
                 .set_bridge_limits(&remote_systems::local_client_id(&name), queue);
             let at = before.iter().position(|running| running.spec.name == name);

@@ -1,5 +1,6 @@
 //! The store for sessions and retained messages, and its threads.
 
+mod disk_budget;
 pub mod error;
 mod maintenance;
 pub mod restore;
@@ -12,15 +13,17 @@ use std::sync::mpsc::{Sender, channel};
 use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};
 
-use dunlin_config::Config;
+use dunlin_config::{Config, LoadedConfig};
 use dunlin_journal::FormatVersion;
 use dunlin_log::{Directory, Durability, Options};
 use dunlin_metrics::WorkerCounters;
 use dunlin_router::Router;
 use dunlin_router::ports::{NoStore, Store};
+pub use dunlin_store::BacklogSpace;
 use dunlin_store::{DiskStore, Pager, PagerOptions, Preload};
 use dunlin_time::{Clock, ClockReading};
 
+use self::disk_budget::DiskBudget;
 use self::error::StorageError;
 use crate::wiring;
 
@@ -73,7 +76,10 @@ impl Storage {
         }
         let path = &config.data_dir;
         let directory = Directory::open(path).map_err(StorageError::Directory)?;
+        let memory = wiring::effective_limits(config).memory_bytes;
         let options = Options {
+            // A buffer needs up to twice its size while it grows, and the messages in it are also in memory.
+            buffer_bytes: (memory.unwrap_or(u64::MAX) / 16).clamp(8 << 20, 64 << 20) as usize,
             durability: match config.durability {
                 dunlin_config::Durability::Fsync => Durability::Fsync,
                 dunlin_config::Durability::Os => Durability::Os,
@@ -193,6 +199,14 @@ impl Storage {
         })
     }
 
+    /// Returns the use of `limits.disk`, or `None` without a store on disk.
+    pub fn backlog_space(&self) -> Option<BacklogSpace> {
+        match self {
+            Storage::Memory => None,
+            Storage::Disk(disk) => Some(disk.backlog_space()),
+        }
+    }
+
     /// Returns why the disk counts as full, or `None` if there is space.
     pub fn full_reason(&self) -> Option<String> {
         match self {
@@ -220,18 +234,22 @@ impl StoreThreads {
     pub fn start_maintenance(
         &mut self,
         router: &Arc<Router>,
-        config: &Config,
+        loaded: &LoadedConfig,
     ) -> std::io::Result<()> {
         let Some(disk) = self.disk.clone() else {
             return Ok(());
         };
         let (compacting, keep_running) = channel();
         self.compacting = Some(compacting);
-        let options = PagerOptions::for_memory(wiring::effective_limits(config).memory_bytes);
-        let pager = Pager::new(disk.clone(), router.clone(), options);
+        let memory = wiring::effective_limits(&loaded.config).memory_bytes;
+        let mut budget = DiskBudget::new(loaded, router.cluster().is_some());
+        let mut options = move |disk: &DiskStore| {
+            PagerOptions::for_memory(memory).with_disk(budget.measure(disk))
+        };
+        let pager = Pager::new(disk.clone(), router.clone(), options(&disk));
         let compact = Builder::new()
             .name("compact".into())
-            .spawn(move || maintenance::run(&disk, pager, &keep_running))?;
+            .spawn(move || maintenance::run(&disk, pager, options, &keep_running))?;
         self.threads.push(compact);
         Ok(())
     }

@@ -6,10 +6,6 @@ use dunlin_codec::{Packet, Publish, Qos, ReasonCode};
 
 use crate::{Client, id};
 
-/// Settings with which only the disk limits a queue.
-pub const LONG_QUEUES: &str =
-    "limits.queued_messages = 10000000\nlimits.queued_bytes = \"4 GiB\"\n";
-
 /// Size of each payload.
 pub const PAYLOAD_BYTES: u64 = 16_000;
 
@@ -40,6 +36,18 @@ pub fn fill(publisher: &mut Client, numbers: Range<u32>) {
             );
         }
     }
+}
+
+/// Publishes one message with QoS 1, and returns the reason code.
+pub fn offer(publisher: &mut Client, topic: &str, number: u32) -> ReasonCode {
+    publisher.send(&Packet::Publish(Publish {
+        topic,
+        payload: &payload(number),
+        qos: Qos::AtLeastOnce,
+        packet_id: Some(id(1)),
+        ..Publish::default()
+    }));
+    publisher.receive().puback().1
 }
 
 /// Receives and acknowledges these messages in their order. Earlier ones may arrive again first.

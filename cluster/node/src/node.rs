@@ -207,6 +207,16 @@ impl Node {
         up.map(|link| (link.node, link.store)).collect()
     }
 
+    /// Sends a frame on the channel for messages to all nodes that are up, if the cluster has version 4. It may be lost.
+    pub(crate) fn send_to_version_4(&self, frame: &[u8]) {
+        if self.routing.is_version_4() {
+            for (node, _) in self.live_peers() {
+                let frame = frame.to_vec().into();
+                let _ = (self.transport).send(node, dunlin_peer::Channel::Messages, 1, frame);
+            }
+        }
+    }
+
     /// Returns whether another node is up.
     pub fn has_live_peers(&self) -> bool {
         let links = self.routing.links.load();

@@ -5,6 +5,7 @@ pub(crate) mod exchange;
 pub(crate) mod holding;
 pub(crate) mod queued_clients;
 pub(crate) mod queues;
+mod refusals;
 pub(crate) mod relay;
 pub(crate) mod tasks;
 mod wills;

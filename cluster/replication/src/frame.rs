@@ -33,6 +33,8 @@ pub enum ReplicationRequest {
     DropBefore { segment: u64 },
     /// Deletes a log segment that follows an attachment which the log keeps.
     Remove { segment: u64 },
+    /// Requests the next part of a log segment in the replica, because the owner's file is damaged.
+    Read { segment: u64, offset: u64 },
     /// Requests a response once all previous writes are stored, and synced if `Begin` has requested
     /// this.
     Sync {},
@@ -64,6 +66,8 @@ pub(crate) enum ReplicationResponse {
     /// Final response, sent after `Write` or `Sync`: there is no space for the replica, because the
     /// free disk space is reserved for the follower's own sessions.
     NoRoom {},
+    /// Response to `Read`. It is empty at the end of the segment, and if the follower can't read it.
+    Data { bytes: LogBytes },
 }
 
 /// Number and size of a log segment.
@@ -83,12 +87,14 @@ wire_enum! {
         6 Sync {}
         41 BeginIncarnation { store incarnation syncs } since 4
         42 Remove { segment } since 4
+        43 Read { segment offset } since 4
     }
     ReplicationResponse {
         1 Segments { extents }
         2 Checksum { checksum }
         3 Synced {}
         4 NoRoom {}
+        41 Data { bytes } since 4
     }
 }
 
@@ -164,6 +170,13 @@ mod tests {
                 "29 02 09 01",
             ),
             (ReplicationRequest::Remove { segment }, "2a 03"),
+            (
+                ReplicationRequest::Read {
+                    segment,
+                    offset: 48,
+                },
+                "2b 03 30",
+            ),
         ]);
         let extent = Extent { segment, bytes };
         expect_bytes(&extent, "03 c8 01");
@@ -173,6 +186,12 @@ mod tests {
             (ReplicationResponse::Checksum { checksum: 5 }, "02 05"),
             (ReplicationResponse::Synced {}, "03"),
             (ReplicationResponse::NoRoom {}, "04"),
+            (
+                ReplicationResponse::Data {
+                    bytes: LogBytes(vec![7, 8]),
+                },
+                "29 02 07 08",
+            ),
         ]);
     }
 }

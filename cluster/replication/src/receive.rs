@@ -11,7 +11,9 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::oneshot;
 
-use crate::frame::{Extent, ReplicationRequest, ReplicationResponse, read_frame, write_frame};
+use crate::frame::{
+    Extent, LogBytes, PIECE_BYTES, ReplicationRequest, ReplicationResponse, read_frame, write_frame,
+};
 
 /// Listener name of streams over which another node replicates its log to this one.
 pub const REPLICATION_LISTENER: &str = "$copy";
@@ -153,6 +155,12 @@ impl ReplicaStreams {
                 } => replica.write(segment, offset, &bytes.0)?,
                 ReplicationRequest::DropBefore { segment } => replica.drop_before(segment)?,
                 ReplicationRequest::Remove { segment } => replica.remove(segment)?,
+                ReplicationRequest::Read { segment, offset } => {
+                    let bytes = replica.read(segment, offset, PIECE_BYTES as u64);
+                    // The owner reports that the copy is unusable.
+                    let bytes = LogBytes(bytes.unwrap_or_default());
+                    respond(&mut stream, &ReplicationResponse::Data { bytes }).await;
+                }
                 ReplicationRequest::Sync {} => {
                     if syncs {
                         replica.sync()?;

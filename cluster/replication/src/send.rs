@@ -8,7 +8,7 @@ use std::convert::Infallible;
 use std::io;
 use std::time::Duration;
 
-use dunlin_log::{DiskFile, Log, LogOffset};
+use dunlin_log::{DiskFile, Log, LogOffset, MAX_RECORD_BYTES, segment_name};
 use dunlin_meta::NodeId;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
@@ -131,6 +131,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
     pub async fn follow_log(&mut self) -> io::Result<Infallible> {
         loop {
             self.drop_old().await?;
+            self.repair_attachment().await?;
             let grown = self.replication.grown.notified();
             let written = self.log.end();
             if written <= self.sent {
@@ -225,6 +226,34 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
         Ok(())
     }
 
+    /// Replaces a damaged attachment of the local log by the follower's copy, if one waits for that.
+    async fn repair_attachment(&mut self) -> io::Result<()> {
+        let next = self.log.repairs().next();
+        let Some(segment) = next.filter(|segment| *segment < self.stored.segment) else {
+            return Ok(());
+        };
+        let mut copy = Vec::new();
+        while copy.len() <= MAX_RECORD_BYTES {
+            let offset = copy.len() as u64;
+            let request = ReplicationRequest::Read { segment, offset };
+            match self.request_response(&request, BATCH_TIMEOUT).await? {
+                ReplicationResponse::Data { bytes } if bytes.0.is_empty() => break,
+                ReplicationResponse::Data { bytes } => copy.extend(bytes.0),
+                _ => return Err(unexpected_response()),
+            }
+        }
+        let (file, node) = (segment_name(segment), self.to);
+        match self.log.repairs().finish(segment, &copy) {
+            Ok(()) => {
+                tracing::warn!(file, %node, "repaired a damaged file in data_dir from the replica: check the disk")
+            }
+            Err(error) => {
+                tracing::error!(file, %node, %error, "cannot repair a damaged file in data_dir from the replica: check the disk")
+            }
+        }
+        Ok(())
+    }
+
     async fn sync(&mut self, limit: Duration) -> io::Result<()> {
         match self
             .request_response(&ReplicationRequest::Sync {}, limit)
@@ -265,7 +294,7 @@ fn unexpected_response() -> io::Error {
 mod tests {
     use std::sync::Arc;
 
-    use dunlin_log::{FaultyDisk, MemoryDisk, Options, Urgency};
+    use dunlin_log::{FaultyDisk, MemoryDisk, Options, RepairState, Urgency};
     use tokio::io::DuplexStream;
     use tokio::task::JoinHandle;
 
@@ -424,6 +453,40 @@ mod tests {
         receiving.await.expect("no panic").expect("it is written");
         let names = |disk: &MemoryDisk| Vec::from_iter(disk.files().into_iter().map(|it| it.0));
         assert_eq!(names(&replica_disk), names(&own));
+    }
+
+    #[tokio::test]
+    async fn a_damaged_attachment_is_repaired_only_from_an_intact_copy() {
+        for (is_cut, is_copy_intact) in [(false, true), (true, true), (false, false)] {
+            let (own, replication) = (MemoryDisk::default(), Arc::new(Replication::default()));
+            let (log, _) = open(&own);
+            let attachment = log.attach(&vec![7; PIECE_BYTES + 1]);
+            log.append(&[7; 100], Urgency::Now);
+            log.commit_all().expect("it is written");
+            log.drop_before(attachment + 1).expect("older segments");
+            drop(log);
+            let (replica_disk, name) = (own.copy(), segment_name(attachment));
+            let whole = own.read(&name).expect("the file");
+            let changed = |at: usize| [&whole[..at], &[0], &whole[at + 1..]].concat();
+            own.put(&name, if is_cut { Vec::new() } else { changed(500) });
+            if !is_copy_intact {
+                replica_disk.put(&name, changed(600));
+            }
+            let (log, _) = open(&own);
+            log.set_replicator(replication.clone());
+            let (mut sending, _receiving) = align(&log, &replication, &replica_disk).await;
+            sending.catch_up().await.expect("the follower responds");
+            assert_eq!(log.repairs().request(attachment), RepairState::Pending);
+            sending.repair_attachment().await.expect("a response");
+            let expected = if is_copy_intact {
+                (RepairState::Repaired, whole.clone())
+            } else {
+                (RepairState::Failed, changed(500))
+            };
+            let found = own.read(&name).expect("the file");
+            assert!((log.repairs().request(attachment), found) == expected);
+            assert_eq!(log.segment_bytes(attachment), Some(whole.len() as u64));
+        }
     }
 
     #[tokio::test]

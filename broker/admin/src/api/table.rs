@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::openapi::document;
 use crate::call::Call;
-use crate::clients::{bans, details, list, subscriptions};
+use crate::clients::{bans, details, list, purge, subscriptions};
 use crate::cluster::{nodes, status};
 use crate::http::reply::Answer;
 use crate::messages::{drops, publish, retained, topics, trace};
@@ -29,6 +29,7 @@ pub static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         nodes::routes(),
         list::routes(),
         details::routes(),
+        purge::routes(),
         subscriptions::routes(),
         retained::routes(),
         publish::routes(),

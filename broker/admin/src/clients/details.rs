@@ -13,6 +13,7 @@ use tokio::time::timeout;
 
 use super::summary::summary;
 use crate::call::Call;
+use crate::forecast::QueueForecast;
 use crate::http::parameter::{NODE, Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
 use crate::peers::replies::{NodeReplies, NodeReply};
@@ -26,7 +27,7 @@ const DETAILS_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_DISCONNECTS: usize = 10;
 
 /// Client ID in the query string. Browsers remove the IDs `.` and `..` from a path, even if they are percent-encoded.
-const ID: Parameter = Parameter::new("id", ParameterType::Text, "Client ID").required();
+pub const ID: Parameter = Parameter::new("id", ParameterType::Text, "Client ID").required();
 const SESSION: Parameter = Parameter::new(
     "session",
     ParameterType::Flag,
@@ -80,6 +81,7 @@ async fn details_of(call: &Call) -> Answer<NodeClientDetails> {
         at: record.at.0,
     });
     let queue = ClientQueueState::read(router, &session);
+    let forecast = QueueForecast::read(&call.admin, &session);
     Ok(NodeClientDetails {
         subscriptions: subscriptions(router, &session),
         session: ClientSession {
@@ -89,10 +91,14 @@ async fn details_of(call: &Call) -> Answer<NodeClientDetails> {
             inflight: details.map(|details| details.inflight),
             inflight_limit: details.map(|details| details.inflight_limit),
             queue_limit: finite(queue.limits.messages),
-            queue_limit_bytes: Some(finite(queue.limits.bytes)),
+            queue_limit_bytes: Some(finite(queue.limits.total_bytes())),
             queue_full: Some(queue.is_overloaded()),
             queue_dropped: Some(queue.dropped()),
             queue_dropped_at: Some(queue.drops.map(|drops| unix_millis(drops.at))),
+            when_full: Some(queue.limits.when_full.as_str().into()),
+            queue_age_seconds: Some(forecast.age),
+            queue_full_in_seconds: Some(forecast.full_in),
+            queue_drained_in_seconds: Some(forecast.drained_in),
             received: details.map(|details| details.received),
             sent: details.map(|details| details.sent),
             will: will.map(|(topic, delay)| Will {

@@ -16,6 +16,8 @@ pub struct ShardCensus {
     pub queued: Queued,
     /// Sessions that the overview may have to name: the busiest publishers, and those with nearly full queues.
     pub notable: Vec<Arc<Session>>,
+    /// Size and client ID of the largest backlog.
+    pub largest: Option<(usize, Arc<str>)>,
 }
 
 /// Messages in the queues of sessions.
@@ -27,6 +29,8 @@ pub struct Queued {
     pub bytes: usize,
     /// Number of messages in the queues of clients and bridges.
     pub for_clients: usize,
+    /// Time at which the oldest queued message was accepted, in milliseconds since 1970.
+    pub since: Option<u64>,
 }
 
 impl Census {
@@ -45,7 +49,18 @@ impl Census {
             messages: sum.messages + shard.messages,
             bytes: sum.bytes + shard.bytes,
             for_clients: sum.for_clients + shard.for_clients,
+            since: sum.since.into_iter().chain(shard.since).min(),
         })
+    }
+
+    /// Returns the client ID of the session with the largest backlog.
+    pub fn largest(&self) -> Option<Arc<str>> {
+        let largest = self
+            .shards
+            .iter()
+            .filter_map(|it| it.largest.as_ref())
+            .max();
+        largest.map(|(_, client_id)| client_id.clone())
     }
 
     /// Returns the notable sessions of all shards.

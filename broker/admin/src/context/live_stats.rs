@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use super::census::Census;
 use super::records::{Point, Records};
+use super::trends::Trends;
 
 /// Maximum number of samples kept; there is one per second.
 const MAX_SAMPLES: usize = 300;
@@ -27,6 +28,7 @@ pub struct LiveStats {
     pub records: RefCell<Records>,
     /// Figures from the last visit of all sessions.
     pub census: RefCell<Census>,
+    pub trends: RefCell<Trends>,
     /// Clients that have begun to flood this node within the last day, oldest first.
     pub floods: RefCell<Vec<Flood>>,
     samples: RefCell<VecDeque<Sample>>,
@@ -59,6 +61,7 @@ impl Default for LiveStats {
         LiveStats {
             records: RefCell::default(),
             census: RefCell::default(),
+            trends: RefCell::default(),
             floods: RefCell::default(),
             samples: RefCell::default(),
             before_today: Cell::default(),

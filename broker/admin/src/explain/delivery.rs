@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use dunlin_api::explain::{BridgeDelivery, ClientQueue, Recipients, Step};
+use dunlin_router::WhenFull;
 use dunlin_router::{NodeDeliveryState, Router, RoutingPlan, Session, ShareTarget};
 use dunlin_text::display::{format_thousands, node_label};
 use dunlin_topic::TopicName;
@@ -241,10 +242,13 @@ fn queue_of_client(queue: &ClientQueueState, is_connected: bool) -> Step {
             format!("The queue is full with {waiting} messages ({setting}). {BACK_PRESSURE_TEXT}");
         Step::obstacle(TITLE, true, text)
     } else if queue.is_full() {
-        let text = format!(
-            "The queue is full with {waiting} messages, and new ones are dropped ({setting})."
-        );
-        Step::obstacle(TITLE, false, text)
+        let effect = match queue.limits.when_full {
+            WhenFull::DropNew => "new ones are dropped",
+            WhenFull::DropOldest => "the oldest ones are dropped",
+            WhenFull::Refuse => "new ones are refused",
+        };
+        let text = format!("The queue is full with {waiting} messages, and {effect} ({setting}).");
+        Step::obstacle(TITLE, queue.limits.when_full == WhenFull::DropOldest, text)
     } else if queue.is_dropping() {
         let text = format!(
             "The queue keeps filling up, and then drops new messages ({setting}). Queued: {waiting}. Dropped so far: {}.",

@@ -6,6 +6,7 @@ use dunlin_subsystems::process::usage::resident_memory_bytes;
 use super::MetricSample;
 use super::store;
 use crate::context::Admin;
+use crate::forecast::seconds_since;
 use crate::overview::census;
 
 /// Returns all counters: those of the workers, summed up, and those of the store.
@@ -62,6 +63,11 @@ pub fn gauges(admin: &Admin) -> Vec<MetricSample> {
             "queued_bytes",
             "Bytes in the queues of all sessions. A message counts once per queue.",
             queued.bytes as u64,
+        ),
+        MetricSample::new(
+            "queue_age_seconds",
+            "Age of the oldest message in any queue.",
+            queued.since.map_or(0, seconds_since),
         ),
         MetricSample::new(
             "resident_memory_bytes",

@@ -8,7 +8,7 @@ use prometheus::proto::{MetricFamily, MetricType};
 use prometheus::{Encoder, TextEncoder};
 
 use super::MetricSample;
-use super::{bridges, broker, limits, plugins, process, traffic};
+use super::{bridges, broker, limits, plugins, process, queues, traffic};
 use crate::context::Admin;
 use crate::http::reply::{self, Reply};
 
@@ -48,6 +48,7 @@ fn families(admin: &Admin) -> Vec<MetricFamily> {
         .chain(process::families())
         .chain(plugins)
         .chain(bridges)
+        .chain(queues::families(admin))
         .collect()
 }
 

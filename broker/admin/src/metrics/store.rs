@@ -41,8 +41,18 @@ pub fn gauges(storage: &Storage, recovery_time: Duration) -> Vec<MetricSample> {
     let Storage::Disk(disk) = storage else {
         return Vec::new();
     };
-    let (bytes, live_bytes) = disk.bytes();
+    let ((bytes, live_bytes), backlogs) = (disk.bytes(), disk.backlog_space());
     vec![
+        MetricSample::new(
+            "backlog_bytes",
+            "Disk space of the messages that queues keep only on disk.",
+            backlogs.used,
+        ),
+        MetricSample::new(
+            "backlog_limit_bytes",
+            "Value of limits.disk. The largest queue is full from 95 % of it.",
+            backlogs.limit,
+        ),
         MetricSample::new("store_bytes", "Total size of the store's files.", bytes),
         MetricSample::new(
             "store_live_bytes",

@@ -15,6 +15,7 @@ use super::alarms::{MergedAlarm, merged};
 use super::{census, problems};
 use crate::context::Admin;
 use crate::context::records::Alarm;
+use crate::forecast;
 
 /// Interval between checks for problems.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
@@ -38,6 +39,7 @@ async fn check_periodically(admin: &Admin) {
                 publish(admin, topic, retain, payload)
             });
         }
+        forecast::sample_disk(admin);
         sleep(CHECK_INTERVAL).await;
         let candidates = census::current(admin).notable();
         let found = problems::current(admin, &candidates).await;

@@ -1,6 +1,7 @@
 //! Problems of bridges, webhooks and connectors.
 
 use dunlin_api::overview::Problem;
+use dunlin_router::WhenFull;
 use dunlin_text::display::{capitalize, format_thousands};
 
 use crate::bridge_state::BridgeState;
@@ -14,6 +15,11 @@ pub fn find(bridge: &BridgeState) -> Vec<Problem> {
     let (name, status) = (&bridge.stats.name, &bridge.stats.status);
     let subject = format!("{} \"{name}\"", capitalize(bridge.stats.kind));
     let (queue, keys) = (bridge.queue_text(), bridge.limit_keys());
+    let (does, title) = match bridge.when_full {
+        WhenFull::DropNew => ("drops new messages", "loses messages"),
+        WhenFull::DropOldest => ("drops its oldest messages", "loses messages"),
+        WhenFull::Refuse => ("refuses new messages", "stops its publishers"),
+    };
     let mut problems = Vec::new();
     let mut add = |kind, title: String, mut text: String| {
         if bridge.dropped() > 0 {
@@ -53,14 +59,14 @@ pub fn find(bridge: &BridgeState) -> Vec<Problem> {
         add(
             "bridge_queue_nearly_full",
             format!("{subject} {state}"),
-            format!("{cause} Queued: {queue}. A full queue drops new messages ({keys})."),
+            format!("{cause} Queued: {queue}. A full queue {does} ({keys})."),
         );
     }
     if bridge.is_queue_full {
         add(
             "bridge_queue_full",
-            format!("{subject} loses messages"),
-            format!("Its queue is full ({queue}), so new messages are dropped ({keys})."),
+            format!("{subject} {title}"),
+            bridge.effect_text(),
         );
     }
     problems

@@ -6,7 +6,7 @@
 use std::cell::Ref;
 use std::time::Duration;
 
-use dunlin_router::{Listing, NODE_CLIENT_ID_PREFIX, Router};
+use dunlin_router::{Listing, NODE_CLIENT_ID_PREFIX, QueueUsage, Router};
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
@@ -66,8 +66,18 @@ fn visit(admin: &Admin, shard: usize) -> usize {
     let router = &admin.router;
     let sessions = router.sessions_in_shard(shard).unwrap_or_default();
     let (count, mut found, mut others) = (sessions.len(), ShardCensus::default(), Vec::new());
+    let now = router.now().monotonic;
     for session in sessions {
-        let (messages, bytes) = session.queue_usage();
+        let QueueUsage { total, backlog } = session.usage();
+        let (messages, bytes) = (total.messages, total.bytes);
+        (admin.live_stats.trends.borrow_mut()).sample_queue(session.id, now, total);
+        if messages > 0 {
+            let since = router.queued_since(&session);
+            found.queued.since = since.into_iter().chain(found.queued.since).min();
+        }
+        if backlog.bytes > found.largest.as_ref().map_or(0, |(bytes, _)| *bytes) {
+            found.largest = Some((backlog.bytes, session.client_id.clone()));
+        }
         found.queued.messages += messages;
         found.queued.bytes += bytes;
         if session.client_id.starts_with(NODE_CLIENT_ID_PREFIX) {
@@ -81,7 +91,6 @@ fn visit(admin: &Admin, shard: usize) -> usize {
         }
     }
     if !others.is_empty() {
-        let now = router.now().monotonic;
         found.notable.extend(busiest::select(&others, now));
     }
     admin.live_stats.census.borrow_mut().set(shard, found);

@@ -11,10 +11,10 @@ use dunlin_router::{BRIDGE_CLIENT_ID_PREFIX, MemoryPressure, Router, Session};
 use dunlin_text::display::{capitalize, format_thousands, node_label};
 
 use super::members::{describe_sessions, is_running};
-use super::{bridges, flood, refusals};
+use super::{backlogs, bridges, flood, refusals};
 use crate::bridge_state;
 use crate::context::Admin;
-use crate::queue_state::{BACK_PRESSURE_TEXT, ClientQueueState};
+use crate::queue_state::{BACK_PRESSURE_TEXT, ClientQueueState, effect_of_full};
 
 /// Kind of the problem that a node is down or unreachable.
 pub const NODE_UNREACHABLE: &str = "node_unreachable";
@@ -32,6 +32,7 @@ const MIN_PASSWORD_WAIT: Duration = Duration::from_secs(3);
 /// least the sessions whose queues are nearly full, and the two that publish the most messages.
 pub async fn current(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
     let mut problems = resources(admin);
+    problems.extend(backlogs::find(admin));
     problems.extend(password_queue(admin));
     if let Some(status) = admin.cluster.brief_status().await {
         // The overview merges the problems of all nodes, so it must say which node has them.
@@ -219,17 +220,18 @@ fn full_queue(session: &Session, queue: &ClientQueueState) -> Problem {
     } else {
         "The client is offline."
     };
+    let effect = effect_of_full(queue.limits.when_full);
     let (state, then) = if queue.is_dropping() || queue.is_full() && !session.is_connected() {
-        ("full", "New messages are dropped.")
+        ("full", format!("{}.", capitalize(effect)))
     } else if queue.is_full() {
-        ("full", BACK_PRESSURE_TEXT)
+        ("full", BACK_PRESSURE_TEXT.into())
     } else if session.is_connected() {
         (
             "nearly full",
-            "When it is full, publishers wait or messages are dropped.",
+            "When it is full, publishers wait or messages are dropped.".into(),
         )
     } else {
-        ("nearly full", "When it is full, new messages are dropped.")
+        ("nearly full", format!("When it is full, {effect}."))
     };
     let so_far = match queue.dropped() {
         0 => String::new(),

@@ -2,8 +2,8 @@
 
 import { poll, post, query } from "./api.js";
 import { fill, h } from "./dom.js";
-import { facts, heading, icon, notify } from "./parts.js";
-import { bytes, count, nodeLabel, since } from "./words.js";
+import { confirmAction, facts, heading, icon, notify } from "./parts.js";
+import { bytes, count, nodeLabel, queueForecast, since, some } from "./words.js";
 
 /** Seconds between updates of the page, and the maximum number of message rates in a line chart. */
 const UPDATE_SECONDS = 2, MAX_RATES = 40;
@@ -46,14 +46,24 @@ function bridge(one, rates) {
     state: state + ": " + one.topics.join(", "), error: one.connected && !one.blocking_message ? skipped : hidePath(one.last_error),
     figures: facts([
       ["Queued", one.queue_limit && queueText(one)],
-      ["Queue size", one.queue_limit_bytes && `${bytes(one.queued_bytes)} of ${bytes(one.queue_limit_bytes)}`],
+      ["Queue size", one.queue_limit_bytes ? `${bytes(one.queued_bytes)} of ${bytes(one.queue_limit_bytes)}`
+        : one.queued_bytes >= 0 ? bytes(one.queued_bytes) : null],
+      ...queueForecast(one),
       ["Dropped", count(one.dropped ?? one.out.dropped + one.in.dropped)],
       ["Last success", success ? since(success) + "\u00a0ago" : success === null ? "never" : null],
     ]),
+    more: one.when_full && one.queued_messages > 0 && h("p", h("button", { onclick: () => purge(one) }, "Purge queue")),
     verb: isWebhook ? "Retry now" : "Reconnect", path: "reconnect", kind: "bridges",
     done: isWebhook ? `Retrying ${name} …` : `Reconnecting to ${name} …`,
   });
 }
+
+const purge = ({ name, node }) => confirmAction(`Purge the queue of ${name}?`, [
+  "All messages that wait for the remote system are deleted.", "This cannot be undone.",
+], "Purge", async () => {
+  const { purged } = await post(`bridges/${encodeURIComponent(name)}/purge${query({ node })}`);
+  notify(`${some(purged, "message")} deleted.`);
+});
 
 /** Returns the icon and the label for the state of a remote system. */
 const condition = (one) => ({
@@ -83,7 +93,7 @@ function plugin(one, rates, system) {
   });
 }
 
-function row({ name, node }, rates, { to, shape, state, error, figures, verb, path, done, kind }) {
+function row({ name, node }, rates, { to, shape, state, error, figures, more, verb, path, done, kind }) {
   const most = Math.max(...rates, 1);
   const line = rates.map((rate, i) => `${(MAX_RATES - rates.length + i) * 3} ${(18 - (rate / most) * 16).toFixed(1)}`);
   const act = async () => {
@@ -91,7 +101,7 @@ function row({ name, node }, rates, { to, shape, state, error, figures, verb, pa
     notify(done);
   };
   return h("li", { "data-id": idOf({ name, node }) }, h("div", h("h3", name), h("p", to), node && h("p", "on " + nodeLabel(node))),
-    h("div", h("p", icon(shape), state), error && h("p.error", error), figures),
+    h("div", h("p", icon(shape), state), error && h("p.error", error), figures, more),
     h("svg.lately", { viewBox: "0 0 117 20", "aria-hidden": "true" },
       line.length > 0 && h("path", { d: "M" + line.join("L") })),
     h("div.number", h("b", rates.length ? count(rates.at(-1)) : "–"), h("small", "per second")),

@@ -1,10 +1,10 @@
 // Panel with the details of one client, and a live trace of its packets.
 
-import { follow, poll, query, remove } from "./api.js";
+import { follow, poll, post, query, remove } from "./api.js";
 import { fill, h, throttled } from "./dom.js";
 import { bar, confirmAction, facts, icon, notify, topicText } from "./parts.js";
 import { byteRate, messageRate, shortened } from "./rates.js";
-import { bytes, clock, count, link, nodeLabel, since, some, span, visibleName } from "./words.js";
+import { bytes, clock, count, link, nodeLabel, queueForecast, since, some, span, visibleName } from "./words.js";
 
 /** Maximum number of packets shown in the trace of a client. */
 const PACKETS = 12;
@@ -53,7 +53,9 @@ export function client(signal, changed) {
     const [verb, act] = isConnected ? ["Disconnect", disconnect] : ["End session", endSession];
     fill(node, head(), h("p", status, ", session on " + nodeLabel(one.node)),
       h("div.tools", h("button", { onclick: toggle }, trace ? "Stop the trace" : "Trace"),
-        h("a.button", { href: explainLink(one) }, "Explain"), h("button.danger", { onclick: act }, verb)),
+        h("a.button", { href: explainLink(one) }, "Explain"),
+        one.when_full && one.queued_messages > 0 && h("button", { onclick: purge }, "Purge queue"),
+        h("button.danger", { onclick: act }, verb)),
       lines, clientFacts(one, isConnected), h("a", { href: refusalsLink(id) }, "Refused and dropped messages"),
       lists(one));
   }
@@ -90,6 +92,13 @@ export function client(signal, changed) {
   const endSession = () => confirmAction(`End the session of ${shortened(id)}?`, [
     "The client's subscriptions and queued messages are deleted.", "The client may reconnect and starts a new session.",
   ], "End session", () => drop({ session: true }, "was disconnected and its session deleted"));
+  const purge = () => confirmAction(`Purge the queue of ${shortened(id)}?`, [
+    "The queued messages are deleted.", "The session keeps its subscriptions.",
+  ], "Purge", async () => {
+    const { purged } = await post("client/purge" + query({ id }));
+    notify(`${some(purged, "message")} deleted.`);
+    await Promise.all([changed(), update()]);
+  });
   async function drop(parameters, what) {
     await remove(clientPath(id, parameters));
     notify(`${shortened(id)} ${what}.`);
@@ -113,6 +122,7 @@ function clientFacts(one, isConnected) {
     ["Sent to client", traffic(one.sent, one.sent_per_second, one.sent_bytes_per_second)],
     ["Queued", level(one.queued_messages, one.queue_limit)],
     ["Queued bytes", level(one.queued_bytes, one.queue_limit_bytes, bytes)],
+    ...queueForecast(one),
     [one.queue_full ? "Dropped, queue is full" : "Dropped", one.queue_full || one.queue_dropped ? dropped : null],
     ["In flight", isConnected && one.inflight !== null ? level(one.inflight, one.inflight_limit) : null],
     ["User", shortened(one.user ?? "none", TEXT_LENGTH)], ["Address", one.address],

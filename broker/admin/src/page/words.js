@@ -74,3 +74,10 @@ export function bytes(number) {
   const size = number / 1024 ** power;
   return (power && size < 10 ? size.toFixed(1) : count(size)) + "\u00a0" + units[power];
 }
+
+/** Returns the rows for the age of a queue's oldest message, and the estimated time until the queue is full or drained. */
+export const queueForecast = ({ queue_age_seconds: age, queue_full_in_seconds: full, queue_drained_in_seconds: drained }) => [
+  ["Oldest message", Number.isFinite(age) ? span(age) + "\u00a0ago" : null],
+  ["Full in", full > 0 ? "about " + span(full) : null],
+  ["Drained in", drained > 0 ? "about " + span(drained) : null],
+];

@@ -91,7 +91,8 @@ impl<'a> PageFiles<'a> {
         Ok(copies)
     }
 
-    fn read(&mut self, page: &Page) -> Result<Vec<Option<PageEntry>>, MergeError> {
+    /// Returns the messages of a page, with `None` for each damaged one.
+    pub fn read(&mut self, page: &Page) -> Result<Vec<Option<PageEntry>>, MergeError> {
         self.reader.read(&*self.source.log, page).map_err(|error| {
             let operation = "reading a backlog".into();
             MergeError::Read(

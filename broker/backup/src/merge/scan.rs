@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::error::Error;
 
 use dunlin_journal::{
-    Change, LoadedPage, QueueEntry, QueuedDelivery, RecordReader, SessionRecord, StoreState,
+    Change, LoadedPage, PageEntry, QueueEntry, QueuedDelivery, RecordReader, SessionRecord,
+    StoreState,
 };
 use dunlin_log::LogCursor;
 use dunlin_router::NODE_CLIENT_ID_PREFIX;
@@ -15,6 +16,9 @@ use dunlin_time::WallTime;
 use super::backlogs::PageFiles;
 use crate::error::MergeError;
 use crate::source::Source;
+
+/// First ID for the messages in the pages of queues between nodes, which have none. No log reaches it.
+const FIRST_PAGED_ID: u64 = 1 << 62;
 
 /// Content of a store, without payloads.
 pub(super) struct Scan {
@@ -30,6 +34,10 @@ pub(super) struct Scan {
     pub ended: BTreeMap<SessionId, SessionRecord>,
     /// Messages that were queued for other nodes at the begin of the backup or later, in the order of their queues.
     pub in_transit: Vec<InTransit>,
+    /// Segment of the last change.
+    segment: u64,
+    /// Pages that sessions have loaded after the begin of the backup.
+    late_pages: Vec<(SessionId, LoadedPage)>,
     /// Maps each queue for another node to the ID of that node's store. `None` before the begin of the backup.
     node_queues: Option<HashMap<SessionId, u16>>,
 }
@@ -52,9 +60,12 @@ impl Scan {
             damaged: 0,
             ended: BTreeMap::new(),
             in_transit: Vec::new(),
+            segment: 0,
+            late_pages: Vec::new(),
             node_queues: None,
         };
         let (mut cursor, mut scratch) = (LogCursor::default(), Vec::new());
+        let mut files = PageFiles::new(source);
         let at_begin = source.log_at_begin.as_ref().unwrap_or(&source.log);
         for log in [at_begin, &source.log] {
             let read = cursor.advance(&**log, &mut |segment, record| {
@@ -67,11 +78,16 @@ impl Scan {
             });
             read.map_err(|error| MergeError::Read(source.name.clone(), error))?;
             if scan.node_queues.is_none() {
-                scan.begin();
+                scan.begin(&mut files)?;
             }
         }
-        let mut files = PageFiles::new(source);
-        scan.loaded_pages = files.fill(&mut scan.state, outline)?;
+        let filled = files.fill(&mut scan.state, outline)?;
+        scan.loaded_pages.extend(filled);
+        for (session, loaded) in std::mem::take(&mut scan.late_pages) {
+            if scan.ended.contains_key(&session) {
+                scan.add_page(loaded, &mut files)?;
+            }
+        }
         scan.damaged = files.damaged;
         Ok(scan)
     }
@@ -83,22 +99,61 @@ impl Scan {
         WallTime(at.0.saturating_add_signed(ahead))
     }
 
-    fn begin(&mut self) {
-        let node_queues = self.node_queues.insert(HashMap::new());
-        for (id, session) in &self.state.sessions {
-            let Some(target) = queue_target(&session.client_id) else {
-                continue;
-            };
-            node_queues.insert(*id, target);
-            let in_transit = session.queue.iter().filter_map(|entry| {
+    fn begin(&mut self, files: &mut PageFiles<'_>) -> Result<(), MergeError> {
+        // Messages of loaded pages may leave their queues before the end of the log.
+        self.loaded_pages = files.fill(&mut self.state, outline)?;
+        let sessions = self.state.sessions.iter();
+        let queues =
+            sessions.filter_map(|(id, it)| Some((*id, queue_target(&it.client_id)?, it.clone())));
+        let (mut node_queues, mut next_id) = (HashMap::new(), FIRST_PAGED_ID);
+        for (id, target, queue) in Vec::from_iter(queues) {
+            node_queues.insert(id, target);
+            let (mut entries, backlog) =
+                (Vec::from(queue.queue), queue.backlog.unwrap_or_default());
+            for page in backlog.pages {
+                let first = MessageId::from_u64(next_id).expect("the IDs are above 0");
+                next_id += u64::from(page.messages);
+                let intact = self.add_page(LoadedPage { page, first }, files)?;
+                files.damaged += page.messages as usize - intact.len();
+                entries.extend(intact);
+            }
+            let in_transit = entries.into_iter().chain(backlog.tail).filter_map(|entry| {
+                let message = entry.message?;
                 Some(InTransit {
                     target,
-                    message: entry.message?,
-                    entry: entry.clone(),
+                    message,
+                    entry,
                 })
             });
             self.in_transit.extend(in_transit);
         }
+        self.node_queues = Some(node_queues);
+        Ok(())
+    }
+
+    /// Adds the messages of a page to the state as if they were in the log, and returns their entries.
+    fn add_page(
+        &mut self,
+        loaded: LoadedPage,
+        files: &mut PageFiles<'_>,
+    ) -> Result<Vec<QueueEntry>, MergeError> {
+        let mut entries = Vec::new();
+        for (id, content) in loaded.ids().zip(files.read(&loaded.page)?) {
+            if let Some(PageEntry { message, entry, .. }) = content {
+                message.set_id(id);
+                let (message, retained) = (Cow::Owned(outline(&message)), false);
+                (self.state).apply(
+                    [Change::MessageSnapshot { message, retained }],
+                    self.segment,
+                );
+                entries.push(QueueEntry {
+                    message: Some(id),
+                    ..entry
+                });
+            }
+        }
+        self.loaded_pages.push(loaded);
+        Ok(entries)
     }
 
     fn apply(&mut self, mut change: Change<'_>, segment: u64) {
@@ -112,6 +167,9 @@ impl Scan {
                 Change::SessionCreated {
                     session, client_id, ..
                 } => node_queues.extend(queue_target(client_id).map(|target| (*session, target))),
+                Change::PageLoaded {
+                    session, loaded, ..
+                } => self.late_pages.push((*session, *loaded)),
                 Change::SessionEnded { session } => {
                     if let Some(mut record) = self.state.sessions.get(session).cloned() {
                         // A session that has moved had no backlog, and no other ended session is needed.
@@ -132,6 +190,7 @@ impl Scan {
                 self.in_transit.extend(in_transit);
             }
         }
+        self.segment = segment;
         self.state.apply([change], segment);
     }
 }

@@ -59,7 +59,7 @@ impl<'a> Arrivals<'a> {
                 add(message, one.session, one.entry.shared);
             }
         } else if let Change::SessionSnapshot { session, record } = change {
-            for entry in &record.queue {
+            for entry in record.entries() {
                 if let Some(message) = entry.message {
                     add(message, *session, entry.shared);
                 }

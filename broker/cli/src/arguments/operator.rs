@@ -41,6 +41,13 @@ pub enum OperatorCommand {
         #[command(flatten)]
         api: ApiOptions,
     },
+    /// Delete the queued messages of a client, and keep its session
+    Purge {
+        /// Client ID
+        id: String,
+        #[command(flatten)]
+        api: ApiOptions,
+    },
     /// List or delete retained messages
     Retained {
         /// Only topics that match this filter

@@ -10,24 +10,27 @@ use serde_json::json;
 
 use crate::arguments::ApiOptions;
 use crate::commands::api_client::ApiClient;
+use crate::commands::operator;
 use crate::commands::output::{age, cell, missing_nodes, print, show};
 use crate::commands::table::{Column, format_items};
 
 /// Columns of the list. Nodes of version 0.1 report no kind, state, queue or time.
-const COLUMNS: [Column<Bridge>; 9] = [
+const COLUMNS: [Column<Bridge>; 11] = [
     ("NAME", |it| cell(&it.name)),
     ("KIND", |it| cell(&it.kind)),
     ("NODE", |it| cell(&it.node)),
     ("STATE", state_cell),
     ("QUEUED", |it| cell(queued_cell(it))),
     ("QUEUE SIZE", |it| cell(size_cell(it))),
+    ("OLDEST", |it| cell(it.queue_age_seconds.flatten().map(age))),
+    ("FORECAST", |it| cell(forecast_cell(it))),
     ("DROPPED", dropped_cell),
     ("LAST SUCCESS", last_success_cell),
     ("ERROR", error_cell),
 ];
 
-/// Runs `dunlin bridges`. Restarts the bridge or webhook named `reconnect`, skips a message of the one named `skip`, or
-/// else prints a table.
+/// Runs `dunlin bridges`. Restarts the bridge or webhook named `reconnect`, skips a message of the one named `skip`,
+/// empties the queue of the one named `purge`, or else prints a table.
 ///
 /// # Errors
 /// The broker cannot be reached or returned an error.
@@ -35,7 +38,11 @@ pub fn bridges(
     options: &ApiOptions,
     reconnect: Option<&str>,
     skip: Option<&str>,
+    purge: Option<&str>,
 ) -> Result<(), String> {
+    if let Some(name) = purge {
+        return operator::purge(options, &format!("bridges/{}", encode(name)));
+    }
     let api = ApiClient::new(options)?;
     if let Some(name) = skip {
         let answer = api.post(&format!("bridges/{}/skip", encode(name)))?;
@@ -110,6 +117,13 @@ fn size_cell(bridge: &Bridge) -> Option<String> {
         Some(limit) => format!("{size} of {}", format_bytes(limit)),
         None => size,
     })
+}
+
+fn forecast_cell(bridge: &Bridge) -> Option<String> {
+    let drained = bridge.queue_drained_in_seconds.flatten();
+    let full = bridge.queue_full_in_seconds.flatten().filter(|it| *it > 0);
+    let drained = drained.map(|seconds| format!("drained in {}", age(seconds)));
+    drained.or(full.map(|seconds| format!("full in {}", age(seconds))))
 }
 
 fn state_cell(bridge: &Bridge) -> String {

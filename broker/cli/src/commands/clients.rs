@@ -87,6 +87,13 @@ pub fn details(options: &ApiOptions, client_id: &str) -> Result<(), String> {
             ("connected", _) | (_, Value::Null | Value::Array(_) | Value::Object(_)) => continue,
             ("since_at", at) => line("since", moment(at.as_u64(), now)),
             ("queue_dropped_at", at) => line("queue dropped last", moment(at.as_u64(), now)),
+            (
+                "queue_age_seconds" | "queue_full_in_seconds" | "queue_drained_in_seconds",
+                seconds,
+            ) => {
+                let name = name.trim_end_matches("_seconds").replace('_', " ");
+                line(&name, cell(seconds.as_u64().map(age)))
+            }
             (name, value) => line(&name.replace('_', " "), cell(value)),
         };
     }

@@ -1,10 +1,11 @@
-//! `dunlin status`, `ready`, `disconnect`, `retained`, `reload` and `drain`:
+//! `dunlin status`, `ready`, `disconnect`, `purge`, `retained`, `reload` and `drain`:
 //! manage a running broker.
 
 pub mod access;
 
 use std::time::{Duration, Instant};
 
+use dunlin_api::clients::Purged;
 use dunlin_api::cluster::{Node, Nodes};
 use dunlin_api::messages::RetainedMessages;
 use dunlin_api::operations::Reloaded;
@@ -45,6 +46,7 @@ pub fn run(command: &OperatorCommand) -> Result<(), String> {
         OperatorCommand::Clients { filter, api } => clients::list(api, filter),
         OperatorCommand::Client { id, api } => clients::details(api, id),
         OperatorCommand::Disconnect { id, session, api } => disconnect(api, id, *session),
+        OperatorCommand::Purge { id, api } => purge(api, &format!("clients/{}", encode(id))),
         OperatorCommand::Retained {
             filter,
             delete,
@@ -116,6 +118,17 @@ fn disconnect(options: &ApiOptions, client_id: &str, session: bool) -> Result<()
         format!("{client_id}: disconnected and session deleted.\n")
     } else {
         format!("{client_id}: disconnected.\n")
+    })
+}
+
+/// Empties the queue of the client or remote system with this path in the API.
+///
+/// # Errors
+/// The broker cannot be reached or returned an error.
+pub fn purge(options: &ApiOptions, path: &str) -> Result<(), String> {
+    let answer = ApiClient::new(options)?.post(&format!("{path}/purge"))?;
+    show(options, &answer, |Purged { purged }| {
+        format!("{purged} queued messages deleted.\n")
     })
 }
 

@@ -26,7 +26,7 @@ pub fn store(command: &StoreCommand) -> Result<(), String> {
     let path = match command {
         StoreCommand::Check { directory } | StoreCommand::Dump { directory, .. } => directory,
     };
-    let contents = read(path)?;
+    let contents = read(path, matches!(command, StoreCommand::Check { .. }))?;
     let mut out = io::BufWriter::new(io::stdout().lock());
     let written = match command {
         StoreCommand::Check { .. } => check::write(
@@ -44,7 +44,7 @@ pub fn store(command: &StoreCommand) -> Result<(), String> {
     }
 }
 
-fn read(path: &Path) -> Result<StoreContents, String> {
+fn read(path: &Path, checks_backlogs: bool) -> Result<StoreContents, String> {
     expect_store(path)?;
     let directory = Directory::open(path).map_err(|error| error.to_string())?;
     let mut last_message = Instant::now();
@@ -54,10 +54,27 @@ fn read(path: &Path) -> Result<StoreContents, String> {
             print_progress(progress);
         }
     });
-    contents.map_err(|error| {
-        let why = version::explain(&error, path);
-        format!("{}: {why}", path.display())
-    })
+    let shown = path.display();
+    let contents =
+        contents.map_err(|error| format!("{shown}: {}", version::explain(&error, path)))?;
+    if checks_backlogs {
+        let damaged = contents.damaged_backlogs(&directory);
+        let damaged =
+            damaged.map_err(|error| format!("{shown}: cannot read a backlog: {error}"))?;
+        if !damaged.is_empty() {
+            let files = Vec::from_iter(
+                damaged
+                    .iter()
+                    .map(|(file, messages)| format!("{messages} in {file}")),
+            );
+            return Err(format!(
+                "{shown}: queued messages are damaged: {}; the broker repairs them from a replica if there is one, or \
+                 else drops them and delivers the others",
+                files.join(", ")
+            ));
+        }
+    }
+    Ok(contents)
 }
 
 /// Checks that the directory contains a store. Opening it would otherwise create the directory and

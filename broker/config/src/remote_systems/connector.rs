@@ -14,6 +14,7 @@ use super::system_config::{
     ConnectorPlugins, SessionLimits, SystemConfig, SystemError, inflight_bytes, local_client_id,
 };
 use crate::schema::checker::Checker;
+use crate::sections::limits::WhenFull;
 
 pub use config::ConnectorConfig;
 
@@ -41,12 +42,16 @@ impl SystemConfig for ConnectorConfig {
 
     fn session_limits(&self) -> Option<SessionLimits> {
         Some(SessionLimits {
-            queued_messages: Some(self.queued_messages),
+            queued_messages: self.queued_messages.0,
             queued_bytes: self.queued_bytes.0.map(|size| size.0),
             has_client_minimum: false,
             keep_qos_0: self.queue_qos0,
             inflight_bytes: inflight_bytes(self.batch_messages, self.batch_bytes.0),
         })
+    }
+
+    fn when_full(&self) -> Option<WhenFull> {
+        self.when_full.0
     }
 
     fn check(&self, path: &str, checker: &mut Checker<'_>) {

@@ -10,6 +10,7 @@ use dunlin_bridge::SystemSettings;
 
 use super::system_config::{ConnectorPlugins, SystemConfig, SystemError};
 use crate::schema::checker::Checker;
+use crate::sections::limits::WhenFull;
 
 pub use config::{BridgeConfig, BridgeDirection, BridgeStart, BridgeTls, BridgeTopic};
 
@@ -29,6 +30,10 @@ impl SystemConfig for BridgeConfig {
             files.extend(tls.certificate.iter().chain(&tls.key).cloned());
         }
         files
+    }
+
+    fn when_full(&self) -> Option<WhenFull> {
+        self.when_full.0
     }
 
     fn check(&self, path: &str, checker: &mut Checker<'_>) {

@@ -7,8 +7,9 @@ use dunlin_bridge::{ConnectorPlugin, SystemSettings};
 
 use crate::schema::checker::Checker;
 use crate::schema::text_file::SecretError;
+use crate::sections::limits::WhenFull;
 
-/// Default length of the queue of a connector or webhook.
+/// Default length of the queue of a connector or webhook, if there is no store on disk.
 pub const DEFAULT_QUEUED_MESSAGES: u32 = 2_000_000;
 /// Bytes that a message in flight is assumed to need in addition to its payload.
 const MESSAGE_OVERHEAD_BYTES: u64 = 1024;
@@ -43,6 +44,9 @@ pub trait SystemConfig: CommonKeys {
     fn session_limits(&self) -> Option<SessionLimits> {
         None
     }
+
+    /// Returns the behaviour of the full queue, or `None` if that of ordinary clients applies.
+    fn when_full(&self) -> Option<WhenFull>;
 
     /// Checks the configuration for missing and contradicting keys. `path` is the path of its section, such as
     /// `webhooks[0]`. The name has already been checked.

@@ -13,6 +13,7 @@ use super::system_config::{
     ConnectorPlugins, SessionLimits, SystemConfig, SystemError, inflight_bytes,
 };
 use crate::schema::checker::Checker;
+use crate::sections::limits::WhenFull;
 
 pub use config::WebhookConfig;
 
@@ -40,6 +41,10 @@ impl SystemConfig for WebhookConfig {
             keep_qos_0: self.queue_qos0,
             inflight_bytes: inflight_bytes(self.batch_messages, self.batch_bytes.0),
         })
+    }
+
+    fn when_full(&self) -> Option<WhenFull> {
+        self.when_full.0
     }
 
     fn check(&self, path: &str, checker: &mut Checker<'_>) {

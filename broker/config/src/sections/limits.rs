@@ -4,11 +4,24 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::schema::collection::{Auto, Override};
-use crate::schema::declare::section;
+use crate::schema::declare::{choices, section};
 use crate::schema::quantity::ByteSize;
 use crate::schema::scalar::{Scalar, setting_from_scalar};
 use crate::schema::setting::Setting;
 use crate::schema::tree::Value;
+
+choices! {
+    /// Behaviour of a full queue.
+    pub enum WhenFull {
+        /// The queue doesn't get new messages. They are dropped and counted.
+        DropNew = "drop_new",
+        /// The oldest messages are dropped and counted to make room.
+        DropOldest = "drop_oldest",
+        /// Publishers of QoS 1 and 2 get the reason code 0x97, or are disconnected with MQTT 3. No
+        /// subscriber gets their message.
+        Refuse = "refuse",
+    }
+}
 
 section! {
     /// Resource limits. `"auto"` limits depend on the resources of the machine or the control group
@@ -60,12 +73,22 @@ section! {
         /// still sent. Lower it for clients with little memory.
         pub inflight_bytes: ByteSize = ByteSize::mib(4); 1..=4_294_967_295,
         /// Maximum number of queued messages per client, online or offline. Further messages wait
-        /// with their publishers (see `backpressure_timeout`), or are dropped and counted, QoS 0
-        /// messages first. Raise it for clients that are offline for a long time.
-        pub queued_messages: Option<u32> = Some(10_000); 1..=4_294_967_295,
+        /// with their publishers (see `backpressure_timeout`), and then `when_full` applies. With
+        /// `"auto"`, only `disk` limits a persistent session, and other queues take 10,000
+        /// messages. Set it to give no client more than a fixed number.
+        pub queued_messages: Option<Auto<u32>> = Some(Auto(None)); 1..=4_294_967_295,
         /// Maximum bytes of queued messages per client, with the same effect as
-        /// `queued_messages`. Raise both together.
-        pub queued_bytes: Option<ByteSize> = Some(ByteSize::mib(8)); 1024..=u64::MAX,
+        /// `queued_messages`. With `"auto"`, a queue has up to 8 MiB in memory, and a persistent
+        /// session keeps further messages on disk.
+        pub queued_bytes: Option<Auto<ByteSize>> = Some(Auto(None)); 1024..=u64::MAX,
+        /// Behaviour of a client's full queue, and the default for bridges, webhooks and
+        /// connectors. With `"refuse"`, one abandoned session can stop all publishers of its topics.
+        pub when_full: WhenFull = WhenFull::DropNew,
+        /// Maximum disk space for the messages that queues keep only on disk. From 95 %, the
+        /// largest queue counts as full, and gives up messages so that smaller ones can grow.
+        /// `"auto"` is half of the space that is available for `data_dir`, divided by
+        /// `cluster.copies` in a cluster. Set it if other programs write to the same disk.
+        pub disk: Auto<ByteSize> = Auto(None); 8_388_608..=u64::MAX,
         /// Time for which a connected client with a full queue may receive and acknowledge nothing
         /// before its QoS 1 and 2 messages are dropped. Until then, their publishers wait. With
         /// `"0s"`, publishers never wait for subscribers. Raise it for subscribers that pause.

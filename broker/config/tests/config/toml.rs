@@ -103,7 +103,10 @@ fn values_of_all_types_are_parsed() {
     assert_eq!(config.workers, WorkerCount::Fixed(4));
     assert_eq!(config.drain_timeout, Duration::from_secs(90));
     assert_eq!(config.limits.packet_size, ByteSize(256 * 1024));
-    assert_eq!(config.limits.queued_bytes, Some(ByteSize::mib(1)));
+    assert_eq!(
+        config.limits.queued_bytes,
+        Some(Auto(Some(ByteSize::mib(1))))
+    );
     assert_eq!(config.limits.retained_bytes, None);
     assert_eq!(
         config.limits.memory,

@@ -9,6 +9,9 @@ use dunlin_topic::{TopicError, TopicName};
 
 use crate::control_topic::CONTROL_TOPIC_REFUSAL;
 
+/// Cause of [`PublishRefusal::QueueFull`].
+pub(crate) const QUEUE_REFUSAL: &str = "the queue of a subscriber is full (when_full = \"refuse\")";
+
 /// Reason why a client may not publish a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PublishRefusal {
@@ -19,6 +22,8 @@ pub enum PublishRefusal {
     PayloadTooLarge,
     /// The disk is low on space, and the message would have to be stored.
     StorageFull,
+    /// The queue of a subscriber is full, and is configured to refuse messages.
+    QueueFull,
     /// The topic begins with `$SYS/`, which is reserved for the broker.
     SysTopic,
     /// The topic begins with `$CONTROL/`, so the message is a command for a plugin of Mosquitto.
@@ -75,6 +80,7 @@ impl PublishRefusal {
         match self {
             PublishRefusal::PayloadTooLarge => Counter::PublishesTooLarge,
             PublishRefusal::StorageFull => Counter::PublishesStorageFull,
+            PublishRefusal::QueueFull => Counter::PublishesQueueFull,
             PublishRefusal::PluginFailed | PublishRefusal::FilterFailed(_) => {
                 Counter::PublishesUndecided
             }
@@ -96,6 +102,7 @@ impl PublishRefusal {
         match self {
             PublishRefusal::PayloadTooLarge
             | PublishRefusal::StorageFull
+            | PublishRefusal::QueueFull
             | PublishRefusal::OverRateLimit
             | PublishRefusal::NotRetained(_) => ReasonCode::QuotaExceeded,
             PublishRefusal::PluginFailed | PublishRefusal::FilterFailed(_) => {
@@ -120,6 +127,7 @@ impl PublishRefusal {
                 "the disk is full (limits.disk_reserve): messages above QoS 0 and retained messages are refused",
             ),
             PublishRefusal::SysTopic => Some("topics below $SYS/ are reserved for the broker"),
+            PublishRefusal::QueueFull => Some(QUEUE_REFUSAL),
             PublishRefusal::ControlTopic => Some(CONTROL_TOPIC_REFUSAL),
             PublishRefusal::OverRateLimit => Some(
                 "the connection ended while messages waited for limits.messages_per_second or limits.bytes_per_second",
@@ -142,6 +150,7 @@ impl PublishRefusal {
         matches!(
             self,
             PublishRefusal::StorageFull
+                | PublishRefusal::QueueFull
                 | PublishRefusal::PluginFailed
                 | PublishRefusal::FilterFailed(_)
         )

@@ -38,7 +38,7 @@ pub(crate) struct BackPressure {
     timeouts: u8,
     /// Whether the connection is closing, so that its packets no longer wait for slow subscribers and the store.
     is_disabled: bool,
-    /// Whether the closing connection has dropped a message that waited for the store.
+    /// Whether the closing connection has dropped a message that waited for the store or was refused by a queue.
     has_dropped_message: bool,
 }
 
@@ -347,7 +347,7 @@ impl BackPressure {
     /// Continues with the client's last message if that is the `reason` for the delay. Returns what the client's packets
     /// wait for next, or `None` if the reason remains.
     fn poll_message(
-        &self,
+        &mut self,
         reason: &mut WaitReason,
         client: &mut Client,
         turn: &mut Turn<'_, '_>,
@@ -356,6 +356,7 @@ impl BackPressure {
         match reason {
             WaitReason::Delayed(delayed) => match delayed.poll(client, turn, level) {
                 Poll::Ready(rest) => {
+                    self.has_dropped_message |= delayed.is_unanswered;
                     Some(rest.map_or(READY, |it| WaitReason::FanOut(Box::new(it))))
                 }
                 Poll::Pending => None,

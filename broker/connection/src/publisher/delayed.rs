@@ -9,6 +9,7 @@ use dunlin_session::{DeferredAck, Message};
 use dunlin_time::Monotonic;
 
 use crate::client::Client;
+use crate::client::publish_refusal::{PublishRefusal, QUEUE_REFUSAL};
 use crate::publisher::large_fan_out::UnfinishedPublish;
 use crate::worker::turn::Turn;
 
@@ -21,6 +22,8 @@ pub(crate) struct DelayedPublish {
     requested: Commit,
     /// Time at which the wait for a queue may end without a wake-up.
     until: Option<Monotonic>,
+    /// Whether the message was refused without an acknowledgement, so that the client will send it again.
+    pub is_unanswered: bool,
 }
 
 struct PendingMessage {
@@ -51,6 +54,7 @@ impl DelayedPublish {
             obstacle,
             requested: Commit::default(),
             until: None,
+            is_unanswered: false,
         }
     }
 
@@ -101,6 +105,10 @@ impl DelayedPublish {
             let retried = dispatch.retry(&pending.message, pending.origin, level);
             drop(dispatch);
             match retried {
+                Ok(published) if published.is_refused => {
+                    self.is_unanswered = !pending.refuse(client, turn);
+                    return Poll::Ready(None);
+                }
                 Ok(published) => return Poll::Ready(pending.finish(client, turn, published)),
                 Err(obstacle) => self.obstacle = obstacle,
             }
@@ -141,6 +149,21 @@ impl DelayedPublish {
 }
 
 impl PendingMessage {
+    /// Tells the client that a full queue refuses the message. Returns `false` if its MQTT version has no reason codes. It is
+    /// then disconnected instead.
+    #[cold]
+    fn refuse(&self, client: &mut Client, turn: &mut Turn<'_, '_>) -> bool {
+        let refusal = PublishRefusal::QueueFull;
+        client.report_refused(&turn.worker.counters, &refusal.into(), self.message.topic());
+        let has_reason_codes = client.mqtt.version().has_reason_codes();
+        if let Some(deferred_ack) = self.deferred_ack.filter(|_| has_reason_codes) {
+            (client.mqtt).acknowledge_deferred(deferred_ack, refusal.reason(), turn.out);
+        } else {
+            client.session.disconnect(refusal.reason(), QUEUE_REFUSAL);
+        }
+        has_reason_codes
+    }
+
     /// Acknowledges the message after it was published, unless it is still being queued.
     fn finish(
         &self,

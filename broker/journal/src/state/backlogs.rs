@@ -244,9 +244,13 @@ impl StoreState {
         let Some(backlog) = &mut record.backlog else {
             return Vec::new();
         };
-        // The entries are usually the first ones. Those of a large record can have another order in the log.
+        // The entries are usually at one end. Those of a large record can have another order in the log.
         let mut take = |id: &MessageId| {
-            let at = backlog.tail.iter().position(|it| it.message == Some(*id))?;
+            let is_wanted = |it: &QueueEntry| it.message == Some(*id);
+            if !is_wanted(backlog.tail.front()?) && is_wanted(backlog.tail.back()?) {
+                return backlog.tail.pop_back();
+            }
+            let at = backlog.tail.iter().position(is_wanted)?;
             backlog.tail.remove(at)
         };
         let taken: Vec<_> = messages.iter().filter_map(&mut take).collect();

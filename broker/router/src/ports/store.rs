@@ -68,7 +68,17 @@ pub trait Store: Send + Sync + 'static {
         true
     }
 
-    /// Tells the store that [`Router::next_load_request`](crate::Router::next_load_request) has a new session.
+    /// Returns whether queues can have backlogs. Once they can, they always can.
+    fn has_backlogs(&self) -> bool {
+        false
+    }
+
+    /// Returns when the first message in the backlog of a session was accepted, in milliseconds since 1970.
+    fn backlog_since(&self, _session: SessionId) -> Option<u64> {
+        None
+    }
+
+    /// Tells the store that [`Paging::next_request`](crate::Paging::next_request) has a new session.
     fn load_requested(&self) {}
 
     /// Commits all recorded changes as soon as possible, as if they had [`Urgency::Now`].

@@ -12,11 +12,11 @@ use dunlin_session::{Arrival, Message, MessageParts};
 
 use super::fan_out::FanOut;
 use super::plan::{LocalDelivery, Plan};
+use crate::queues::limits::{QueueLimits, WhenFull};
 use crate::queues::outbox::note_outcome;
 use crate::router::Router;
 use crate::sessions::access;
 use crate::sessions::session::{QueueOwner, Session};
-use crate::settings::QueueLimits;
 use crate::subscriptions::target::Target;
 
 /// Limits for bursts. Larger packets gain nothing, because copying their payloads dominates.
@@ -43,7 +43,9 @@ pub struct PublishedBurst {
 /// full and its publisher is told to wait.
 pub(super) fn limits(queue: &QueueLimits) -> BurstLimits {
     // With `keep_qos_0`, offline sessions store each message by itself, so there are no bursts with any QoS.
-    let messages = if queue.keep_qos_0 { 0 } else { queue.messages };
+    // Only single messages can be refused.
+    let has_bursts = !queue.keep_qos_0 && queue.when_full != WhenFull::Refuse;
+    let messages = if has_bursts { queue.messages } else { 0 };
     let bytes = queue.bytes / 8;
     BurstLimits {
         count: MAX_BURST

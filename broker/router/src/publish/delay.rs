@@ -1,4 +1,4 @@
-//! Decision whether a message must wait with its publisher, made before any subscriber gets it.
+//! Decision whether a message must wait with its publisher or is refused, made before any subscriber gets it.
 
 use std::sync::Arc;
 
@@ -12,7 +12,9 @@ use super::plan::{LocalDelivery, Plan};
 use super::shared::has_remote_member;
 use crate::ports::{PendingAcks, ReadDecision, ReadRequest};
 use crate::publication::Origin;
+use crate::queues::limits::{QueueLimits, WhenFull};
 use crate::queues::overflow::WaitLevel;
+use crate::retained::values::is_own;
 use crate::router::Router;
 use crate::router::waiting::FullQueue;
 use crate::sessions::access;
@@ -39,39 +41,45 @@ pub enum Obstacle {
     EarlierMessages(Arc<PendingAcks>),
 }
 
+/// Reason why a message isn't published.
+pub(super) enum Hindrance {
+    Wait(Obstacle),
+    /// A full queue [refuses](WhenFull::Refuse) the message.
+    Refusal,
+}
+
 impl FanOut {
-    /// Returns why the message of a plan must wait, if it must. Without a `level`, it only waits for the store.
+    /// Returns why the message of a plan can't be published now. Without a `level`, it only waits for the store.
     #[inline(always)]
-    pub(super) fn find_obstacle(
+    pub(super) fn find_hindrance(
         &mut self,
         router: &Router,
         plan: &Plan<'_>,
         origin: Origin,
         level: Option<WaitLevel>,
-    ) -> Option<Obstacle> {
+    ) -> Option<Hindrance> {
         if plan.must_wait_for(&router.store, origin) {
-            return Some(Obstacle::Store);
+            return Some(Hindrance::Wait(Obstacle::Store));
         }
-        let level = level?;
         if plan.message.qos == Qos::ExactlyOnce
+            && level.is_some()
             && let (Some(remote), Some(forwarder)) = (&plan.remote, &mut self.forwarder)
             && let Some(acks) = forwarder.wait_for_sent_qos_2(plan.message.publisher, remote)
         {
-            return Some(Obstacle::EarlierMessages(acks));
+            return Some(Hindrance::Wait(Obstacle::EarlierMessages(acks)));
         }
-        let queue = self.find_full_queue(router, plan, 1, level);
-        queue.map(Obstacle::Queue)
+        self.find_full_queue(router, plan, 1, level)
     }
 
-    /// Returns a queue for which `messages` messages with the same plan must wait.
+    /// Returns whether a queue delays or refuses `messages` messages with the same plan.
     #[inline(always)]
     pub(super) fn find_full_queue(
         &mut self,
         router: &Router,
         plan: &Plan<'_>,
         messages: usize,
-        level: WaitLevel,
-    ) -> Option<FullQueue> {
+        level: Option<WaitLevel>,
+    ) -> Option<Hindrance> {
         let may_be_full = |target: &Target| match target {
             Target::Session(target) => target.session.is_congested(),
             Target::Group(group) => group.may_be_full(),
@@ -88,74 +96,105 @@ impl FanOut {
         router: &Router,
         plan: &Plan<'_>,
         messages: usize,
-        level: WaitLevel,
-    ) -> Option<FullQueue> {
-        let mut full = None;
+        level: Option<WaitLevel>,
+    ) -> Option<Hindrance> {
+        let (queues, mut found) = (&router.queues, None);
         if let Some(remote) = &plan.remote {
             let publisher = plan.message.publisher;
-            if router
-                .queues
-                .paused
-                .wait_until(publisher, level, None)
-                .is_some()
-            {
-                return Some(FullQueue::Remote(publisher));
+            if may_refuse(plan) && queues.refused.contain(plan.topic) {
+                return Some(Hindrance::Refusal);
+            }
+            if level.is_some_and(|it| queues.paused.wait_until(publisher, it, None).is_some()) {
+                let queue = FullQueue::Remote(publisher);
+                return Some(Hindrance::Wait(Obstacle::Queue(queue)));
             }
             // Two nodes that wait for each other's queues could not read each other's acknowledgements.
-            let queued = remote.queued().filter(|_| !plan.is_from_node);
-            let mut queues = queued.filter_map(|it| router.node_queue(it.store_id));
-            full = queues.find(|queue| {
-                self.wait_until(router, plan, queue, messages, level)
-                    .is_some()
+            let mut queued = remote.queued().filter(|_| !plan.is_from_node);
+            found = queued.find_map(|it| {
+                let (queue, qos) = (router.node_queue(it.store_id)?, it.qos);
+                self.check(router, plan, &queue, (messages, qos), level)
             });
         }
         plan.for_each_local(|local| match local {
-            _ if full.is_some() => {}
+            _ if found.is_some() => {}
             LocalDelivery::Session(session, Some(options)) => {
-                if session.is_congested()
-                    && self.may_read(plan, session, &options)
-                    && self
-                        .wait_until(router, plan, session, messages, level)
-                        .is_some()
-                {
-                    full = Some(session.clone());
+                if session.is_congested() && self.may_read(plan, session, &options) {
+                    found = self.check(router, plan, session, (messages, options.qos), level);
                 }
             }
-            LocalDelivery::Shared(group) => full = self.full_member(router, plan, group, level),
+            LocalDelivery::Shared(group) => found = self.check_members(router, plan, group, level),
             LocalDelivery::Session(_, None) | LocalDelivery::Observer(_) => {}
         });
-        full.map(FullQueue::Local)
+        found
     }
 
-    /// Returns the member of a shared subscription with the most recent progress, if no member has space.
-    fn full_member(
+    /// Returns whether the queue of a session delays or refuses a number of messages that it gets with this QoS.
+    fn check(
+        &self,
+        router: &Router,
+        plan: &Plan<'_>,
+        session: &Arc<Session>,
+        (messages, qos): (usize, Qos),
+        level: Option<WaitLevel>,
+    ) -> Option<Hindrance> {
+        let capacity = &router.queues.capacity;
+        let mut limits = session
+            .is_congested()
+            .then(|| capacity.limits_of(session))?;
+        if capacity.may_defer(session, qos, false) {
+            limits = limits.with_backlog();
+        }
+        let is_awaited =
+            |level| (self.wait_until(router, plan, session, &limits, messages, level)).is_some();
+        if level.is_some_and(is_awaited) {
+            let queue = FullQueue::Local(session.clone());
+            return Some(Hindrance::Wait(Obstacle::Queue(queue)));
+        }
+        (self.refuses(router, plan, session, &limits, messages, level))
+            .then_some(Hindrance::Refusal)
+    }
+
+    /// If no member of a shared subscription has space, returns the wait for the one with the most recent progress, or a
+    /// refusal.
+    fn check_members(
         &mut self,
         router: &Router,
         plan: &Plan<'_>,
         group: &Group,
-        level: WaitLevel,
-    ) -> Option<Arc<Session>> {
+        level: Option<WaitLevel>,
+    ) -> Option<Hindrance> {
         // A message that no local member accepts goes to another node.
         if !group.may_be_full() || has_remote_member(router, group) {
             return None;
         }
-        let (capacity, mut full, mut latest) = (&router.queues.capacity, None, None);
-        for member in group.fallback_members(false) {
+        let (mut full, mut latest, mut all_refuse) = (None, None, None);
+        let has_refusals = router.settings().queue.when_full == WhenFull::Refuse;
+        for member in group.fallback_members(has_refusals) {
             let session = &member.session;
             let options = DeliveryOptions::new(&member, plan.message.into());
             if !options.is_some_and(|options| self.may_read(plan, session, &options)) {
                 continue;
             }
-            if !session.lacks_space(1, &capacity.limits_of(session), None) {
+            let limits = router.queues.capacity.limits_of(session);
+            if !session.lacks_space(1, &limits, None) {
+                if !session.is_connected() {
+                    all_refuse = Some(false);
+                    continue;
+                }
                 group.set_may_be_full(session.is_congested());
                 return None;
             }
-            let until = self.wait_until(router, plan, session, 1, level);
+            let until = level.and_then(|it| self.wait_until(router, plan, session, &limits, 1, it));
+            *all_refuse.get_or_insert(true) &=
+                self.refuses(router, plan, session, &limits, 1, level);
             if until > latest {
                 (full, latest) = (Some(member.session), until);
             }
         }
-        full
+        match full {
+            Some(session) => Some(Hindrance::Wait(Obstacle::Queue(FullQueue::Local(session)))),
+            None => (all_refuse == Some(true)).then_some(Hindrance::Refusal),
+        }
     }
 
     /// Returns whether a session may get the message. A client must not slow down publishers that it may not hear.
@@ -176,26 +215,53 @@ impl FanOut {
         router: &Router,
         plan: &Plan<'_>,
         session: &Session,
+        limits: &QueueLimits,
         messages: usize,
         level: WaitLevel,
     ) -> Option<Monotonic> {
-        let (capacity, message) = (&router.queues.capacity, plan.message);
-        let limits = capacity.limits_of(session);
-        let wait_until = || {
-            capacity
-                .overflow
-                .wait_until(session, messages, &limits, level, None)
-        };
+        let overflow = &router.queues.capacity.overflow;
+        let wait_until = || overflow.wait_until(session, messages, limits, level, None);
         let until = session.is_congested().then(wait_until)??;
-        if capacity.make_room(
-            session,
-            message.qos,
-            message.memory_bytes(),
-            &self.outbox.counters,
-        ) {
+        if self.make_room(router, plan, session, limits) {
             wait_until()
         } else {
             Some(until)
         }
     }
+
+    /// Returns whether a queue refuses messages that don't wait for it. Drops less important messages instead.
+    fn refuses(
+        &self,
+        router: &Router,
+        plan: &Plan<'_>,
+        session: &Session,
+        limits: &QueueLimits,
+        messages: usize,
+        level: Option<WaitLevel>,
+    ) -> bool {
+        let lacks_space = || session.lacks_space(messages, limits, None);
+        limits.when_full == WhenFull::Refuse
+            && may_refuse(plan)
+            && lacks_space()
+            // Publishers that wait only for an overflowing queue use its overflow first.
+            && !(level.is_some() && router.queues.capacity.overflow.makes_progress(session))
+            && (!self.make_room(router, plan, session, limits) || lacks_space())
+    }
+
+    fn make_room(
+        &self,
+        router: &Router,
+        plan: &Plan<'_>,
+        session: &Session,
+        limits: &QueueLimits,
+    ) -> bool {
+        let (qos, bytes) = (plan.message.qos, plan.message.memory_bytes());
+        (router.queues.capacity).make_room(session, limits, qos, bytes, &self.outbox.counters)
+    }
+}
+
+/// Returns whether the publisher of a message can learn of a refusal. That of a message from another node is not told, and
+/// the broker's own `$SYS` messages are needed most when a queue is full.
+fn may_refuse(plan: &Plan<'_>) -> bool {
+    !plan.is_from_node && !is_own(plan.message)
 }

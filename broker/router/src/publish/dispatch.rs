@@ -10,7 +10,7 @@ use dunlin_time::WallTime;
 use dunlin_topic::{CacheLimits, ListLimit, MatchCache, TopicName};
 
 use super::burst::{self, PublishedBurst};
-use super::delay::{Delayed, Obstacle};
+use super::delay::{Delayed, Hindrance, Obstacle};
 use super::fan_out::FanOut;
 use super::plan::Plan;
 use super::routing_plan::RoutingPlan;
@@ -174,7 +174,12 @@ impl Dispatch {
             fan_out.is_for_peers,
         );
         fan_out.plan_remote(&mut plan, publication.origin, false);
-        let obstacle = fan_out.find_obstacle(router, &plan, publication.origin, sender.waits_at);
+        let obstacle =
+            match fan_out.find_hindrance(router, &plan, publication.origin, sender.waits_at) {
+                None => None,
+                Some(Hindrance::Wait(obstacle)) => Some(obstacle),
+                Some(Hindrance::Refusal) => return Ok(Published::refused()),
+            };
         if !plan.needs_message() && !matches!(obstacle, Some(Obstacle::Queue(_))) {
             fan_out.refuse_retained(router, &plan);
             return Ok(fan_out.execute_remotely(router, &plan, publication.origin));
@@ -219,7 +224,7 @@ impl Dispatch {
         fan_out.plan_remote(&mut plan, first.origin, true);
         let is_possible = burst::is_possible(router, &plan)
             && fan_out
-                .find_full_queue(router, &plan, burst.count, WaitLevel::Full)
+                .find_full_queue(router, &plan, burst.count, Some(WaitLevel::Full))
                 .is_none();
         is_possible.then(|| burst::queue(fan_out, router, &plan, burst, scratch))
     }
@@ -297,7 +302,7 @@ impl Dispatch {
         waits_at: Option<WaitLevel>,
     ) -> Result<Published, Obstacle> {
         self.publish_existing(message, origin, |fan_out, router, plan| {
-            fan_out.find_obstacle(router, plan, origin, waits_at)
+            fan_out.find_hindrance(router, plan, origin, waits_at)
         })
     }
 
@@ -325,12 +330,12 @@ impl Dispatch {
         published.unwrap_or_default()
     }
 
-    /// Publishes a message, unless `find_obstacle` returns a reason to wait.
+    /// Publishes a message, unless `find_hindrance` returns a reason not to.
     fn publish_existing(
         &mut self,
         message: &Message,
         origin: Origin,
-        find_obstacle: impl FnOnce(&mut FanOut, &Router, &Plan<'_>) -> Option<Obstacle>,
+        find_hindrance: impl FnOnce(&mut FanOut, &Router, &Plan<'_>) -> Option<Hindrance>,
     ) -> Result<Published, Obstacle> {
         let Ok(topic) = TopicName::new_bounded(message.topic(), usize::MAX) else {
             return Ok(Published::default());
@@ -344,8 +349,10 @@ impl Dispatch {
         let parts = message.parts();
         let mut plan = Plan::new(router, cache, topic, &parts, origin, fan_out.is_for_peers);
         fan_out.plan_remote(&mut plan, origin, false);
-        if let Some(obstacle) = find_obstacle(fan_out, router, &plan) {
-            return Err(obstacle);
+        match find_hindrance(fan_out, router, &plan) {
+            None => {}
+            Some(Hindrance::Wait(obstacle)) => return Err(obstacle),
+            Some(Hindrance::Refusal) => return Ok(Published::refused()),
         }
         fan_out.refuse_retained(router, &plan);
         Ok(fan_out.execute(router, message, plan, origin))

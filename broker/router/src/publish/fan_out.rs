@@ -33,6 +33,8 @@ pub(crate) struct FanOut {
     /// Deliveries from shared subscriptions whose chosen member's session ended before they were queued. They go to
     /// other members.
     pub(super) to_reassign: Vec<Delivery>,
+    /// The message of each entry in [`Outbox::stored`], while deliveries move to other members.
+    pub(super) reassigned: Vec<Message>,
     /// Messages of shared subscriptions that no local member accepts. They go to members on other nodes.
     pub(super) for_remote_members: Vec<(Arc<Group>, Message)>,
     /// Buffer for the messages of a burst with QoS 1. Empty between bursts.
@@ -58,6 +60,7 @@ impl FanOut {
             scanned: 0,
             plugin_time,
             to_reassign: Vec::new(),
+            reassigned: Vec::new(),
             for_remote_members: Vec::new(),
             burst_messages: Vec::new(),
             unsampled: 0,

@@ -155,12 +155,8 @@ impl MemberChoice<'_> {
     #[cold]
     fn has_space(&self, session: &Session, delivery: &Delivery) -> bool {
         let (capacity, counters) = (&self.queues.capacity, &self.outbox.counters);
-        !session.lacks_space(1, &capacity.limits_of(session), None)
-            || capacity.make_room(
-                session,
-                self.message.qos(),
-                delivery.memory_bytes(),
-                counters,
-            )
+        let (limits, qos) = (capacity.limits_of(session), self.message.qos());
+        !session.lacks_space(1, &limits, None)
+            || capacity.make_room(session, &limits, qos, delivery.memory_bytes(), counters)
     }
 }

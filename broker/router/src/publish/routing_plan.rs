@@ -187,7 +187,7 @@ impl RoutingPlan {
 impl PlannedSession {
     fn new(session: &Session, options: Option<DeliveryOptions>, router: &Router) -> Self {
         let limits = router.queue_limits(session);
-        let (messages, bytes) = session.queue_usage();
+        let usage = session.usage();
         let identifiers = options
             .as_ref()
             .map(|options| options.identifiers.as_slice());
@@ -199,8 +199,8 @@ impl PlannedSession {
             identifiers,
             queue: QueueState {
                 is_connected: session.is_connected(),
-                is_full: limits.are_reached(messages, bytes),
-                messages,
+                is_full: limits.are_reached(usage),
+                messages: usage.total.messages,
             },
         }
     }

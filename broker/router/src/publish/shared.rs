@@ -78,6 +78,7 @@ impl FanOut {
             {
                 self.for_remote_members.push((group, message.clone()));
             }
+            self.note_reassigned(message);
         }
         let dequeued = delivery.stored.then(|| Change::Dequeued {
             session: session.id,
@@ -281,11 +282,12 @@ impl FanOut {
                     != GroupOutcome::Done
             {
                 if !stored || !self.queue_for_remote_member(router, &group, &message) {
-                    self.for_remote_members.push((group, message));
+                    self.for_remote_members.push((group, message.clone()));
                 }
-                continue;
+            } else {
+                dropped += u64::from(published.matched == published.full);
             }
-            dropped += u64::from(published.matched == published.full);
+            self.note_reassigned(&message);
         }
         self.outbox
             .counters
@@ -329,15 +331,19 @@ impl FanOut {
         true
     }
 
+    /// Notes that the latest entries for the store belong to this message.
+    fn note_reassigned(&mut self, message: &Message) {
+        (self.reassigned).resize_with(self.outbox.stored.len(), || message.clone());
+    }
+
     /// Records in the store that deliveries from shared subscriptions have moved to other sessions. `removal` is the
     /// change that removes them from their previous session.
     fn record_reassigned(&mut self, router: &Router, removal: Option<Change<'static>>) {
-        // `reserved` also contains QoS 2 deliveries to sessions that aren't stored on disk. These are not recorded.
-        let deliveries = self.outbox.reserved.iter().map(|(_, delivery)| delivery);
-        let stored = deliveries.filter(|delivery| delivery.stored);
-        let moved = self.outbox.stored.iter().zip(stored);
-        let moved = moved.map(|(queued, delivery)| Change::Published {
-            message: Cow::Borrowed(&delivery.message),
+        let messages = std::mem::take(&mut self.reassigned);
+        debug_assert_eq!(messages.len(), self.outbox.stored.len());
+        let moved = self.outbox.stored.iter().zip(&messages);
+        let moved = moved.map(|(queued, message)| Change::Published {
+            message: Cow::Borrowed(message),
             retained: RetainedChange::Untouched,
             queued: std::slice::from_ref(queued).into(),
         });

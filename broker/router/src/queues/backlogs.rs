@@ -4,11 +4,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use dunlin_codec::Qos;
-use dunlin_session::Delivery;
 use parking_lot::Mutex;
 
-use crate::sessions::session::{QueueOwner, Session};
+use super::limits::QueueLimits;
+use crate::sessions::session::Session;
 
 /// Bytes of a persistent queue that are kept in memory. The store keeps further messages in a backlog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +32,8 @@ impl QueueMemory {
 pub(crate) struct Backlogs {
     /// The fields of [`QueueMemory`], in their order.
     memory: [AtomicUsize; 3],
+    /// See [`QueueLimits::backlog_bytes`].
+    max_bytes: AtomicUsize,
     // Sessions that wait for the store, each at most once per backlog. No other lock is taken while it is held.
     requests: Mutex<VecDeque<Arc<Session>>>,
 }
@@ -41,6 +42,7 @@ impl Backlogs {
     pub fn new() -> Self {
         let backlogs = Backlogs {
             memory: Default::default(),
+            max_bytes: AtomicUsize::new(usize::MAX),
             requests: Mutex::default(),
         };
         backlogs.set_memory(QueueMemory::UNLIMITED);
@@ -69,19 +71,32 @@ impl Backlogs {
         }
     }
 
-    /// Returns the limits for a delivery that the store records, or `None` if it must stay in memory: QoS 0 messages
-    /// make room for others, and those of shared subscriptions go to another member if the session ends.
+    /// Returns how much of a queue with these limits stays in memory. A quarter of its limit is left for messages that can't
+    /// go into the backlog.
     #[inline]
-    pub fn memory_for(&self, session: &Session, delivery: &Delivery) -> Option<QueueMemory> {
-        let may_defer = delivery.qos != Qos::AtMostOnce
-            && delivery.group.is_none()
-            && session.owner() != QueueOwner::Node;
-        may_defer.then(|| self.memory())
+    pub fn memory_for(&self, limits: &QueueLimits) -> QueueMemory {
+        let mut memory = self.memory();
+        if limits.lifted.bytes {
+            let max_bytes = limits.bytes / 4 * 3;
+            memory.connected_bytes = memory.connected_bytes.min(max_bytes);
+            memory.offline_bytes = memory.offline_bytes.min(max_bytes);
+        }
+        memory
     }
 
-    /// Adds a request for a session that needs messages from its backlog, unless one is pending. Returns `true` if it is new.
-    pub fn request(&self, session: &Arc<Session>) -> bool {
-        let is_new = session.begin_load_request(self.memory().read_ahead_bytes);
+    #[inline]
+    pub fn max_bytes(&self) -> usize {
+        self.max_bytes.load(Ordering::Relaxed)
+    }
+
+    pub fn set_max_bytes(&self, bytes: usize) {
+        self.max_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Adds a request for a session that needs messages from its backlog or `has_excess` messages, unless one is pending.
+    /// Returns `true` if it is new.
+    pub fn request(&self, session: &Arc<Session>, has_excess: bool) -> bool {
+        let is_new = session.begin_load_request(self.memory().read_ahead_bytes, has_excess);
         if is_new {
             self.requests.lock().push_back(session.clone());
         }

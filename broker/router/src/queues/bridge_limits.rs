@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use parking_lot::RwLock;
 
-use crate::settings::QueueLimits;
+use super::limits::QueueLimits;
 
 /// Queue limits by client ID. They aren't part of sessions, to keep these small, and because they are set before the
 /// session exists.

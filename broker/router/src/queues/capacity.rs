@@ -6,21 +6,23 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use dunlin_codec::Qos;
-use dunlin_journal::{Change, EntryKey};
+use dunlin_journal::{Amount, Change, EntryKey};
 use dunlin_metrics::{Counter, WorkerCounters};
 use dunlin_session::Delivery;
 use dunlin_time::Clock;
 
-use super::backlogs::{Backlogs, QueueMemory};
+use super::backlogs::Backlogs;
 use super::bridge_limits::BridgeLimits;
-use super::dropped::{self, BridgeDrops};
+use super::dropped::{self, BridgeDrops, Shortage};
+use super::limits::{LiftedLimits, QueueLimits, WhenFull};
 use super::overflow::Overflow;
+use super::refusing::RefusingQueues;
 use crate::memory::{CurrentPressure, MemoryPressure};
 use crate::ports::{PluginTime, ReadDecision, Urgency};
 use crate::sessions::access::{self, SessionAccess};
 use crate::sessions::queue::PushOutcome;
 use crate::sessions::session::{QueueOwner, Session};
-use crate::settings::{QueueLimits, Settings};
+use crate::settings::Settings;
 use crate::store_log::StoreLog;
 
 /// Number of queued messages and bytes below which a connected client counts as keeping up while the process is over
@@ -35,9 +37,10 @@ pub(crate) struct Capacity {
     pub bridge_limits: BridgeLimits,
     pub overflow: Overflow,
     pub backlogs: Backlogs,
+    pub refusing: RefusingQueues,
     /// Whether the disk is low on space. Clients' messages above QoS 0 and retained messages are then refused.
     pub is_storage_low: AtomicBool,
-    node_queue_bytes: usize,
+    node_limits: QueueLimits,
     pub clock: Clock,
     store: StoreLog,
     /// Whether the store and the other nodes keep the provenance of messages.
@@ -53,8 +56,18 @@ impl Capacity {
             bridge_limits: BridgeLimits::default(),
             overflow: Overflow::new(settings, clock),
             backlogs: Backlogs::new(),
+            refusing: RefusingQueues::default(),
             is_storage_low: AtomicBool::new(false),
-            node_queue_bytes: settings.node_queue_bytes,
+            node_limits: QueueLimits {
+                messages: usize::MAX,
+                bytes: settings.node_queue_bytes.max(settings.queue.bytes),
+                when_full: settings.node_when_full,
+                lifted: LiftedLimits {
+                    messages: true,
+                    bytes: true,
+                },
+                ..settings.queue
+            },
             clock,
             store,
             keeps_provenance: AtomicBool::new(true),
@@ -81,16 +94,38 @@ impl Capacity {
     /// Returns the queue limits of a session.
     #[inline(always)]
     pub fn limits_of(&self, session: &Session) -> QueueLimits {
-        let queue = self.limits;
-        match session.owner() {
-            QueueOwner::Client => queue,
-            QueueOwner::Bridge => self.bridge_limits.get(&session.client_id).unwrap_or(queue),
-            QueueOwner::Node => QueueLimits {
-                messages: usize::MAX,
-                bytes: self.node_queue_bytes.max(queue.bytes),
-                ..queue
-            },
+        let limits = match session.owner() {
+            QueueOwner::Client => self.limits,
+            QueueOwner::Bridge => {
+                (self.bridge_limits.get(&session.client_id)).unwrap_or(self.limits)
+            }
+            QueueOwner::Node => self.node_limits,
+        };
+        self.resolve(limits, session.is_stored())
+    }
+
+    /// Returns the limits that apply now to a queue with these configured limits.
+    #[inline(always)]
+    pub fn resolve(&self, mut limits: QueueLimits, is_stored: bool) -> QueueLimits {
+        if !is_stored || !self.store.has_backlogs() {
+            limits.lifted = LiftedLimits::default();
+            return limits;
         }
+        if limits.lifted.messages {
+            limits.messages = usize::MAX;
+        }
+        // A queue that drops its oldest messages takes all new ones, and the store makes room.
+        if limits.when_full != WhenFull::DropOldest {
+            limits.backlog_bytes = self.backlogs.max_bytes();
+        }
+        limits
+    }
+
+    /// Returns whether a delivery to a session can go into its backlog. QoS 0 messages can't, because they make room for
+    /// others. Messages of shared subscriptions can't, because they go to another member if the session ends.
+    #[inline]
+    pub fn may_defer(&self, session: &Session, qos: Qos, is_shared: bool) -> bool {
+        session.is_stored() && qos != Qos::AtMostOnce && !is_shared && self.store.has_backlogs()
     }
 
     /// Adds a delivery to a session's queue. If the queue is full, tries to drop less important messages first, and then
@@ -98,7 +133,7 @@ impl Capacity {
     #[inline(always)]
     pub fn push(
         &self,
-        session: &Session,
+        session: &Arc<Session>,
         delivery: Delivery,
         counters: &WorkerCounters,
     ) -> PushOutcome {
@@ -111,7 +146,7 @@ impl Capacity {
     #[cold]
     fn push_to_full(
         &self,
-        session: &Session,
+        session: &Arc<Session>,
         delivery: Delivery,
         limits: &QueueLimits,
         counters: &WorkerCounters,
@@ -127,36 +162,58 @@ impl Capacity {
     }
 
     /// Calls `add` with the limits that apply to a delivery for which a session's queue had no space.
+    #[cold]
     fn offer_to_full(
         &self,
-        session: &Session,
+        session: &Arc<Session>,
         delivery: &Delivery,
         limits: &QueueLimits,
         counters: &WorkerCounters,
         add: impl Fn(&QueueLimits) -> PushOutcome,
     ) -> PushOutcome {
-        let message = &delivery.message;
-        if self.make_room(session, message.qos(), delivery.memory_bytes(), counters) {
-            match add(limits) {
-                PushOutcome::Full => {}
-                outcome => return outcome,
+        let (qos, bytes) = (delivery.message.qos(), delivery.memory_bytes());
+        let add_within = || Some(add(limits)).filter(|it| *it != PushOutcome::Full);
+        let add_beyond = |limits| match add(&limits) {
+            PushOutcome::Full => None,
+            PushOutcome::NotConnected => Some(PushOutcome::NotConnected),
+            _ => Some(PushOutcome::Filled),
+        };
+        let extended = || self.overflow.extend_for(delivery, limits);
+        let apply_policy = || match limits.when_full {
+            WhenFull::DropNew => None,
+            WhenFull::DropOldest if delivery.qos == Qos::AtMostOnce => {
+                self.drop_qos_0(session, bytes, counters).then(add_within)?
             }
-        }
-        match self
-            .overflow
-            .limits_for(session, delivery, limits)
-            .map(|it| add(&it))
-        {
-            Some(outcome) if outcome.is_queued() => PushOutcome::Filled,
-            outcome => outcome.unwrap_or(PushOutcome::Full),
-        }
+            WhenFull::DropOldest => {
+                self.drop_oldest(session, limits, Amount::one(bytes), counters);
+                // The other messages are on their way into the queue or in its backlog, and are dropped later.
+                add_within().or_else(|| add_beyond(extended()))
+            }
+            WhenFull::Refuse if qos == Qos::AtMostOnce => None,
+            WhenFull::Refuse => {
+                if session.owner() != QueueOwner::Node {
+                    self.refusing.add(session, delivery.message.topic());
+                }
+                let may_defer = self.may_defer(session, delivery.qos, delivery.group.is_some());
+                add_beyond(if may_defer {
+                    QueueLimits::NONE
+                } else {
+                    extended()
+                })
+            }
+        };
+        let has_room = self.make_room(session, limits, qos, bytes, counters);
+        (has_room.then(add_within).flatten())
+            .or_else(|| add_beyond(self.overflow.limits_for(session, delivery, limits)?))
+            .or_else(apply_policy)
+            .unwrap_or(PushOutcome::Full)
     }
 
     /// Queues those messages of a burst that fit, and reports the others as dropped.
     #[cold]
     fn push_separately(
         &self,
-        session: &Session,
+        session: &Arc<Session>,
         burst: Delivery,
         counters: &WorkerCounters,
     ) -> PushOutcome {
@@ -174,12 +231,18 @@ impl Capacity {
     /// [`Session::reserve_or_defer`].
     pub fn reserve(
         &self,
-        session: &Session,
+        session: &Arc<Session>,
         delivery: &Delivery,
-        memory: Option<QueueMemory>,
         counters: &WorkerCounters,
     ) -> (PushOutcome, bool) {
-        let (limits, is_deferred) = (&self.limits_of(session), Cell::new(false));
+        let (mut limits, mut memory) = (self.limits_of(session), None);
+        if self.may_defer(session, delivery.qos, delivery.group.is_some()) {
+            (limits, memory) = (
+                limits.with_backlog(),
+                Some(self.backlogs.memory_for(&limits)),
+            );
+        }
+        let (limits, is_deferred) = (&limits, Cell::new(false));
         let reserve = |limits: &QueueLimits| {
             let (outcome, deferred) = session.reserve_or_defer(delivery, limits, memory);
             is_deferred.set(deferred);
@@ -189,7 +252,22 @@ impl Capacity {
             PushOutcome::Full => self.offer_to_full(session, delivery, limits, counters, reserve),
             pushed => pushed,
         };
+        if outcome == PushOutcome::Filled
+            && limits.when_full == WhenFull::DropOldest
+            && self.backlogs.request(session, true)
+        {
+            self.store.load_requested();
+        }
         (outcome, is_deferred.get())
+    }
+
+    /// Returns the filters of the messages that other nodes must refuse, because a queue on this node is full.
+    pub fn refused_filters(&self) -> Vec<Box<str>> {
+        self.refusing.update(|session| {
+            !session.has_ended()
+                && session.lacks_space(1, &self.limits_of(session), None)
+                && !self.overflow.makes_progress(session)
+        })
     }
 
     /// Frees space for a new message in a session's full queue. Drops denied or expired messages, or else some QoS 0
@@ -198,10 +276,15 @@ impl Capacity {
     pub fn make_room(
         &self,
         session: &Session,
+        limits: &QueueLimits,
         qos: Qos,
         bytes: usize,
         counters: &WorkerCounters,
     ) -> bool {
+        // Messages in memory free no disk space.
+        if limits.closes(session.deferred()) {
+            return false;
+        }
         self.drop_denied(session, counters)
             || self.drop_expired(session, counters)
             || qos != Qos::AtMostOnce && self.drop_qos_0(session, bytes, counters)
@@ -250,22 +333,48 @@ impl Capacity {
     }
 
     fn drop_qos_0(&self, session: &Session, bytes: usize, counters: &WorkerCounters) -> bool {
-        let dropped = session.take_qos_0(bytes);
+        self.discard(session, &session.take_qos_0(bytes), counters)
+    }
+
+    /// Drops the oldest messages in memory until a queue has room for `added`.
+    pub fn drop_oldest(
+        &self,
+        session: &Session,
+        limits: &QueueLimits,
+        added: Amount,
+        counters: &WorkerCounters,
+    ) {
+        self.discard(session, &session.take_oldest(limits, added), counters);
+    }
+
+    /// Reports and records that messages have left a full queue. Returns whether there are any.
+    pub fn discard(
+        &self,
+        session: &Session,
+        dropped: &VecDeque<Delivery>,
+        counters: &WorkerCounters,
+    ) -> bool {
         let Some(first) = dropped.front() else {
             return false;
         };
-        // Only the first dropped message is reported with its topic. The others are only counted.
-        self.report_dropped(session, first.message.topic(), counters);
-        counters.add(Counter::DroppedQueueFull, dropped.len() as u64 - 1);
-        self.bridge_drops.add(session, dropped.len() as u64 - 1);
-        self.record_removed(session, &dropped);
+        self.report_many(
+            session,
+            Some(first.message.topic()),
+            dropped.len(),
+            counters,
+        );
+        self.record_removed(session, dropped);
         true
     }
 
     /// Records in the store that messages were removed from a session's queue. Skips messages that aren't stored.
-    fn record_removed(&self, session: &Session, removed: &VecDeque<Delivery>) {
+    pub fn record_removed<'d>(
+        &self,
+        session: &Session,
+        removed: impl IntoIterator<Item = &'d Delivery>,
+    ) {
         let session = session.id;
-        let stored = removed.iter().filter(|delivery| delivery.stored);
+        let stored = removed.into_iter().filter(|delivery| delivery.stored);
         let removed: Vec<_> = stored
             .map(|delivery| Change::Dequeued {
                 session,
@@ -277,23 +386,49 @@ impl Capacity {
         }
     }
 
-    /// Returns whether a message may be queued for a session although the process is over its memory budget. This is
-    /// allowed if another node has already acknowledged the message to its publisher. Unless memory is exhausted, it is
-    /// also allowed if the client is connected and keeps up, so that the message soon leaves.
+    /// Returns whether a delivery may be queued although the process is over its memory budget. This is allowed if it can
+    /// wait on disk, or if its publisher must not get a success otherwise. Unless memory is exhausted, it is also allowed
+    /// if the client is connected and keeps up, so that the message soon leaves.
     #[cold]
-    pub fn accepts_when_short(&self, session: &Session, is_acknowledged: bool) -> bool {
+    pub fn accepts_when_short(
+        &self,
+        session: &Session,
+        delivery: &Delivery,
+        is_from_node: bool,
+    ) -> bool {
         let keeps_up = || {
             let (messages, bytes) = session.queue_usage();
             session.is_connected() && messages < SHORT_QUEUE.0 && bytes < SHORT_QUEUE.1
         };
-        is_acknowledged || self.pressure.get() < MemoryPressure::Exhausted && keeps_up()
+        let is_promised = || is_from_node || self.limits_of(session).when_full == WhenFull::Refuse;
+        self.may_defer(session, delivery.qos, delivery.group.is_some())
+            || delivery.qos != Qos::AtMostOnce && is_promised()
+            || self.pressure.get() < MemoryPressure::Exhausted && keeps_up()
     }
 
     /// Reports a message that was dropped because a session's queue is full or memory is short.
     #[cold]
     pub fn report_dropped(&self, session: &Session, topic: &str, counters: &WorkerCounters) {
-        self.bridge_drops.add(session, 1);
-        dropped::report(session, topic, self.pressure.is_over(), counters);
+        self.report_many(session, Some(topic), 1, counters);
+    }
+
+    /// Like [`Capacity::report_dropped`] for one or more messages. `topic` is that of the first, if it is known.
+    pub fn report_many(
+        &self,
+        session: &Session,
+        topic: Option<&str>,
+        messages: usize,
+        counters: &WorkerCounters,
+    ) {
+        self.bridge_drops.add(session, messages as u64);
+        let shortage = if self.backlogs.max_bytes() < usize::MAX && session.deferred().messages > 0
+        {
+            Shortage::Disk
+        } else {
+            Shortage::of_queue(self.pressure.is_over())
+        };
+        dropped::report(session, topic, shortage, counters);
+        counters.add(Counter::DroppedQueueFull, messages as u64 - 1);
     }
 
     /// Drops messages from the largest queues until half of all queued bytes are freed, or no more can be dropped.

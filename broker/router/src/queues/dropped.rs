@@ -48,8 +48,31 @@ pub fn report_expired(session: &Session, topic: Option<&str>, counters: &WorkerC
     });
 }
 
-/// Reports a message that was dropped because a session's queue is full or memory is short.
-pub fn report(session: &Session, topic: &str, is_short_of_memory: bool, counters: &WorkerCounters) {
+/// Limit that has caused a drop.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Shortage {
+    Queue,
+    Memory,
+    Disk,
+}
+
+impl Shortage {
+    pub fn of_queue(is_short_of_memory: bool) -> Self {
+        if is_short_of_memory {
+            Shortage::Memory
+        } else {
+            Shortage::Queue
+        }
+    }
+}
+
+/// Reports a message that was dropped from or for a session's queue. `topic` is `None` if it is unknown.
+pub fn report(
+    session: &Session,
+    topic: Option<&str>,
+    shortage: Shortage,
+    counters: &WorkerCounters,
+) {
     let client_id = &*session.client_id;
     let cause = || {
         let (messages, bytes) = session.queue_usage();
@@ -61,12 +84,13 @@ pub fn report(session: &Session, topic: &str, is_short_of_memory: bool, counters
         } else {
             "the client is offline"
         };
-        format!(
-            "{messages} messages with {bytes} bytes are queued (limits.queued_messages, \
-             limits.queued_bytes): {reason}"
-        )
+        let keys = match shortage {
+            Shortage::Disk => "limits.disk",
+            _ => "limits.queued_messages, limits.queued_bytes",
+        };
+        format!("{messages} messages with {bytes} bytes are queued ({keys}): {reason}")
     };
-    let cause = (!is_short_of_memory).then_some(cause);
+    let cause = (shortage != Shortage::Memory).then_some(cause);
     record(client_id, Some(client_id), topic, counters, cause);
 }
 
@@ -85,7 +109,7 @@ pub fn report_group(
             .into()
     };
     let cause = (!is_short_of_memory).then_some(cause);
-    record(group, None, topic, counters, cause);
+    record(group, None, Some(topic), counters, cause);
 }
 
 /// Reports a message that was dropped after all nodes with members of a shared subscription have declined it.
@@ -96,7 +120,7 @@ pub fn report_unaccepted(topic: &str, counters: &WorkerCounters) {
          (limits.queued_messages, limits.queued_bytes)"
             .into()
     };
-    record("", None, topic, counters, Some(cause));
+    record("", None, Some(topic), counters, Some(cause));
 }
 
 /// Reports a message that was not queued for a session because memory is short. Only the first such session is logged,
@@ -124,7 +148,7 @@ pub fn find(client_id: &str, incidents: &IncidentLog) -> Option<IncidentRecord> 
 fn record(
     source: impl Hash,
     client_id: Option<&str>,
-    topic: &str,
+    topic: Option<&str>,
     counters: &WorkerCounters,
     cause: Option<impl FnOnce() -> String>,
 ) {
@@ -134,7 +158,7 @@ fn record(
         .record(Recipient(source), "dropped", || Incident {
             event: "message dropped",
             client_id: client_id.map(Into::into),
-            topic: Some(topic.into()),
+            topic: topic.map(Into::into),
             cause: cause.map_or_else(
                 || "the process is over limits.memory".into(),
                 |cause| cause(),

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 
 use super::capacity::Capacity;
 use super::paused::PausedPublishers;
+use super::refused::RefusedFilters;
 use crate::sessions::queue::PushOutcome;
 use crate::sessions::session::Session;
 
@@ -22,6 +23,7 @@ use crate::sessions::session::Session;
 pub(crate) struct Queues {
     pub capacity: Capacity,
     pub paused: PausedPublishers,
+    pub refused: RefusedFilters,
     receivers: Vec<Receiver>,
 }
 
@@ -52,6 +54,7 @@ impl Queues {
         };
         Queues {
             paused: PausedPublishers::new(capacity.clock),
+            refused: RefusedFilters::new(capacity.clock),
             capacity,
             receivers: (0..workers).map(receiver).collect(),
         }

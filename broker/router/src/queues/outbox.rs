@@ -51,12 +51,11 @@ impl Outbox {
         slow_consumer: &mut Option<Arc<Session>>,
     ) -> bool {
         let capacity = &queues.capacity;
-        if capacity.pressure.is_over() {
-            let is_acknowledged = is_from_node && delivery.qos != Qos::AtMostOnce;
-            if !capacity.accepts_when_short(session, is_acknowledged) {
-                dropped::report_over_memory(session, delivery.message.topic(), &self.counters);
-                return false;
-            }
+        if capacity.pressure.is_over()
+            && !capacity.accepts_when_short(session, &delivery, is_from_node)
+        {
+            dropped::report_over_memory(session, delivery.message.topic(), &self.counters);
+            return false;
         }
         if session.owner() == QueueOwner::Bridge
             && delivery.message.qos() == Qos::AtMostOnce
@@ -94,9 +93,7 @@ impl Outbox {
         is_stored: bool,
         slow_consumer: &mut Option<Arc<Session>>,
     ) -> bool {
-        let memory = is_stored.then(|| capacity.backlogs.memory_for(session, &delivery));
-        let (outcome, is_deferred) =
-            capacity.reserve(session, &delivery, memory.flatten(), &self.counters);
+        let (outcome, is_deferred) = capacity.reserve(session, &delivery, &self.counters);
         let is_accepted = note_outcome(session, outcome, slow_consumer);
         if !outcome.is_queued() {
             return is_accepted;

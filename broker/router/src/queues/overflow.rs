@@ -11,8 +11,9 @@ use dunlin_codec::Qos;
 use dunlin_session::{Delivery, SessionId};
 use dunlin_time::{Clock, Monotonic};
 
+use super::limits::QueueLimits;
 use crate::sessions::session::Session;
-use crate::settings::{QueueLimits, Settings};
+use crate::settings::Settings;
 
 /// Maximum bytes by which a queue exceeds its limit.
 const MAX_OVERFLOW_BYTES: usize = 64 << 20;
@@ -56,7 +57,17 @@ impl Overflow {
             return None;
         }
         self.stalls_at(session)?;
-        Some(extend(limits, self.bytes + delivery.memory_bytes()))
+        Some(self.extend_for(delivery, limits))
+    }
+
+    /// Returns the limits up to which a full queue can take a delivery.
+    pub fn extend_for(&self, delivery: &Delivery, limits: &QueueLimits) -> QueueLimits {
+        extend(limits, self.bytes + delivery.memory_bytes())
+    }
+
+    /// Returns whether publishers wait for the full queue of a session, because its client makes progress.
+    pub fn makes_progress(&self, session: &Session) -> bool {
+        self.stalls_at(session).is_some()
     }
 
     /// Returns until when `messages` messages above QoS 0 must wait for a session's queue at most, or `None` if they
@@ -97,6 +108,7 @@ fn extend(limits: &QueueLimits, bytes: usize) -> QueueLimits {
     QueueLimits {
         messages: limits.messages.saturating_add(bytes / MIN_MESSAGE_BYTES),
         bytes: limits.bytes.saturating_add(bytes),
+        backlog_bytes: limits.backlog_bytes.saturating_add(bytes),
         ..*limits
     }
 }

@@ -17,11 +17,11 @@ use super::store::Retained;
 use crate::ports::{PluginTime, Urgency};
 use crate::queues::backlogs::QueueMemory;
 use crate::queues::capacity::Capacity;
+use crate::queues::limits::QueueLimits;
 use crate::queues::outbox::add_timestamp_if_requested;
 use crate::sessions::access;
 use crate::sessions::session::Session;
 use crate::sessions::subscriptions::RetainedScan;
-use crate::settings::QueueLimits;
 
 /// Number of retained topics that one call of [`Dispatch::queue_retained`](crate::Dispatch::queue_retained) visits.
 pub const RETAINED_TOPICS_PER_STEP: usize = 32;
@@ -32,11 +32,7 @@ const QUEUE_DIVISOR: usize = 4;
 
 /// Limits for queueing a retained message. Messages of any size are accepted while the queue is less than a quarter
 /// full, because a large one might never find the queue empty.
-const UNLIMITED: QueueLimits = QueueLimits {
-    messages: usize::MAX,
-    bytes: usize::MAX,
-    keep_qos_0: true,
-};
+const UNLIMITED: QueueLimits = QueueLimits::NONE;
 
 /// Progress of queueing retained messages for a session's new subscriptions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

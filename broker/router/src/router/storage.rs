@@ -6,13 +6,12 @@ use std::task::Waker;
 use std::time::Duration;
 
 use dunlin_journal::Change;
-use dunlin_session::{Message, MessageParts};
+use dunlin_session::{Message, MessageParts, Provenance};
 use dunlin_time::Now;
 use dunlin_topic::{Cursor, ScanPage, TopicFilter, TopicName};
 
 use super::Router;
 use crate::ports::{Commit, Durability, Urgency};
-use crate::queues::backlogs::QueueMemory;
 use crate::retained::limits::RetainedLimit;
 use crate::retained::merge::MergedRetained;
 use crate::retained::values::NAMES_PER_STEP;
@@ -192,34 +191,22 @@ impl Router {
 
 /// Backlogs, from which the store moves messages into queues.
 impl Router {
-    /// Sets how much of each persistent queue stays in memory. Only a store that handles
-    /// [`Router::next_load_request`] may limit this.
-    pub fn set_queue_memory(&self, memory: QueueMemory) {
-        self.queues.capacity.backlogs.set_memory(memory);
-    }
-
     /// Asks the store for the next messages of a session's backlog, if the session needs them soon.
     pub fn read_ahead(&self, session: &Arc<Session>) {
-        if self.queues.capacity.backlogs.request(session) {
+        if self.queues.capacity.backlogs.request(session, false) {
             self.store.load_requested();
         }
     }
 
-    /// Returns the number of sessions that wait for messages from their backlogs.
-    pub fn load_requests(&self) -> usize {
-        self.queues.capacity.backlogs.request_count()
-    }
-
-    /// Returns the session that has waited longest for messages from its backlog. Pass them to
-    /// [`Session::end_deferral`], and then call [`Router::end_load_request`].
-    pub fn next_load_request(&self) -> Option<Arc<Session>> {
-        self.queues.capacity.backlogs.next_request()
-    }
-
-    /// Ends the request of a session, and adds a new one if the session still needs messages.
-    pub fn end_load_request(&self, session: &Arc<Session>) {
-        session.end_load_request();
-        self.queues.capacity.backlogs.request(session);
+    /// Returns when the oldest message in a session's queue was accepted, in milliseconds since 1970. Returns `None` if the
+    /// queue is empty, or the message has no time.
+    pub fn queued_since(&self, session: &Session) -> Option<u64> {
+        let oldest = session.oldest_message();
+        let in_memory =
+            oldest.and_then(|it| Some(Provenance::decode(it.provenance())?.accepted_ms));
+        let on_disk =
+            (session.deferred().messages > 0).then(|| self.store.backlog_since(session.id));
+        in_memory.into_iter().chain(on_disk.flatten()).min()
     }
 
     /// Waits until the whole queue of a moving session is in memory.

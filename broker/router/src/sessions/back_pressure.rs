@@ -18,7 +18,7 @@ use dunlin_time::Monotonic;
 
 use super::inbox::{Congestion, Inbox};
 use super::session::{ACTIVE, INACTIVE, LAGGING, Session};
-use crate::settings::QueueLimits;
+use crate::queues::limits::QueueLimits;
 
 /// Number of messages that must leave a full queue for each further publisher that is woken. A publisher usually has
 /// several messages, and waking all of them would cost more than the messages themselves.
@@ -29,8 +29,11 @@ impl Session {
     /// wake it, if the publisher needn't pause. Call [`Session::cancel_wait`] if the publisher stops waiting earlier.
     pub fn wait_until_drained(&self, limits: &QueueLimits, now: Monotonic, waker: &Waker) -> bool {
         let mut inbox = self.inbox.lock();
-        let must_wait =
-            inbox.is_connected && inbox.is_above_high_water(limits) && self.has_back_pressure();
+        // A backlog doesn't drain within a pause.
+        let must_wait = inbox.is_connected
+            && inbox.is_above_high_water(limits)
+            && inbox.deferred().messages == 0
+            && self.has_back_pressure();
         if must_wait {
             let congestion = inbox.congestion();
             congestion.idle_since.get_or_insert(now);

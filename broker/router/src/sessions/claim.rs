@@ -128,8 +128,22 @@ impl SessionTable {
 
     /// Takes an offline session from the directory's timers. Connections wait for it until it is released.
     pub fn hold(&self, client_id: &str) -> Option<(Arc<Session>, Box<DetachedSession>)> {
+        self.hold_if(client_id, |_| true)
+    }
+
+    /// Like [`SessionTable::hold`], unless another session has replaced this one.
+    pub fn hold_session(&self, session: &Session) -> Option<Box<DetachedSession>> {
+        let held = self.hold_if(&session.client_id, |found| found.id == session.id);
+        held.map(|(_, detached)| detached)
+    }
+
+    fn hold_if(
+        &self,
+        client_id: &str,
+        is_wanted: impl FnOnce(&Session) -> bool,
+    ) -> Option<(Arc<Session>, Box<DetachedSession>)> {
         let mut shard = self.directory.lock(client_id);
-        let entry = shard.entry()?;
+        let entry = shard.entry().filter(|entry| is_wanted(&entry.session))?;
         match std::mem::replace(&mut entry.owner, SessionOwner::Connection) {
             SessionOwner::Connection => None,
             SessionOwner::Detached(mut detached) => {

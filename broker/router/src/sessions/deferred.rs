@@ -20,14 +20,22 @@ impl Inbox {
         self.cold_state.as_mut()?.deferred.as_deref_mut()
     }
 
-    fn is_moving(&self) -> bool {
+    /// Returns the number of deferred messages that are purged.
+    pub(super) fn purged(&self) -> usize {
+        let deferred = self.cold_state.as_ref().and_then(|it| it.deferred.as_ref());
+        deferred.map_or(0, |it| it.purged)
+    }
+
+    pub(super) fn is_moving(&self) -> bool {
         self.cold_state.as_ref().is_some_and(|it| it.is_moving)
     }
 
-    /// Returns whether the next message goes into the backlog, if the queue may have `max_bytes` in memory.
+    /// Returns whether the next message goes into the backlog, if the queue may have `max_bytes` in memory with it.
     #[inline]
-    pub(super) fn defers(&self, max_bytes: usize) -> bool {
-        self.deferred().messages > 0 || self.bytes >= max_bytes && !self.is_moving()
+    pub(super) fn defers(&self, bytes: usize, max_bytes: usize) -> bool {
+        // The first message always stays, so that a client that keeps up needs no backlog for large messages.
+        let is_long = self.bytes + bytes > max_bytes && (self.bytes > 0 || max_bytes == 0);
+        self.deferred().messages > 0 || is_long && !self.is_moving()
     }
 
     /// Reserves space for messages in the backlog.
@@ -56,7 +64,10 @@ impl Inbox {
         };
         let rest = before.without(amount);
         state.deferred.take_if(|_| rest.messages == 0);
-        state.deferred.iter_mut().for_each(|it| it.amount = rest);
+        if let Some(deferred) = &mut state.deferred {
+            deferred.amount = rest;
+            deferred.purged = deferred.purged.saturating_sub(amount.messages);
+        }
         let freed = before.without(self.deferred());
         self.subtract(freed.bytes);
         self.reserved -= freed.messages as u32;
@@ -73,13 +84,13 @@ impl Inbox {
         }
     }
 
-    /// Returns whether fewer than `read_ahead_bytes` precede the backlog, or the session needs all its messages.
+    /// Returns whether fewer than `read_ahead_bytes` precede the backlog, or all its messages must be loaded or purged.
     #[inline]
     pub(super) fn needs_load(&self, read_ahead_bytes: usize) -> bool {
         let deferred = self.cold_state.as_ref().and_then(|it| it.deferred.as_ref());
         deferred.is_some_and(|it| {
             let ahead = it.ahead_bytes.min(self.bytes - it.amount.bytes);
-            self.is_moving() || self.is_connected && ahead < read_ahead_bytes
+            self.is_moving() || it.purged > 0 || self.is_connected && ahead < read_ahead_bytes
         })
     }
 }

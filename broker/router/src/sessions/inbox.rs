@@ -10,7 +10,7 @@ use dunlin_time::Monotonic;
 
 use super::control::Control;
 use super::traffic::TrafficMeter;
-use crate::settings::QueueLimits;
+use crate::queues::limits::QueueLimits;
 
 #[derive(Default)]
 pub(super) struct Inbox {
@@ -62,6 +62,8 @@ pub(super) struct Deferred {
     pub(super) ahead_bytes: usize,
     /// Whether the store has been asked to load messages.
     pub(super) is_requested: bool,
+    /// Number of the oldest messages that an operator has purged, and that the store has not dropped yet.
+    pub(super) purged: usize,
 }
 
 /// State that idle sessions don't need, boxed to keep them small.
@@ -251,17 +253,40 @@ impl Inbox {
     /// doesn't count, because small messages would otherwise keep taking the space that a large one waits for.
     pub(super) fn lacks_space(&self, messages: usize, limits: &QueueLimits) -> bool {
         let queued = self.len_with_reserved();
-        queued > 0 && (queued + messages > limits.messages || self.bytes >= limits.bytes)
+        let is_full =
+            queued + messages > limits.messages || self.limited_bytes(limits) >= limits.bytes;
+        queued > 0 && is_full || limits.closes(self.deferred())
+    }
+
+    /// Returns the bytes that count towards [`QueueLimits::bytes`].
+    #[inline]
+    pub(super) fn limited_bytes(&self, limits: &QueueLimits) -> usize {
+        if limits.lifted.bytes {
+            self.bytes - self.deferred().bytes
+        } else {
+            self.bytes
+        }
+    }
+
+    /// Returns by how much the queue would exceed its limits with `added` more messages. A single message may be larger.
+    pub(super) fn excess(&self, limits: &QueueLimits, added: Amount) -> Amount {
+        let (messages, bytes) = (self.len_with_reserved(), self.limited_bytes(limits));
+        let total = Amount { messages, bytes } + added;
+        let (messages, bytes) = (limits.messages, limits.bytes);
+        match total.messages {
+            0 | 1 => Amount::default(),
+            _ => total.without(Amount { messages, bytes }),
+        }
     }
 
     /// Returns whether the queue respects its limits, including reserved space. A single message may be larger.
     pub(super) fn is_within(&self, limits: &QueueLimits) -> bool {
-        let messages = self.len_with_reserved();
-        messages <= 1 || (messages <= limits.messages && self.bytes <= limits.bytes)
+        self.excess(limits, Amount::default()) == Amount::default()
     }
 
     pub(super) fn is_above_high_water(&self, limits: &QueueLimits) -> bool {
-        self.len_with_reserved() * 2 > limits.messages || self.bytes * 2 > limits.bytes
+        self.len_with_reserved() > limits.messages / 2
+            || self.limited_bytes(limits) > limits.bytes / 2
     }
 }
 

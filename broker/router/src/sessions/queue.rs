@@ -13,7 +13,10 @@ use super::access;
 use super::inbox::{Inbox, Phase};
 use super::session::{NEVER, Session};
 use crate::queues::backlogs::QueueMemory;
-use crate::settings::QueueLimits;
+use crate::queues::limits::QueueLimits;
+
+/// Maximum number of messages in a backlog. It leaves room for other reservations in [`Inbox::reserved`].
+const MAX_DEFERRED: u32 = 4_000_000_000;
 
 /// Result of adding a delivery to a session's queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -156,13 +159,18 @@ impl Session {
             return (refused, false);
         }
         let is_deferred = memory.is_some_and(|memory| {
-            inbox.defers(if inbox.is_connected {
+            let max_bytes = if inbox.is_connected {
                 memory.connected_bytes
             } else {
                 memory.offline_bytes
-            })
+            };
+            inbox.defers(delivery.memory_bytes(), max_bytes)
         });
         if is_deferred {
+            if limits.closes(inbox.deferred()) || inbox.reserved >= MAX_DEFERRED {
+                self.activate_back_pressure();
+                return (PushOutcome::Full, false);
+            }
             inbox.defer(Amount::one(delivery.memory_bytes()));
         } else {
             inbox.bytes += delivery.memory_bytes();
@@ -326,7 +334,7 @@ impl Session {
             return Some(PushOutcome::Full);
         }
         let messages = inbox.len_with_reserved() + delivery.message.count();
-        let bytes = inbox.bytes + delivery.memory_bytes();
+        let bytes = inbox.limited_bytes(limits) + delivery.memory_bytes();
         // An empty queue accepts a message that is larger than the limit.
         if (messages > limits.messages || bytes > limits.bytes) && messages > 1 {
             self.activate_back_pressure();
@@ -349,12 +357,17 @@ impl Session {
     }
 
     /// Removes the oldest messages from the backlog, and adds their deliveries to the queue. `amount` includes messages
-    /// that were dropped instead.
-    pub fn end_deferral(&self, amount: Amount, deliveries: Vec<Delivery>) {
+    /// that were dropped instead. Returns the deliveries that are purged.
+    pub(crate) fn end_deferral(
+        &self,
+        amount: Amount,
+        mut deliveries: Vec<Delivery>,
+    ) -> Vec<Delivery> {
         let mut inbox = self.inbox.lock();
         if inbox.phase == Phase::Ended {
-            return;
+            return Vec::new();
         }
+        let purged = Vec::from_iter(deliveries.drain(..inbox.purged().min(deliveries.len())));
         inbox.release_deferred(amount);
         let dropped = amount.messages.saturating_sub(deliveries.len());
         let has_loaded = !deliveries.is_empty();
@@ -373,12 +386,19 @@ impl Session {
         }
         drop(inbox);
         wakers.into_iter().for_each(Waker::wake);
+        purged
     }
 
-    /// Returns whether the store must be asked to load messages, and hasn't been yet.
-    pub(crate) fn begin_load_request(&self, read_ahead_bytes: usize) -> bool {
+    /// Returns whether the next messages of the backlog are needed in memory.
+    pub(crate) fn needs_load(&self, read_ahead_bytes: usize) -> bool {
+        self.inbox.lock().needs_load(read_ahead_bytes)
+    }
+
+    /// Returns whether the store must be asked to load or drop messages, and hasn't been yet. `has_excess` is set if the
+    /// oldest messages must make room.
+    pub(crate) fn begin_load_request(&self, read_ahead_bytes: usize, has_excess: bool) -> bool {
         let mut inbox = self.inbox.lock();
-        inbox.needs_load(read_ahead_bytes)
+        (has_excess || inbox.needs_load(read_ahead_bytes))
             && (inbox.deferred_mut())
                 .is_some_and(|it| !std::mem::replace(&mut it.is_requested, true))
     }

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU16, AtomicU32, AtomicU64, Ordering};
 
+use dunlin_journal::Amount;
 use dunlin_session::{Delivery, Message, SessionId};
 use dunlin_time::{Monotonic, WallTime};
 use parking_lot::Mutex;
@@ -12,6 +13,7 @@ use super::client_info::{ClientInfo, PackedClientInfo, Revocation};
 use super::inbox::{Inbox, Phase};
 use super::subscriptions::SessionSubscriptions;
 use super::traffic::{Traffic, TrafficRates};
+use crate::queues::limits::QueueUsage;
 
 /// Prefix of the client IDs of other cluster nodes, for which this node queues messages. The ID of the node's session
 /// store follows.
@@ -154,8 +156,17 @@ impl Session {
 
     /// Returns the number of queued messages and their bytes.
     pub fn queue_usage(&self) -> (usize, usize) {
+        let Amount { messages, bytes } = self.usage().total;
+        (messages, bytes)
+    }
+
+    /// Returns the size of the queue and of its backlog.
+    pub fn usage(&self) -> QueueUsage {
         let inbox = self.inbox.lock();
-        (inbox.len() + inbox.deferred().messages, inbox.bytes)
+        let backlog = inbox.deferred();
+        let (messages, bytes) = (inbox.len() + backlog.messages, inbox.bytes);
+        let total = Amount { messages, bytes };
+        QueueUsage { total, backlog }
     }
 
     /// Returns the oldest queued message in memory.

@@ -1,4 +1,4 @@
-//! Removal of messages that can't be delivered: they expired or are denied, the session ended, or memory is short.
+//! Removal of messages that can't be delivered: they expired, are denied or purged, the session ended, or space is short.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -6,12 +6,14 @@ use std::task::Waker;
 use std::time::Duration;
 
 use dunlin_codec::Qos;
+use dunlin_journal::Amount;
 use dunlin_session::Delivery;
 use dunlin_time::WallTime;
 use parking_lot::MutexGuard;
 
 use super::inbox::{Inbox, Phase};
 use super::session::{NEVER, Session};
+use crate::queues::limits::QueueLimits;
 
 impl Session {
     /// Removes expired messages from the queue and returns them.
@@ -57,6 +59,43 @@ impl Session {
             }
             is_removed
         })
+    }
+
+    /// Removes the oldest messages in memory until the queue has room for `added`, and returns them.
+    pub(crate) fn take_oldest(&self, limits: &QueueLimits, added: Amount) -> VecDeque<Delivery> {
+        let (mut inbox, mut removed) = (self.inbox.lock(), VecDeque::new());
+        inbox.split_bursts();
+        let bytes_before = inbox.bytes;
+        while inbox.phase == Phase::Open
+            && inbox.excess(limits, added) != Amount::default()
+            && let Some(oldest) = inbox.queue.pop_front()
+        {
+            inbox.subtract(oldest.memory_bytes());
+            removed.push_back(oldest);
+        }
+        inbox.note_front_changed(bytes_before);
+        removed
+    }
+
+    /// Returns how many of the oldest messages must be dropped: those that are purged, and those beyond `limits`.
+    pub(crate) fn excess(&self, limits: &QueueLimits) -> Amount {
+        let inbox = self.inbox.lock();
+        let mut excess = inbox.excess(limits, Amount::default());
+        excess.messages = excess.messages.max(inbox.purged());
+        excess
+    }
+
+    /// Removes the messages in memory, and marks those in the backlog as purged. Returns the former, and the number of the
+    /// latter. Returns `None` if the session is moving to another node.
+    pub(crate) fn take_all(&self) -> Option<(VecDeque<Delivery>, usize)> {
+        let mut inbox = self.inbox.lock();
+        if inbox.is_moving() {
+            return None;
+        }
+        let deferred = inbox.deferred_mut().map_or(0, |it| {
+            it.amount.messages - std::mem::replace(&mut it.purged, it.amount.messages)
+        });
+        Some((self.remove_matching(inbox, |_| true), deferred))
     }
 
     /// Removes all matching deliveries from the queue, and wakes publishers that may continue.

@@ -131,14 +131,15 @@ fn a_webhook_has_its_own_queue_and_shows_the_limit_that_applies() {
     let small = expect_status(&near, |it| it["queue_full"] == true);
     assert_eq!(small["queue_limited_by"], "bytes");
     let (_, output) = bridges_command(&near, &[]);
-    for part in ["(full)", "KiB of 16 KiB", "KiB of 1 GiB"] {
+    for part in ["(full)", "KiB of 16 KiB"] {
         assert!(output.contains(part), "{output}");
     }
     let default = get(&near, "bridges")["bridges"][1].take();
     assert_eq!(
         [&default["queue_limit"], &default["dropped"]],
-        [2_000_000, 0]
+        [u64::MAX, 0]
     );
+    assert!(default["queue_limit_bytes"].is_null());
 }
 
 #[test]

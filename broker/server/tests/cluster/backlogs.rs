@@ -1,6 +1,7 @@
 //! Backlogs on disk in replicas, failovers and moves.
 
-use dunlin_testkit::backlog::{LONG_QUEUES, drain, fill};
+use dunlin_codec::ReasonCode;
+use dunlin_testkit::backlog::{drain, fill, offer};
 use dunlin_testkit::{Daemon, Wait};
 
 use crate::failover::{create_session, expect_even_replicas, follower, instances, resume};
@@ -11,7 +12,7 @@ use crate::nodes::{cluster_command, three_nodes_with};
 fn with_backlog(messages: u32) -> [Daemon; 3] {
     // With `min_copies`, a slow machine can't leave the replica outdated.
     let settings = "cluster.name = \"n{node}\"\ncluster.min_copies = 2\n";
-    let nodes = three_nodes_with(&format!("{LONG_QUEUES}{settings}"));
+    let nodes = three_nodes_with(settings);
     expect_even_replicas(&nodes);
     create_session(&nodes[0], "away");
     fill(&mut nodes[0].client("publisher"), 0..messages);
@@ -59,4 +60,67 @@ fn the_backlog_of_a_removed_node_moves_with_its_session() {
     let mut client = resume(&nodes[1], "away");
     drain(&mut client, 0..1500);
     client.ping();
+}
+
+#[test]
+fn a_damaged_backlog_is_repaired_from_the_replica() {
+    let _load = lock_load();
+    let nodes = with_backlog(2000);
+    let marker = 1000u32.to_be_bytes().repeat(8);
+    let damage = |path: std::path::PathBuf| {
+        let bytes = std::fs::read(&path).ok()?;
+        // Only files of backlogs have the version 2.
+        bytes.starts_with(b"dunlnlog\x02").then_some(())?;
+        let at = bytes.windows(32).position(|it| it == marker)?;
+        let file = std::fs::File::options().write(true).open(path).ok()?;
+        std::os::unix::fs::FileExt::write_all_at(&file, &[0xff; 40_000], at as u64).ok()
+    };
+    Wait::seconds(20).some("the message is in a file", || {
+        let files = nodes[0]
+            .file("dunlin-data")
+            .read_dir()
+            .expect("a directory");
+        files.flatten().find_map(|it| damage(it.path()))
+    });
+    drain(&mut resume(&nodes[0], "away"), 0..2000);
+    assert_eq!(nodes[0].metric("store_repaired_files_total"), 1);
+}
+
+#[test]
+fn the_queue_for_a_node_that_is_down_has_a_backlog() {
+    let _load = lock_load();
+    let mut nodes = three_nodes_with("cluster.copies = 1\n");
+    create_session(&nodes[0], "away");
+    nodes[0].crash();
+    fill(&mut nodes[1].client("publisher"), 0..2000);
+    assert!(nodes[1].metric("backlog_bytes") > 20 << 20);
+    nodes[1].crash();
+    nodes[0].begin_again();
+    nodes[1].start_again();
+    nodes[0].expect_start();
+    drain(&mut resume(&nodes[0], "away"), 0..2000);
+}
+
+#[test]
+fn a_full_queue_refuses_the_publishers_of_other_nodes_and_loses_nothing() {
+    let nodes = three_nodes_with("limits.when_full = \"refuse\"\nlimits.queued_messages = 5\n");
+    create_session(&nodes[0], "away");
+    let mut taken = 0;
+    Wait::seconds(20).until("a refusal", || {
+        // Each message has a new publisher.
+        let reason = offer(
+            &mut nodes[1].client(&format!("publisher-{taken}")),
+            "t",
+            taken,
+        );
+        taken += u32::from(reason == ReasonCode::Success);
+        reason == ReasonCode::QuotaExceeded
+    });
+    let mut client = resume(&nodes[0], "away");
+    drain(&mut client, 0..taken);
+    let mut publisher = nodes[1].client("publisher");
+    Wait::seconds(20).until("the end of the refusal", || {
+        offer(&mut publisher, "t", taken) == ReasonCode::Success
+    });
+    drain(&mut client, taken..taken + 1);
 }

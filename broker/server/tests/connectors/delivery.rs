@@ -23,7 +23,7 @@ fn the_queue_exceeds_the_limits_of_clients_and_survives_a_crash_with_its_timesta
     broker.expect_metric("bridge_connected{bridge=\"db\"}", 0);
     let state = state(&broker);
     assert_eq!([&state["kind"], &state["state"]], ["connector", "failing"]);
-    assert_eq!([&state["queue_limit"], &state["dropped"]], [2_000_000, 0]);
+    assert_eq!([&state["queue_limit"], &state["dropped"]], [u64::MAX, 0]);
     assert_eq!(state["address"], database.origin());
     let _client = broker.client("c");
     let (_, explained) = broker.http("GET", "/api/v1/explain?client=c&topic=t", "");

@@ -24,6 +24,7 @@ ALERTS = [
     ("DunlinMemoryFull", 'dunlin_short_of_memory{pod="dunlin-1"}', "0 1x60", "dunlin-1"),
     ("DunlinMemoryShort", 'dunlin_memory_pressure{pod="dunlin-1"}', "2x60", "dunlin-1"),
     ("DunlinMessagesDropped", 'dunlin_messages_dropped_queue_full_total{pod="dunlin-1"}', "0+3x60", "dunlin-1"),
+    ("DunlinQueueSpaceLow", 'dunlin_backlog_bytes{pod="dunlin-1"}', "80x60", "dunlin-1"),
     ("DunlinClientsRefused", 'dunlin_sessions_over_limit_total{pod="dunlin-1"}', "0+1x60", "dunlin-1"),
     ("DunlinLoginsFail", 'dunlin_authentications_denied_total{pod="dunlin-1"}', "0+9x60", None),
     ("DunlinDiskSlow", 'dunlin_disk_waits_total{pod="dunlin-1"}', "0+1x60", "dunlin-1"),
@@ -54,6 +55,7 @@ def healthy():
     quiet = ["messages_dropped_queue_full", "messages_dropped_memory", "connections_over_limit", "sessions_over_limit"]
     series |= {f'dunlin_{name}_total{{pod="dunlin-{number}"}}': "5x90" for name in quiet for number in range(3)}
     series |= {f'dunlin_delivery_seconds_bucket{{pod="dunlin-1",le="{le}"}}': "0x90" for le in ("3.2768", "+Inf")}
+    series |= {'dunlin_backlog_bytes{pod="dunlin-1"}': "70x90", 'dunlin_backlog_limit_bytes{pod="dunlin-1"}': "100x90"}
     return series | {'dunlin_authentications_denied_total{pod="dunlin-0"}': "0+1x90"}
 
 

@@ -3,17 +3,17 @@
 use std::process::Command;
 
 use dunlin_codec::{Packet, Qos, Version};
-use dunlin_testkit::backlog::{LONG_QUEUES, PAYLOAD_BYTES, drain, fill};
+use dunlin_testkit::backlog::{PAYLOAD_BYTES, drain, fill};
 use dunlin_testkit::{Client, Daemon, LISTENER, Program, Wait, binary};
 use tempfile::TempDir;
 
-fn resume(daemon: &Daemon) -> Client {
+pub fn resume(daemon: &Daemon) -> Client {
     Client::resuming(daemon, Version::Mqtt5, "away").0
 }
 
 /// Returns a broker whose offline client has this many messages queued.
-fn with_backlog(settings: &str, messages: u32) -> Daemon {
-    let daemon = Daemon::with(&format!("{LONG_QUEUES}{settings}"));
+pub fn with_backlog(settings: &str, messages: u32) -> Daemon {
+    let daemon = Daemon::with(settings);
     let mut client = resume(&daemon);
     client.subscribe("t", Qos::AtLeastOnce);
     client.disconnect();
@@ -74,9 +74,61 @@ fn a_backup_restores_a_backlog_without_loading_it() {
     };
     run(&["backup", "--admin", &daemon.admin().to_string()]);
     run(&["restore"]);
-    let restored = Daemon::prepared(directory, &format!("{LONG_QUEUES}{LISTENER}"));
+    let restored = Daemon::prepared(directory, LISTENER);
     assert!(restored.metric("store_messages") < 2000);
     let mut client = resume(&restored);
     drain(&mut client, 1000..5000);
     client.ping();
+}
+
+#[test]
+fn a_purge_empties_a_backlog_for_good_and_keeps_the_session() {
+    let mut daemon = with_backlog("", 2000);
+    // These messages stay in flight.
+    let mut client = resume(&daemon);
+    client.receive().publish();
+    client.lose();
+    daemon.expect_metric("clients_connected", 0);
+    let (status, answer) = daemon.http("POST", "/api/v1/clients/away/purge", "");
+    assert_eq!((status, answer.trim()), (200, r#"{"purged":2000}"#));
+    assert_eq!(daemon.metric("messages_dropped_purged_total"), 2000);
+    assert_eq!(daemon.metric("messages_dropped_queue_full_total"), 0);
+    daemon.crash();
+    daemon.start_again();
+    assert_eq!(daemon.metric("queued_messages"), 0);
+    fill(&mut daemon.client("publisher"), 0..1);
+    drain(&mut resume(&daemon), 0..1);
+}
+
+#[test]
+fn store_check_finds_damage_in_a_backlog() {
+    let mut daemon = with_backlog("", 2000);
+    daemon.crash();
+    let (data, marker) = (daemon.file("dunlin-data"), 1000u32.to_be_bytes().repeat(8));
+    for path in data
+        .read_dir()
+        .expect("a directory")
+        .flatten()
+        .map(|it| it.path())
+    {
+        let mut bytes = std::fs::read(&path).unwrap_or_default();
+        // Only files of backlogs have the version 2.
+        let is_backlog = bytes.starts_with(b"dunlnlog\x02");
+        if let Some(at) = is_backlog
+            .then(|| bytes.windows(32).position(|it| it == marker))
+            .flatten()
+        {
+            bytes[at] ^= 1;
+            std::fs::write(path, bytes).expect("a file");
+        }
+    }
+    let output = Command::new(binary())
+        .args(["store", "check"])
+        .arg(data)
+        .output();
+    let error = String::from_utf8(output.expect("a program").stderr).expect("text");
+    assert!(
+        error.contains("queued messages are damaged: 1 in "),
+        "{error}"
+    );
 }

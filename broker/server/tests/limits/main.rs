@@ -11,3 +11,4 @@ mod named;
 mod queues;
 mod slow;
 mod topics;
+mod when_full;

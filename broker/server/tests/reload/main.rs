@@ -307,7 +307,7 @@ fn settings_that_need_a_restart_are_reported() {
     daemon.configure(&format!("limits.queued_messages = 5\n{LISTENER}"));
     daemon.signal(Signal::HUP);
     daemon.expect_log(
-        "setting changed: limits.queued_messages: 10000 -> 5; restart the broker to apply it",
+        "setting changed: limits.queued_messages: \"auto\" -> 5; restart the broker to apply it",
     );
 }
 

@@ -10,21 +10,36 @@ use crate::restore::stored_delivery;
 
 /// Maximum number of pages that one step loads.
 const MAX_LOADS: usize = 64;
+/// Maximum number of pages that one step drops from a backlog.
+const MAX_DISCARDS: usize = 1024;
 
 impl Pager {
     /// Loads a page for each of the sessions that have waited longest.
     pub(super) fn load(&mut self) -> NextStep {
         let mut has_loaded = false;
-        for _ in 0..self.router.load_requests().min(MAX_LOADS) {
-            if let Some(session) = self.router.next_load_request() {
-                has_loaded |= self.load_next(&session);
-                self.router.end_load_request(&session);
+        for _ in 0..self.paging.requests().min(MAX_LOADS) {
+            if let Some(session) = self.paging.next_request() {
+                self.discard_excess(&session);
+                has_loaded |= !self.paging.needs_load(&session) || self.load_next(&session);
+                self.paging.end_request(&session);
             }
         }
-        match self.router.load_requests() {
+        match self.paging.requests() {
             0 => NextStep::WhenWoken,
             _ if has_loaded => NextStep::Now,
             _ => NextStep::Soon,
+        }
+    }
+
+    /// Drops the oldest pages of a backlog if all their messages are purged or must make room.
+    fn discard_excess(&self, session: &Session) {
+        for _ in 0..MAX_DISCARDS {
+            let excess = self.paging.excess(session);
+            let has_excess = excess != Amount::default();
+            match has_excess.then(|| self.store.discard_excess(session.id, excess)) {
+                Some(Some(dropped)) => self.paging.discard(session, dropped),
+                _ => return,
+            }
         }
     }
 
@@ -45,7 +60,8 @@ impl Pager {
         };
         (self.store).append(&mut journal, &[loaded], None, Urgency::Later);
         drop(journal);
-        session.end_deferral(amount_of(&entries), deliveries(entries));
+        self.paging
+            .load(session, amount_of(&entries), deliveries(entries));
         true
     }
 
@@ -68,7 +84,7 @@ impl Pager {
         if intact.len() < amount.messages {
             self.report_damaged(session, page.file, amount.messages - intact.len());
         }
-        session.end_deferral(amount, intact);
+        self.paging.load(session, amount, intact);
         true
     }
 }

@@ -79,7 +79,7 @@ impl Pager {
                 && let Some(session) = self.session(session)
             {
                 self.report_damaged(&session, old[0].file, replacement.damaged.messages);
-                session.end_deferral(replacement.damaged, Vec::new());
+                self.paging.load(&session, replacement.damaged, Vec::new());
             }
         }
         if let Some(page) = written.first() {

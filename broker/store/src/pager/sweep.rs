@@ -104,7 +104,7 @@ impl Pager {
                 report_expired(&session, None, &self.counters);
                 let others = u64::from(page.messages).saturating_sub(1);
                 self.counters.add(Counter::DroppedExpired, others);
-                session.end_deferral(Amount::from(&page), Vec::new());
+                self.paging.load(&session, Amount::from(&page), Vec::new());
             }
         }
     }

@@ -312,15 +312,23 @@ fn troubles(view: &ClusterView, troubles: &[ClusterProblem]) -> Vec<MetricFamily
 /// Returns metrics of the messages queued on this node for persistent sessions on unreachable nodes.
 fn queues(view: &ClusterView, own: NodeId, router: &Router) -> Vec<MetricFamily> {
     let now_us = router.now().monotonic.0 * 1000;
+    let now_ms = dunlin_text::timestamps::unix_millis(std::time::SystemTime::now());
     let (mut messages, mut bytes, mut ages) = (vec![], vec![], vec![]);
     for member in view.state.members().filter(|member| member.node.id != own) {
         let queue = router.node_queue(member.store.get());
         let (count, size) = queue.as_ref().map_or((0, 0), |queue| queue.queue_usage());
-        let oldest = queue.and_then(|queue| queue.oldest_message());
-        let age_us = oldest.map_or(0, |oldest| {
-            // The age of messages that a previous process has queued counts from the start of this process.
-            let since_us = oldest.arrival().map_or(0, |arrival| arrival.at_us);
-            now_us.saturating_sub(since_us)
+        let age_us = queue.map_or(0, |queue| {
+            // Messages have no time while the cluster has nodes of 0.2.0. Their age then counts from the start of this process
+            // at most.
+            let arrival = queue
+                .oldest_message()
+                .map(|it| it.arrival().map_or(0, |it| it.at_us));
+            let accepted = router
+                .queued_since(&queue)
+                .map(|at| now_ms.saturating_sub(at) * 1000);
+            accepted
+                .or(arrival.map(|at| now_us.saturating_sub(at)))
+                .unwrap_or(0)
         });
         let metric = |value: f64| -> Metric {
             labelled_metric(GAUGE, value, &[("node", &member.node.name)])
@@ -345,8 +353,7 @@ fn queues(view: &ClusterView, own: NodeId, router: &Router) -> Vec<MetricFamily>
         metric_family(
             GAUGE,
             "cluster_queue_age_seconds",
-            "Age of the oldest message queued on this node for another one, counted from the start of this \
-             process at most.",
+            "Age of the oldest message queued on this node for another one.",
             ages,
         ),
     ]

@@ -17,14 +17,20 @@ use crate::wiring;
 const MEMORY_INTERVAL: Duration = Duration::from_millis(100);
 /// Memory use in bytes above which the process uses huge pages.
 const LARGE_PAGES_MIN_BYTES: u64 = 64 << 20;
+/// Memory limit below which huge pages stay off, because their unused parts would take too much of it.
+const LARGE_PAGES_MIN_LIMIT: u64 = 1 << 30;
 /// Minimum interval between two rounds of dropping queued messages to free memory. The memory freed by one round must
 /// be returned to the system first.
 const SHED_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which unused memory is returned to the system while memory use is high but within the budget.
 const RELEASE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Enables huge pages once the memory use of the process is high enough.
-pub async fn enable_large_pages() {
+/// Enables huge pages once the memory use of the process is high enough, unless it may only use `limit` bytes and that
+/// is little.
+pub async fn enable_large_pages(limit: Option<u64>) {
+    if limit.is_some_and(|limit| limit < LARGE_PAGES_MIN_LIMIT) {
+        return;
+    }
     let mut tick = every(MEMORY_INTERVAL);
     while resident_memory_bytes().is_some_and(|resident| resident < LARGE_PAGES_MIN_BYTES) {
         tick.tick().await;

@@ -3,19 +3,31 @@
 use std::sync::mpsc::{Receiver, TryRecvError};
 use std::time::{Duration, Instant};
 
-use dunlin_store::{DiskStore, NextStep, Pager};
+use dunlin_store::{DiskStore, NextStep, Pager, PagerOptions};
 
 /// Interval at which an idle store is checked for disk space to reclaim.
 const IDLE_INTERVAL: Duration = Duration::from_millis(100);
 /// Pause while a client waits for messages that are not in the log yet.
 const SHORT_PAUSE: Duration = Duration::from_millis(1);
+/// Interval at which the disk budget is measured.
+const OPTIONS_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum interval between log lines about failed reads.
 const ERROR_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs until the sender of `keep_running` is dropped and the store is closed.
-pub fn run(disk: &DiskStore, mut pager: Pager, keep_running: &Receiver<()>) {
-    let mut next_error_at = Instant::now();
+/// `options` returns the current options of the pager.
+pub fn run(
+    disk: &DiskStore,
+    mut pager: Pager,
+    mut options: impl FnMut(&DiskStore) -> PagerOptions,
+    keep_running: &Receiver<()>,
+) {
+    let (mut next_error_at, mut next_options_at) = (Instant::now(), Instant::now());
     while keep_running.try_recv() == Err(TryRecvError::Empty) {
+        if Instant::now() >= next_options_at {
+            next_options_at = Instant::now() + OPTIONS_INTERVAL;
+            pager.set_options(options(disk));
+        }
         let next = pager.step().unwrap_or_else(|error| {
             if Instant::now() >= next_error_at {
                 next_error_at = Instant::now() + ERROR_INTERVAL;

@@ -2,9 +2,9 @@
 
 use std::hash::{BuildHasher, RandomState};
 
-use dunlin_config::remote_systems::{DEFAULT_QUEUED_MESSAGES, SessionLimits};
+use dunlin_config::remote_systems::{DEFAULT_QUEUED_MESSAGES, SystemConfig};
 use dunlin_config::{ByteSize, Config, EffectiveLimits, WorkerCount};
-use dunlin_router::{QueueLimits, RetainedLimits, Settings};
+use dunlin_router::{LiftedLimits, QueueLimits, RetainedLimits, Settings, WhenFull};
 
 use crate::process::machine;
 
@@ -23,13 +23,10 @@ pub fn router_settings(config: &Config) -> Settings {
     let session_bytes = quarter.max(SESSION_BYTES_MIN);
     Settings {
         workers: worker_count(config.workers),
-        queue: QueueLimits {
-            messages: count(limits.queued_messages),
-            bytes: bytes(limits.queued_bytes),
-            keep_qos_0: config.sessions.queue_qos0,
-        },
+        queue: client_queue_limits(config),
         back_pressure_timeout: limits.backpressure_timeout,
         node_queue_bytes: quarter,
+        node_when_full: node_when_full(config),
         retained: RetainedLimits {
             messages: count(share.retained_messages),
             bytes: bytes(share.retained_bytes),
@@ -44,17 +41,44 @@ pub fn router_settings(config: &Config) -> Settings {
     }
 }
 
-/// Returns the queue limits of a remote system that has its own.
-pub fn system_queue_limits(config: &Config, limits: SessionLimits) -> QueueLimits {
-    let (systems, clients) = (&config.remote_systems, &config.limits);
+fn client_queue_limits(config: &Config) -> QueueLimits {
+    let (limits, default) = (&config.limits, QueueLimits::default());
+    let (messages, size) = (limits.queued_messages, limits.queued_bytes);
+    QueueLimits {
+        messages: messages.map_or(usize::MAX, |it| {
+            it.0.map_or(default.messages, |it| it as usize)
+        }),
+        bytes: size.map_or(usize::MAX, |it| {
+            it.0.map_or(default.bytes, |it| bytes(Some(it)))
+        }),
+        keep_qos_0: config.sessions.queue_qos0,
+        when_full: when_full(limits.when_full),
+        lifted: LiftedLimits {
+            messages: messages.is_some_and(|it| it.0.is_none()),
+            bytes: size.is_some_and(|it| it.0.is_none()),
+        },
+        ..default
+    }
+}
+
+/// Returns the queue limits of a remote system.
+pub fn system_queue_limits(config: &Config, system: &dyn SystemConfig) -> QueueLimits {
+    let clients = QueueLimits {
+        when_full: when_full(system.when_full().unwrap_or(config.limits.when_full)),
+        ..client_queue_limits(config)
+    };
+    let Some(limits) = system.session_limits() else {
+        return clients;
+    };
+    let systems = &config.remote_systems;
     let connectors = systems.connectors.iter().filter(|it| !it.topics.is_empty());
     let senders = (connectors.count() + systems.webhooks.len()).max(1) as u64;
     let memory = effective_limits(config).memory_bytes;
     let mut auto_messages = DEFAULT_QUEUED_MESSAGES as usize;
     let mut auto_bytes = bytes(memory.map(|memory| ByteSize(memory / 4 / senders)));
     if limits.has_client_minimum {
-        auto_messages = auto_messages.max(count(clients.queued_messages));
-        auto_bytes = auto_bytes.max(bytes(clients.queued_bytes));
+        auto_messages = auto_messages.max(clients.messages);
+        auto_bytes = auto_bytes.max(clients.bytes);
     }
     QueueLimits {
         messages: limits
@@ -64,6 +88,28 @@ pub fn system_queue_limits(config: &Config, limits: SessionLimits) -> QueueLimit
             .queued_bytes
             .map_or(auto_bytes, |limit| bytes(Some(ByteSize(limit)))),
         keep_qos_0: limits.keep_qos_0,
+        upgrades_qos_0: limits.keep_qos_0,
+        lifted: LiftedLimits {
+            messages: limits.queued_messages.is_none(),
+            bytes: limits.queued_bytes.is_none(),
+        },
+        ..clients
+    }
+}
+
+/// Returns the behaviour of a full queue for another node. It must refuse messages if any queue behind it may.
+fn node_when_full(config: &Config) -> WhenFull {
+    let systems = config.remote_systems.iter();
+    let own = systems.filter_map(|(_, system)| system.when_full());
+    let mut all = own.chain([config.limits.when_full]).map(when_full);
+    all.find(|it| *it == WhenFull::Refuse).unwrap_or_default()
+}
+
+fn when_full(configured: dunlin_config::WhenFull) -> WhenFull {
+    match configured {
+        dunlin_config::WhenFull::DropNew => WhenFull::DropNew,
+        dunlin_config::WhenFull::DropOldest => WhenFull::DropOldest,
+        dunlin_config::WhenFull::Refuse => WhenFull::Refuse,
     }
 }
 

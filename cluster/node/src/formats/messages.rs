@@ -193,6 +193,14 @@ fn pauses_have_the_bytes_of_version_4() {
     }
 }
 
+#[test]
+fn refusals_have_the_bytes_of_version_4() {
+    let frame = crate::frames::messages::encode_refusal(&["a/#".into()]);
+    assert_eq!(frame, golden("05 01 03 61 2f 23"));
+    let read = read_message_frame(&frame);
+    assert!(matches!(read, Ok(MessageFrame::Refuse { filters }) if filters == ["a/#".into()]));
+}
+
 /// Nodes deliver queued messages to each other over MQTT 5. They only exchange the provenance of messages if the other
 /// node confirms the request for it, which nodes before version 4 don't do.
 #[tokio::test]

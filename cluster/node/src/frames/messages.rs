@@ -29,6 +29,8 @@ const CONFIRMED: u8 = 2;
 const BUSY: u8 = 3;
 /// Since cluster version 4.
 const PAUSE: u8 = 4;
+/// Since cluster version 4.
+const REFUSE: u8 = 5;
 const HAS_EXPIRY: u8 = 8;
 const RETAIN: u8 = 4;
 const SHARED: u8 = 16;
@@ -64,6 +66,8 @@ pub(crate) enum MessageFrame<'f> {
         level: Option<WaitLevel>,
         publishers: Vec<SessionId>,
     },
+    /// Asks the receiver to refuse messages that match these filters, because a queue on the sender is full.
+    Refuse { filters: Vec<Box<str>> },
     /// Frame about the ownership of client IDs.
     Claim(ClaimFrame),
     /// Frame about the wills of clients.
@@ -103,6 +107,12 @@ pub(crate) fn encode_pause(level: Option<WaitLevel>, publishers: &[u64]) -> Vec<
     out
 }
 
+pub(crate) fn encode_refusal(filters: &[Box<str>]) -> Vec<u8> {
+    let mut out = vec![REFUSE];
+    filters.to_vec().put(&mut out);
+    out
+}
+
 pub(crate) fn read_message_frame(frame: &[u8]) -> Result<MessageFrame<'_>, DecodeError> {
     let mut input = Reader(frame);
     match input.byte()? {
@@ -130,6 +140,9 @@ pub(crate) fn read_message_frame(frame: &[u8]) -> Result<MessageFrame<'_>, Decod
             let publishers = publishers.collect();
             Ok(MessageFrame::Pause { level, publishers })
         }
+        REFUSE => Ok(MessageFrame::Refuse {
+            filters: input.read()?,
+        }),
         CONFIRMED => Ok(MessageFrame::Confirmed {
             epoch: input.read()?,
             thread: input.read()?,

@@ -21,7 +21,7 @@ use crate::frames::messages::encode_pause;
 /// Time for which a publisher waits after a request to pause.
 pub(crate) const PAUSE_DURATION: Duration = Duration::from_secs(1);
 /// Interval at which pauses are renewed, and stalled subscribers are noticed.
-const RENEWAL_INTERVAL: Duration = Duration::from_millis(250);
+pub(crate) const RENEWAL_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of publishers in one frame.
 const MAX_PUBLISHERS_PER_FRAME: usize = 4096;
 

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use dunlin_meta::{DecodeError, NodeId};
 use dunlin_peer::exit_notice::ExitSecret;
 use dunlin_peer::{Channel, LinkHandler, LinkStream, PathHandler, PathHandlers, ReturnPath};
+use dunlin_topic::TopicFilter;
 use sha2::{Digest, Sha256};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
@@ -115,6 +116,13 @@ impl MessageHandler {
             MessageFrame::Pause { level, publishers } => {
                 let router = self.incoming.router();
                 router.pause_publishers(&publishers, level, PAUSE_DURATION);
+            }
+            MessageFrame::Refuse { filters } => {
+                for filter in &filters {
+                    let filter = TopicFilter::new_bounded(filter, usize::MAX);
+                    let filter = filter.map_err(|_| DecodeError("invalid topic filter"))?;
+                    (self.incoming.router()).refuse_remotely(filter, PAUSE_DURATION);
+                }
             }
             MessageFrame::Claim(frame) => self.claims.receive(from, frame),
             MessageFrame::Will(frame) => self.wills.receive(from, frame),

@@ -14,6 +14,7 @@ use tokio::task::spawn_local;
 use crate::node::Node;
 use crate::serving::evictions::run_evictions;
 use crate::serving::queued_clients::release_delivered_clients;
+use crate::serving::refusals::announce_refusals;
 use crate::serving::relay::read_description;
 use crate::serving::wills::publish_wills;
 
@@ -33,6 +34,7 @@ pub fn serve_peers<E: Display + 'static>(
         dispatch.clone(),
     ));
     spawn_local(release_delivered_clients(node.clone(), router.clone()));
+    spawn_local(announce_refusals(node.clone(), router.clone()));
     spawn_local(run_evictions(
         node.clone(),
         router.clone(),

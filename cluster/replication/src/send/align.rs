@@ -34,8 +34,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'_, S> {
         let is_dropped = newest_common < self.log.segment_range().0;
         let compared_from = newest_common + u64::from(is_dropped);
         let older = own.partition_point(|(segment, _)| *segment < compared_from);
+        let attachments = self.log.attachments();
         for &(segment, bytes) in &own[..older] {
-            if !self.is_whole(segment, has(segment), bytes)? {
+            // An attachment that was cut short is later repaired from the replica.
+            let is_cut = has(segment) > bytes && attachments.binary_search(&segment).is_ok();
+            if !is_cut && !self.is_whole(segment, has(segment), bytes)? {
                 self.repair(segment, has(segment), bytes).await?;
             }
         }

@@ -238,5 +238,6 @@ fn small_pages(message_bytes: usize) -> PagerOptions {
         queue_bytes: 4 * message_bytes,
         file_bytes: 6 * message_bytes,
         page_bytes: 4 * message_bytes,
+        disk_bytes: u64::MAX,
     }
 }

@@ -24,7 +24,7 @@ pub fn memory_warning(config: &Config, machine: &MachineResources) -> Option<Str
             continue;
         };
         keys.extend(limits.queued_bytes.map(|_| format!("{path}.queued_bytes")));
-        let bytes = system_queue_limits(config, limits).bytes;
+        let bytes = system_queue_limits(config, system).bytes;
         if bytes < usize::MAX {
             total = total.saturating_add(bytes as u64);
         }

@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::remote_systems::system_config::DEFAULT_QUEUED_MESSAGES;
-use crate::schema::collection::Auto;
+use crate::schema::collection::{Auto, Override};
 use crate::schema::declare::section;
 use crate::schema::digest::Sha256Digest;
 use crate::schema::freeform::FreeformTable;
 use crate::schema::quantity::ByteSize;
+use crate::sections::limits::WhenFull;
 
 section! {
     /// A connector is a plugin that exchanges messages with a remote system, such as Kafka or a
@@ -43,13 +43,15 @@ section! {
         /// Queues and stores messages that were published with QoS 0 like all others. Otherwise,
         /// they may be dropped while the remote system is slow or unreachable.
         pub queue_qos0: bool = true,
-        /// Maximum number of queued messages, instead of `limits.queued_messages`. Further messages
-        /// are dropped and counted.
-        pub queued_messages: u32 = DEFAULT_QUEUED_MESSAGES; 1..=4_294_967_295,
-        /// Maximum bytes of queued messages, instead of `limits.queued_bytes`. `"auto"` is a
-        /// quarter of `limits.memory`, shared equally among all webhooks and connectors with
-        /// `topics`.
+        /// Maximum number of queued messages, instead of `limits.queued_messages`. With `"auto"`,
+        /// only `limits.disk` applies, or 2,000,000 without a store on disk.
+        pub queued_messages: Auto<u32> = Auto(None); 1..=4_294_967_295,
+        /// Maximum bytes of queued messages, instead of `limits.queued_bytes`. With `"auto"`, only
+        /// `limits.disk` applies. Without a store on disk, it is a quarter of `limits.memory`,
+        /// shared equally among all webhooks and connectors with `topics`.
         pub queued_bytes: Auto<ByteSize> = Auto(None); 1024..=u64::MAX,
+        /// Behaviour of the full queue, instead of `limits.when_full`.
+        pub when_full: Override<WhenFull> = Override(None),
         /// Maximum number of messages per batch, in both directions. A crash or failover repeats at
         /// most one batch.
         pub batch_messages: u16 = 1000; 1..=10_000,

@@ -11,6 +11,7 @@ use crate::schema::declare::{choices, section};
 use crate::schema::quantity::ByteSize;
 use crate::schema::tree::Secret;
 use crate::schema::versions::{MqttVersion, TlsVersion};
+use crate::sections::limits::WhenFull;
 
 section! {
     /// A bridge to a remote MQTT broker. It is a client of both brokers and has a persistent
@@ -47,6 +48,8 @@ section! {
         /// Whether to drop messages for the remote broker while it is disconnected, instead of
         /// queueing them.
         pub local_clean_session: bool = false,
+        /// Behaviour of the full queue, instead of `limits.when_full`.
+        pub when_full: Override<WhenFull> = Override(None),
         /// How long the local and the remote broker keep the session of a disconnected bridge.
         pub session_expiry: Option<Duration> = None,
         /// MQTT keep alive between the bridge and each of the two brokers, in whole seconds.

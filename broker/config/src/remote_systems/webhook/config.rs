@@ -3,11 +3,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::schema::collection::Auto;
+use crate::schema::collection::{Auto, Override};
 use crate::schema::declare::{choices, section};
 use crate::schema::freeform::FreeformTable;
 use crate::schema::quantity::ByteSize;
 use crate::schema::tree::MASK;
+use crate::sections::limits::WhenFull;
 
 choices! {
     /// Structure of the body of a webhook request.
@@ -74,13 +75,15 @@ section! {
         pub content_type: Option<String> = None,
         /// Method of the requests.
         pub method: HttpMethod = HttpMethod::Post,
-        /// Maximum number of queued messages. Further messages are dropped and counted. `"auto"` is
-        /// 2,000,000, or `limits.queued_messages` if that is higher.
+        /// Maximum number of queued messages. With `"auto"`, only `limits.disk` applies. Without a
+        /// store on disk, it is 2,000,000, or `limits.queued_messages` if that is higher.
         pub queued_messages: Auto<u32> = Auto(None); 1..=4_294_967_295,
-        /// Maximum bytes of queued messages. `"auto"` is a quarter of `limits.memory`, shared
-        /// equally among all webhooks and connectors with `topics`, or `limits.queued_bytes` if that
-        /// is higher.
+        /// Maximum bytes of queued messages. With `"auto"`, only `limits.disk` applies. Without a
+        /// store on disk, it is a quarter of `limits.memory`, shared equally among all webhooks and
+        /// connectors with `topics`, or `limits.queued_bytes` if that is higher.
         pub queued_bytes: Auto<ByteSize> = Auto(None); 1024..=u64::MAX,
+        /// Behaviour of the full queue, instead of `limits.when_full`.
+        pub when_full: Override<WhenFull> = Override(None),
         /// Maximum number of messages per request.
         pub batch_messages: u16 = 100; 1..=10_000,
         /// Maximum bytes of payload in a request with several messages.

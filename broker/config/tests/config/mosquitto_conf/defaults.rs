@@ -59,7 +59,7 @@ fn defaults_match_mosquitto() {
         ),
         (20, 20)
     );
-    assert_eq!(config.limits.queued_messages, Some(1000));
+    assert_eq!(config.limits.queued_messages, Some(Auto(Some(1000))));
     assert_eq!(config.limits.queued_bytes, None);
     assert_eq!(config.limits.topic_aliases, 10);
     assert_eq!(*config.limits.outgoing_topic_aliases, Some(0));
@@ -171,6 +171,6 @@ fn explicit_defaults_change_nothing() {
 fn explicit_defaults_override_earlier_lines() {
     let text = "max_queued_messages 5\nmax_queued_messages 1000\nlistener 5\nmax_qos 0\nmax_qos 2";
     let config = load_valid(text).config;
-    assert_eq!(config.limits.queued_messages, Some(1000));
+    assert_eq!(config.limits.queued_messages, Some(Auto(Some(1000))));
     assert_eq!(config.listeners[0].max_qos, 2);
 }

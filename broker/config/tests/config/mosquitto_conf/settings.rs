@@ -64,7 +64,7 @@ fn simple_directives_set_their_key() {
     assert_eq!(limits.packet_size, ByteSize(1024));
     assert_eq!(
         (limits.queued_bytes, limits.queued_messages),
-        (Some(ByteSize(4096)), None)
+        (Some(Auto(Some(ByteSize(4096)))), None)
     );
     assert_eq!(limits.memory, MemoryBudget::Size(ByteSize::mib(64)));
     assert_eq!(limits.payload_size, Some(ByteSize(512)));
@@ -158,7 +158,11 @@ fn queue_limits_and_session_expiry_are_converted() {
     let queue = |text: &str| {
         let config = load_valid(text).config;
         let limits = &config.limits;
-        (limits.queued_messages, limits.queued_bytes)
+        let messages = limits.queued_messages.map(|it| it.0.expect("not auto"));
+        (
+            messages,
+            limits.queued_bytes.map(|it| it.0.expect("not auto")),
+        )
     };
     let some = Some(ByteSize(5000));
     assert_eq!(queue("max_queued_messages 7"), (Some(7), None));

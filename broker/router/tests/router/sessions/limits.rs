@@ -18,6 +18,7 @@ fn with_queue(messages: usize, bytes: usize, keep_qos_0: bool) -> Broker {
             messages,
             bytes,
             keep_qos_0,
+            ..QueueLimits::default()
         },
         ..Settings::default()
     })

@@ -28,6 +28,7 @@ pub const OPTIONS: PagerOptions = PagerOptions {
     queue_bytes: 2 << 10,
     file_bytes: 8 << 10,
     page_bytes: 2 << 10,
+    disk_bytes: u64::MAX,
 };
 
 pub struct Broker {

@@ -1,0 +1,74 @@
+//! `clients/{id}/purge` and `bridges/{name}/purge`: empty a queue.
+
+use std::time::Duration;
+
+use dunlin_api::clients::Purged;
+use dunlin_config::remote_systems::local_client_id;
+use dunlin_router::NODE_CLIENT_ID_PREFIX;
+use hyper::StatusCode;
+use tokio::task::spawn_local;
+use tokio::time::timeout;
+
+use super::details::ID;
+use crate::call::Call;
+use crate::http::parameter::NODE;
+use crate::http::reply::{self, Answer};
+use crate::route::Route;
+
+/// Time for which a request waits for the disk. Other nodes wait 30 s for the response.
+const TIMEOUT: Duration = Duration::from_secs(25);
+
+pub fn routes() -> Vec<Route> {
+    let about = "Delete the queued messages of a client";
+    let about_parameter = "Delete the queued messages of a client, with its ID as a parameter";
+    let about_bridge = "Delete the queued messages of a bridge, webhook or connector";
+    let routes = [
+        Route::post("clients/{id}/purge", about, of_client).with_parameters(&[NODE]),
+        Route::post("client/purge", about_parameter, of_client).with_parameters(&[ID, NODE]),
+        Route::post("bridges/{name}/purge", about_bridge, of_bridge).with_parameters(&[NODE]),
+    ];
+    routes.map(Route::on_any_node).into()
+}
+
+async fn of_client(call: &Call) -> Answer<Purged> {
+    // The queues for other nodes have the messages of many sessions.
+    let id = call
+        .text("id")
+        .filter(|id| !id.starts_with(NODE_CLIENT_ID_PREFIX));
+    purge(call, id.unwrap_or_default()).await
+}
+
+async fn of_bridge(call: &Call) -> Answer<Purged> {
+    let name = call.text("name").unwrap_or_default();
+    if call.admin.bridges.borrow().stats_of(name).is_none() {
+        let what = format!("no running bridge, webhook or connector is called {name}");
+        return Err(reply::not_found(&what));
+    }
+    purge(call, &local_client_id(name)).await
+}
+
+async fn purge(call: &Call, client_id: &str) -> Answer<Purged> {
+    let session = call.admin.router.session(client_id);
+    let session = session.ok_or_else(|| reply::not_found("no session has this client ID"))?;
+    let dispatch = call.admin.dispatch.clone();
+    // The task continues if the request is cancelled.
+    let purging = spawn_local(async move {
+        let messages = dunlin_router::purge(&session, &dispatch).await?;
+        tracing::warn!(
+            client_id = &*session.client_id,
+            messages,
+            "queue purged by an operator"
+        );
+        Some(messages as u64)
+    });
+    match timeout(TIMEOUT, purging).await {
+        Ok(Ok(Some(purged))) => Ok(Purged { purged }),
+        Ok(_) => Err(reply::conflict(
+            "the session is moving to another node: try again",
+        )),
+        Err(_) => {
+            let what = "timeout while writing to data_dir: the queue is still being purged";
+            Err(reply::error(StatusCode::SERVICE_UNAVAILABLE, what))
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Metrics of long queues: those of bridges, webhooks and connectors, and the disk space of all.
+
+use dunlin_text::prometheus::{labelled_metric, metric_family};
+use prometheus::proto::{MetricFamily, MetricType};
+
+use crate::bridge_state::{self, BridgeState};
+use crate::context::Admin;
+use crate::forecast::DiskForecast;
+
+/// Returns the estimate for `limits.disk`, and the metrics of the queues of remote systems.
+pub fn families(admin: &Admin) -> Vec<MetricFamily> {
+    let gauge = MetricType::GAUGE;
+    let disk = DiskForecast::read(admin).map(|disk| {
+        let help = "Estimated time until the largest queue is full because of limits.disk or a full disk. +Inf unless \
+                    backlogs grow.";
+        let metric = labelled_metric(gauge, estimate(disk.full_in()), &[]);
+        metric_family(gauge, "backlog_full_seconds", help, vec![metric])
+    });
+    let bridges = bridge_state::all(admin);
+    let each = |kind, name, help, value: fn(&BridgeState) -> f64| {
+        let metric =
+            |it: &BridgeState| labelled_metric(kind, value(it), &[("bridge", &it.stats.name)]);
+        metric_family(kind, name, help, bridges.iter().map(metric).collect())
+    };
+    let of_bridges = [
+        each(
+            gauge,
+            "bridge_queued_messages",
+            "Messages that wait for a bridge, including those in flight.",
+            |it| it.queued as f64,
+        ),
+        each(
+            gauge,
+            "bridge_queued_bytes",
+            "Size of the messages in the queue of a bridge.",
+            |it| it.bytes as f64,
+        ),
+        each(
+            gauge,
+            "bridge_queue_age_seconds",
+            "Age of the oldest message in the queue of a bridge.",
+            |it| it.forecast.age.unwrap_or(0) as f64,
+        ),
+        each(
+            gauge,
+            "bridge_queue_full_seconds",
+            "Estimated time until the queue of a bridge is full. +Inf unless it grows.",
+            |it| estimate(it.forecast.full_in),
+        ),
+        each(
+            gauge,
+            "bridge_queue_drained_seconds",
+            "Estimated time until the queue of a bridge is empty. +Inf unless it shrinks or is empty.",
+            |it| estimate(it.forecast.drained_in.or((it.bytes == 0).then_some(0))),
+        ),
+        each(
+            MetricType::COUNTER,
+            "bridge_queue_dropped_total",
+            "Messages dropped by the full queue of a bridge.",
+            |it| it.queue_dropped as f64,
+        ),
+    ];
+    let of_bridges = of_bridges.into_iter().filter(|_| !bridges.is_empty());
+    disk.into_iter().chain(of_bridges).collect()
+}
+
+fn estimate(seconds: Option<u64>) -> f64 {
+    seconds.map_or(f64::INFINITY, |it| it as f64)
+}

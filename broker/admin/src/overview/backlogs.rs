@@ -1,0 +1,70 @@
+//! The problem that queues are about to use up `limits.disk`.
+
+use dunlin_api::overview::Problem;
+use dunlin_router::{BRIDGE_CLIENT_ID_PREFIX, NODE_CLIENT_ID_PREFIX};
+use dunlin_text::display::format_bytes;
+
+use super::census;
+use crate::context::Admin;
+use crate::forecast::{self, DiskForecast};
+use crate::queue_state::effect_of_full;
+
+/// Percentage of the budget from which it is reported.
+const MIN_PERCENT: u64 = 75;
+/// Percentage of the budget from which it is reported if it will be used up within [`SOON_SECONDS`]. Bursts stay below it.
+const MIN_PERCENT_IF_SOON: u64 = 25;
+const SOON_SECONDS: u64 = 3600;
+
+/// Returns the problem, which begins before any queue is full.
+pub fn find(admin: &Admin) -> Option<Problem> {
+    let disk = DiskForecast::read(admin)?;
+    let (space, full_in) = (disk.space, disk.full_in());
+    let is_soon = full_in.is_some_and(|seconds| seconds < SOON_SECONDS);
+    let min_percent = if is_soon {
+        MIN_PERCENT_IF_SOON
+    } else {
+        MIN_PERCENT
+    };
+    if space.used < space.limit / 100 * min_percent {
+        return None;
+    }
+    let client_id = census::current(admin).largest()?;
+    let session = admin.router.session(&client_id)?;
+    let effect = effect_of_full(admin.router.queue_limits(&session).when_full);
+    let [used, limit] = [space.used, space.limit].map(format_bytes);
+    let forecast = match full_in {
+        _ if space.used >= space.full_at() => format!("It is full, so {effect}."),
+        Some(seconds) => format!(
+            "It will be full in about {}. Then {effect}.",
+            forecast::describe(seconds)
+        ),
+        None => format!("When it is full, {effect}."),
+    };
+    let (remedy, page) = if let Some(name) = client_id.strip_prefix(BRIDGE_CLIENT_ID_PREFIX) {
+        (
+            format!("repair its destination, or run `dunlin bridges --purge {name}`"),
+            "bridges",
+        )
+    } else if client_id.starts_with(NODE_CLIENT_ID_PREFIX) {
+        (
+            "restart or remove the node that it waits for".into(),
+            "cluster",
+        )
+    } else {
+        (
+            "connect its client, or run `dunlin purge` with its client ID".into(),
+            "clients",
+        )
+    };
+    let text = format!(
+        "Queues use {used} of {limit} (limits.disk). The largest is that of {client_id}. {forecast} Raise the limit, {remedy}."
+    );
+    let title = "Disk space for queues is running out";
+    Some(Problem::new(
+        "backlog_space_low",
+        &admin.name,
+        title,
+        text,
+        &[page],
+    ))
+}

@@ -1,0 +1,118 @@
+//! The store's access to the queues whose backlogs it keeps.
+
+use std::sync::Arc;
+
+use dunlin_journal::Amount;
+use dunlin_metrics::WorkerCounters;
+use dunlin_session::Delivery;
+
+use crate::memory::MemoryPressure;
+use crate::queues::backlogs::QueueMemory;
+use crate::queues::capacity::Capacity;
+use crate::queues::limits::{QueueLimits, WhenFull};
+use crate::router::Router;
+use crate::sessions::session::Session;
+
+/// Handle with which one thread of the store moves messages from backlogs into queues, or drops them.
+pub struct Paging {
+    router: Arc<Router>,
+    counters: Arc<WorkerCounters>,
+}
+
+impl Paging {
+    /// Creates the handle, which counts dropped messages in `counters`.
+    pub fn new(router: Arc<Router>, counters: Arc<WorkerCounters>) -> Self {
+        Paging { router, counters }
+    }
+
+    /// Sets how much of each persistent queue stays in memory.
+    pub fn set_memory(&self, memory: QueueMemory) {
+        self.capacity().backlogs.set_memory(memory);
+    }
+
+    /// Returns the size from which a backlog is full, or `usize::MAX` if the disk budget has room.
+    pub fn max_backlog_bytes(&self) -> usize {
+        self.capacity().backlogs.max_bytes()
+    }
+
+    /// Sets the value of [`Paging::max_backlog_bytes`].
+    pub fn set_max_backlog_bytes(&self, bytes: usize) {
+        self.capacity().backlogs.set_max_bytes(bytes);
+    }
+
+    /// Returns the number of sessions that wait for the store.
+    pub fn requests(&self) -> usize {
+        self.capacity().backlogs.request_count()
+    }
+
+    /// Returns the session that has waited longest. Drop its [excess](Paging::excess), [load](Paging::load) the next
+    /// messages if it [needs them](Paging::needs_load), and then call [`Paging::end_request`].
+    pub fn next_request(&self) -> Option<Arc<Session>> {
+        self.capacity().backlogs.next_request()
+    }
+
+    /// Ends the request of a session, and adds a new one if there is more to do.
+    pub fn end_request(&self, session: &Arc<Session>) {
+        session.end_load_request();
+        (self.capacity().backlogs).request(session, self.loads_excess(session));
+    }
+
+    /// Drops the oldest messages in memory if they must make room. Returns how many of the oldest messages in the backlog
+    /// must follow, and at least how many bytes.
+    pub fn excess(&self, session: &Session) -> Amount {
+        let limits = self.limits_for_oldest(session);
+        (self.capacity()).drop_oldest(session, &limits, Amount::default(), &self.counters);
+        session.excess(&limits)
+    }
+
+    /// Returns whether the first messages of a backlog must be loaded, to deliver them or to drop only some of them.
+    pub fn needs_load(&self, session: &Session) -> bool {
+        let read_ahead_bytes = self.capacity().backlogs.memory().read_ahead_bytes;
+        session.needs_load(read_ahead_bytes) || self.loads_excess(session)
+    }
+
+    /// Moves the oldest messages of a backlog into its queue. `amount` includes those that are damaged or expired.
+    pub fn load(&self, session: &Session, amount: Amount, deliveries: Vec<Delivery>) {
+        let purged = session.end_deferral(amount, deliveries);
+        self.capacity().record_removed(session, &purged);
+    }
+
+    /// Reports that messages have left a backlog without being loaded, because they are purged or must make room.
+    pub fn discard(&self, session: &Session, amount: Amount) {
+        // The report names the disk budget only while the backlog exists.
+        let purged = session.excess(&QueueLimits::NONE).messages;
+        if amount.messages > purged {
+            (self.capacity()).report_many(session, None, amount.messages - purged, &self.counters);
+        }
+        session.end_deferral(amount, Vec::new());
+    }
+
+    /// Drops the stored messages that precede a backlog, because the backlog is about to lose its oldest messages.
+    pub fn discard_in_memory(&self, session: &Session) {
+        let dropped = session.take_matching(|it| it.stored && it.group.is_none());
+        self.capacity().discard(session, &dropped, &self.counters);
+    }
+
+    /// Returns whether a page is loaded in order to drop a part of it. While memory is short, the queue instead exceeds its
+    /// limits until the whole page can go.
+    fn loads_excess(&self, session: &Session) -> bool {
+        self.router.memory_pressure() == MemoryPressure::Normal
+            && session.excess(&self.limits_for_oldest(session)) != Amount::default()
+    }
+
+    /// Returns the limits beyond which a queue drops its oldest messages.
+    fn limits_for_oldest(&self, session: &Session) -> QueueLimits {
+        let capacity = self.capacity();
+        let limits = capacity.limits_of(session).with_backlog();
+        // Publishers wait for a client that makes progress.
+        if limits.when_full == WhenFull::DropOldest && !capacity.overflow.makes_progress(session) {
+            limits
+        } else {
+            QueueLimits::NONE
+        }
+    }
+
+    fn capacity(&self) -> &Capacity {
+        &self.router.queues.capacity
+    }
+}

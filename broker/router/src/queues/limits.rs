@@ -1,0 +1,129 @@
+//! Limits of one queue, and what happens when they are reached.
+
+use dunlin_journal::Amount;
+
+/// Limits of one session's queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct QueueLimits {
+    /// Maximum number of queued messages, not counting inflight ones.
+    pub messages: usize,
+    /// Maximum bytes of the queued messages. A message that is queued for several sessions counts in full for each. An
+    /// empty queue accepts a single larger message.
+    pub bytes: usize,
+    /// Whether QoS 0 messages are queued for offline sessions.
+    pub keep_qos_0: bool,
+    /// Whether a remote system gets QoS 0 messages with the QoS of its subscription, so that they wait like all others.
+    pub upgrades_qos_0: bool,
+    pub when_full: WhenFull,
+    /// Limits that the disk budget replaces if the queue can have a backlog.
+    pub lifted: LiftedLimits,
+    /// Size from which the backlog is full, because the disk budget is used up. Set by the router.
+    pub backlog_bytes: usize,
+}
+
+/// Behaviour of a queue that has no room for a message whose publisher doesn't wait.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum WhenFull {
+    /// The queue doesn't get the new message.
+    #[default]
+    DropNew,
+    /// The oldest messages make room for the new one.
+    DropOldest,
+    /// The publisher gets an error, and no subscriber gets the message. The queue exceeds its limits for messages that can
+    /// no longer be refused.
+    Refuse,
+}
+
+impl WhenFull {
+    /// Returns the value of `when_full` in the configuration.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            WhenFull::DropNew => "drop_new",
+            WhenFull::DropOldest => "drop_oldest",
+            WhenFull::Refuse => "refuse",
+        }
+    }
+}
+
+/// Limits that exist only to bound memory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LiftedLimits {
+    /// Whether the number of messages is unlimited.
+    pub messages: bool,
+    /// Whether [`QueueLimits::bytes`] applies only to the messages in memory.
+    pub bytes: bool,
+}
+
+/// Content of a queue.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct QueueUsage {
+    pub total: Amount,
+    /// Part of `total` that only the store has.
+    pub backlog: Amount,
+}
+
+impl QueueLimits {
+    /// Limits that accept every message.
+    pub const NONE: QueueLimits = QueueLimits {
+        messages: usize::MAX,
+        bytes: usize::MAX,
+        keep_qos_0: true,
+        upgrades_qos_0: false,
+        when_full: WhenFull::DropNew,
+        lifted: LiftedLimits {
+            messages: false,
+            bytes: false,
+        },
+        backlog_bytes: usize::MAX,
+    };
+
+    /// Returns the maximum size of a whole queue, which is `usize::MAX` if only the disk budget limits it.
+    pub fn total_bytes(&self) -> usize {
+        if self.lifted.bytes {
+            usize::MAX
+        } else {
+            self.bytes
+        }
+    }
+
+    /// Returns whether a queue with this content counts as full for operators.
+    pub fn are_reached(&self, usage: QueueUsage) -> bool {
+        let Amount { messages, bytes } = usage.total;
+        let limit = match usage.backlog.messages {
+            0 => self.bytes,
+            _ => self.total_bytes(),
+        };
+        // A queue refuses a message that would exceed the limit, so it stops below it. A few very large messages say
+        // little about the size of the next one.
+        let next_bytes = (bytes / messages.max(1)).min(limit / 5).max(1);
+        messages >= self.messages
+            || bytes.saturating_add(next_bytes) > limit
+            || self.closes(usage.backlog)
+    }
+
+    /// Returns whether the disk budget has no room for more messages in this backlog.
+    #[inline]
+    pub fn closes(&self, backlog: Amount) -> bool {
+        backlog.messages > 0 && backlog.bytes >= self.backlog_bytes
+    }
+
+    /// Returns the limits for a message that can go into the backlog.
+    #[inline]
+    pub(crate) fn with_backlog(&self) -> QueueLimits {
+        QueueLimits {
+            bytes: self.total_bytes(),
+            ..*self
+        }
+    }
+}
+
+impl Default for QueueLimits {
+    fn default() -> Self {
+        QueueLimits {
+            messages: 10_000,
+            bytes: 8 << 20,
+            keep_qos_0: false,
+            ..QueueLimits::NONE
+        }
+    }
+}

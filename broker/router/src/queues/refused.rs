@@ -1,0 +1,71 @@
+//! Topics that this node refuses, because a queue on another node is full and must not lose messages.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use dunlin_time::{Clock, Monotonic};
+use dunlin_topic::{TopicFilter, TopicName};
+use parking_lot::RwLock;
+
+/// Filters that other nodes have asked this one to refuse, each until some time.
+pub(crate) struct RefusedFilters {
+    has_any: AtomicBool,
+    // Both are bounded by what other nodes announce within the duration of a refusal. Only a sweep takes a lock while it holds
+    // one: the second after the first.
+    topics: RwLock<BTreeMap<Box<str>, Monotonic>>,
+    with_wildcards: RwLock<BTreeMap<Box<str>, Monotonic>>,
+    clock: Clock,
+}
+
+impl RefusedFilters {
+    pub fn new(clock: Clock) -> Self {
+        RefusedFilters {
+            has_any: AtomicBool::new(false),
+            topics: RwLock::default(),
+            with_wildcards: RwLock::default(),
+            clock,
+        }
+    }
+
+    /// Starts or extends the refusal of a filter.
+    pub fn add(&self, filter: TopicFilter<'_>, until: Monotonic) {
+        let list = if filter.has_wildcards() {
+            &self.with_wildcards
+        } else {
+            &self.topics
+        };
+        let mut list = list.write();
+        list.insert(filter.as_str().into(), until);
+        self.has_any.store(true, Ordering::Relaxed);
+    }
+
+    #[inline]
+    pub fn contain(&self, topic: TopicName<'_>) -> bool {
+        self.has_any.load(Ordering::Relaxed) && self.search(topic)
+    }
+
+    #[cold]
+    fn search(&self, topic: TopicName<'_>) -> bool {
+        let now = self.clock.now().monotonic;
+        let is_listed = (self.topics.read().get(topic.as_str())).is_some_and(|until| now < *until);
+        let matches =
+            |filter| TopicFilter::new_bounded(filter, usize::MAX).is_ok_and(|it| it.matches(topic));
+        let filters = self.with_wildcards.read();
+        is_listed
+            || filters
+                .iter()
+                .any(|(filter, until)| now < *until && matches(filter))
+    }
+
+    /// Forgets refusals that were not renewed.
+    pub fn sweep(&self, now: Monotonic) {
+        if self.has_any.load(Ordering::Relaxed) {
+            let mut lists = [self.topics.write(), self.with_wildcards.write()];
+            for list in &mut lists {
+                list.retain(|_, until| now < *until);
+            }
+            let has_any = lists.iter().any(|list| !list.is_empty());
+            self.has_any.store(has_any, Ordering::Relaxed);
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Drops messages of backlogs without reading them.
+
+use dunlin_journal::{Amount, Change};
+use dunlin_router::ports::Urgency;
+use dunlin_session::SessionId;
+
+use crate::DiskStore;
+
+/// End of a backlog.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum End {
+    Oldest,
+    Newest,
+}
+
+impl DiskStore {
+    /// Drops the first page of a backlog if `excess` covers its messages or its bytes. Returns the size of the page.
+    pub(crate) fn discard_excess(&self, session: SessionId, excess: Amount) -> Option<Amount> {
+        let page = Amount::from(self.journal.lock().state.backlog(session)?.pages.front()?);
+        let is_covered = page.messages <= excess.messages || page.bytes <= excess.bytes;
+        is_covered.then(|| self.discard(session, End::Oldest, 0))?
+    }
+
+    /// Drops the page at one end of a backlog. If the tail is at this end, drops about `tail_bytes` of it. Returns the size of
+    /// the dropped messages.
+    pub(crate) fn discard(
+        &self,
+        session: SessionId,
+        end: End,
+        tail_bytes: usize,
+    ) -> Option<Amount> {
+        let mut journal = self.journal.lock();
+        let state = &journal.state;
+        let backlog = state.backlog(session)?;
+        let (pages, tail) = (backlog.pages.len(), backlog.tail.len());
+        let page = match end {
+            End::Oldest if pages > 0 => Some(0),
+            End::Newest if tail == 0 => pages.checked_sub(1),
+            _ => None,
+        };
+        let mut amount = page.map_or_else(Amount::default, |at| Amount::from(&backlog.pages[at]));
+        let mut from_tail = Vec::new();
+        while page.is_none() && amount.bytes < tail_bytes && from_tail.len() < tail {
+            let entry = &backlog.tail[match end {
+                End::Oldest => from_tail.len(),
+                End::Newest => tail - 1 - from_tail.len(),
+            }];
+            let bytes = state.message(entry.message?)?.memory_bytes();
+            amount = amount + Amount::one(bytes + entry.identifiers.memory_bytes());
+            from_tail.push(entry.message?);
+        }
+        let dropped = Change::PageStored {
+            session,
+            replaced: page.map_or(0..0, |at| at..at + 1),
+            from_tail,
+            page: None,
+        };
+        self.append(&mut journal, &[dropped], None, Urgency::Later);
+        Some(amount)
+    }
+}

@@ -1,0 +1,83 @@
+//! The value of `limits.disk`.
+
+use std::path::{Path, PathBuf};
+
+use dunlin_config::LoadedConfig;
+use dunlin_store::DiskStore;
+
+/// Smallest automatic budget, which is also the smallest configured one.
+const MIN_BYTES: u64 = 8 << 20;
+
+/// Source of the disk budget of a process.
+pub enum DiskBudget {
+    Fixed(u64),
+    Auto(AvailableSpace),
+}
+
+/// Space that the files of a node can use. It never falls while the process runs: if another program fills the disk,
+/// publishers are refused, and no queue loses messages.
+pub struct AvailableSpace {
+    /// Data directory of the node, which contains its replicas and failover instances.
+    directory: PathBuf,
+    /// Bytes in `directory` besides this process's store, at the first measurement.
+    others: Option<u64>,
+    reserve: u64,
+    /// Number of stores that the node has at once.
+    stores: u64,
+    bytes: u64,
+}
+
+impl DiskBudget {
+    pub fn new(loaded: &LoadedConfig, is_in_cluster: bool) -> Self {
+        let config = &loaded.config;
+        if let Some(size) = config.limits.disk.0 {
+            return DiskBudget::Fixed(size.0);
+        }
+        // The directory of a failover instance is two levels below that of its node.
+        let mut directories = config.data_dir.ancestors();
+        let directory = directories.nth(if loaded.is_failover { 2 } else { 0 });
+        DiskBudget::Auto(AvailableSpace {
+            directory: directory.unwrap_or(&config.data_dir).into(),
+            others: None,
+            reserve: config.limits.disk_reserve.0,
+            stores: if is_in_cluster {
+                config.cluster.copies.into()
+            } else {
+                1
+            },
+            bytes: 0,
+        })
+    }
+
+    /// Returns the current budget in bytes.
+    pub fn measure(&mut self, store: &DiskStore) -> u64 {
+        let space = match self {
+            DiskBudget::Fixed(bytes) => return *bytes,
+            DiskBudget::Auto(space) => space,
+        };
+        let own = store.log().bytes();
+        let others =
+            *(space.others).get_or_insert_with(|| bytes_in(&space.directory).saturating_sub(own));
+        let total = store
+            .free_bytes()
+            .unwrap_or(u64::MAX)
+            .saturating_add(own + others);
+        // Space that is counted twice while files are written or removed must not add up.
+        if total > space.bytes.saturating_add(space.bytes / 16) {
+            space.bytes = total;
+        }
+        // The other half is for partly used files, for the log, and for the further replica after a node has failed.
+        let bytes = space.bytes.saturating_sub(space.reserve) / 2 / space.stores;
+        (bytes >> 20 << 20).max(MIN_BYTES)
+    }
+}
+
+/// Returns the size of all files in a directory and below it. Files that can't be read count as empty.
+fn bytes_in(directory: &Path) -> u64 {
+    let entries = directory.read_dir().into_iter().flatten().flatten();
+    let sizes = entries.map(|entry| match entry.metadata() {
+        Ok(found) if found.is_dir() => bytes_in(&entry.path()),
+        found => found.map_or(0, |it| it.len()),
+    });
+    sizes.sum()
+}

@@ -1,0 +1,33 @@
+//! Requests that other nodes refuse the messages for full queues on this node.
+//!
+//! Only the node of a publisher can refuse its message. A full queue therefore takes the messages that are on their way, and
+//! announces their filters. Like a pause, the request expires unless it is renewed.
+
+use std::sync::Arc;
+
+use dunlin_router::Router;
+use tokio::time::{sleep, timeout};
+
+use crate::frames::messages::encode_refusal;
+use crate::messages::pauses::RENEWAL_INTERVAL;
+use crate::node::Node;
+
+/// Maximum number of filters in one frame.
+const MAX_FILTERS_PER_FRAME: usize = 16;
+
+/// Announces the filters of refusing queues while there are any. Never returns.
+pub(super) async fn announce_refusals(node: Arc<Node>, router: Arc<Router>) {
+    loop {
+        let filters = router.refused_filters();
+        if filters.is_empty() {
+            router.wait_for_refused_filter().await;
+            continue;
+        }
+        for part in filters.chunks(MAX_FILTERS_PER_FRAME) {
+            node.send_to_version_4(&encode_refusal(part));
+        }
+        // Many new filters share an announcement.
+        sleep(RENEWAL_INTERVAL / 10).await;
+        let _ = timeout(RENEWAL_INTERVAL, router.wait_for_refused_filter()).await;
+    }
+}
