@@ -121,9 +121,9 @@ impl Merge<'_> {
             replay(source, progress, &mut copy_needed)?;
             files.replay(&scan.loaded_pages, &mut copy_needed)?;
             let pages = self.needed_pages(&sessions, index);
-            new_pages.push(files.copy(pages, &output, |position, message| {
-                arrivals.note_in_page(position, message);
-                convert(message)
+            new_pages.push(files.copy(pages, &output, |position, it| {
+                arrivals.note_in_page(position, &it.message, it.entry.shared);
+                convert(&it.message)
             })?);
             summary.damaged += scan.damaged + files.damaged;
             if let Some((id, _)) = needed[index].iter().find(|(_, it)| it.id.is_none()) {

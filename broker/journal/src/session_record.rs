@@ -107,11 +107,11 @@ impl SessionRecord {
     pub fn append(&mut self, entries: impl IntoIterator<Item = QueueEntry>) {
         for entry in entries {
             match &mut self.backlog {
-                Some(backlog) if !entry.shared => backlog.tail.push_back(QueueEntry {
+                Some(backlog) => backlog.tail.push_back(QueueEntry {
                     state: DeliveryState::Deferred,
                     ..entry
                 }),
-                _ => self.queue.push_back(entry),
+                None => self.queue.push_back(entry),
             }
         }
     }

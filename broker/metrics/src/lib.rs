@@ -103,7 +103,7 @@ counters! {
     DroppedDamaged "messages_dropped_damaged_total" "Messages dropped because their copy on disk is damaged."
     DroppedByNode "messages_dropped_by_node_total" "Messages dropped because another node of the cluster can't accept them."
     DroppedMemory "messages_dropped_memory_total" "Messages dropped because the process was over its memory budget."
-    FilesRepaired "store_repaired_files_total" "Damaged files of backlogs that were replaced by their copy in a replica."
+    FilesRepaired "backlog_repaired_files_total" "Damaged files of backlogs that were replaced by their copy in a replica."
     RetainedRefused "retained_refused_total" "Retained messages not kept because a retained limit was reached."
     ThrottledPublishers "throttled_publishers_total" "Pauses in reading from clients because of a rate limit."
     SessionsCreated "sessions_created_total" "Sessions created."

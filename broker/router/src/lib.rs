@@ -41,6 +41,7 @@
 
 mod acceptance;
 mod availability;
+mod bequests;
 mod large_fan_outs;
 mod lifecycle;
 mod listing;
@@ -61,6 +62,7 @@ mod unconfirmed_wills;
 mod will_access;
 
 pub use availability::{NODE_ISOLATED, ServiceState};
+pub use bequests::Bequest;
 pub use lifecycle::arrival::ArrivingSession;
 pub use lifecycle::attach::Attached;
 pub use lifecycle::departure::{DepartingSession, MovedEntry};

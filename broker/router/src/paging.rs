@@ -2,27 +2,36 @@
 
 use std::sync::Arc;
 
-use dunlin_journal::Amount;
+use dunlin_journal::{Amount, Change};
 use dunlin_metrics::WorkerCounters;
 use dunlin_session::Delivery;
 
+use crate::bequests::{Bequest, matching_group};
 use crate::memory::MemoryPressure;
+use crate::publish::dispatch::Dispatch;
 use crate::queues::backlogs::QueueMemory;
 use crate::queues::capacity::Capacity;
 use crate::queues::limits::{QueueLimits, WhenFull};
 use crate::router::Router;
 use crate::sessions::session::Session;
+use crate::subscriptions::groups::Group;
 
 /// Handle with which one thread of the store moves messages from backlogs into queues, or drops them.
 pub struct Paging {
     router: Arc<Router>,
     counters: Arc<WorkerCounters>,
+    /// Created for the first [`Bequest`], when the router has joined its cluster.
+    dispatch: Option<Dispatch>,
 }
 
 impl Paging {
     /// Creates the handle, which counts dropped messages in `counters`.
     pub fn new(router: Arc<Router>, counters: Arc<WorkerCounters>) -> Self {
-        Paging { router, counters }
+        Paging {
+            router,
+            counters,
+            dispatch: None,
+        }
     }
 
     /// Sets how much of each persistent queue stays in memory.
@@ -72,7 +81,14 @@ impl Paging {
     }
 
     /// Moves the oldest messages of a backlog into its queue. `amount` includes those that are damaged or expired.
-    pub fn load(&self, session: &Session, amount: Amount, deliveries: Vec<Delivery>) {
+    pub fn load(&self, session: &Session, amount: Amount, mut deliveries: Vec<Delivery>) {
+        if deliveries.iter().any(|it| it.group.is_some()) {
+            let shared = Vec::from_iter(session.subscriptions.lock().shared().cloned());
+            let groups = shared
+                .iter()
+                .filter_map(|it| self.router.subscriptions.groups.find(it.as_str()));
+            set_groups(&mut deliveries, &Vec::from_iter(groups));
+        }
         let purged = session.end_deferral(amount, deliveries);
         self.capacity().record_removed(session, &purged);
     }
@@ -89,8 +105,57 @@ impl Paging {
 
     /// Drops the stored messages that precede a backlog, because the backlog is about to lose its oldest messages.
     pub fn discard_in_memory(&self, session: &Session) {
-        let dropped = session.take_matching(|it| it.stored && it.group.is_none());
+        let dropped = session.take_matching(|it| it.stored);
         self.capacity().discard(session, &dropped, &self.counters);
+    }
+
+    /// Returns the next ended session whose backlog must be [passed on](Paging::pass_on). [Return](Paging::resume_later) it
+    /// unless it is complete.
+    pub fn next_bequest(&self) -> Option<Bequest> {
+        self.router.bequests.take_next()
+    }
+
+    /// Makes [`Paging::next_bequest`] return a bequest again, after the others.
+    pub fn resume_later(&self, bequest: Bequest) {
+        self.router.bequests.add(bequest);
+    }
+
+    /// Returns whether the connected members that get the messages of a bequest are busy with earlier ones.
+    pub fn must_wait(&self, bequest: &Bequest) -> bool {
+        self.current_groups(bequest).iter().any(|group| {
+            let members = group.fallback_members(false);
+            let makes_progress =
+                |session: &Session| self.capacity().overflow.makes_progress(session);
+            members.iter().all(|it| it.session.is_congested())
+                && members.iter().any(|it| makes_progress(&it.session))
+        })
+    }
+
+    /// Offers messages of a bequest to other members, and drops those without a shared subscription. The store records this
+    /// together with `removal`, which takes them out of the backlog.
+    pub fn pass_on(
+        &mut self,
+        bequest: &Bequest,
+        mut deliveries: Vec<Delivery>,
+        removal: Change<'static>,
+    ) {
+        let groups = self.current_groups(bequest);
+        set_groups(&mut deliveries, &groups);
+        let dispatch = (self.dispatch)
+            .get_or_insert_with(|| self.router.dispatch(None, self.counters.clone()));
+        dispatch.redistribute(deliveries, &groups, vec![removal]);
+        dispatch.flush();
+    }
+
+    /// Returns the shared subscriptions of a bequest. One that has lost all local members may have been created again.
+    fn current_groups(&self, bequest: &Bequest) -> Vec<Arc<Group>> {
+        let find = |left: &Arc<Group>| self.router.subscriptions.groups.find(left.subscription());
+        Vec::from_iter(
+            bequest
+                .groups
+                .iter()
+                .map(|left| find(left).unwrap_or_else(|| left.clone())),
+        )
     }
 
     /// Returns whether a page is loaded in order to drop a part of it. While memory is short, the queue instead exceeds its
@@ -114,5 +179,12 @@ impl Paging {
 
     fn capacity(&self) -> &Capacity {
         &self.router.queues.capacity
+    }
+}
+
+/// Fills in the shared subscriptions of stored deliveries, because the store only knows whether there is one.
+fn set_groups(deliveries: &mut [Delivery], groups: &[Arc<Group>]) {
+    for delivery in deliveries.iter_mut().filter(|it| it.group.is_some()) {
+        delivery.group = matching_group(groups, delivery.message.topic()).or(delivery.group);
     }
 }

@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 
 use crate::acceptance::SerialRanges;
 use crate::availability::{Availability, ServiceState};
+use crate::bequests::Bequests;
 use crate::large_fan_outs::LargeFanOuts;
 use crate::memory::MemoryPressure;
 use crate::ports::{Barrier, Cluster, LocalMembers, Store};
@@ -55,6 +56,7 @@ pub struct Router {
     pub(crate) queues: Queues,
     pub(crate) retained: Retained,
     pub(crate) large_fan_outs: LargeFanOuts,
+    pub(crate) bequests: Bequests,
     pub(crate) serials: SerialRanges,
     pub(crate) unconfirmed_wills: Arc<UnconfirmedWills>,
     /// Check for wills that no connection checks. Without it, they are all published.
@@ -78,6 +80,7 @@ impl Router {
             queues: Queues::new(settings.workers, capacity),
             retained: Retained::new(settings.retained, clock, store.clone()),
             large_fan_outs: LargeFanOuts::default(),
+            bequests: Bequests::default(),
             serials: SerialRanges::new(settings.first_serial),
             unconfirmed_wills: UnconfirmedWills::new(store.clone()).into(),
             will_access: Mutex::default(),

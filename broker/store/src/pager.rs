@@ -144,7 +144,7 @@ impl Pager {
     pub fn step(&mut self) -> io::Result<NextStep> {
         self.set_queue_memory();
         (self.budget).enforce(&self.store, &self.router, &self.paging);
-        let mut next = self.load();
+        let mut next = self.load().max(self.pass_on());
         // New files would wait in memory.
         if !self.store.log.is_behind() && (self.spill() | self.sweep()) {
             next = NextStep::Now;

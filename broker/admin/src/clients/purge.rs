@@ -1,4 +1,4 @@
-//! `clients/{id}/purge` and `bridges/{name}/purge`: empty a queue.
+//! `client/purge` and `bridges/{name}/purge`: empty a queue.
 
 use std::time::Duration;
 
@@ -20,11 +20,9 @@ const TIMEOUT: Duration = Duration::from_secs(25);
 
 pub fn routes() -> Vec<Route> {
     let about = "Delete the queued messages of a client";
-    let about_parameter = "Delete the queued messages of a client, with its ID as a parameter";
     let about_bridge = "Delete the queued messages of a bridge, webhook or connector";
     let routes = [
-        Route::post("clients/{id}/purge", about, of_client).with_parameters(&[NODE]),
-        Route::post("client/purge", about_parameter, of_client).with_parameters(&[ID, NODE]),
+        Route::post("client/purge", about, of_client).with_parameters(&[ID, NODE]),
         Route::post("bridges/{name}/purge", about_bridge, of_bridge).with_parameters(&[NODE]),
     ];
     routes.map(Route::on_any_node).into()

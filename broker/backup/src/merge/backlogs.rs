@@ -68,7 +68,7 @@ impl<'a> PageFiles<'a> {
         &mut self,
         mut pages: Vec<(usize, Page)>,
         output: &Output,
-        mut convert: impl FnMut(usize, &Message) -> Message,
+        mut convert: impl FnMut(usize, &PageEntry) -> Message,
     ) -> Result<HashMap<Page, Page>, MergeError> {
         // The pages of a file stay together, so that they still share their messages.
         pages.sort_unstable_by_key(|(_, page)| (page.file, page.offset));
@@ -79,7 +79,7 @@ impl<'a> PageFiles<'a> {
                 let mut intact: Vec<_> = self.read(&page)?.into_iter().flatten().collect();
                 self.damaged += page.messages as usize - intact.len();
                 for entry in &mut intact {
-                    entry.message = convert(position, &entry.message);
+                    entry.message = convert(position, entry);
                 }
                 if !intact.is_empty() {
                     writer.add(&intact);

@@ -68,9 +68,9 @@ impl<'a> Arrivals<'a> {
     }
 
     /// Notes a message in a page of the backlog of the session at `position`.
-    pub fn note_in_page(&mut self, position: usize, message: &Message) {
+    pub fn note_in_page(&mut self, position: usize, message: &Message, shared: bool) {
         let id = global_id(message).filter(|id| self.in_transit.contains(id));
-        self.arrived.extend(id.map(|id| (id, position, false)));
+        self.arrived.extend(id.map(|id| (id, position, shared)));
     }
 
     fn has(&self, id: Option<GlobalId>, position: usize, shared: bool) -> bool {

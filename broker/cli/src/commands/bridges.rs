@@ -41,7 +41,7 @@ pub fn bridges(
     purge: Option<&str>,
 ) -> Result<(), String> {
     if let Some(name) = purge {
-        return operator::purge(options, &format!("bridges/{}", encode(name)));
+        return operator::purge(options, &format!("bridges/{}/purge", encode(name)));
     }
     let api = ApiClient::new(options)?;
     if let Some(name) = skip {

@@ -46,7 +46,9 @@ pub fn run(command: &OperatorCommand) -> Result<(), String> {
         OperatorCommand::Clients { filter, api } => clients::list(api, filter),
         OperatorCommand::Client { id, api } => clients::details(api, id),
         OperatorCommand::Disconnect { id, session, api } => disconnect(api, id, *session),
-        OperatorCommand::Purge { id, api } => purge(api, &format!("clients/{}", encode(id))),
+        OperatorCommand::Purge { id, api } => {
+            purge(api, &with_query("client/purge", &[("id", Some(id))]))
+        }
         OperatorCommand::Retained {
             filter,
             delete,
@@ -121,12 +123,12 @@ fn disconnect(options: &ApiOptions, client_id: &str, session: bool) -> Result<()
     })
 }
 
-/// Empties the queue of the client or remote system with this path in the API.
+/// Empties a queue with a request to this path of the API.
 ///
 /// # Errors
 /// The broker cannot be reached or returned an error.
 pub fn purge(options: &ApiOptions, path: &str) -> Result<(), String> {
-    let answer = ApiClient::new(options)?.post(&format!("{path}/purge"))?;
+    let answer = ApiClient::new(options)?.post(path)?;
     show(options, &answer, |Purged { purged }| {
         format!("{purged} queued messages deleted.\n")
     })

@@ -4,18 +4,21 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use dunlin_codec::Qos;
-use dunlin_journal::{Change, ClientIdentity};
+use dunlin_journal::{Change, ClientIdentity, EntryKey};
 use dunlin_metrics::Counter;
 use dunlin_session::{Delivery, SessionId, SessionState, Will};
 use dunlin_time::Now;
 
+use crate::bequests::Bequest;
 use crate::memory::MemoryPressure;
 use crate::ports::{Commit, Urgency};
 use crate::publication::{Origin, Published};
 use crate::publish::dispatch::Dispatch;
+use crate::publish::shared::has_remote_member;
 use crate::router::Router;
 use crate::sessions::detached::DetachedSession;
 use crate::sessions::session::Session;
+use crate::subscriptions::groups::Group;
 use crate::will_access::WillOwner;
 
 /// Maximum length of a queue whose messages are freed by the thread that ends its session.
@@ -162,19 +165,39 @@ impl Dispatch {
         session.refuse_deliveries();
         router.queues.deliver_to(session.worker());
         let unacknowledged = state.outbound.take_shared();
-        let ended = session.is_stored().then_some(session.id);
         let (mut queue, deferred) = session.end();
+        let has_heirs = deferred > 0 && groups.iter().any(|group| has_members(&router, group));
         if is_copy {
             queue.retain(|delivery| delivery.group.is_some());
-        } else {
+        } else if !has_heirs {
             let counters = self.counters();
             counters.add(Counter::DroppedSessionEnded, deferred as u64);
         }
         if may_defer && queue.len() > MAX_FREED_AT_ONCE {
             self.discard_later(&mut queue);
         }
-        let undelivered = unacknowledged.into_iter().chain(queue);
-        self.redistribute(undelivered, &groups, ended);
+        let removal = if has_heirs {
+            expire(
+                session.id,
+                unacknowledged.iter().chain(&queue),
+                router.now(),
+            )
+        } else {
+            let ended = Change::SessionEnded {
+                session: session.id,
+            };
+            Vec::from_iter(session.is_stored().then_some(ended))
+        };
+        self.redistribute(unacknowledged.into_iter().chain(queue), &groups, removal);
+        if has_heirs {
+            let (session, ended_at) = (session.id, router.now().monotonic);
+            router.bequests.add(Bequest {
+                session,
+                ended_at,
+                groups,
+            });
+            router.store.load_requested();
+        }
         announce_end(&router, session);
         self.counters().add(Counter::SessionsEnded, 1);
     }
@@ -190,6 +213,37 @@ impl Dispatch {
             drop(self.router().sessions.discarded.push(messages));
         }
     }
+}
+
+/// Returns whether a shared subscription has members on any node.
+fn has_members(router: &Router, group: &Group) -> bool {
+    router
+        .subscriptions
+        .groups
+        .find(group.subscription())
+        .is_some()
+        || has_remote_member(router, group)
+}
+
+/// Returns the changes that keep an ended session in the store as a [`Bequest`], without the messages that go to other members
+/// at once.
+fn expire<'d>(
+    session: SessionId,
+    in_memory: impl Iterator<Item = &'d Delivery>,
+    now: Now,
+) -> Vec<Change<'static>> {
+    let shared = in_memory.filter(|it| it.stored && it.group.is_some());
+    let dequeued = shared.map(|it| Change::Dequeued {
+        session,
+        entry: EntryKey::from_delivery(it),
+    });
+    let expired = Change::SessionDisconnected {
+        session,
+        at: now.wall,
+        expiry: 0,
+        will: false,
+    };
+    dequeued.chain([expired]).collect()
 }
 
 /// Removes some subscriptions and messages that ended sessions have left, and frees a part of an unused index. Returns

@@ -141,7 +141,7 @@ impl FanOut {
         let mut limits = session
             .is_congested()
             .then(|| capacity.limits_of(session))?;
-        if capacity.may_defer(session, qos, false) {
+        if capacity.may_defer(session, qos) {
             limits = limits.with_backlog();
         }
         let is_awaited =
@@ -172,10 +172,17 @@ impl FanOut {
         for member in group.fallback_members(has_refusals) {
             let session = &member.session;
             let options = DeliveryOptions::new(&member, plan.message.into());
-            if !options.is_some_and(|options| self.may_read(plan, session, &options)) {
+            let Some(options) = options.filter(|options| self.may_read(plan, session, options))
+            else {
                 continue;
-            }
+            };
             let limits = router.queues.capacity.limits_of(session);
+            let may_defer = router.queues.capacity.may_defer(session, options.qos);
+            let all_limits = if may_defer {
+                limits.with_backlog()
+            } else {
+                limits
+            };
             if !session.lacks_space(1, &limits, None) {
                 if !session.is_connected() {
                     all_refuse = Some(false);
@@ -186,7 +193,7 @@ impl FanOut {
             }
             let until = level.and_then(|it| self.wait_until(router, plan, session, &limits, 1, it));
             *all_refuse.get_or_insert(true) &=
-                self.refuses(router, plan, session, &limits, 1, level);
+                self.refuses(router, plan, session, &all_limits, 1, level);
             if until > latest {
                 (full, latest) = (Some(member.session), until);
             }

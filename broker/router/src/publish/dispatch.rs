@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use dunlin_codec::{Burst, BurstLimits};
+use dunlin_journal::Change;
 use dunlin_metrics::WorkerCounters;
-use dunlin_session::{Delivery, Message, MessageParts, SessionId};
+use dunlin_session::{Delivery, Message, MessageParts};
 use dunlin_time::WallTime;
 use dunlin_topic::{CacheLimits, ListLimit, MatchCache, TopicName};
 
@@ -400,11 +401,11 @@ impl Dispatch {
         &mut self,
         deliveries: impl IntoIterator<Item = Delivery>,
         left_groups: &[Arc<Group>],
-        ended: Option<SessionId>,
+        removal: Vec<Change<'static>>,
     ) {
         let router = &self.router;
         self.fan_out
-            .redistribute(router, deliveries, left_groups, ended);
+            .redistribute(router, deliveries, left_groups, removal);
     }
 
     /// Moves messages that this thread has put into mailboxes of other threads into the sessions' queues immediately,

@@ -155,7 +155,13 @@ impl MemberChoice<'_> {
     #[cold]
     fn has_space(&self, session: &Session, delivery: &Delivery) -> bool {
         let (capacity, counters) = (&self.queues.capacity, &self.outbox.counters);
-        let (limits, qos) = (capacity.limits_of(session), self.message.qos());
+        let (mut limits, qos) = (capacity.limits_of(session), self.message.qos());
+        if session.is_connected() && session.deferred().messages > 0 {
+            return false;
+        }
+        if !session.is_connected() && capacity.may_defer(session, delivery.qos) {
+            limits = limits.with_backlog();
+        }
         !session.lacks_space(1, &limits, None)
             || capacity.make_room(session, &limits, qos, delivery.memory_bytes(), counters)
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use dunlin_codec::Qos;
 use dunlin_journal::{Change, EntryKey, RetainedChange};
 use dunlin_metrics::Counter;
-use dunlin_session::{Delivery, Message, SessionId};
+use dunlin_session::{Delivery, Message};
 use dunlin_topic::TopicName;
 
 use super::fan_out::FanOut;
@@ -206,18 +206,17 @@ impl FanOut {
     }
 
     /// Redistributes the queue of a session that has ended. Messages from shared subscriptions go to other members
-    /// [MQTT-4.8.2-4]. The store records this together with the end of the session. Other messages are dropped.
+    /// [MQTT-4.8.2-4]. The store records this together with `removal`. Other messages are dropped.
     /// `left_groups` contains the shared subscriptions that the session was a member of.
     pub fn redistribute(
         &mut self,
         router: &Router,
         deliveries: impl IntoIterator<Item = Delivery>,
         left_groups: &[Arc<Group>],
-        ended: Option<SessionId>,
+        removal: Vec<Change<'static>>,
     ) {
         self.reassign(router, deliveries, left_groups);
-        let ended = ended.map(|session| Change::SessionEnded { session });
-        self.record_reassigned(router, ended);
+        self.record_reassigned(router, removal);
         self.reassign_returned(router);
     }
 
@@ -338,7 +337,11 @@ impl FanOut {
 
     /// Records in the store that deliveries from shared subscriptions have moved to other sessions. `removal` is the
     /// change that removes them from their previous session.
-    fn record_reassigned(&mut self, router: &Router, removal: Option<Change<'static>>) {
+    fn record_reassigned(
+        &mut self,
+        router: &Router,
+        removal: impl IntoIterator<Item = Change<'static>>,
+    ) {
         let messages = std::mem::take(&mut self.reassigned);
         debug_assert_eq!(messages.len(), self.outbox.stored.len());
         let moved = self.outbox.stored.iter().zip(&messages);
@@ -347,7 +350,10 @@ impl FanOut {
             retained: RetainedChange::Untouched,
             queued: std::slice::from_ref(queued).into(),
         });
-        let changes: Vec<_> = moved.chain(removal).collect();
+        let mut changes: Vec<Change<'_>> = moved.collect();
+        for change in removal {
+            changes.push(change);
+        }
         if !changes.is_empty() {
             router.store.record(&changes, Urgency::Now);
         }
@@ -355,7 +361,7 @@ impl FanOut {
     }
 }
 
-pub(super) fn has_remote_member(router: &Router, group: &Group) -> bool {
+pub(crate) fn has_remote_member(router: &Router, group: &Group) -> bool {
     router.subscriptions.remote_members(group) != RemoteMembers::None
 }
 

@@ -122,10 +122,10 @@ impl Capacity {
     }
 
     /// Returns whether a delivery to a session can go into its backlog. QoS 0 messages can't, because they make room for
-    /// others. Messages of shared subscriptions can't, because they go to another member if the session ends.
+    /// others.
     #[inline]
-    pub fn may_defer(&self, session: &Session, qos: Qos, is_shared: bool) -> bool {
-        session.is_stored() && qos != Qos::AtMostOnce && !is_shared && self.store.has_backlogs()
+    pub fn may_defer(&self, session: &Session, qos: Qos) -> bool {
+        session.is_stored() && qos != Qos::AtMostOnce && self.store.has_backlogs()
     }
 
     /// Adds a delivery to a session's queue. If the queue is full, tries to drop less important messages first, and then
@@ -194,7 +194,7 @@ impl Capacity {
                 if session.owner() != QueueOwner::Node {
                     self.refusing.add(session, delivery.message.topic());
                 }
-                let may_defer = self.may_defer(session, delivery.qos, delivery.group.is_some());
+                let may_defer = self.may_defer(session, delivery.qos);
                 add_beyond(if may_defer {
                     QueueLimits::NONE
                 } else {
@@ -236,11 +236,17 @@ impl Capacity {
         counters: &WorkerCounters,
     ) -> (PushOutcome, bool) {
         let (mut limits, mut memory) = (self.limits_of(session), None);
-        if self.may_defer(session, delivery.qos, delivery.group.is_some()) {
-            (limits, memory) = (
-                limits.with_backlog(),
-                Some(self.backlogs.memory_for(&limits)),
-            );
+        if self.may_defer(session, delivery.qos) {
+            let mut in_memory = self.backlogs.memory_for(&limits);
+            if delivery.group.is_some() && limits.lifted.bytes {
+                // A connected member first fills its queue in memory, which makes further messages go to other members.
+                let connected_bytes = std::mem::replace(&mut in_memory.connected_bytes, usize::MAX);
+                match session.reserve_or_defer(delivery, &limits, Some(in_memory)) {
+                    (PushOutcome::Full, _) => in_memory.connected_bytes = connected_bytes,
+                    reserved => return reserved,
+                }
+            }
+            (limits, memory) = (limits.with_backlog(), Some(in_memory));
         }
         let (limits, is_deferred) = (&limits, Cell::new(false));
         let reserve = |limits: &QueueLimits| {
@@ -401,7 +407,7 @@ impl Capacity {
             session.is_connected() && messages < SHORT_QUEUE.0 && bytes < SHORT_QUEUE.1
         };
         let is_promised = || is_from_node || self.limits_of(session).when_full == WhenFull::Refuse;
-        self.may_defer(session, delivery.qos, delivery.group.is_some())
+        self.may_defer(session, delivery.qos)
             || delivery.qos != Qos::AtMostOnce && is_promised()
             || self.pressure.get() < MemoryPressure::Exhausted && keeps_up()
     }

@@ -172,6 +172,10 @@ impl Session {
                 return (PushOutcome::Full, false);
             }
             inbox.defer(Amount::one(delivery.memory_bytes()));
+            if delivery.group.is_some() {
+                // Other members are preferred while the queue is congested.
+                self.activate_back_pressure();
+            }
         } else {
             inbox.bytes += delivery.memory_bytes();
             inbox.reserved += delivery.message.count() as u32;

@@ -52,7 +52,7 @@ fn a_message_is_explained_up_to_a_bridge_on_another_node() {
     for part in [
         r#""arrives":false"#,
         "bridge cloud on n0 (not connected)",
-        "QoS 1 and 2 are queued: 1 of ",
+        "QoS 1 and 2 are queued: 1.",
     ] {
         assert!(text.contains(part), "{text}");
     }

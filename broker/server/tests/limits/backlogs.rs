@@ -89,8 +89,12 @@ fn a_purge_empties_a_backlog_for_good_and_keeps_the_session() {
     client.receive().publish();
     client.lose();
     daemon.expect_metric("clients_connected", 0);
-    let (status, answer) = daemon.http("POST", "/api/v1/clients/away/purge", "");
-    assert_eq!((status, answer.trim()), (200, r#"{"purged":2000}"#));
+    let mut purge = Command::new(binary());
+    purge.args(["purge", "away", "--admin", &daemon.admin().to_string()]);
+    assert_eq!(
+        Program::start(&mut purge).succeed(),
+        ["2000 queued messages deleted."]
+    );
     assert_eq!(daemon.metric("messages_dropped_purged_total"), 2000);
     assert_eq!(daemon.metric("messages_dropped_queue_full_total"), 0);
     daemon.crash();
@@ -131,4 +135,44 @@ fn store_check_finds_damage_in_a_backlog() {
         error.contains("queued messages are damaged: 1 in "),
         "{error}"
     );
+}
+
+fn join_group(daemon: &Daemon, client_id: &str) -> Client {
+    let mut client = Client::resuming(daemon, Version::Mqtt5, client_id).0;
+    client.subscribe("$share/workers/t", Qos::AtLeastOnce);
+    client
+}
+
+#[test]
+fn a_member_of_a_shared_subscription_has_a_backlog_that_it_leaves_to_others() {
+    let mut daemon = Daemon::with("");
+    join_group(&daemon, "away").disconnect();
+    daemon.expect_metric("clients_connected", 0);
+    fill(&mut daemon.client("publisher"), 0..2000);
+    assert!(daemon.metric("backlog_bytes") > 20 << 20);
+    daemon.crash();
+    daemon.start_again();
+    let mut client = resume(&daemon);
+    drain(&mut client, 0..700);
+    client.lose();
+    let mut heir = join_group(&daemon, "heir");
+    // A clean start ends the session.
+    let _clean = daemon.client("away");
+    drain(&mut heir, 700..2000);
+    heir.ping();
+    assert_eq!(daemon.metric("messages_dropped_session_ended_total"), 0);
+    Wait::seconds(30).until("the disk is freed", || {
+        daemon.metric("store_bytes") < 20 << 20
+    });
+}
+
+#[test]
+fn a_stalled_member_gets_a_backlog_only_if_no_other_has_room() {
+    let daemon = Daemon::with("limits.backpressure_timeout = \"0s\"\n");
+    let (mut stalled, mut publisher) = (join_group(&daemon, "stalled"), daemon.client("publisher"));
+    fill(&mut publisher, 0..1500);
+    let mut other = join_group(&daemon, "other");
+    fill(&mut publisher, 1500..1600);
+    drain(&mut other, 1500..1600);
+    drain(&mut stalled, 0..1500);
 }

@@ -1,8 +1,11 @@
-//! Moves the oldest messages of backlogs into their queues.
+//! Moves the oldest messages of backlogs into their queues, or into those of other members if their session has ended.
+
+use std::time::Duration;
 
 use dunlin_journal::{Amount, Change, Page, PageEntry};
-use dunlin_router::Session;
-use dunlin_router::ports::Urgency;
+use dunlin_metrics::Counter;
+use dunlin_router::ports::{Store, Urgency};
+use dunlin_router::{Bequest, Session};
 use dunlin_session::Delivery;
 
 use super::{NextStep, Pager, amount_of, take_bytes};
@@ -10,6 +13,8 @@ use crate::restore::stored_delivery;
 
 /// Maximum number of pages that one step loads.
 const MAX_LOADS: usize = 64;
+/// Time for which the store keeps an ended session with a backlog, because other threads may still record messages for it.
+const BEQUEST_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of pages that one step drops from a backlog.
 const MAX_DISCARDS: usize = 1024;
 
@@ -29,6 +34,66 @@ impl Pager {
             _ if has_loaded => NextStep::Now,
             _ => NextStep::Soon,
         }
+    }
+
+    /// Passes on the next messages of one ended session.
+    pub(super) fn pass_on(&mut self) -> NextStep {
+        let Some(bequest) = self.paging.next_bequest() else {
+            return NextStep::WhenWoken;
+        };
+        let (session, journal) = (bequest.session, self.store.journal.lock());
+        let next = journal
+            .state
+            .backlog(session)
+            .map(|backlog| match backlog.pages.front() {
+                Some(page) => (Some(*page), Vec::new()),
+                None => (
+                    None,
+                    take_bytes(journal.state.tail(backlog), self.options.page_bytes),
+                ),
+            });
+        drop(journal);
+        let has_passed_on = match next {
+            None if self.router.now().monotonic >= bequest.ended_at + BEQUEST_DELAY => {
+                (self.store).record(&[Change::SessionEnded { session }], Urgency::Later);
+                return NextStep::Now;
+            }
+            Some((page, tail)) if !self.store.is_busy() && !self.paging.must_wait(&bequest) => {
+                self.pass_on_first(&bequest, page, tail)
+            }
+            _ => false,
+        };
+        self.paging.resume_later(bequest);
+        if has_passed_on {
+            NextStep::Now
+        } else {
+            NextStep::WhenWoken
+        }
+    }
+
+    /// Passes on the first page of a bequest, or else a part of its tail. Returns `false` if the page is not available yet.
+    fn pass_on_first(
+        &mut self,
+        bequest: &Bequest,
+        page: Option<Page>,
+        mut entries: Vec<PageEntry>,
+    ) -> bool {
+        let removal = Change::PageStored {
+            session: bequest.session,
+            replaced: 0..usize::from(page.is_some()),
+            from_tail: entries.iter().filter_map(|it| it.entry.message).collect(),
+            page: None,
+        };
+        if let Some(page) = page {
+            let Some(content) = self.is_written(&page).then(|| self.read(&page)).flatten() else {
+                return false;
+            };
+            entries.extend(content.into_iter().flatten());
+            let damaged = page.messages as usize - entries.len();
+            self.counters.add(Counter::DroppedDamaged, damaged as u64);
+        }
+        self.paging.pass_on(bequest, deliveries(entries), removal);
+        true
     }
 
     /// Drops the oldest pages of a backlog if all their messages are purged or must make room.

@@ -1,0 +1,51 @@
+//! Backlogs of ended sessions, whose messages from shared subscriptions go to other members.
+//!
+//! The store keeps such a session as an expired one until its backlog is empty. After a crash, it therefore ends again, unless
+//! its client has a new persistent session on this node.
+
+use std::collections::VecDeque;
+use std::num::NonZeroU32;
+use std::sync::Arc;
+
+use dunlin_session::SessionId;
+use dunlin_time::Monotonic;
+use dunlin_topic::{LEVELS_CEILING, Subscription, TopicName};
+use parking_lot::Mutex;
+
+use crate::subscriptions::groups::Group;
+
+/// Ended session with a backlog.
+#[derive(Clone)]
+pub struct Bequest {
+    pub session: SessionId,
+    pub ended_at: Monotonic,
+    /// Shared subscriptions that the session has left.
+    pub(crate) groups: Vec<Arc<Group>>,
+}
+
+/// The bequests of this node, which take turns.
+#[derive(Default)]
+pub(crate) struct Bequests {
+    // Bounded by the stored sessions with backlogs. No other lock is taken while it is held.
+    waiting: Mutex<VecDeque<Bequest>>,
+}
+
+impl Bequests {
+    pub fn add(&self, bequest: Bequest) {
+        self.waiting.lock().push_back(bequest);
+    }
+
+    pub fn take_next(&self) -> Option<Bequest> {
+        self.waiting.lock().pop_front()
+    }
+}
+
+/// Returns the number of the first of these shared subscriptions that matches a topic.
+pub(crate) fn matching_group(groups: &[Arc<Group>], topic: &str) -> Option<NonZeroU32> {
+    let topic = TopicName::new_bounded(topic, usize::MAX).ok()?;
+    let matches = |group: &&Arc<Group>| {
+        Subscription::new_bounded(group.subscription(), LEVELS_CEILING)
+            .is_ok_and(|it| it.filter.matches(topic))
+    };
+    groups.iter().find(matches).map(|group| group.number())
+}
