@@ -9,7 +9,6 @@ Needs root, because each node gets a file system in memory, and the servers that
 import argparse
 import contextlib
 import functools
-import os
 import pathlib
 import shutil
 import time
@@ -22,7 +21,7 @@ from ..connectors.targets import Postgres
 from ..processes import TIMEOUT, Failure, output
 from ..report import print_table
 
-MEMORY_BYTES, PAYLOAD_BYTES, DISK_BYTES = 128 << 20, 16_000, 7 << 30
+MEMORY_BYTES, PAYLOAD_BYTES, DISK_BYTES = 256 << 20, 16_000, 14 << 30
 TABLE = "readings"
 BATCH = 50
 
@@ -80,13 +79,12 @@ class Scenario:
 
     def fill_disk(self) -> str:
         victim = self.owner()
-        filler = victim.directory / "data" / "filler"
-        with open(filler, "wb") as file:
-            # The broker keeps half of its reserve.
-            os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(filler).free - (32 << 20))
+        data = victim.directory / "data"
+        # The broker keeps half of its reserve.
+        output("mount", "-o", f"remount,size={shutil.disk_usage(data).used + (32 << 20)}", str(data))
         time.sleep(2)
         refused = [self.publish(it, 100) for it in self.nodes]
-        filler.unlink()
+        output("mount", "-o", f"remount,size={DISK_BYTES}", str(data))
         self.owner()
         return f"{sum(refused)} of 300 refused"
 

@@ -74,7 +74,7 @@ responses! {
         pub inflight: Option<usize>,
         /// Maximum for `inflight`.
         pub inflight_limit: Option<u16>,
-        /// Maximum number of queued messages; null if there is none.
+        /// Maximum number of queued messages; 4294967295 if only `limits.disk` applies, and null if it is unlimited.
         pub queue_limit: Option<u64>,
         /// Number of messages from the client on this connection.
         pub received: Option<u64>,

@@ -90,7 +90,12 @@ async fn details_of(call: &Call) -> Answer<NodeClientDetails> {
             session_expiry_seconds: expiry.filter(|seconds| *seconds < u32::MAX),
             inflight: details.map(|details| details.inflight),
             inflight_limit: details.map(|details| details.inflight_limit),
-            queue_limit: finite(queue.limits.messages),
+            // Scripts expect a number with the default settings.
+            queue_limit: finite(queue.limits.messages).or(queue
+                .limits
+                .lifted
+                .messages
+                .then_some(u32::MAX.into())),
             queue_limit_bytes: Some(finite(queue.limits.total_bytes())),
             queue_full: Some(queue.is_overloaded()),
             queue_dropped: Some(queue.dropped()),

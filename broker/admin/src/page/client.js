@@ -10,6 +10,8 @@ import { bytes, clock, count, link, nodeLabel, queueForecast, since, some, span,
 const PACKETS = 12;
 /** Maximum number of characters of a user name or topic in the panel. */
 const TEXT_LENGTH = 200;
+/** Value of `queue_limit` for a queue that only the disk limits. */
+const NO_COUNT_LIMIT = 2 ** 32 - 1;
 
 /** Returns the address of the page with the refused logins and messages of a client. */
 export const refusalsLink = (id) => "#refused" + query({ client: id });
@@ -120,7 +122,7 @@ function clientFacts(one, isConnected) {
   return facts([
     ["Received from client", traffic(one.received, one.received_per_second, one.received_bytes_per_second)],
     ["Sent to client", traffic(one.sent, one.sent_per_second, one.sent_bytes_per_second)],
-    ["Queued", level(one.queued_messages, one.queue_limit)],
+    ["Queued", level(one.queued_messages, one.queue_limit < NO_COUNT_LIMIT ? one.queue_limit : null)],
     ["Queued bytes", level(one.queued_bytes, one.queue_limit_bytes, bytes)],
     ...queueForecast(one),
     [one.queue_full ? "Dropped, queue is full" : "Dropped", one.queue_full || one.queue_dropped ? dropped : null],

@@ -265,3 +265,17 @@ fn each_session_is_in_one_part_and_each_part_has_the_retained_messages() {
         assert!(invalid.parse::<Part>().is_err(), "{invalid}");
     }
 }
+
+#[test]
+fn the_backlog_for_another_node_is_restored_once_and_in_order() {
+    let (mut from, mut to) = (Store::new(1), Store::new(2));
+    let (queue, client) = (from.session("$node.2", &[]), to.session("client", &["t"]));
+    from.queue(queue, 1);
+    from.add_page(queue, 0, [2, 3]);
+    from.add_page(queue, 1, [4, 5]);
+    from.begin();
+    from.record(Change::SessionEnded { session: queue });
+    to.queue(client, 1);
+    to.queue(client, 2);
+    assert_eq!(queue_of(&restore(&[&from, &to]), "client"), [1, 2, 3, 4, 5]);
+}

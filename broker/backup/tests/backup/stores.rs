@@ -11,8 +11,8 @@ use dunlin_backup::{
 };
 use dunlin_codec::Qos;
 use dunlin_journal::{
-    Change, DeliveryState, EntryKey, FormatVersion, QueueEntry, QueuedDelivery, RetainedChange,
-    StoreState, SubscriptionFlags, SubscriptionState,
+    Change, DeliveryState, EntryKey, FormatVersion, MessageSource, PageEntry, PageFileWriter,
+    QueueEntry, QueuedDelivery, RetainedChange, StoreState, SubscriptionFlags, SubscriptionState,
 };
 use dunlin_log::{MemoryDisk, Options};
 use dunlin_router::ports::{Store as _, Urgency};
@@ -118,6 +118,36 @@ impl Store {
         });
         let message = message.id();
         EntryKey { message, shared }
+    }
+
+    /// Adds a page with the messages that have these numbers to the backlog of a session, at the position `at`.
+    pub fn add_page(&self, session: SessionId, at: usize, numbers: [u64; 2]) {
+        let entries = numbers.map(|number| PageEntry {
+            message: message(number, SessionId::SERVER),
+            entry: QueueEntry {
+                message: None,
+                identifiers: Identifiers::None,
+                state: DeliveryState::Pending,
+                qos: Qos::ExactlyOnce,
+                retain: false,
+                shared: false,
+            },
+            source: MessageSource::File {
+                file: number,
+                offset: 0,
+            },
+        });
+        let mut writer = PageFileWriter::default();
+        writer.add(&entries);
+        let page = writer
+            .finish(|content| self.disk.log().attach(content))
+            .pop();
+        self.record(Change::PageStored {
+            session,
+            replaced: at..at,
+            from_tail: Vec::new(),
+            page,
+        });
     }
 
     pub fn dequeue(&self, session: SessionId, entry: EntryKey) {
