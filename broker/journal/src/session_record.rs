@@ -41,6 +41,8 @@ pub struct SessionRecord {
 
 /// Approximate size of a session in the log, without client ID, will, subscriptions and queue.
 const SESSION_BYTES: u64 = 24;
+/// Maximum number of entries for which an empty queue keeps its memory.
+const MAX_IDLE_CAPACITY: usize = 16;
 /// Approximate size of a packet ID in the log.
 const ID_BYTES: u64 = 3;
 
@@ -231,6 +233,10 @@ impl SessionRecord {
 
     fn remove(&mut self, at: usize) -> Option<MessageId> {
         let entry = self.queue.remove(at)?;
+        // Many sessions that have each received a long queue would otherwise keep its memory.
+        if self.queue.is_empty() && self.queue.capacity() > MAX_IDLE_CAPACITY {
+            self.queue = VecDeque::new();
+        }
         self.bytes -= entry.bytes();
         entry.message
     }

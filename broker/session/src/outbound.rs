@@ -385,6 +385,11 @@ impl Outbound {
             .collect()
     }
 
+    /// Frees the memory that was reserved for further inflight messages. Call it when the peer goes offline.
+    pub fn shrink_to_fit(&mut self) {
+        self.inflight.messages.shrink_to_fit();
+    }
+
     /// Changes the maximum number of unacknowledged messages. Messages that were already sent stay in flight.
     pub(crate) fn set_window(&mut self, window: u16) {
         self.window = window;

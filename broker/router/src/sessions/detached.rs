@@ -22,12 +22,13 @@ impl DetachedSession {
     /// Creates the state of a session whose client disconnected at `disconnected_at`, possibly before a restart of the
     /// broker. `expiry` is in seconds; `u32::MAX` means no expiry.
     pub(crate) fn new(
-        state: SessionState,
+        mut state: SessionState,
         expiry: u32,
         will: Option<Will>,
         disconnected_at: WallTime,
         now: Now,
     ) -> Self {
+        state.outbound.shrink_to_fit();
         let seconds = Duration::from_secs(expiry.into());
         let elapsed = now.wall - disconnected_at;
         let after = |delay: Duration| now.monotonic + delay.saturating_sub(elapsed);

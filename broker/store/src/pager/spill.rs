@@ -3,6 +3,7 @@
 use std::ops::Bound::{Excluded, Unbounded};
 
 use dunlin_journal::{Backlog, Page, PageEntry};
+use dunlin_router::MemoryPressure;
 use dunlin_session::SessionId;
 
 use super::new_file::NewFile;
@@ -46,7 +47,10 @@ impl Pager {
         let tails = self.store.journal.lock().state.with_tail.len() as u64;
         let for_all = tails * self.options.page_bytes as u64 / 16;
         let at_least = 2 * self.options.file_bytes as u64;
-        for_all.min(self.options.memory_bytes).max(at_least)
+        // Tails reach twice the limit while publishers are faster than the disk.
+        let is_short = self.router.memory_pressure() > MemoryPressure::Normal;
+        let at_most = self.options.memory_bytes / if is_short { 3 } else { 1 };
+        for_all.min(at_most).max(at_least)
     }
 
     /// Returns the last pages of a backlog if they should be written again, together with a tail of this size.

@@ -97,6 +97,24 @@ fn a_forgotten_session_pins_no_other_data() {
 }
 
 #[test]
+fn a_drained_queue_keeps_no_memory() {
+    let options = PagerOptions {
+        queue_bytes: 1 << 20,
+        ..OPTIONS
+    };
+    let broker = Broker::with_sessions(MemoryDisk::default(), options, &[("a", "a")]);
+    (0..200).for_each(|number| broker.publish("a", number));
+    assert_eq!(broker.receive("a", usize::MAX).len(), 200);
+    let id = broker.session("a").id;
+    assert_eq!(
+        broker.store.journal.lock().state.sessions[&id]
+            .queue
+            .capacity(),
+        0
+    );
+}
+
+#[test]
 fn the_end_of_a_session_frees_its_files() {
     let broker = with_backlog(&MemoryDisk::default(), 1000);
     broker.end("a");
