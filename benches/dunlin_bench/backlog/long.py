@@ -1,8 +1,7 @@
 """Fills one offline session with messages of 200 bytes, kills the broker, starts it again and drains the queue.
 
 The memory is measured after a tenth of the messages and after all. Meanwhile, an unrelated pair of clients exchanges
-200 messages with QoS 0 per second. NATS and RabbitMQ have their default durability, with which they acknowledge before
-they sync.
+200 messages with QoS 0 per second. NATS and RabbitMQ have their default durability.
 """
 
 import argparse
