@@ -1,0 +1,213 @@
+//! Tests of a sender with a real follower, whose replica is in memory.
+
+use std::sync::Arc;
+
+use dunlin_log::{FaultyDisk, MemoryDisk, Options, RepairState, Urgency};
+use tokio::io::DuplexStream;
+use tokio::task::JoinHandle;
+
+use super::*;
+use crate::receive::ReplicaStreams;
+
+const BEGIN: ReplicationRequest = ReplicationRequest::Begin {
+    store: dunlin_meta::StoreId::new(1).expect("not 0"),
+    syncs: 1,
+};
+const FOLLOWER: NodeId = NodeId(std::num::NonZeroU64::MIN);
+
+async fn receive(
+    stream: DuplexStream,
+    reserve: u64,
+    disk: impl dunlin_log::Disk,
+) -> io::Result<()> {
+    let streams = ReplicaStreams::default();
+    streams
+        .receive(stream, reserve, async |_| None, async |_| Ok(disk))
+        .await
+}
+
+fn open(disk: &MemoryDisk) -> (Log, usize) {
+    let options = Options {
+        segment_bytes: 4096,
+        low_space_bytes: 0,
+        ..Options::default()
+    };
+    let mut records = 0;
+    let mut count = |_, _: &[u8]| {
+        records += 1;
+        Ok(())
+    };
+    let log = Log::open(Arc::new(disk.clone()), options, &mut count, &mut |_| ());
+    (log.expect("a whole log"), records)
+}
+
+/// Connects a follower whose replica is on this disk, and waits until the replica is truncated
+/// to the part that matches the log.
+async fn align<'a>(
+    log: &'a Log,
+    replication: &'a Replication,
+    disk: &MemoryDisk,
+) -> (ReplicaSender<'a, DuplexStream>, JoinHandle<io::Result<()>>) {
+    let (near, far) = tokio::io::duplex(1 << 20);
+    let receiving = tokio::spawn(receive(far, 0, disk.clone()));
+    let started = ReplicaSender::begin(log, replication, FOLLOWER, near, &BEGIN);
+    (started.await.expect("the follower responds"), receiving)
+}
+
+#[tokio::test]
+async fn an_outdated_replica_keeps_its_data_and_gets_only_what_it_lacks() {
+    let (own, replication) = (MemoryDisk::default(), Replication::default());
+    let (log, _) = open(&own);
+    let append = |count| {
+        for _ in 0..count {
+            log.append(&[7; 1000], Urgency::Now);
+            log.commit().expect("it is written");
+        }
+    };
+    append(30);
+    let replica_disk = own.copy();
+    append(1);
+    let (sending, _) = align(&log, &replication, &replica_disk).await;
+    assert!((1000..1200).contains(&sending.missing_bytes()));
+    drop(sending);
+    append(10);
+    log.drop_before(log.segment_range().1)
+        .expect("older segments");
+    let _following = align(&log, &replication, &replica_disk).await;
+    assert_eq!(open(&replica_disk).1, 30);
+}
+
+#[tokio::test]
+async fn a_required_replica_is_usable_while_it_catches_up() {
+    let (own, replica_disk) = (MemoryDisk::default(), MemoryDisk::default());
+    let (log, _) = open(&own);
+    let replication = Replication::default();
+    for _ in 0..2 {
+        for _ in 0..10 {
+            log.append(&[7; 1000], Urgency::Now);
+            log.commit().expect("it is written");
+        }
+        let (mut sending, receiving) = align(&log, &replication, &replica_disk).await;
+        let before = open(&replica_disk).1;
+        assert!(before == 0 || before == 10, "{before} records");
+        sending.catch_up().await.expect("the follower responds");
+        drop(sending);
+        receiving.await.expect("no panic").expect("it is written");
+        let newest = log.segment_range().1;
+        log.drop_before(newest).expect("older segments");
+    }
+}
+
+#[tokio::test]
+async fn the_common_part_of_a_replica_is_kept() {
+    let own = MemoryDisk::default();
+    let replication = Replication::default();
+    let append = |disk: &MemoryDisk, byte| {
+        let log = open(disk).0;
+        log.append(&[byte; 500], Urgency::Now);
+        log.commit().expect("it is written");
+    };
+    append(&own, 1);
+    let replica_disk = own.copy();
+    // The log and its replica continue separately, as after a power loss of one node.
+    append(&own, 2);
+    append(&replica_disk, 3);
+    let log = open(&own).0;
+    let (sending, receiving) = align(&log, &replication, &replica_disk).await;
+    assert_eq!(open(&replica_disk).1, 1);
+    drop(sending);
+    receiving.await.expect("no panic").expect("it is written");
+}
+
+#[tokio::test]
+async fn a_replica_that_has_dropped_old_segments_keeps_the_newer_ones() {
+    let (own, replication) = (MemoryDisk::default(), Replication::default());
+    let (log, _) = open(&own);
+    for _ in 0..30 {
+        log.append(&[7; 1000], Urgency::Now);
+        log.commit().expect("it is written");
+    }
+    // The replica is the log of a previous owner, which has compacted it after the failover.
+    let replica_disk = own.copy();
+    let compacted = open(&replica_disk).0.drop_before(3);
+    compacted.expect("older segments");
+    assert!(open(&replica_disk).1 < 30);
+    let (sending, _) = align(&log, &replication, &replica_disk).await;
+    assert_eq!((sending.missing_bytes(), open(&replica_disk).1), (0, 30));
+}
+
+#[tokio::test]
+async fn attachments_are_sent_once_and_removed_with_the_original() {
+    let (own, replication) = (MemoryDisk::default(), Replication::default());
+    let (log, _) = open(&own);
+    let attach = || {
+        let attachment = log.attach(&[7; 5000]);
+        log.append(&[7; 100], Urgency::Now);
+        log.commit_all().expect("it is written");
+        let dropped = log.drop_before(attachment + 1);
+        dropped.map(|()| attachment).expect("older segments")
+    };
+    let (_, second) = (attach(), attach());
+    let replica_disk = own.copy();
+    attach();
+    log.remove_attachment(second).expect("it is old");
+    let (mut sending, receiving) = align(&log, &replication, &replica_disk).await;
+    assert!((5000..10_000).contains(&sending.missing_bytes()));
+    // The outdated replica is still complete.
+    assert_eq!(open(&replica_disk.copy()).1, 1);
+    sending.catch_up().await.expect("the follower responds");
+    sending.drop_old().await.expect("the follower responds");
+    drop(sending);
+    receiving.await.expect("no panic").expect("it is written");
+    let names = |disk: &MemoryDisk| Vec::from_iter(disk.files().into_iter().map(|it| it.0));
+    assert_eq!(names(&replica_disk), names(&own));
+}
+
+#[tokio::test]
+async fn a_damaged_attachment_is_repaired_only_from_an_intact_copy() {
+    for (is_cut, is_copy_intact) in [(false, true), (true, true), (false, false)] {
+        let (own, replication) = (MemoryDisk::default(), Arc::new(Replication::default()));
+        let (log, _) = open(&own);
+        let attachment = log.attach(&vec![7; PIECE_BYTES + 1]);
+        log.append(&[7; 100], Urgency::Now);
+        log.commit_all().expect("it is written");
+        log.drop_before(attachment + 1).expect("older segments");
+        drop(log);
+        let (replica_disk, name) = (own.copy(), segment_name(attachment));
+        let whole = own.read(&name).expect("the file");
+        let changed = |at: usize| [&whole[..at], &[0], &whole[at + 1..]].concat();
+        own.put(&name, if is_cut { Vec::new() } else { changed(500) });
+        if !is_copy_intact {
+            replica_disk.put(&name, changed(600));
+        }
+        let (log, _) = open(&own);
+        log.set_replicator(replication.clone());
+        let (mut sending, _receiving) = align(&log, &replication, &replica_disk).await;
+        sending.catch_up().await.expect("the follower responds");
+        assert_eq!(log.repairs().request(attachment), RepairState::Pending);
+        sending.repair_attachment().await.expect("a response");
+        let expected = if is_copy_intact {
+            (RepairState::Repaired, whole.clone())
+        } else {
+            (RepairState::Failed, changed(500))
+        };
+        let found = own.read(&name).expect("the file");
+        assert!((log.repairs().request(attachment), found) == expected);
+        assert_eq!(log.segment_bytes(attachment), Some(whole.len() as u64));
+    }
+}
+
+#[tokio::test]
+async fn a_follower_keeps_its_reserve() {
+    let (log, _) = open(&MemoryDisk::default());
+    log.append(&[7; 1000], Urgency::Now);
+    log.commit().expect("it is written");
+    let disk = FaultyDisk::new(1);
+    disk.set_capacity(10_000);
+    let (near, far) = tokio::io::duplex(1 << 20);
+    let receiving = tokio::spawn(receive(far, 20_000, disk));
+    let replication = Replication::default();
+    let started = ReplicaSender::begin(&log, &replication, FOLLOWER, near, &BEGIN);
+    assert!(started.await.is_err() && !replication.requires(FOLLOWER));
+    assert!(receiving.await.expect("no panic").is_err());
+}
