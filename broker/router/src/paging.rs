@@ -95,7 +95,7 @@ impl Paging {
 
     /// Reports that messages have left a backlog without being loaded, because they are purged or must make room.
     pub fn discard(&self, session: &Session, amount: Amount) {
-        // The report names the disk budget only while the backlog exists.
+        // Purged messages were already counted. The others are reported first, because the report reads the backlog's size.
         let purged = session.excess(&QueueLimits::NONE).messages;
         if amount.messages > purged {
             (self.capacity()).report_many(session, None, amount.messages - purged, &self.counters);

@@ -267,8 +267,8 @@ impl FanOut {
     }
 }
 
-/// Returns whether the publisher of a message can learn of a refusal. That of a message from another node is not told, and
-/// the broker's own `$SYS` messages are needed most when a queue is full.
+/// Returns whether a message may be refused. Publishers on other nodes would not learn of it, and the broker's own `$SYS`
+/// messages contain the alarms about full queues.
 fn may_refuse(plan: &Plan<'_>) -> bool {
     !plan.is_from_node && !is_own(plan.message)
 }
