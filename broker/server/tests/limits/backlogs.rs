@@ -87,7 +87,7 @@ fn a_purge_empties_a_backlog_for_good_and_keeps_the_session() {
     // These messages stay in flight.
     let mut client = resume(&daemon);
     client.receive().publish();
-    client.lose();
+    drop(client);
     daemon.expect_metric("clients_connected", 0);
     let mut purge = Command::new(binary());
     purge.args(["purge", "away", "--admin", &daemon.admin().to_string()]);
@@ -154,7 +154,7 @@ fn a_member_of_a_shared_subscription_has_a_backlog_that_it_leaves_to_others() {
     daemon.start_again();
     let mut client = resume(&daemon);
     drain(&mut client, 0..700);
-    client.lose();
+    drop(client);
     let mut heir = join_group(&daemon, "heir");
     // A clean start ends the session.
     let _clean = daemon.client("away");
