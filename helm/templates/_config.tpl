@@ -111,7 +111,7 @@ acl: {{ . | quote }}
 {{- define "dunlin.static" -}}
 {{- $limits := "queued_messages|queued_bytes|backpressure_timeout|retained_messages|retained_bytes|sessions|disk|disk_reserve|when_full|subscriptions|tcp_keepalive" }}
 {{- $keys := list "workers" "store" "durability" `cluster\.(zone|lease|machine|copies|min_copies|rebuild_after|takeover|move_after)`
-  (printf `limits\.(%s)` $limits) `sessions\.(queue_qos0|upgrade_outgoing_qos)` `logging\.(format|destination|timestamps)`
+  (printf `limits\.(%s)` $limits) `sessions\.(queue_qos0|shared_strategy|upgrade_outgoing_qos)` `logging\.(format|destination|timestamps)`
   `opentelemetry\.[^=\n]+` }}
 {{- regexFindAll (printf `(?m)^(%s) = .*$` (join "|" $keys)) (include "dunlin.config" .) -1 | join "\n" }}
 {{- end }}

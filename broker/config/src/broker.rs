@@ -127,6 +127,23 @@ section! {
         /// Whether to deliver messages with the QoS of the subscription even if they were published
         /// with a lower one. The MQTT specification does not allow this.
         pub upgrade_outgoing_qos: bool = false,
+        /// Choice of the member of a shared subscription that gets a message. Use the same value on
+        /// all nodes of a cluster.
+        pub shared_strategy: SharedStrategy = SharedStrategy::RoundRobin,
+    }
+}
+
+choices! {
+    /// Choice of the member of a shared subscription that gets a message.
+    pub enum SharedStrategy {
+        /// Members that have send quota take turns, on all nodes.
+        RoundRobin = "round_robin",
+        /// Members on the publisher's node take turns, as long as one of them has send quota.
+        Local = "local",
+        /// One member gets all messages on a topic.
+        Topic = "topic",
+        /// One member gets all messages of a publisher.
+        ClientId = "client_id",
     }
 }
 

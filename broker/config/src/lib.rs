@@ -39,7 +39,7 @@ pub mod schema;
 mod sections;
 mod snapshot;
 
-pub use broker::{Config, SessionsConfig, StoreKind, SysConfig, WorkerCount};
+pub use broker::{Config, SessionsConfig, SharedStrategy, StoreKind, SysConfig, WorkerCount};
 pub use diff::{ConfigDiff, SettingChange};
 pub use fallback::{AcceptedConfig, FallbackError};
 pub use load::{LoadedConfig, load, load_leniently, load_without_file_checks};

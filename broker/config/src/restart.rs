@@ -16,6 +16,7 @@ const AT_START: &[&str] = &[
     "limits.subscriptions",
     "limits.tcp_keepalive",
     "sessions.queue_qos0",
+    "sessions.shared_strategy",
     "sessions.upgrade_outgoing_qos",
     "logging.format",
     "logging.destination",

@@ -95,6 +95,7 @@ counters! {
     PluginTimeExceeded "plugin_time_exceeded_total" "Connections closed because plugins exceeded their time limit."
     SubscribesDenied "subscribes_denied_total" "Topic filters refused by access rules."
     DeliveriesDenied "deliveries_denied_total" "Messages not delivered because the subscriber may not read the topic."
+    SharedMoved "shared_messages_moved_total" "Messages that moved from an offline or stalled member of a shared subscription to another."
     DroppedQueueFull "messages_dropped_queue_full_total" "Messages dropped because a subscriber's queue was at its limit."
     DroppedExpired "messages_dropped_expired_total" "Messages dropped because their expiry interval had passed."
     DroppedTooLarge "messages_dropped_too_large_total" "Messages dropped because they exceed a subscriber's maximum packet size."

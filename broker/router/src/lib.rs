@@ -24,6 +24,7 @@
 //! | Module | Purpose |
 //! |---|---|
 //! | `listing` | Counts and sorted pages of sessions and subscriptions |
+//! | `balancing` | Moves of waiting messages between the members of shared subscriptions |
 //! | `lifecycle` | Start, handover, expiry and end of sessions, and their moves between nodes |
 //! | `publish` | Plan for each message, and its execution |
 //! | `router` | [`Router`], which combines the components below |
@@ -41,6 +42,7 @@
 
 mod acceptance;
 mod availability;
+mod balancing;
 mod bequests;
 mod large_fan_outs;
 mod lifecycle;
@@ -62,6 +64,7 @@ mod unconfirmed_wills;
 mod will_access;
 
 pub use availability::{NODE_ISOLATED, ServiceState};
+pub use balancing::balance_groups;
 pub use bequests::Bequest;
 pub use lifecycle::arrival::ArrivingSession;
 pub use lifecycle::attach::Attached;
@@ -109,6 +112,7 @@ pub use settings::{RetainedLimits, Settings};
 pub use subscriptions::groups::{Group, group_identifier};
 pub use subscriptions::observe::ObserverHandle;
 pub use subscriptions::observer::{ObservedTopic, Observer};
+pub use subscriptions::strategy::{ShareKey, ShareStrategy};
 pub use subscriptions::subscribe::{SubscribeOutcome, SubscribeRequest};
 pub use subscriptions::subscriber::{Niche, SessionTarget};
 pub use subscriptions::target::Target;

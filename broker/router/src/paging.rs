@@ -83,11 +83,10 @@ impl Paging {
     /// Moves the oldest messages of a backlog into its queue. `amount` includes those that are damaged or expired.
     pub fn load(&self, session: &Session, amount: Amount, mut deliveries: Vec<Delivery>) {
         if deliveries.iter().any(|it| it.group.is_some()) {
-            let shared = Vec::from_iter(session.subscriptions.lock().shared().cloned());
-            let groups = shared
-                .iter()
-                .filter_map(|it| self.router.subscriptions.groups.find(it.as_str()));
-            set_groups(&mut deliveries, &Vec::from_iter(groups));
+            set_groups(
+                &mut deliveries,
+                &self.router.subscriptions.groups_of(session),
+            );
         }
         let purged = session.end_deferral(amount, deliveries);
         self.capacity().record_removed(session, &purged);

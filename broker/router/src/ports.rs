@@ -13,7 +13,7 @@ pub use acks::PendingAcks;
 pub use cluster::{Barrier, Cluster, LocalInterest, RemoteMembers, WorkerLinks};
 pub use forwarder::{Forwarded, Forwarder, ShareOutcome};
 pub use remote_plan::{
-    GroupDelivery, GroupDestination, LocalMembers, OfflineDestination, PlanRequest, RemotePlan,
-    StoreAction, StoreDelivery,
+    GroupDelivery, GroupDestination, LocalMembers, MemberCounts, OfflineDestination, PlanRequest,
+    RemotePlan, StoreAction, StoreDelivery,
 };
 pub use store::{Commit, Durability, NoStore, Store, StoreError, Urgency};

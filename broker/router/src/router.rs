@@ -21,7 +21,7 @@ use crate::availability::{Availability, ServiceState};
 use crate::bequests::Bequests;
 use crate::large_fan_outs::LargeFanOuts;
 use crate::memory::MemoryPressure;
-use crate::ports::{Barrier, Cluster, LocalMembers, Store};
+use crate::ports::{Barrier, Cluster, Store};
 use crate::queues::capacity::Capacity;
 use crate::queues::dropped;
 use crate::queues::limits::QueueLimits;
@@ -326,6 +326,12 @@ impl Router {
         self.subscriptions.flags_of(session, subscription)
     }
 
+    /// Tells a session's shared subscriptions that its client has run out of send quota, or has caught up.
+    pub fn note_pace(&self, session: &Session) {
+        let groups = self.subscriptions.groups_of(session);
+        groups.iter().for_each(|group| group.mark_uneven());
+    }
+
     /// Returns the number of subscriptions. A shared subscription counts once per member.
     pub fn total_subscriptions(&self) -> u64 {
         let total = |counter| self.metrics.total(counter);
@@ -335,7 +341,7 @@ impl Router {
     /// Returns whether a member of the shared subscription `$share/name/filter` is connected to this node.
     pub fn has_connected_member(&self, subscription: &str) -> bool {
         let group = self.subscriptions.groups.find(subscription);
-        group.is_some_and(|group| group.availability() == LocalMembers::Connected)
+        group.is_some_and(|group| group.counts().connected > 0)
     }
 
     /// Observes all messages that match a filter, including messages published on other nodes. Shared subscriptions

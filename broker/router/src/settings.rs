@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::queues::limits::{QueueLimits, WhenFull};
+use crate::subscriptions::strategy::ShareStrategy;
 
 /// Limits for the number and the total size of retained messages. They apply only to messages from clients of this
 /// node.
@@ -33,6 +34,8 @@ pub struct Settings {
     pub retained: RetainedLimits,
     /// Whether messages are delivered with the QoS of the subscription, even if they were published with a lower one.
     pub upgrade_qos: bool,
+    /// Choice of the member of a shared subscription that gets a message.
+    pub share_strategy: ShareStrategy,
     /// Maximum number of subscriptions per session.
     pub maximum_subscriptions: usize,
     /// Maximum number of sessions, connected or offline.
@@ -59,6 +62,7 @@ impl Default for Settings {
                 bytes: 128 * 1024 * 1024,
             },
             upgrade_qos: false,
+            share_strategy: ShareStrategy::default(),
             maximum_subscriptions: 10_000,
             maximum_sessions: 1_000_000,
             session_bytes: 128 * 1024 * 1024,

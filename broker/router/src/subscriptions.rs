@@ -1,9 +1,12 @@
 //! Subscriptions: the topic index and its entries, shared subscriptions and observers.
 
+pub mod group_table;
 pub mod groups;
 pub mod observe;
 pub mod observer;
 pub mod sorted;
+pub mod strategy;
 pub mod subscribe;
 pub mod subscriber;
 pub mod target;
+pub mod uneven;

@@ -114,10 +114,24 @@ impl Subscriber {
     }
 
     /// Receives messages until none is `missing`. Checks that those of each publisher arrive in order, and only once.
-    /// The members of a shared subscription use the same counter.
-    pub fn run(&self, mut client: Client, missing: &AtomicUsize) {
+    pub fn run(&self, client: Client, missing: &AtomicUsize) {
+        let mut last_by_topic = BTreeMap::new();
+        self.run_with(client, missing, |topic, number| {
+            let last = last_by_topic.insert(topic.to_owned(), number);
+            assert!(last < Some(number), "{number} follows {last:?}");
+        });
+    }
+
+    /// Receives messages until none is `missing`, and passes the topic and number of each to `check`. The members of a shared
+    /// subscription use the same counter.
+    pub fn run_with(
+        &self,
+        mut client: Client,
+        missing: &AtomicUsize,
+        mut check: impl FnMut(&str, u32),
+    ) {
         client.set_timeout(Duration::from_millis(20));
-        let (mut last_by_topic, mut received, mut last_at) = (BTreeMap::new(), 0, Instant::now());
+        let (mut received, mut last_at) = (0, Instant::now());
         while missing.load(Ordering::Relaxed) > 0 {
             let Poll::Ready(frame) = client.poll_until_gone() else {
                 assert!(
@@ -137,8 +151,7 @@ impl Subscriber {
             }
             let publish = frame.publish();
             let number = u32::from_be_bytes(*publish.payload.first_chunk().expect("a number"));
-            let last = last_by_topic.insert(publish.topic.to_owned(), number);
-            assert!(last < Some(number), "{number} follows {last:?}");
+            check(publish.topic, number);
             missing.fetch_sub(1, Ordering::Relaxed);
             if let Some(pause) = self.pauses.get(&received) {
                 thread::sleep(*pause);

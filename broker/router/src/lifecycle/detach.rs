@@ -107,7 +107,7 @@ impl Router {
     /// Releases a session after its connection has ended or its timer has expired. If a newer connection of the client
     /// waits for the session, it gets the session. Otherwise, the session is kept until the client returns, or ends if
     /// it has expired.
-    pub(super) fn release(
+    pub(crate) fn release(
         &self,
         session: &Arc<Session>,
         detached: Box<DetachedSession>,

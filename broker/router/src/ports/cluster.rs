@@ -11,7 +11,7 @@ use dunlin_topic::SubscriptionBuf;
 
 use super::acks::PendingAcks;
 use super::forwarder::Forwarder;
-use super::remote_plan::OfflineDestination;
+use super::remote_plan::{MemberCounts, OfflineDestination};
 
 /// Future that runs a worker's connections to other nodes, and completes when this node has closed its links.
 pub type WorkerLinks = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -78,6 +78,12 @@ pub trait Cluster: Send + Sync + 'static {
 
     /// Returns whether other nodes have members of the shared subscription `$share/name/filter`.
     fn remote_members(&self, subscription: &str) -> RemoteMembers;
+
+    /// Returns the members that `$share/name/filter` has on responsive other nodes, as far as these have announced them.
+    fn remote_counts(&self, subscription: &str) -> MemberCounts;
+
+    /// Tells the other nodes how many members some shared subscriptions have on this node. The announcement may be lost.
+    fn announce_members(&self, groups: &[(&str, MemberCounts)]);
 
     /// Wakes `waker` once all other nodes have applied this node's announcements up to `barrier`. Returns `false`, and
     /// doesn't wake it, if they already have.

@@ -8,6 +8,7 @@ use dunlin_session::MessageParts;
 use dunlin_topic::TopicName;
 
 use super::recipients::Recipients;
+use crate::subscriptions::strategy::ShareStrategy;
 
 /// Message for which [`Forwarder::plan`](super::Forwarder::plan) decides which other nodes get it.
 #[derive(Clone, Copy)]
@@ -21,9 +22,9 @@ pub struct PlanRequest<'a> {
     /// Restricts the message to members of the shared subscription with this [identifier](crate::group_identifier).
     /// `None` if it is for all subscribers.
     pub group: Option<NonZeroU32>,
-    /// Returns the members that a shared subscription `$share/name/filter` has on this node. They are preferred to
-    /// members on other nodes.
+    /// Returns the members that a shared subscription `$share/name/filter` has on this node.
     pub local_members: &'a dyn Fn(&str) -> LocalMembers,
+    pub strategy: ShareStrategy,
     /// Whether the message won't be sent, so that the next message goes to the same member of a shared subscription.
     pub is_preview: bool,
 }
@@ -34,7 +35,15 @@ pub enum LocalMembers {
     None,
     /// All members are offline. They get a message only if no member on another node is available.
     Offline,
-    Connected,
+    Connected(MemberCounts),
+}
+
+/// Number of connected members of a shared subscription.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MemberCounts {
+    pub connected: u32,
+    /// Members that may read all topics of the filter, and have no messages waiting for send quota.
+    pub ready: u32,
 }
 
 /// Other nodes that get a message, as decided by [`Forwarder::plan`](super::Forwarder::plan).

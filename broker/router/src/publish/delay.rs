@@ -169,7 +169,7 @@ impl FanOut {
         }
         let (mut full, mut latest, mut all_refuse) = (None, None, None);
         let has_refusals = router.settings().queue.when_full == WhenFull::Refuse;
-        for member in group.fallback_members(has_refusals) {
+        for member in group.candidates(plan.message, has_refusals) {
             let session = &member.session;
             let options = DeliveryOptions::new(&member, plan.message.into());
             let Some(options) = options.filter(|options| self.may_read(plan, session, options))

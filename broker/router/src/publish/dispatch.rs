@@ -263,6 +263,11 @@ impl Dispatch {
         retained.queue_for(session, limits, &mut turn)
     }
 
+    /// Returns the state with which this thread queues messages.
+    pub(crate) fn fan_out(&mut self) -> &mut FanOut {
+        &mut self.fan_out
+    }
+
     /// Returns this turn's budget for plugins, and the counters for their decisions.
     pub(crate) fn plugin_time(&mut self) -> (&mut crate::ports::PluginTime, &WorkerCounters) {
         (&mut self.fan_out.plugin_time, &self.fan_out.outbox.counters)

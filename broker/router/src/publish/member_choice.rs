@@ -43,7 +43,10 @@ impl MemberChoice<'_> {
     #[inline]
     pub fn offer(&mut self, may_wait: impl Fn() -> bool) -> Choice {
         let group = self.group;
-        let first = group.next_member();
+        let first = group.next_member(self.message).or_else(|| {
+            let key = group.strategy().key(&self.message.parts())?;
+            group.member_of_key(key, may_wait())
+        });
         if let Some(choice) = first.and_then(|member| self.offer_to(&member, &may_wait)) {
             return choice;
         }
@@ -64,6 +67,16 @@ impl MemberChoice<'_> {
             return Some(self.search(may_wait(), None));
         }
         self.queue(member, delivery).then_some(Choice::Accepted)
+    }
+
+    /// Queues the message for a member if it may certainly read the message and has space. Returns whether it did.
+    pub fn hand_to(&mut self, member: &SessionTarget) -> bool {
+        match self.check(member) {
+            Some((ReadDecision::Allowed | ReadDecision::AllowedForNow, delivery)) => {
+                self.queue(member, delivery)
+            }
+            _ => false,
+        }
     }
 
     /// Searches all members for one that may read the message: connected members first, then offline ones if the
@@ -148,6 +161,9 @@ impl MemberChoice<'_> {
         );
         if session.is_congested() {
             self.group.set_may_be_full(true);
+        }
+        if session.is_stalled() || !access::is_connected(session) {
+            self.group.mark_uneven();
         }
         is_queued
     }

@@ -18,6 +18,7 @@ use crate::sessions::session::Session;
 use crate::store_log::StoreLog;
 use crate::subscriptions::groups::Group;
 use crate::subscriptions::observer::Observer;
+use crate::subscriptions::strategy::ShareStrategy;
 use crate::subscriptions::target::Target;
 
 /// Decision about one message: which sessions on this node get it, which other nodes get it now or later, and what is
@@ -33,6 +34,7 @@ pub(crate) struct Plan<'m> {
     pub retained: RetainedPlan,
     /// Other nodes that get the message; `None` if it stays on this node.
     pub remote: Option<RemotePlan>,
+    strategy: ShareStrategy,
     /// Local sessions that get the message.
     recipients: Recipients,
     /// Whether another node has sent the message. It has also chosen the members of shared subscriptions.
@@ -96,13 +98,14 @@ impl<'m> Plan<'m> {
         Plan {
             retained,
             is_sliced: matches.unlisted > 0 || router.large_fan_outs.has_topic(topic.as_str()),
-            ..Plan::for_page(topic, message, matches, origin, is_from_node)
+            ..Plan::for_page(router, topic, message, matches, origin, is_from_node)
         }
     }
 
     /// Returns the plan for only some of the subscriptions that match a message.
     #[inline]
     pub fn for_page(
+        router: &Router,
         topic: TopicName<'m>,
         message: &'m MessageParts<'m>,
         matches: &'m Matches<Target>,
@@ -115,6 +118,7 @@ impl<'m> Plan<'m> {
             matches,
             retained: RetainedPlan::Unchanged,
             remote: None,
+            strategy: router.settings().share_strategy,
             recipients: origin.recipients(),
             is_from_node,
             is_sliced: false,
@@ -144,6 +148,7 @@ impl<'m> Plan<'m> {
                 let group = groups.find(|group| *group.subscription() == *subscription);
                 group.map_or(LocalMembers::None, |group| group.availability())
             },
+            strategy: self.strategy,
             is_preview,
         });
         // Every other node gets a retained message, with or without subscribers.
@@ -168,6 +173,7 @@ impl<'m> Plan<'m> {
             is_recorded: is_recorded(origin),
             group: Some(group.identifier()),
             local_members: &|_| LocalMembers::None,
+            strategy: self.strategy,
             is_preview: false,
         });
         let planned = self.remote.get_or_insert_default();

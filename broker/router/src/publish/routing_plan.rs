@@ -142,6 +142,7 @@ impl RoutingPlan {
             let index = &router.subscriptions.index;
             let page = index.page(plan.topic, after, FIRST_GROUP_KEY, PAGE_SESSIONS);
             Plan::for_page(
+                router,
                 plan.topic,
                 plan.message,
                 &page.matches,

@@ -220,6 +220,31 @@ impl FanOut {
         self.reassign_returned(router);
     }
 
+    /// Queues a delivery of another member for `member`, or for a member on another node. Returns `false` if it must stay.
+    /// [`FanOut::record_reassigned`] and [`FanOut::reassign_returned`] must follow.
+    pub fn hand_over(
+        &mut self,
+        router: &Router,
+        group: &Arc<Group>,
+        delivery: &Delivery,
+        member: Option<&SessionTarget>,
+    ) -> bool {
+        let (message, published) = (&delivery.message, &mut Published::default());
+        let is_moved = match member {
+            Some(member) => self
+                .members(router, group, message, false, published)
+                .hand_to(member),
+            None if delivery.stored => self.queue_for_remote_member(router, group, message),
+            None => {
+                self.for_remote_members
+                    .push((group.clone(), message.clone()));
+                true
+            }
+        };
+        self.note_reassigned(message);
+        is_moved
+    }
+
     /// Offers messages from shared subscriptions to other members if the chosen member's session ended while they were
     /// being recorded, or if no member on this node accepted them.
     #[inline]
@@ -311,6 +336,7 @@ impl FanOut {
             is_recorded: true,
             group: Some(group.identifier()),
             local_members: &|_| LocalMembers::None,
+            strategy: router.settings().share_strategy,
             is_preview: false,
         });
         let Some(queue) = plan
@@ -320,24 +346,19 @@ impl FanOut {
         else {
             return false;
         };
-        self.queue_for_nodes(
-            router,
-            message,
-            [queue].into_iter(),
-            true,
-            &mut Published::default(),
-        );
-        true
+        let mut published = Published::default();
+        self.queue_for_nodes(router, message, [queue].into_iter(), true, &mut published);
+        published.full == 0
     }
 
     /// Notes that the latest entries for the store belong to this message.
-    fn note_reassigned(&mut self, message: &Message) {
+    pub fn note_reassigned(&mut self, message: &Message) {
         (self.reassigned).resize_with(self.outbox.stored.len(), || message.clone());
     }
 
     /// Records in the store that deliveries from shared subscriptions have moved to other sessions. `removal` is the
     /// change that removes them from their previous session.
-    fn record_reassigned(
+    pub fn record_reassigned(
         &mut self,
         router: &Router,
         removal: impl IntoIterator<Item = Change<'static>>,

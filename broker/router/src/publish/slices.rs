@@ -169,7 +169,14 @@ impl FanOut {
         };
         let index = &router.subscriptions.index;
         let page = index.page(topic, after, FIRST_GROUP_KEY, SLICE_SESSIONS);
-        let mut plan = Plan::for_page(topic, &parts, &page.matches, origin, fan_out.is_from_node);
+        let mut plan = Plan::for_page(
+            router,
+            topic,
+            &parts,
+            &page.matches,
+            origin,
+            fan_out.is_from_node,
+        );
         self.queue_locally(router, message, &mut plan, origin, &mut fan_out.published);
         self.move_reserved(fan_out);
         match page.next {

@@ -94,7 +94,13 @@ pub(crate) fn needs_check(session: &Session, is_unchecked: bool) -> bool {
 
 /// Returns whether a delivery has QoS 0 and its client is offline, so that it is usually dropped without a check.
 pub(crate) fn discards(session: &Session, delivery: &Delivery) -> bool {
-    delivery.qos == Qos::AtMostOnce && session.access_flags.load(Ordering::Relaxed) & CONNECTED == 0
+    delivery.qos == Qos::AtMostOnce && !is_connected(session)
+}
+
+/// Returns whether a client is connected to the session, without locking its queue.
+#[inline]
+pub(crate) fn is_connected(session: &Session) -> bool {
+    session.access_flags.load(Ordering::Relaxed) & CONNECTED != 0
 }
 
 /// Returns whether the rules have changed since the last call, so that the queue may contain denied messages.

@@ -30,6 +30,12 @@ impl Inbox {
         self.cold_state.as_ref().is_some_and(|it| it.is_moving)
     }
 
+    /// Returns whether somebody takes messages from the queue.
+    #[inline]
+    pub(super) fn has_reader(&self) -> bool {
+        self.is_connected || self.cold_state.as_ref().is_some_and(|it| it.is_draining)
+    }
+
     /// Returns whether the next message goes into the backlog, if the queue may have `max_bytes` in memory with it.
     #[inline]
     pub(super) fn defers(&self, bytes: usize, max_bytes: usize) -> bool {
@@ -90,7 +96,7 @@ impl Inbox {
         let deferred = self.cold_state.as_ref().and_then(|it| it.deferred.as_ref());
         deferred.is_some_and(|it| {
             let ahead = it.ahead_bytes.min(self.bytes - it.amount.bytes);
-            self.is_moving() || it.purged > 0 || self.is_connected && ahead < read_ahead_bytes
+            self.is_moving() || it.purged > 0 || self.has_reader() && ahead < read_ahead_bytes
         })
     }
 }

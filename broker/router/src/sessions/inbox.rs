@@ -82,6 +82,8 @@ pub(super) struct ColdState {
     pub(super) deferred: Option<Box<Deferred>>,
     /// Whether the session is moving between nodes, so that it starts no backlog.
     pub(super) is_moving: bool,
+    /// Whether messages leave the queue although no client is connected: they go to other members of a shared subscription.
+    pub(super) is_draining: bool,
     /// Recent messages of the current connection.
     pub(super) traffic: TrafficMeter,
 }
@@ -222,6 +224,7 @@ impl Inbox {
                 && state.in_bursts == 0
                 && state.deferred.is_none()
                 && !state.is_moving
+                && !state.is_draining
                 && !state.is_awaiting_client
                 && state.refused_qos_0.is_none()
                 && state.traffic.is_empty()

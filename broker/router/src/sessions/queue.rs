@@ -51,6 +51,9 @@ pub struct TakeOutcome {
     pub has_deliveries: bool,
     /// Whether the store has further messages. The caller must then call [`Router::read_ahead`](crate::Router::read_ahead).
     pub has_backlog: bool,
+    /// Whether a member of a shared subscription has run out of send quota, or has caught up. The caller must then call
+    /// [`Router::note_pace`](crate::Router::note_pace).
+    pub has_changed_pace: bool,
 }
 
 /// Locked queue of a session that has space for some deliveries; see [`Session::lock_space_for`].
@@ -159,7 +162,7 @@ impl Session {
             return (refused, false);
         }
         let is_deferred = memory.is_some_and(|memory| {
-            let max_bytes = if inbox.is_connected {
+            let max_bytes = if inbox.has_reader() {
                 memory.connected_bytes
             } else {
                 memory.offline_bytes
@@ -215,7 +218,9 @@ impl Session {
         inbox.is_connected = attached;
         if let Some(cold_state) = &mut inbox.cold_state {
             cold_state.is_awaiting_client = false;
+            cold_state.is_draining = false;
         }
+        self.set_stalled(false);
         access::set_connected(self, attached);
         if !attached {
             inbox.waker = None;
@@ -255,10 +260,17 @@ impl Session {
             }
         }
         let wakers = self.release_publishers(&mut inbox, taken);
+        let has_backlog = inbox.deferred().messages > 0;
+        let has_changed_pace = if limit == 0 {
+            !is_empty && self.set_stalled(true)
+        } else {
+            is_empty && !has_backlog && self.set_stalled(false)
+        };
         let taken = TakeOutcome {
             has_control: inbox.has_control(),
             has_deliveries: !is_empty,
-            has_backlog: inbox.deferred().messages > 0,
+            has_backlog,
+            has_changed_pace,
         };
         drop(inbox);
         wakers.into_iter().for_each(Waker::wake);
@@ -411,6 +423,14 @@ impl Session {
     pub(crate) fn end_load_request(&self) {
         if let Some(deferred) = self.inbox.lock().deferred_mut() {
             deferred.is_requested = false;
+        }
+    }
+
+    /// Sets whether messages leave the queue although its client is offline, so that its backlog must be loaded.
+    pub(crate) fn set_draining(&self, is_draining: bool) {
+        let mut inbox = self.inbox.lock();
+        if is_draining || inbox.cold_state.is_some() {
+            inbox.cold_state().is_draining = is_draining;
         }
     }
 

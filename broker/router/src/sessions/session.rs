@@ -53,6 +53,13 @@ pub(super) const ACTIVE: u8 = 1;
 /// Value of [`Session::back_pressure`]: the queue has not drained in time, so publishers only wait if it is full.
 pub(super) const LAGGING: u8 = 2;
 
+/// Bit of [`Session::flags`]: the session has ended. Its subscriptions may still be in the topic index.
+const ENDED: u8 = 1;
+/// Bit of [`Session::flags`]: the session is or was a member of a shared subscription.
+const SHARING: u8 = 2;
+/// Bit of [`Session::flags`] for [`Session::is_stalled`].
+const STALLED: u8 = 4;
+
 /// Value of [`Session::next_expiry`] if no queued message expires.
 pub(super) const NEVER: u64 = u64::MAX;
 
@@ -70,8 +77,8 @@ pub struct Session {
     /// their publishers only after they are stored.
     stored: bool,
     owner: QueueOwner,
-    /// Whether the session has ended. Its subscriptions may still be in the topic index.
-    has_ended: AtomicBool,
+    /// Bit set of [`ENDED`], [`SHARING`] and [`STALLED`].
+    flags: AtomicU8,
     /// State of back-pressure on publishers: [`INACTIVE`], [`ACTIVE`] or [`LAGGING`].
     // Changed only while `inbox` is locked.
     pub(super) back_pressure: AtomicU8,
@@ -107,7 +114,7 @@ impl Session {
             access_flags: AtomicU8::new(0),
             will_bytes: AtomicU32::new(0),
             mount_point: AtomicU32::new(UNKNOWN_MOUNT_POINT),
-            has_ended: AtomicBool::new(false),
+            flags: AtomicU8::new(0),
             next_expiry: AtomicU64::new(NEVER),
             inbox: Mutex::default(),
             client_info: Mutex::default(),
@@ -264,11 +271,37 @@ impl Session {
     /// Returns whether the session has ended, so that its remaining entries in the topic index must be ignored.
     #[inline]
     pub(crate) fn has_ended(&self) -> bool {
-        self.has_ended.load(Ordering::Relaxed)
+        self.flags.load(Ordering::Relaxed) & ENDED != 0
     }
 
     pub(crate) fn set_ended(&self) {
-        self.has_ended.store(true, Ordering::Relaxed);
+        self.flags.fetch_or(ENDED, Ordering::Relaxed);
+    }
+
+    /// Notes that the session joins a shared subscription, so that [`Session::is_stalled`] is needed.
+    pub(crate) fn set_sharing(&self) {
+        self.flags.fetch_or(SHARING, Ordering::Relaxed);
+    }
+
+    /// Returns whether the client, as a member of a shared subscription, has run out of send quota and not caught up since.
+    #[inline]
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.flags.load(Ordering::Relaxed) & STALLED != 0
+    }
+
+    /// Sets the value of [`Session::is_stalled`], and returns whether it has changed. The queue must be locked.
+    #[inline]
+    pub(super) fn set_stalled(&self, is_stalled: bool) -> bool {
+        let other = if is_stalled {
+            SHARING
+        } else {
+            SHARING | STALLED
+        };
+        let changes = self.flags.load(Ordering::Relaxed) & (SHARING | STALLED) == other;
+        if changes {
+            self.flags.fetch_xor(STALLED, Ordering::Relaxed);
+        }
+        changes
     }
 
     /// Refuses new deliveries, so that other threads stop sending to a session that is ending.

@@ -1,6 +1,7 @@
 //! Removal of messages that can't be delivered: they expired, are denied or purged, the session ended, or space is short.
 
 use std::collections::VecDeque;
+use std::num::NonZeroU32;
 use std::sync::atomic::Ordering;
 use std::task::Waker;
 use std::time::Duration;
@@ -40,6 +41,29 @@ impl Session {
         is_taken: impl FnMut(&Delivery) -> bool,
     ) -> VecDeque<Delivery> {
         self.remove_matching(self.inbox.lock(), is_taken)
+    }
+
+    /// Removes up to `limit` of the oldest messages of a shared subscription, and returns them. Returns none while the session
+    /// is moving to another node.
+    pub(crate) fn take_shared(&self, group: NonZeroU32, mut limit: usize) -> VecDeque<Delivery> {
+        let mut inbox = self.inbox.lock();
+        let is_shared = |it: &Delivery| it.group == Some(group);
+        if inbox.is_moving() || !inbox.queue.iter().any(is_shared) {
+            return VecDeque::new();
+        }
+        if !inbox.queue.iter().take(limit).all(is_shared) {
+            return self.remove_matching(inbox, |delivery| {
+                let is_taken = limit > 0 && is_shared(delivery);
+                limit -= usize::from(is_taken);
+                is_taken
+            });
+        }
+        let mut taken = VecDeque::new();
+        inbox.take(limit, usize::MAX, &mut taken);
+        let wakers = self.release_publishers(&mut inbox, taken.len());
+        drop(inbox);
+        wakers.into_iter().for_each(Waker::wake);
+        taken
     }
 
     /// Removes the oldest messages that were published with QoS 0, and therefore not acknowledged: at least `bytes`, and

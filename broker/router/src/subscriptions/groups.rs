@@ -7,13 +7,13 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
-use dunlin_session::SessionId;
-use foldhash::fast::RandomState;
-use hashbrown::HashMap;
+use dunlin_session::{Message, MessageParts, SessionId};
 use parking_lot::Mutex;
 
+use super::strategy::{ShareKey, ShareStrategy};
 use super::subscriber::SessionTarget;
-use crate::ports::LocalMembers;
+use super::uneven::UnevenGroups;
+use crate::ports::{LocalMembers, MemberCounts};
 
 /// Smallest key of a shared subscription in the topic index. Sessions and observers have smaller keys.
 pub(crate) const FIRST_GROUP_KEY: u64 = 1 << 63;
@@ -26,6 +26,12 @@ pub struct Group {
     members: Mutex<Members>,
     /// Whether the queue of a member was congested recently, so that publishers must check for space.
     may_be_full: AtomicBool,
+    strategy: ShareStrategy,
+    /// Number of members in [`Members::connected`] that were stalled when they were last counted.
+    stalled: AtomicU32,
+    /// Whether `uneven` lists this shared subscription.
+    is_uneven: AtomicBool,
+    uneven: Arc<UnevenGroups>,
 }
 
 /// Members of a shared subscription, by availability. Separate sets keep the choice of a member fast.
@@ -60,8 +66,42 @@ pub fn group_identifier(subscription: &str) -> NonZeroU32 {
 
 /// Maximum number of further members that are offered a message if the first chosen one doesn't accept it.
 pub(crate) const MAX_TRIES: usize = 8;
+/// Maximum number of stalled members that one message skips.
+const MAX_SKIPPED: usize = 32;
 
 impl Group {
+    /// Creates a shared subscription without members.
+    pub(super) fn new(
+        number: NonZeroU32,
+        subscription: &str,
+        strategy: ShareStrategy,
+        uneven: Arc<UnevenGroups>,
+    ) -> Self {
+        Group {
+            number,
+            subscription: subscription.into(),
+            members: Mutex::default(),
+            may_be_full: AtomicBool::new(false),
+            strategy,
+            stalled: AtomicU32::new(0),
+            is_uneven: AtomicBool::new(false),
+            uneven,
+        }
+    }
+
+    /// Adds or replaces a member.
+    pub(super) fn insert(&self, member: SessionTarget) {
+        let mut members = self.members.lock();
+        members.remove(member.session.id);
+        members.insert(member);
+        self.mark_uneven();
+    }
+
+    pub(super) fn remove(&self, session: SessionId) {
+        self.members.lock().remove(session);
+        self.mark_uneven();
+    }
+
     /// Returns the number that identifies this shared subscription in deliveries.
     pub fn number(&self) -> NonZeroU32 {
         self.number
@@ -75,13 +115,45 @@ impl Group {
     /// Returns whether the shared subscription has members, and whether one of them is connected.
     pub(crate) fn availability(&self) -> LocalMembers {
         let members = self.members.lock();
-        if members.is_empty() {
-            LocalMembers::None
-        } else if members.connected.members.is_empty() && members.limited.members.is_empty() {
-            LocalMembers::Offline
-        } else {
-            LocalMembers::Connected
+        match (members.connected.members.len() + members.limited.members.len()) as u32 {
+            0 if members.is_empty() => LocalMembers::None,
+            0 => LocalMembers::Offline,
+            connected => LocalMembers::Connected(MemberCounts {
+                connected,
+                ready: (members.connected.members.len() as u32)
+                    .saturating_sub(self.stalled.load(Ordering::Relaxed)),
+            }),
         }
+    }
+
+    /// Returns the number of connected members.
+    pub(crate) fn counts(&self) -> MemberCounts {
+        match self.availability() {
+            LocalMembers::Connected(counts) => counts,
+            _ => MemberCounts::default(),
+        }
+    }
+
+    pub(crate) fn set_stalled(&self, members: usize) {
+        self.stalled.store(members as u32, Ordering::Relaxed);
+    }
+
+    pub(crate) fn strategy(&self) -> ShareStrategy {
+        self.strategy
+    }
+
+    /// Asks for a check whether unsent messages should move to other members.
+    #[inline]
+    pub(crate) fn mark_uneven(&self) {
+        // All workers read the flag, so it is only written if it changes.
+        if !self.is_uneven.load(Ordering::Relaxed) && !self.is_uneven.swap(true, Ordering::AcqRel) {
+            self.uneven.add(self.number);
+        }
+    }
+
+    /// Makes the next [`Group::mark_uneven`] ask for another check. Call it before a check.
+    pub(crate) fn clear_uneven(&self) {
+        self.is_uneven.swap(false, Ordering::AcqRel);
     }
 
     /// Returns whether the queues of all members may be full. Doesn't lock the members.
@@ -132,6 +204,7 @@ impl Group {
         if let Some(member) = members.remove(session) {
             members.insert(member);
         }
+        self.mark_uneven();
     }
 
     pub(crate) fn identifier(&self) -> NonZeroU32 {
@@ -142,12 +215,40 @@ impl Group {
         FIRST_GROUP_KEY | u64::from(self.number.get())
     }
 
-    /// Returns the next connected member in round-robin order. Members that may read only some topics of the filter are
+    /// Returns the connected member that should get a message. Members that may read only some topics of the filter are
     /// chosen only if no other member is connected.
-    pub(crate) fn next_member(&self) -> Option<SessionTarget> {
+    pub(crate) fn next_member(&self, message: &Message) -> Option<SessionTarget> {
+        if self.strategy.is_sticky() {
+            return self.member_of_key(self.strategy.key(&message.parts())?, false);
+        }
         let members = &mut *self.members.lock();
-        let chosen = members.connected.advance();
-        chosen.or_else(|| members.limited.advance())
+        let chosen = members.connected.advance_to_ready();
+        chosen.or_else(|| members.limited.advance_to_ready())
+    }
+
+    /// Returns the member that gets the messages with a key. It is offline only if all are and the messages `may_wait`.
+    pub(crate) fn member_of_key(&self, key: ShareKey, may_wait: bool) -> Option<SessionTarget> {
+        let members = self.members.lock();
+        let offline = may_wait.then_some(&members.offline);
+        let sets = [&members.connected, &members.limited]
+            .into_iter()
+            .chain(offline);
+        let mut best =
+            sets.filter_map(|set| set.members.iter().max_by_key(|it| key.score(it.0.get())));
+        best.next().map(|(_, member)| member.clone())
+    }
+
+    /// Returns the members whose queues decide whether a message finds space, like [`Group::fallback_members`]. With a sticky
+    /// strategy, this is only the member of its key.
+    pub(crate) fn candidates(
+        &self,
+        message: &MessageParts<'_>,
+        may_wait: bool,
+    ) -> Vec<SessionTarget> {
+        match self.strategy.key(message) {
+            Some(key) => Vec::from_iter(self.member_of_key(key, may_wait)),
+            None => self.fallback_members(may_wait),
+        }
     }
 
     /// Returns whether the session of any member survives a restart of the process.
@@ -216,113 +317,28 @@ impl RoundRobin {
         self.members.range(after_last)
     }
 
+    /// Ends the turn of the next member that isn't stalled, or else that of the next member.
+    fn advance_to_ready(&mut self) -> Option<SessionTarget> {
+        let next = self.advance()?;
+        if !next.session.is_stalled() {
+            return Some(next);
+        }
+        let is_ready = |it: &&SessionTarget| !it.session.is_stalled();
+        let ready = self
+            .iter_from_next()
+            .take(MAX_SKIPPED)
+            .find(is_ready)
+            .cloned();
+        let chosen = ready.unwrap_or(next);
+        self.last = chosen.session.id;
+        Some(chosen)
+    }
+
     fn advance(&mut self) -> Option<SessionTarget> {
         let next = self.after_last().next();
         let (session, member) = next.or_else(|| self.members.first_key_value())?;
         let (session, member) = (*session, member.clone());
         self.last = session;
         Some(member)
-    }
-}
-
-/// All shared subscriptions with members on this node, by text and by number.
-pub(crate) struct Groups {
-    next_number: AtomicU32,
-    // Locked to look up, join or leave a shared subscription.
-    groups: Mutex<GroupTables>,
-}
-
-#[derive(Default)]
-struct GroupTables {
-    by_subscription: HashMap<Box<str>, Arc<Group>, RandomState>,
-    by_number: HashMap<NonZeroU32, Arc<Group>, RandomState>,
-}
-
-impl Groups {
-    pub fn new() -> Self {
-        Groups {
-            next_number: AtomicU32::new(1),
-            groups: Mutex::default(),
-        }
-    }
-
-    /// Returns the shared subscription `$share/name/filter`, or `None` if it has no members on this node.
-    pub fn find(&self, subscription: &str) -> Option<Arc<Group>> {
-        self.groups
-            .lock()
-            .by_subscription
-            .get(subscription)
-            .cloned()
-    }
-
-    /// Adds or replaces a member of the shared subscription `$share/name/filter`. Calls `on_first` under the lock if
-    /// the subscription had no members before.
-    pub fn join(
-        &self,
-        subscription: &str,
-        target: SessionTarget,
-        on_first: impl FnOnce(&Arc<Group>),
-    ) {
-        let mut groups = self.groups.lock();
-        if let Some(group) = groups.by_subscription.get(subscription) {
-            let mut members = group.members.lock();
-            members.remove(target.session.id);
-            members.insert(target);
-            return;
-        }
-        let group = self.create(subscription, target);
-        groups
-            .by_subscription
-            .insert(subscription.into(), group.clone());
-        groups.by_number.insert(group.number, group.clone());
-        on_first(&group);
-    }
-
-    /// Removes a member of a shared subscription. Calls `on_last` under the lock if it was the last member.
-    pub fn leave(&self, subscription: &str, session: SessionId, on_last: impl FnOnce(&Arc<Group>)) {
-        let mut groups = self.groups.lock();
-        let Some(group) = groups.by_subscription.get(subscription).cloned() else {
-            return;
-        };
-        let mut members = group.members.lock();
-        members.remove(session);
-        if members.is_empty() {
-            groups.by_subscription.remove(subscription);
-            groups.by_number.remove(&group.number);
-            on_last(&group);
-        }
-    }
-
-    /// Brings back a shared subscription whose last member has left, unless it was created again. Queued deliveries refer
-    /// to its number. Calls `on_first` like [`Groups::join`], which must follow.
-    pub fn reopen(&self, group: &Arc<Group>, on_first: impl FnOnce()) {
-        let mut groups = self.groups.lock();
-        if !groups.by_subscription.contains_key(group.subscription()) {
-            groups
-                .by_subscription
-                .insert(group.subscription().into(), group.clone());
-            groups.by_number.insert(group.number, group.clone());
-            on_first();
-        }
-    }
-
-    /// Returns the shared subscription with a number that was stored in a delivery, or `None` if its last member has
-    /// left.
-    pub fn get(&self, number: NonZeroU32) -> Option<Arc<Group>> {
-        self.groups.lock().by_number.get(&number).cloned()
-    }
-
-    fn create(&self, subscription: &str, first: SessionTarget) -> Arc<Group> {
-        let number = self.next_number.fetch_add(1, Ordering::Relaxed);
-        let mut members = Members::default();
-        members.insert(first);
-        Arc::new(Group {
-            // The counter wraps to zero after 2^32 shared subscriptions. Zero isn't a valid number, so number 1 is then
-            // used again.
-            number: NonZeroU32::new(number).unwrap_or(NonZeroU32::MIN),
-            subscription: subscription.into(),
-            members: Mutex::new(members),
-            may_be_full: AtomicBool::new(false),
-        })
     }
 }

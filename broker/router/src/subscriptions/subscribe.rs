@@ -8,7 +8,8 @@ use dunlin_journal::{Change, SubscriptionFlags, SubscriptionState};
 use dunlin_metrics::{Counter, WorkerCounters};
 use dunlin_topic::{SubscriptionBuf, SubscriptionIndex};
 
-use super::groups::{Group, Groups};
+use super::group_table::Groups;
+use super::groups::Group;
 use super::sorted::SortedSubscriptions;
 use super::subscriber::{Niche, SessionTarget};
 use super::target::Target;
@@ -73,7 +74,7 @@ impl Subscriptions {
     pub fn new(settings: &Settings, store: StoreLog, memory: Arc<SessionMemory>) -> Self {
         Subscriptions {
             index: SubscriptionIndex::new(),
-            groups: Groups::new(),
+            groups: Groups::new(settings.share_strategy),
             sorted: SortedSubscriptions::new(),
             leftovers: Leftovers::new(),
             cluster: OnceLock::new(),
@@ -185,11 +186,18 @@ impl Subscriptions {
     /// Updates the session's shared subscriptions after its client has connected or disconnected: connected members are
     /// preferred.
     pub fn update_groups(&self, session: &Session) {
-        for shared in session.subscriptions.lock().shared() {
-            if let Some(group) = self.groups.find(shared.as_str()) {
-                group.update_member(session.id);
-            }
+        for group in self.groups_of(session) {
+            group.update_member(session.id);
         }
+    }
+
+    /// Returns the shared subscriptions of a session.
+    pub fn groups_of(&self, session: &Session) -> Vec<Arc<Group>> {
+        let subscriptions = session.subscriptions.lock();
+        let shared = subscriptions.shared();
+        shared
+            .filter_map(|it| self.groups.find(it.as_str()))
+            .collect()
     }
 
     fn flags(request: &SubscribeRequest, upgrades_qos: bool) -> SubscriptionFlags {

@@ -227,6 +227,34 @@ fn shared_subscriptions_deliver_once_across_nodes() {
 }
 
 #[test]
+fn a_hung_member_leaves_its_share_to_a_member_at_another_node() {
+    let nodes = three_nodes();
+    let mut properties = dunlin_codec::PropertiesBuf::new();
+    let window = dunlin_codec::Property::ReceiveMaximum(std::num::NonZeroU16::MIN);
+    properties.push(window).expect("a valid property");
+    let mut hung = nodes[0].client_with(&Connect {
+        version: Version::Mqtt5,
+        client_id: "hung",
+        properties: properties.as_properties(),
+        ..Connect::default()
+    });
+    hung.subscribe("$share/workers/job", Qos::AtLeastOnce);
+    let mut publisher = nodes[0].client("publisher");
+    (0..10).for_each(|job| publisher.publish("job", &[job], Qos::AtLeastOnce));
+    let mut worker = nodes[1].client("worker");
+    worker.subscribe("$share/workers/job", Qos::AtLeastOnce);
+    (10..20).for_each(|job| publisher.publish("job", &[job], Qos::AtLeastOnce));
+    let mut jobs = Vec::new();
+    for _ in 1..20 {
+        let frame = worker.receive();
+        worker.puback(frame.publish().packet_id.expect("QoS 1"));
+        jobs.push(frame.publish().payload[0]);
+    }
+    jobs.sort_unstable();
+    assert_eq!(jobs, Vec::from_iter(1..20));
+}
+
+#[test]
 fn unacknowledged_shared_messages_move_to_a_client_at_another_node() {
     let nodes = three_nodes();
     let mut one = nodes[1].client("one");

@@ -1,5 +1,7 @@
 //! Full queues of connected subscribers: acknowledged messages arrive, unless the subscriber has stalled.
 
+use std::collections::BTreeSet;
+use std::sync::Mutex;
 use std::sync::atomic::AtomicUsize;
 use std::thread;
 use std::time::Duration;
@@ -200,6 +202,7 @@ impl Scenario {
             .has_stalled
             .then(|| stalling.connect(&broker, "stalled", "t/#"));
         let missing_for_members = &AtomicUsize::new(total);
+        let seen_by_members = &Mutex::new(BTreeSet::new());
         thread::scope(|scope| {
             for (number, subscriber) in self.subscribers.iter().enumerate() {
                 let client = subscriber.connect(&broker, &format!("subscriber-{number}"), "t/#");
@@ -207,7 +210,19 @@ impl Scenario {
             }
             for (number, member) in self.members.iter().enumerate() {
                 let client = member.connect(&broker, &format!("member-{number}"), "$share/g/t/#");
-                scope.spawn(move || member.run(client, missing_for_members));
+                if self.members.len() == 1 {
+                    scope.spawn(move || member.run(client, missing_for_members));
+                    continue;
+                }
+                // A message that moves from a slow member arrives after newer ones, but only once in the whole group.
+                let check = move |topic: &str, number| {
+                    let is_new = seen_by_members
+                        .lock()
+                        .expect("no panic")
+                        .insert((topic.to_owned(), number));
+                    assert!(is_new, "{topic} {number} arrived twice");
+                };
+                scope.spawn(move || member.run_with(client, missing_for_members, check));
             }
             for (number, publisher) in self.publishers.iter().enumerate() {
                 let address = broker.listener(0);

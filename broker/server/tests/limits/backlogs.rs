@@ -145,7 +145,8 @@ fn join_group(daemon: &Daemon, client_id: &str) -> Client {
 
 #[test]
 fn a_member_of_a_shared_subscription_has_a_backlog_that_it_leaves_to_others() {
-    let mut daemon = Daemon::with("");
+    // With this strategy, a connected member keeps its backlog while the heir joins.
+    let mut daemon = Daemon::with("sessions.shared_strategy = \"topic\"\n");
     join_group(&daemon, "away").disconnect();
     daemon.expect_metric("clients_connected", 0);
     fill(&mut daemon.client("publisher"), 0..2000);
@@ -154,10 +155,12 @@ fn a_member_of_a_shared_subscription_has_a_backlog_that_it_leaves_to_others() {
     daemon.start_again();
     let mut client = resume(&daemon);
     drain(&mut client, 0..700);
-    drop(client);
-    let mut heir = join_group(&daemon, "heir");
+    join_group(&daemon, "heir").disconnect();
+    daemon.expect_metric("clients_connected", 1);
     // A clean start ends the session.
     let _clean = daemon.client("away");
+    drop(client);
+    let mut heir = Client::resuming(&daemon, Version::Mqtt5, "heir").0;
     drain(&mut heir, 700..2000);
     heir.ping();
     assert_eq!(daemon.metric("messages_dropped_session_ended_total"), 0);
@@ -167,12 +170,25 @@ fn a_member_of_a_shared_subscription_has_a_backlog_that_it_leaves_to_others() {
 }
 
 #[test]
-fn a_stalled_member_gets_a_backlog_only_if_no_other_has_room() {
+fn the_backlog_of_an_offline_member_moves_to_a_connected_one() {
+    let mut daemon = Daemon::with("");
+    join_group(&daemon, "away").disconnect();
+    daemon.expect_metric("clients_connected", 0);
+    fill(&mut daemon.client("publisher"), 0..2000);
+    assert!(daemon.metric("backlog_bytes") > 20 << 20);
+    daemon.crash();
+    daemon.start_again();
+    drain(&mut join_group(&daemon, "other"), 0..2000);
+    resume(&daemon).ping();
+}
+
+#[test]
+fn the_backlog_of_a_stalled_member_moves_to_one_that_has_room() {
     let daemon = Daemon::with("limits.backpressure_timeout = \"0s\"\n");
-    let (mut stalled, mut publisher) = (join_group(&daemon, "stalled"), daemon.client("publisher"));
-    fill(&mut publisher, 0..1500);
+    let mut stalled = crate::shared::member(&daemon, "stalled");
+    fill(&mut daemon.client("publisher"), 0..1500);
+    assert!(daemon.metric("backlog_bytes") > 0);
     let mut other = join_group(&daemon, "other");
-    fill(&mut publisher, 1500..1600);
-    drain(&mut other, 1500..1600);
-    drain(&mut stalled, 0..1500);
+    drain(&mut other, 1..1500);
+    drain(&mut stalled, 0..1);
 }

@@ -9,6 +9,7 @@ mod messages;
 mod mount_points;
 mod named;
 mod queues;
+mod shared;
 mod slow;
 mod topics;
 mod when_full;

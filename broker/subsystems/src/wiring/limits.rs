@@ -3,8 +3,8 @@
 use std::hash::{BuildHasher, RandomState};
 
 use dunlin_config::remote_systems::{DEFAULT_QUEUED_MESSAGES, SystemConfig};
-use dunlin_config::{ByteSize, Config, EffectiveLimits, WorkerCount};
-use dunlin_router::{LiftedLimits, QueueLimits, RetainedLimits, Settings, WhenFull};
+use dunlin_config::{ByteSize, Config, EffectiveLimits, SharedStrategy, WorkerCount};
+use dunlin_router::{LiftedLimits, QueueLimits, RetainedLimits, Settings, ShareStrategy, WhenFull};
 
 use crate::process::machine;
 
@@ -32,6 +32,12 @@ pub fn router_settings(config: &Config) -> Settings {
             bytes: bytes(share.retained_bytes),
         },
         upgrade_qos: config.sessions.upgrade_outgoing_qos,
+        share_strategy: match config.sessions.shared_strategy {
+            SharedStrategy::RoundRobin => ShareStrategy::RoundRobin,
+            SharedStrategy::Local => ShareStrategy::Local,
+            SharedStrategy::Topic => ShareStrategy::Topic,
+            SharedStrategy::ClientId => ShareStrategy::ClientId,
+        },
         maximum_subscriptions: limits.subscriptions as usize,
         maximum_sessions: count(share.sessions),
         session_bytes,

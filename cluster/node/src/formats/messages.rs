@@ -201,6 +201,16 @@ fn refusals_have_the_bytes_of_version_4() {
     assert!(matches!(read, Ok(MessageFrame::Refuse { filters }) if filters == ["a/#".into()]));
 }
 
+#[test]
+fn numbers_of_members_have_the_bytes_of_version_4() {
+    let (connected, ready) = (3, 2);
+    let groups = [("a", dunlin_router::ports::MemberCounts { connected, ready })];
+    let frame = crate::frames::messages::encode_members(&groups);
+    assert_eq!(frame, golden("06 01 61 03 02"));
+    let read = read_message_frame(&frame);
+    assert!(matches!(read, Ok(MessageFrame::Members(read)) if read == groups));
+}
+
 /// Nodes deliver queued messages to each other over MQTT 5. They only exchange the provenance of messages if the other
 /// node confirms the request for it, which nodes before version 4 don't do.
 #[tokio::test]

@@ -3,6 +3,7 @@
 use dunlin_codec::Qos;
 use dunlin_meta::Epoch;
 use dunlin_meta::wire::{DecodeError, Reader, Wire, put_bytes};
+use dunlin_router::ports::MemberCounts;
 use dunlin_router::{Recipients, WaitLevel};
 use dunlin_session::{MessageParts, Provenance, SessionId};
 use dunlin_time::WallTime;
@@ -31,6 +32,8 @@ const BUSY: u8 = 3;
 const PAUSE: u8 = 4;
 /// Since cluster version 4.
 const REFUSE: u8 = 5;
+/// Since cluster version 4.
+const MEMBERS: u8 = 6;
 const HAS_EXPIRY: u8 = 8;
 const RETAIN: u8 = 4;
 const SHARED: u8 = 16;
@@ -68,6 +71,8 @@ pub(crate) enum MessageFrame<'f> {
     },
     /// Asks the receiver to refuse messages that match these filters, because a queue on the sender is full.
     Refuse { filters: Vec<Box<str>> },
+    /// Reports the members that shared subscriptions have on the sender.
+    Members(Vec<(&'f str, MemberCounts)>),
     /// Frame about the ownership of client IDs.
     Claim(ClaimFrame),
     /// Frame about the wills of clients.
@@ -113,6 +118,16 @@ pub(crate) fn encode_refusal(filters: &[Box<str>]) -> Vec<u8> {
     out
 }
 
+pub(crate) fn encode_members(groups: &[(&str, MemberCounts)]) -> Vec<u8> {
+    let mut out = vec![MEMBERS];
+    for (subscription, counts) in groups {
+        put_bytes(subscription.as_bytes(), &mut out);
+        u64::from(counts.connected).put(&mut out);
+        u64::from(counts.ready).put(&mut out);
+    }
+    out
+}
+
 pub(crate) fn read_message_frame(frame: &[u8]) -> Result<MessageFrame<'_>, DecodeError> {
     let mut input = Reader(frame);
     match input.byte()? {
@@ -143,6 +158,17 @@ pub(crate) fn read_message_frame(frame: &[u8]) -> Result<MessageFrame<'_>, Decod
         REFUSE => Ok(MessageFrame::Refuse {
             filters: input.read()?,
         }),
+        MEMBERS => {
+            let count =
+                |number: u64| u32::try_from(number).map_err(|_| DecodeError("too many members"));
+            let mut groups = Vec::new();
+            while !input.is_empty() {
+                let subscription = input.text()?;
+                let (connected, ready) = (count(input.read()?)?, count(input.read()?)?);
+                groups.push((subscription, MemberCounts { connected, ready }));
+            }
+            Ok(MessageFrame::Members(groups))
+        }
         CONFIRMED => Ok(MessageFrame::Confirmed {
             epoch: input.read()?,
             thread: input.read()?,

@@ -1,8 +1,8 @@
 //! Shared subscriptions with members on other nodes. Each message goes to one member.
 //!
-//! A node prefers its own members that are connected and have free capacity, and otherwise uses
-//! other nodes in turn. A node without a connected member reports this and is avoided for a while.
-//! If no node with members responds, the message is queued for one of them.
+//! Nodes announce how many members they have, and how many of them have send quota. Each node gets that share of the
+//! messages. A node without a connected member is avoided. If no node with members responds, the message is queued for one of
+//! them.
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -14,8 +14,8 @@ use dashmap::DashMap;
 use dashmap::mapref::entry::Entry;
 use dunlin_codec::Qos;
 use dunlin_meta::{Interest, NodeId, StoreId};
-use dunlin_router::ports::{GroupDestination, OfflineDestination, RemoteMembers};
-use dunlin_router::{Recipients, group_identifier};
+use dunlin_router::ports::{GroupDestination, MemberCounts, OfflineDestination, RemoteMembers};
+use dunlin_router::{Recipients, ShareKey, group_identifier};
 use dunlin_time::Clock;
 use dunlin_topic::SubscriptionBuf;
 use foldhash::fast::RandomState;
@@ -25,6 +25,9 @@ use crate::messages::link::Link;
 /// Time for which other nodes are preferred after a node had no connected member of a shared
 /// subscription.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Maximum number of members per node that count for the node's share of keys.
+const MAX_KEY_WEIGHT: u32 = 256;
 
 /// All shared subscriptions with members on other nodes.
 pub(crate) struct RemoteGroups {
@@ -59,9 +62,27 @@ struct GroupStore {
     link: Arc<Link>,
     /// Highest QoS of the members in this store, separately for clean and persistent sessions.
     interest: Interest,
+    state: Arc<StoreState>,
+}
+
+/// What a node has last reported about the members in its store.
+struct StoreState {
     /// Time until which other stores are preferred because this one had no connected member. In
     /// milliseconds of [`dunlin_time::Monotonic`], or 0.
-    busy_until: Arc<AtomicU64>,
+    busy_until: AtomicU64,
+    /// The fields of [`MemberCounts`]. Both are 1 until the node announces them.
+    connected: AtomicU32,
+    ready: AtomicU32,
+}
+
+impl Default for StoreState {
+    fn default() -> Self {
+        StoreState {
+            busy_until: AtomicU64::new(0),
+            connected: AtomicU32::new(1),
+            ready: AtomicU32::new(1),
+        }
+    }
 }
 
 impl GroupStore {
@@ -83,12 +104,25 @@ impl GroupStore {
     }
 
     fn is_available(&self, clock: Clock) -> bool {
-        let busy_until = self.busy_until.load(Ordering::Relaxed);
-        if busy_until > 0 && clock.now().monotonic.0 < busy_until {
-            return false;
+        let busy_until = self.state.busy_until.load(Ordering::Relaxed);
+        if busy_until > 0 {
+            if clock.now().monotonic.0 < busy_until {
+                return false;
+            }
+            self.state.busy_until.store(0, Ordering::Relaxed);
         }
-        self.busy_until.store(0, Ordering::Relaxed);
-        true
+        self.state.connected.load(Ordering::Relaxed) > 0
+    }
+
+    /// Returns the members that can get a message now.
+    fn counts(&self, clock: Clock) -> MemberCounts {
+        if self.rank(clock) != Some(0) {
+            return MemberCounts::default();
+        }
+        MemberCounts {
+            connected: self.state.connected.load(Ordering::Relaxed),
+            ready: self.state.ready.load(Ordering::Relaxed),
+        }
     }
 }
 
@@ -148,13 +182,17 @@ impl RemoteGroups {
             id,
             link: link.clone(),
             interest,
-            busy_until: Arc::default(),
+            state: Arc::default(),
         });
         match self.groups.entry(subscription.as_str().into()) {
             Entry::Occupied(entry) => {
                 let mut stores = entry.get().stores.load().to_vec();
-                stores.retain(|store| store.id != id);
-                stores.extend(store);
+                let before = stores.extract_if(.., |store| store.id == id).next();
+                let before = before.filter(|it| it.link.node == link.node);
+                stores.extend(store.map(|store| GroupStore {
+                    state: before.map_or(store.state, |it| it.state),
+                    ..store
+                }));
                 if stores.is_empty() {
                     let group = entry.remove();
                     update_index(GroupChange::Removed(&group));
@@ -195,6 +233,63 @@ impl RemoteGroups {
             None => RemoteMembers::None,
             Some(0) => RemoteMembers::Available,
             Some(_) => RemoteMembers::Busy,
+        }
+    }
+
+    /// Returns the members on all other nodes that can get a message now.
+    pub fn counts(&self, group: &RemoteGroup) -> MemberCounts {
+        let mut sum = MemberCounts::default();
+        for counts in group.stores.load().iter().map(|it| it.counts(self.clock)) {
+            sum.connected = sum.connected.saturating_add(counts.connected);
+            sum.ready = sum.ready.saturating_add(counts.ready);
+        }
+        sum
+    }
+
+    /// Lets the members on all nodes take turns, those with send quota first. Returns `None` if it is the turn of one of
+    /// the `local` members, and otherwise the argument for [`RemoteGroups::choose`].
+    pub fn pick_in_turn(
+        &self,
+        group: &RemoteGroup,
+        local: MemberCounts,
+        turn: usize,
+    ) -> Option<usize> {
+        let remote = self.counts(group);
+        let has_ready = local.ready > 0 || remote.ready > 0;
+        let weight = |it: MemberCounts| (if has_ready { it.ready } else { it.connected }) as usize;
+        let Some(place) = turn.checked_rem(weight(local) + weight(remote)) else {
+            return Some(turn);
+        };
+        let mut place = place.checked_sub(weight(local))?;
+        let position = group.stores.load().iter().position(|store| {
+            let rest = place.checked_sub(weight(store.counts(self.clock)));
+            place = rest.unwrap_or(0);
+            rest.is_none()
+        });
+        Some(position.unwrap_or(turn))
+    }
+
+    /// Like [`RemoteGroups::pick_in_turn`], but all nodes pick the same node for a key. `me` is this node.
+    pub fn pick_by_key(
+        &self,
+        group: &RemoteGroup,
+        (me, local): (NodeId, MemberCounts),
+        key: ShareKey,
+    ) -> Option<usize> {
+        let score = |node: NodeId, counts: MemberCounts| {
+            let members = 0..counts.connected.min(MAX_KEY_WEIGHT);
+            members
+                .map(|it| key.score(node.0.get() ^ (u64::from(it) << 32)))
+                .max()
+        };
+        let stores = group.stores.load();
+        let scores = stores
+            .iter()
+            .map(|it| score(it.link.node, it.counts(self.clock)));
+        let (position, best) = scores.enumerate().max_by_key(|(_, score)| *score)?;
+        match (best, score(me, local)) {
+            (None, None) => Some(key.score(0) as usize),
+            (best, own) => (best > own).then_some(position),
         }
     }
 
@@ -267,7 +362,20 @@ impl RemoteGroups {
             let until = self.clock.now().monotonic + BUSY_TIMEOUT;
             let stores = group.stores.load();
             let stores_of_node = stores.iter().filter(|store| store.link.node == node);
-            stores_of_node.for_each(|store| store.busy_until.store(until.0, Ordering::Relaxed));
+            stores_of_node.for_each(|it| it.state.busy_until.store(until.0, Ordering::Relaxed));
+        }
+    }
+
+    /// Sets the members that a node has announced.
+    pub fn set_counts(&self, subscription: &str, node: NodeId, counts: MemberCounts) {
+        let Some(group) = self.groups.get(subscription) else {
+            return;
+        };
+        for GroupStore { state, .. } in group.stores.load().iter().filter(|it| it.link.node == node)
+        {
+            state.connected.store(counts.connected, Ordering::Relaxed);
+            state.ready.store(counts.ready, Ordering::Relaxed);
+            state.busy_until.store(0, Ordering::Relaxed);
         }
     }
 }

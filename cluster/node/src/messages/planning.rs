@@ -4,14 +4,14 @@
 mod tests;
 
 use dunlin_codec::Qos;
-use dunlin_router::Recipients;
 use dunlin_router::ports::{
-    GroupDelivery, GroupDestination, LocalMembers, OfflineDestination, PlanRequest, RemoteMembers,
-    RemotePlan, StoreAction, StoreDelivery,
+    GroupDelivery, GroupDestination, LocalMembers, MemberCounts, OfflineDestination, PlanRequest,
+    RemoteMembers, RemotePlan, StoreAction, StoreDelivery,
 };
+use dunlin_router::{Recipients, ShareStrategy};
 use dunlin_topic::MatchCache;
 
-use crate::messages::groups::{RemoteGroup, RemoteGroups};
+use crate::messages::groups::RemoteGroup;
 use crate::messages::link::Link;
 use crate::messages::routes::{Route, StoreRoute};
 use crate::messages::routing_table::RoutingTable;
@@ -30,9 +30,7 @@ pub(crate) fn plan(
     }
     for route in routing.routes.lookup(request.topic, cache).iter() {
         match route {
-            Route::Group(group) => plan
-                .groups
-                .extend(plan_group(&routing.groups, group, request)),
+            Route::Group(group) => plan.groups.extend(plan_group(routing, group, request)),
             Route::Store(route) if request.group.is_none() => {
                 // Several filters with subscribers in this store may match. Each one can change the
                 // decision.
@@ -137,28 +135,34 @@ pub(crate) fn offline_destination(
 /// Decides which node delivers a message to a member of a shared subscription. Returns `None` if a
 /// member on this node gets it.
 fn plan_group(
-    groups: &RemoteGroups,
+    routing: &RoutingTable,
     group: &RemoteGroup,
     request: &PlanRequest<'_>,
 ) -> Option<GroupDelivery> {
-    let is_for_other_nodes = match request.group {
-        Some(identifier) => group.identifier() == identifier,
-        None => match (request.local_members)(&group.subscription) {
-            LocalMembers::None => true,
-            LocalMembers::Offline => {
-                groups.availability(&group.subscription) == RemoteMembers::Available
-            }
-            LocalMembers::Connected => false,
-        },
+    let (groups, strategy) = (&routing.groups, request.strategy);
+    let local = match request.group {
+        Some(identifier) => (group.identifier() == identifier).then_some(LocalMembers::None)?,
+        None => (request.local_members)(&group.subscription),
     };
-    if !is_for_other_nodes {
-        return None;
-    }
-    let turn = if request.is_preview {
-        group.current_turn()
-    } else {
-        group.next_turn()
+    let local = match local {
+        LocalMembers::Offline
+            if groups.availability(&group.subscription) != RemoteMembers::Available =>
+        {
+            return None;
+        }
+        // Older nodes don't announce their members.
+        LocalMembers::Connected(_) if !routing.is_version_4() => return None,
+        LocalMembers::Connected(counts) if strategy == ShareStrategy::Local && counts.ready > 0 => {
+            return None;
+        }
+        LocalMembers::Connected(counts) => counts,
+        LocalMembers::None | LocalMembers::Offline => MemberCounts::default(),
     };
+    let turn = match strategy.key(request.message) {
+        Some(key) => groups.pick_by_key(group, (routing.me, local), key),
+        None if request.is_preview => groups.pick_in_turn(group, local, group.current_turn()),
+        None => groups.pick_in_turn(group, local, group.next_turn()),
+    }?;
     let qos = request.message.qos;
     // With a queue, a QoS 2 message is delivered exactly once even if nodes fail.
     let is_queued = request.is_recorded || qos == Qos::ExactlyOnce;

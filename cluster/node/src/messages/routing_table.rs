@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use dunlin_meta::{Interest, StoreId};
+use dunlin_meta::{Interest, NodeId, StoreId};
 use dunlin_time::Clock;
 use dunlin_topic::SubscriptionIndex;
 
@@ -14,6 +14,7 @@ use crate::messages::links::Links;
 use crate::messages::routes::{Route, set_route};
 
 pub(crate) struct RoutingTable {
+    pub me: NodeId,
     pub clock: Clock,
     pub links: Links,
     /// Subscriptions on other nodes.
@@ -26,8 +27,9 @@ pub(crate) struct RoutingTable {
 }
 
 impl RoutingTable {
-    pub fn new(clock: Clock, queued: Arc<QueuedClients>) -> Self {
+    pub fn new(me: NodeId, clock: Clock, queued: Arc<QueuedClients>) -> Self {
         RoutingTable {
+            me,
             clock,
             links: Links::default(),
             routes: SubscriptionIndex::new(),

@@ -107,7 +107,11 @@ impl NodeBuilder {
         let directory = Arc::new(SessionDirectory::default());
         let interests = Arc::new(InterestTable::new());
         interests.restore(&router);
-        let routing = Arc::new(RoutingTable::new(self.clock, claims.queued.clone()));
+        let routing = Arc::new(RoutingTable::new(
+            self.info.id,
+            self.clock,
+            claims.queued.clone(),
+        ));
         let (incoming, confirmations) = Incoming::new(
             me,
             router.clone(),

@@ -113,6 +113,11 @@ impl MessageHandler {
             MessageFrame::Busy { subscription } => {
                 self.routing.groups.mark_busy(subscription, from);
             }
+            MessageFrame::Members(groups) => {
+                for (subscription, counts) in groups {
+                    self.routing.groups.set_counts(subscription, from, counts);
+                }
+            }
             MessageFrame::Pause { level, publishers } => {
                 let router = self.incoming.router();
                 router.pause_publishers(&publishers, level, PAUSE_DURATION);

@@ -7,15 +7,19 @@ use std::task::Waker;
 
 use dunlin_codec::Qos;
 use dunlin_meta::Command;
-use dunlin_router::ports::{Barrier, LocalInterest, PendingAcks, RemoteMembers};
+use dunlin_router::ports::{Barrier, LocalInterest, MemberCounts, PendingAcks, RemoteMembers};
 use dunlin_router::{NODE_CLIENT_ID_PREFIX, Recipients, ports};
 use dunlin_session::{SessionId, Will};
 use dunlin_topic::SubscriptionBuf;
 
 use super::Node;
+use crate::frames::messages::encode_members;
 use crate::messages::forwarder::Forwarder;
 use crate::messages::link::FIRST_WORKER_THREAD;
 use crate::metadata::handle::MetadataEvent;
+
+/// Maximum number of shared subscriptions in one announcement of their members.
+const MAX_GROUPS_PER_FRAME: usize = 16;
 
 impl ports::Cluster for Node {
     fn forwarder(&self, worker: Option<u16>) -> Box<dyn ports::Forwarder> {
@@ -128,6 +132,18 @@ impl ports::Cluster for Node {
 
     fn remote_members(&self, subscription: &str) -> RemoteMembers {
         self.routing.groups.availability(subscription)
+    }
+
+    fn remote_counts(&self, subscription: &str) -> MemberCounts {
+        let group = self.routing.groups.get(subscription);
+        let group = group.filter(|_| self.routing.is_version_4());
+        group.map_or_else(MemberCounts::default, |it| self.routing.groups.counts(&it))
+    }
+
+    fn announce_members(&self, groups: &[(&str, MemberCounts)]) {
+        for part in groups.chunks(MAX_GROUPS_PER_FRAME) {
+            self.send_to_version_4(&encode_members(part));
+        }
     }
 
     fn wake_on_barrier(&self, barrier: Barrier, waker: &Waker) -> bool {

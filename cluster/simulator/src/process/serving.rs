@@ -150,6 +150,8 @@ fn serve_other_nodes(broker: &Rc<Broker>) {
     };
     spawn_local(exchange_queues(node.clone(), router.clone(), connect));
     spawn_local(take_sessions(broker.clone()));
+    let dispatch = dispatch.clone();
+    spawn_local(async move { dunlin_router::balance_groups(&dispatch).await });
 }
 
 /// Serves a stream that another node has opened.

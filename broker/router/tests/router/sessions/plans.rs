@@ -6,8 +6,8 @@ mod wills;
 use dunlin_journal::Change;
 use dunlin_router::ports::{
     Barrier, Cluster, Commit, Durability, Forwarded, Forwarder, GroupDelivery, GroupDestination,
-    LocalInterest, LocalMembers, OfflineDestination, PendingAcks, PlanRequest, RemoteMembers,
-    RemotePlan, ShareOutcome, Store, StoreAction, StoreDelivery, Urgency,
+    LocalInterest, LocalMembers, MemberCounts, OfflineDestination, PendingAcks, PlanRequest,
+    RemoteMembers, RemotePlan, ShareOutcome, Store, StoreAction, StoreDelivery, Urgency,
 };
 use dunlin_router::{
     NodeDelivery, NodeDeliveryState, PlannedGroup, PlannedSession, QueueState, RetainedLimit,
@@ -135,6 +135,12 @@ impl Cluster for OtherNodes {
         }
     }
 
+    fn remote_counts(&self, _: &str) -> MemberCounts {
+        MemberCounts::default()
+    }
+
+    fn announce_members(&self, _: &[(&str, MemberCounts)]) {}
+
     fn wake_on_barrier(&self, _: Barrier, _: &Waker) -> bool {
         false
     }
@@ -150,7 +156,7 @@ impl Forwarder for OtherNodes {
         let local = request.local_members;
         plan.groups.retain(|group| match request.group {
             Some(identifier) => group_identifier(&group.subscription) == identifier,
-            None => local(&group.subscription) != LocalMembers::Connected,
+            None => !matches!(local(&group.subscription), LocalMembers::Connected(_)),
         });
         if request.group.is_some() {
             plan.stores.clear();

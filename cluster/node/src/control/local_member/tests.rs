@@ -46,7 +46,11 @@ fn bootstrap(store: Arc<dyn Store>) -> LocalMember {
     );
     let claims = Claims::new(id(1), transport.clone(), unbounded_channel().0);
     let (claims, directory) = (Arc::new(claims), Arc::new(SessionDirectory::default()));
-    let routing = Arc::new(RoutingTable::new(clock, claims.queued.clone()));
+    let routing = Arc::new(RoutingTable::new(
+        dunlin_meta::NodeId(std::num::NonZeroU64::MIN),
+        clock,
+        claims.queued.clone(),
+    ));
     let attaching = claims.attaching.clone();
     let effects = Effects {
         moves: Arc::new(crate::SessionMoves::new(0)),

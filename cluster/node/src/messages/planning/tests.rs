@@ -34,7 +34,14 @@ struct Routes(Arc<RoutingTable>);
 
 impl Routes {
     fn new() -> Self {
-        Routes(RoutingTable::new(Clock::start(), Arc::default()).into())
+        Routes(
+            RoutingTable::new(
+                NodeId(std::num::NonZeroU64::MAX),
+                Clock::start(),
+                Arc::default(),
+            )
+            .into(),
+        )
     }
 
     /// Subscribes clean and persistent sessions on a node, whose session store has the same number.
@@ -74,6 +81,7 @@ impl Routes {
     ) -> RemotePlan {
         let mut cache = MatchCache::new(CacheLimits::default());
         let request = PlanRequest {
+            strategy: Default::default(),
             topic: TopicName::new("t").unwrap(),
             message: &message(qos),
             is_recorded,
@@ -191,10 +199,10 @@ fn a_shared_subscription_prefers_connected_members_on_this_node() {
     for (state, local, is_remote) in [
         (Up, LocalMembers::None, true),
         (Up, LocalMembers::Offline, true),
-        (Up, LocalMembers::Connected, false),
+        (Up, LocalMembers::Connected(Default::default()), false),
         (Slow, LocalMembers::None, true),
         (Slow, LocalMembers::Offline, false),
-        (Slow, LocalMembers::Connected, false),
+        (Slow, LocalMembers::Connected(Default::default()), false),
     ] {
         let routes = Routes::new();
         routes.subscribe(2, state, SHARED, [Some(1), None]);

@@ -1,0 +1,161 @@
+//! Moves the waiting messages of shared subscriptions from offline and stalled members to idle ones, on any node.
+//!
+//! A message gets its member when it is published, because that is cheap and right as long as all members keep up. If one
+//! doesn't, its shared subscription is marked as uneven, and the [`Balancer`] checks it until nothing is left to move.
+
+mod donor;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::num::NonZeroU32;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dunlin_time::Monotonic;
+use tokio::time::{sleep, timeout};
+
+use self::donor::{Exported, Move, Outcome};
+use crate::ports::MemberCounts;
+use crate::publish::dispatch::Dispatch;
+use crate::publish::shared::has_remote_member;
+use crate::router::Router;
+use crate::subscriptions::groups::Group;
+use crate::subscriptions::subscriber::SessionTarget;
+
+/// Interval between checks of an uneven shared subscription.
+const INTERVAL: Duration = Duration::from_millis(10);
+/// Interval between checks while messages move to members on this node.
+const MOVING_INTERVAL: Duration = Duration::from_millis(1);
+/// Further pause for each checked member, so that large groups take a small share of the time.
+const PAUSE_PER_MEMBER: Duration = Duration::from_micros(5);
+/// Interval at which the number of members is announced again, for up to 1,000 shared subscriptions.
+const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Keeps the work of all shared subscriptions even. Never returns. One thread runs this.
+pub async fn balance_groups(dispatch: &RefCell<Dispatch>) {
+    let router = dispatch.borrow().router().clone();
+    let mut balancer = Balancer::default();
+    loop {
+        let pause = balancer.step(&router, &mut dispatch.borrow_mut());
+        sleep(pause).await;
+        if balancer.uneven.is_empty() {
+            let added = router.subscriptions.groups.uneven.added.notified();
+            match balancer.announce_at {
+                Some(at) => drop(timeout(at - router.now().monotonic, added).await),
+                None => added.await,
+            }
+        }
+    }
+}
+
+#[derive(Default)]
+struct Balancer {
+    /// Shared subscriptions that need another check, and whether the last one has found an idle member.
+    uneven: BTreeMap<NonZeroU32, bool>,
+    /// Time of the next announcement of all shared subscriptions. `None` if no other node needs one.
+    announce_at: Option<Monotonic>,
+    exported: Exported,
+}
+
+impl Balancer {
+    /// Checks the uneven shared subscriptions. Returns the minimum pause before the next step.
+    fn step(&mut self, router: &Router, dispatch: &mut Dispatch) -> Duration {
+        let (groups, now) = (&router.subscriptions.groups, router.now().monotonic);
+        for number in groups.uneven.take() {
+            self.uneven.entry(number).or_default();
+        }
+        let (mut pause, mut members, mut changed) = (INTERVAL, 0, Vec::new());
+        for (number, had_idle) in std::mem::take(&mut self.uneven) {
+            let Some(group) = groups.get(number) else {
+                continue;
+            };
+            group.clear_uneven();
+            let [connected, offline] = group.members_in_turn();
+            members += connected.len() + offline.len();
+            let (stalled, mut idle): (Vec<_>, Vec<_>) =
+                (connected.into_iter()).partition(|it| it.session.is_stalled());
+            let unlimited = stalled.iter().filter(|it| !it.flags.needs_access_check());
+            group.set_stalled(unlimited.count());
+            idle.retain(|it| it.session.queued_and_reserved() == 0);
+            let remote = (router.cluster()).map(|it| it.remote_counts(group.subscription()));
+            let remote = remote.unwrap_or_default();
+            let has_idle = !idle.is_empty() || remote.ready > 0;
+            let outcome = if group.counts().connected + remote.connected == 0 {
+                Outcome::Done
+            } else {
+                let mut moving = Move {
+                    router,
+                    dispatch,
+                    group: &group,
+                    idle,
+                    exported: &mut self.exported,
+                };
+                move_from(&mut moving, &offline, &stalled, (had_idle, has_idle))
+            };
+            if outcome > Outcome::Done {
+                self.uneven.insert(number, has_idle);
+            }
+            if outcome == Outcome::Moved {
+                pause = MOVING_INTERVAL;
+            }
+            changed.push(group);
+        }
+        self.announce(router, changed, now);
+        pause + PAUSE_PER_MEMBER * members as u32
+    }
+
+    /// Tells other nodes about the members of `changed`, and from time to time about all others.
+    fn announce(&mut self, router: &Router, changed: Vec<Arc<Group>>, now: Monotonic) {
+        let Some(cluster) = router.cluster() else {
+            return;
+        };
+        let mut groups = changed;
+        if self.announce_at.is_none_or(|at| at <= now) {
+            groups = router.subscriptions.groups.all();
+            let interval = ANNOUNCE_INTERVAL * groups.len().div_ceil(1000) as u32;
+            self.announce_at = (!groups.is_empty()).then_some(now + interval);
+        }
+        groups.retain(|group| has_remote_member(router, group));
+        let mut counts: Vec<(&str, MemberCounts)> = Vec::new();
+        for group in &groups {
+            counts.push((group.subscription(), group.counts()));
+            // No event tells that a member on another node has connected, and can take the messages of those here.
+            if group.counts().ready == 0 && cluster.remote_counts(group.subscription()).ready > 0 {
+                self.uneven.entry(group.number()).or_default();
+            }
+        }
+        cluster.announce_members(&counts);
+    }
+}
+
+/// Moves messages from offline and stalled members, if the previous or the current check has found an idle member.
+fn move_from(
+    moving: &mut Move<'_>,
+    offline: &[SessionTarget],
+    stalled: &[SessionTarget],
+    (had_idle, has_idle): (bool, bool),
+) -> Outcome {
+    let router = moving.router;
+    let may_move = has_idle
+        && router.may_serve(router.now().monotonic)
+        && !(router.is_store_busy() || router.is_storage_low() || router.is_shutting_down());
+    let stalled = stalled
+        .iter()
+        .filter(|_| !moving.group.strategy().is_sticky());
+    // Members stall briefly all the time, so their messages stay unless another member remains idle.
+    let donors = (offline.iter().map(|it| (it, true))).chain(stalled.map(|it| (it, had_idle)));
+    let mut outcome = Outcome::Done;
+    for (donor, is_due) in Vec::from_iter(donors) {
+        if router.pending_messages(&donor.session.client_id) == 0 {
+            continue;
+        }
+        if !(may_move && is_due) {
+            return outcome.max(Outcome::Waiting);
+        }
+        outcome = outcome.max(moving.take_from(&donor.session));
+        if outcome >= Outcome::Exported {
+            break;
+        }
+    }
+    outcome
+}

@@ -1,0 +1,185 @@
+//! Moves the messages of one member of a shared subscription to others.
+
+use std::collections::{HashSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use dunlin_codec::Qos;
+use dunlin_journal::{Change, EntryKey};
+use dunlin_metrics::Counter;
+use dunlin_session::{Delivery, Provenance};
+use dunlin_time::Monotonic;
+
+use crate::publish::dispatch::Dispatch;
+use crate::router::Router;
+use crate::sessions::session::Session;
+use crate::subscriptions::groups::Group;
+use crate::subscriptions::subscriber::SessionTarget;
+
+/// Maximum number of messages that move at once.
+const MAX_MOVED: usize = 256;
+/// Time for which an offline member keeps its unacknowledged messages, because it may just be reconnecting.
+const RECONNECT_TIME: Duration = Duration::from_secs(1);
+/// Maximum time for which a message that has returned from another node isn't sent there again.
+const EXPORT_MEMORY: Duration = Duration::from_secs(2);
+
+/// State of a member's messages, from the least to the most active.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Outcome {
+    /// No message can move.
+    Done,
+    /// Messages may move later.
+    Waiting,
+    /// Messages have moved to another node.
+    Exported,
+    /// Messages have moved to members on this node.
+    Moved,
+}
+
+/// IDs of the messages that were recently sent to other nodes. A message returns if no member there may read it.
+#[derive(Default)]
+pub(super) struct Exported {
+    // Bounded by the messages that move within `EXPORT_MEMORY`.
+    ids: HashSet<(u64, u64)>,
+    forget_at: Monotonic,
+}
+
+impl Exported {
+    /// Returns `false` if the message was already sent.
+    fn add(&mut self, delivery: &Delivery, now: Monotonic) -> bool {
+        if now >= self.forget_at {
+            (self.ids, self.forget_at) = (HashSet::new(), now + EXPORT_MEMORY);
+        }
+        Provenance::decode(delivery.message.provenance())
+            .is_none_or(|it| self.ids.insert((it.accepted_ms, it.serial)))
+    }
+}
+
+/// Move of messages within one shared subscription.
+pub(super) struct Move<'a> {
+    pub router: &'a Router,
+    pub dispatch: &'a mut Dispatch,
+    pub group: &'a Arc<Group>,
+    /// Members on this node that can take messages. If there are none, messages go to other nodes.
+    pub idle: Vec<SessionTarget>,
+    pub exported: &'a mut Exported,
+}
+
+impl Move<'_> {
+    /// Moves the oldest messages of a member.
+    pub fn take_from(&mut self, donor: &Arc<Session>) -> Outcome {
+        let is_offline = !donor.is_connected();
+        if self.idle.is_empty()
+            && self.group.strategy().is_sticky()
+            && self.group.counts().connected > 0
+        {
+            return Outcome::Waiting;
+        }
+        let mut outcome = Outcome::Done;
+        if self.router.pending_messages(&donor.client_id) > donor.queue_len() {
+            outcome = self.take_unacknowledged(donor);
+        }
+        // A connected member keeps half of its messages, so that two busy members don't swap them back and forth.
+        let limit = if is_offline {
+            MAX_MOVED
+        } else {
+            donor.queue_len().div_ceil(2).min(MAX_MOVED)
+        };
+        outcome = outcome.max(self.take_unsent(donor, limit));
+
+        donor.set_draining(is_offline && donor.deferred().messages > 0);
+        self.router.read_ahead(donor);
+        let read_ahead_bytes = self
+            .router
+            .queues
+            .capacity
+            .backlogs
+            .memory()
+            .read_ahead_bytes;
+        if donor.needs_load(read_ahead_bytes) {
+            outcome = outcome.max(Outcome::Waiting);
+        }
+        outcome
+    }
+
+    /// Moves QoS 1 messages that an offline member has not acknowledged, as MQTT 5 permits in section 4.8.2.
+    fn take_unacknowledged(&mut self, donor: &Arc<Session>) -> Outcome {
+        let (router, now) = (self.router, self.router.now());
+        if now.wall - donor.client_info().since < RECONNECT_TIME {
+            return Outcome::Waiting;
+        }
+        let Some(mut detached) = router.sessions.hold_session(donor) else {
+            return Outcome::Done;
+        };
+        let group = Some(self.group.number());
+        let moved = detached.state.outbound.remove_deliveries(|it| {
+            it.group == group && it.qos == Qos::AtLeastOnce && self.hand_over(it, now.monotonic)
+        });
+        let session = donor.id;
+        let stored = moved.iter().filter(|(_, delivery)| delivery.stored);
+        // Only the packet ID tells an entry from that of another shared subscription.
+        let removal = stored.map(|&(packet_id, _)| Change::PubcompReceived { session, packet_id });
+        let outcome = self.finish(moved.len(), removal.collect());
+        router.release(donor, detached, now, self.dispatch);
+        self.dispatch.flush();
+        outcome
+    }
+
+    fn take_unsent(&mut self, donor: &Arc<Session>, limit: usize) -> Outcome {
+        let (session, now) = (donor.id, self.router.now().monotonic);
+        let taken = donor.take_shared(self.group.number(), limit).into_iter();
+        let (moved, kept): (VecDeque<_>, VecDeque<_>) =
+            taken.partition(|it| self.hand_over(it, now));
+        let removal = moved
+            .iter()
+            .filter(|it| it.stored)
+            .map(|it| Change::Dequeued {
+                session,
+                entry: EntryKey::from_delivery(it),
+            });
+        let outcome = self.finish(moved.len(), removal.collect());
+        if !kept.is_empty() {
+            donor.put_back(kept.into_iter());
+            donor.wake();
+            if donor.has_ended() {
+                // Another thread has ended the session without these messages.
+                let kept = donor.take_shared(self.group.number(), usize::MAX);
+                (self.dispatch).redistribute(kept, std::slice::from_ref(self.group), Vec::new());
+                self.dispatch.flush();
+            }
+        }
+        outcome
+    }
+
+    /// Queues a delivery for another member. Returns `false` if it must stay.
+    fn hand_over(&mut self, delivery: &Delivery, now: Monotonic) -> bool {
+        let (router, group, fan_out) = (self.router, self.group, self.dispatch.fan_out());
+        if self.idle.is_empty() {
+            return self.exported.add(delivery, now)
+                && fan_out.hand_over(router, group, delivery, None);
+        }
+        if group.strategy().is_sticky() {
+            let member = group.next_member(&delivery.message);
+            return member.is_some_and(|it| fan_out.hand_over(router, group, delivery, Some(&it)));
+        }
+        self.idle.rotate_left(1);
+        (self.idle.iter()).any(|it| fan_out.hand_over(router, group, delivery, Some(it)))
+    }
+
+    /// Records the new deliveries together with the `removal` of the old ones.
+    fn finish(&mut self, moved: usize, removal: Vec<Change<'static>>) -> Outcome {
+        let fan_out = self.dispatch.fan_out();
+        fan_out.record_reassigned(self.router, removal);
+        fan_out.reassign_returned(self.router);
+        self.dispatch
+            .counters()
+            .add(Counter::SharedMoved, moved as u64);
+        drop(self.dispatch.take_pending_acks());
+        self.dispatch.flush();
+        match moved {
+            0 => Outcome::Done,
+            _ if self.idle.is_empty() => Outcome::Exported,
+            _ => Outcome::Moved,
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Shared subscriptions whose members hang, leave, or keep their topics.
+
+use std::collections::BTreeSet;
+use std::num::NonZeroU16;
+
+use dunlin_codec::{Connect, PropertiesBuf, Property, Qos, Version};
+use dunlin_testkit::Client;
+
+use dunlin_testkit::Daemon;
+
+/// Connects a member with a persistent session and a Receive Maximum of 1.
+pub fn member(daemon: &Daemon, client_id: &str) -> Client {
+    let mut properties = PropertiesBuf::new();
+    for property in [
+        Property::ReceiveMaximum(NonZeroU16::MIN),
+        Property::SessionExpiryInterval(600),
+    ] {
+        properties.push(property).expect("a valid property");
+    }
+    let mut client = daemon.client_with(&Connect {
+        version: Version::Mqtt5,
+        client_id,
+        properties: properties.as_properties(),
+        ..Connect::default()
+    });
+    client.subscribe("$share/workers/t", Qos::AtLeastOnce);
+    client
+}
+
+fn publish(daemon: &Daemon, count: u8) {
+    let mut publisher = daemon.client("publisher");
+    (0..count).for_each(|number| publisher.publish("t", &[number], Qos::AtLeastOnce));
+}
+
+/// Receives and acknowledges messages, and returns their numbers.
+fn work(member: &mut Client, count: usize) -> BTreeSet<u8> {
+    let next = |_| {
+        let frame = member.receive();
+        member.puback(frame.publish().packet_id.expect("QoS 1"));
+        frame.publish().payload[0]
+    };
+    (0..count).map(next).collect()
+}
+
+#[test]
+fn a_hung_member_keeps_only_its_message_in_flight_until_it_is_gone() {
+    let daemon = Daemon::with("");
+    let (mut hung, mut worker) = (member(&daemon, "hung"), member(&daemon, "worker"));
+    publish(&daemon, 100);
+    let held = hung.receive().publish().payload[0];
+    assert_eq!(
+        work(&mut worker, 99),
+        (0..100).filter(|it| *it != held).collect()
+    );
+    hung.lose();
+    assert_eq!(work(&mut worker, 1), [held].into());
+    member(&daemon, "hung").ping();
+}
+
+#[test]
+fn a_new_member_gets_the_messages_of_all_offline_ones() {
+    let daemon = Daemon::with("");
+    member(&daemon, "one").disconnect();
+    member(&daemon, "two").disconnect();
+    daemon.expect_metric("clients_connected", 0);
+    publish(&daemon, 10);
+    assert_eq!(work(&mut member(&daemon, "new"), 10), (0..10).collect());
+}
+
+#[test]
+fn sticky_strategies_keep_messages_with_one_member() {
+    for strategy in ["topic", "client_id"] {
+        let daemon = Daemon::with(&format!("sessions.shared_strategy = \"{strategy}\"\n"));
+        let _members = ["one", "two", "three"].map(|name| member(&daemon, name));
+        publish(&daemon, 30);
+        // Each member would have one message in flight if they took turns.
+        daemon.expect_metric("queued_messages", 29);
+        assert_eq!(daemon.metric("shared_messages_moved_total"), 0);
+    }
+}
