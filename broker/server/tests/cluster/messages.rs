@@ -226,6 +226,36 @@ fn shared_subscriptions_deliver_once_across_nodes() {
     other.expect_message("jobs/b", b"rest");
 }
 
+/// Publishes 30 jobs on one topic, and returns how many the member at each of three nodes gets, fewest first.
+fn split_of_jobs(strategy: &str, publishing_nodes: [usize; 3]) -> [usize; 3] {
+    let nodes = three_nodes_with(&format!("sessions.shared_strategy = \"{strategy}\"\n"));
+    let mut members = [0, 1, 2].map(|at: usize| {
+        let mut member = nodes[at].client(&format!("member {at}"));
+        member.subscribe("$share/workers/job", Qos::AtLeastOnce);
+        member.subscribe("end", Qos::AtLeastOnce);
+        member
+    });
+    let mut publishers = publishing_nodes.map(|at| nodes[at].client(""));
+    for publisher in &mut publishers {
+        (0..10).for_each(|job| publisher.publish("job", &[job], Qos::AtLeastOnce));
+        publisher.publish("end", b"", Qos::AtLeastOnce);
+    }
+    let count = |member: &mut _| (0..3).map(|_| payloads_before(member, "end").len()).sum();
+    let mut split = members.each_mut().map(count);
+    split.sort_unstable();
+    split
+}
+
+#[test]
+fn members_at_all_nodes_get_equal_shares() {
+    assert_eq!(split_of_jobs("round_robin", [0, 0, 0]), [10, 10, 10]);
+}
+
+#[test]
+fn all_nodes_send_a_topic_to_the_same_member() {
+    assert_eq!(split_of_jobs("topic", [0, 1, 2]), [0, 0, 30]);
+}
+
 #[test]
 fn a_hung_member_leaves_its_share_to_a_member_at_another_node() {
     let nodes = three_nodes();
