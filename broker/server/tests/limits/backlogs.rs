@@ -143,16 +143,22 @@ fn join_group(daemon: &Daemon, client_id: &str) -> Client {
     client
 }
 
-#[test]
-fn a_member_of_a_shared_subscription_has_a_backlog_that_it_leaves_to_others() {
-    // With this strategy, a connected member keeps its backlog while the heir joins.
-    let mut daemon = Daemon::with("sessions.shared_strategy = \"topic\"\n");
+/// Returns a broker that has restarted after a crash, with 2,000 messages for the offline member `away`.
+fn with_backlog_of_member(settings: &str) -> Daemon {
+    let mut daemon = Daemon::with(settings);
     join_group(&daemon, "away").disconnect();
     daemon.expect_metric("clients_connected", 0);
     fill(&mut daemon.client("publisher"), 0..2000);
     assert!(daemon.metric("backlog_bytes") > 20 << 20);
     daemon.crash();
     daemon.start_again();
+    daemon
+}
+
+#[test]
+fn a_member_of_a_shared_subscription_has_a_backlog_that_it_leaves_to_others() {
+    // With this strategy, a connected member keeps its backlog while the heir joins.
+    let daemon = with_backlog_of_member("sessions.shared_strategy = \"topic\"\n");
     let mut client = resume(&daemon);
     drain(&mut client, 0..700);
     join_group(&daemon, "heir").disconnect();
@@ -171,13 +177,7 @@ fn a_member_of_a_shared_subscription_has_a_backlog_that_it_leaves_to_others() {
 
 #[test]
 fn the_backlog_of_an_offline_member_moves_to_a_connected_one() {
-    let mut daemon = Daemon::with("");
-    join_group(&daemon, "away").disconnect();
-    daemon.expect_metric("clients_connected", 0);
-    fill(&mut daemon.client("publisher"), 0..2000);
-    assert!(daemon.metric("backlog_bytes") > 20 << 20);
-    daemon.crash();
-    daemon.start_again();
+    let daemon = with_backlog_of_member("");
     drain(&mut join_group(&daemon, "other"), 0..2000);
     resume(&daemon).ping();
 }
