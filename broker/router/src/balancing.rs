@@ -52,7 +52,7 @@ pub async fn balance_groups(dispatch: &RefCell<Dispatch>) {
 struct Balancer {
     /// Shared subscriptions that need another check, and whether the last one has found an idle member.
     uneven: BTreeMap<NonZeroU32, bool>,
-    /// Time of the next announcement of all shared subscriptions. `None` if no other node needs one.
+    /// Time of the next announcement of all shared subscriptions. `None` outside a cluster, and if there are none.
     announce_at: Option<Monotonic>,
     exported: Exported,
 }
@@ -128,7 +128,8 @@ impl Balancer {
     }
 }
 
-/// Moves messages from offline and stalled members, if the previous or the current check has found an idle member.
+/// Moves messages from offline members if this check has found an idle member, and from stalled members if the previous
+/// check has found one too.
 fn move_from(
     moving: &mut Move<'_>,
     offline: &[SessionTarget],

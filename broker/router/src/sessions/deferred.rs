@@ -30,7 +30,7 @@ impl Inbox {
         self.cold_state.as_ref().is_some_and(|it| it.is_moving)
     }
 
-    /// Returns whether somebody takes messages from the queue.
+    /// Returns whether a connected client or the balancer of a shared subscription takes messages from the queue.
     #[inline]
     pub(super) fn has_reader(&self) -> bool {
         self.is_connected || self.cold_state.as_ref().is_some_and(|it| it.is_draining)

@@ -6,7 +6,7 @@ use std::num::NonZeroU32;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// Maximum number of listed shared subscriptions. Only a router whose list nobody takes can reach it.
+/// Maximum number of listed shared subscriptions. It bounds the list if no thread runs the balancer.
 const MAX_GROUPS: usize = 1 << 20;
 
 /// Numbers of the shared subscriptions that need a check.

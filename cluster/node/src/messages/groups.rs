@@ -65,7 +65,7 @@ struct GroupStore {
     state: Arc<StoreState>,
 }
 
-/// What a node has last reported about the members in its store.
+/// A node's latest report about the members in its store.
 struct StoreState {
     /// Time until which other stores are preferred because this one had no connected member. In
     /// milliseconds of [`dunlin_time::Monotonic`], or 0.
