@@ -66,6 +66,7 @@ mod client;
 pub mod clock;
 pub mod connector;
 pub mod crypto;
+mod encoding;
 mod export;
 pub mod filter;
 pub mod http;
@@ -75,6 +76,8 @@ mod manifest;
 pub mod metrics;
 mod plugin;
 pub mod random;
+#[path = "sparkplug/mod.rs"]
+pub mod sparkplug;
 pub mod tcp;
 #[path = "template/mod.rs"]
 pub mod template;

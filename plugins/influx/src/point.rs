@@ -178,8 +178,8 @@ impl Mapping {
             let kind = self.types.get(&field.name).copied();
             let value = match kind {
                 Some(FieldType::Ignore) => continue,
-                Some(_) => field.template.value(input)?,
-                None => field.template.json(input)?,
+                Some(_) => field.template.value_in(input)?,
+                None => field.template.json_in(input)?,
             };
             if value != Value::Null {
                 lines.check_length()?;
@@ -193,7 +193,7 @@ impl Mapping {
         };
         lines.keys.clear();
         lines.path.clear();
-        let value = source.json(input)?;
+        let value = source.json_in(input)?;
         if value.members().is_none() {
             lines.path.push_str(match value {
                 Value::Bool(_) if self.value_per_type => "value_boolean",
@@ -242,7 +242,7 @@ impl Mapping {
         let Some((template, unit)) = &self.timestamp else {
             return Ok(None);
         };
-        let value = template.value(input)?;
+        let value = template.value_in(input)?;
         let ns = value.as_str().and_then(|text| time::parse(text, *unit));
         if ns.is_none() && value != Value::Null {
             return Err(
@@ -286,7 +286,7 @@ impl Lines {
 
 /// Appends a tag, unless its value is null or empty, which line protocol cannot represent.
 fn write_tag(tag: &Column, input: &Input<'_>, line: &mut Vec<u8>) -> Result<(), String> {
-    let value = tag.template.value(input)?;
+    let value = tag.template.value_in(input)?;
     let written = match value.as_str() {
         None => Err("is not valid UTF-8"),
         Some(text) if text.is_empty() || value == Value::Null => Ok(()),

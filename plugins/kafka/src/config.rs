@@ -145,7 +145,7 @@ impl Config {
             .map(|header| ("headers", Some(header)));
         let parts = [("key", self.key.as_ref()), ("value", self.value.as_ref())];
         for (option, template) in headers.chain(parts) {
-            let checked = template.map_or(Ok(()), |it| it.check(escape(it)));
+            let checked = template.map_or(Ok(()), |it| it.check(it.implied_escape()));
             checked.map_err(|error| format!("{option}: {error}"))?;
         }
         if let Some(Sasl {
@@ -203,23 +203,6 @@ impl Consume {
         let checked = checked.and_then(|()| self.mqtt_topic.check_no_metadata());
         checked.map_err(|error| format!("consume.mqtt_topic: {error}"))
     }
-}
-
-/// Returns the escaping of a key, a value or a header: JSON if the template looks like an object, an array or a string.
-pub fn escape(template: &Template) -> Escape {
-    let is_blank = |c: char| c.is_whitespace() || c == '\u{feff}';
-    let text = template.as_str().trim_matches(is_blank);
-    let is_json = match text.as_bytes() {
-        // A placeholder.
-        [b'{', next, ..] if next.is_ascii_alphanumeric() => false,
-        // A literal brace, which may be written as `{{`.
-        [b'{', ..] => text.contains(['"', ':']),
-        [b'[', ..] => true,
-        // CSV can also start and end with a quote.
-        [b'"', .., b'"'] => template.check(Escape::Json).is_ok(),
-        _ => false,
-    };
-    if is_json { Escape::Json } else { Escape::None }
 }
 
 pub fn check_topic(name: &str) -> Result<(), String> {

@@ -151,8 +151,8 @@ fn encode(
 ) -> Result<Format, String> {
     let invalid = |reason: &str| format!("{}: {reason}", template.as_str());
     let value = match oid {
-        JSON | JSONB => template.json(input)?,
-        _ => template.value(input)?,
+        JSON | JSONB => template.json_in(input)?,
+        _ => template.value_in(input)?,
     };
     match (oid, &value) {
         (_, Value::Null) => wire::put_null(values),

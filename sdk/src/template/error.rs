@@ -3,6 +3,7 @@
 use std::{error::Error, fmt};
 
 use super::scan::TOO_DEEP;
+use crate::sparkplug;
 
 /// Number of characters that an error shows before and after its position.
 const EXCERPT_CHARS: usize = 60;
@@ -96,6 +97,14 @@ pub enum Reason {
     NotTime,
     /// The input of the filter `from_seconds` is not a number in the range of the years 1970 to 9999.
     NotSeconds,
+    /// The input of an arithmetic filter is not a number.
+    NotNumber,
+    /// The result of an arithmetic filter exceeds the range of floating-point numbers.
+    Overflow,
+    /// The payload can't be decoded as Sparkplug B.
+    Sparkplug(sparkplug::Error),
+    /// The value is an object or array that can't outlive the [`Input`](super::Input).
+    BorrowsInput,
     /// The [`Input`](super::Input) was created without the ID and the publisher of the message.
     NoMetadata,
     /// The result exceeds this number of bytes.
@@ -127,6 +136,12 @@ impl fmt::Display for RenderError {
                 "the value is not a time in milliseconds since 1970; for seconds, apply from_seconds first",
             ),
             Reason::NotSeconds => f.write_str("the value is not a time in seconds since 1970"),
+            Reason::NotNumber => f.write_str("the value is not a number"),
+            Reason::Overflow => f.write_str("the result of the calculation is too large"),
+            Reason::Sparkplug(error) => error.fmt(f),
+            Reason::BorrowsInput => f.write_str(
+                "the plugin doesn't support objects and arrays from Sparkplug, which need Template::value_in or Template::json_in",
+            ),
             Reason::NoMetadata => f.write_str(
                 "the plugin doesn't support this placeholder, which needs Input::from_batch",
             ),

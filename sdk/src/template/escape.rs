@@ -2,10 +2,10 @@
 
 use super::{
     error::Reason,
-    format::{hex_digits, is_unreserved, percent_digits},
-    syntax::{JsonContext, Placeholder, Source},
+    syntax::{Filter, JsonContext, Placeholder, Source},
     value::Value,
 };
+use crate::encoding::{hex_digits, is_unreserved, percent_digits};
 
 /// Maximum size of a result, unless its kind has a lower limit.
 pub const MAX_OUTPUT_BYTES: usize = 16 << 20;
@@ -32,7 +32,8 @@ pub enum Escape {
     /// Values must not contain control characters. At most 8 KiB.
     Header,
     /// MQTT topic name. Values must not contain wildcards or U+0000, or start the topic with `$`.
-    /// Only values from the message's topic and the plugin's own placeholders may contain slashes.
+    /// Only values from the message's topic, from the plugin's own placeholders and with the filter
+    /// `levels` may contain slashes.
     Topic,
 }
 
@@ -81,7 +82,7 @@ impl<'b> Output<'b> {
                 "a header must not contain control characters",
             )),
             (Escape::Header, _) => self.push(value.as_bytes()),
-            (Escape::Topic, _) => self.topic(&placeholder.source, text()?),
+            (Escape::Topic, _) => self.topic(placeholder, text()?),
         }
     }
 
@@ -184,11 +185,12 @@ impl<'b> Output<'b> {
         Ok(())
     }
 
-    fn topic(&mut self, source: &Source, text: &str) -> Result<(), Reason> {
+    fn topic(&mut self, placeholder: &Placeholder, text: &str) -> Result<(), Reason> {
+        let source = &placeholder.source;
         let has_levels = matches!(
             source,
             Source::Topic | Source::Levels(_) | Source::MultiWildcard(_) | Source::Named(_)
-        );
+        ) || placeholder.filters.contains(&Filter::Levels);
         // The filter of a rule decides which levels `{1}` and `{#}` can be.
         let is_wildcard = matches!(source, Source::SingleWildcard(_) | Source::MultiWildcard(_));
         let reason = if text.contains(['+', '#', '\0']) {

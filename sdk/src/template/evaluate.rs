@@ -1,14 +1,16 @@
 //! Lookup of a placeholder's value, and filters.
 
 use super::{
+    arithmetic::{Number, Operation},
     error::Reason,
     escape::MAX_OUTPUT_BYTES,
-    format::{self, MAX_TIME_MS, Short},
+    format::{MAX_TIME_MS, Short},
     input::Input,
     scan,
     syntax::{Filter, Placeholder, Source, Step},
     value::Value,
 };
+use crate::encoding;
 
 /// Kind of value that the destination of a placeholder accepts.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -46,16 +48,51 @@ impl<'a> Evaluated<'a> {
 }
 
 /// Returns the value of a placeholder after its filters.
-pub fn evaluate<'a, 'm: 'a>(
+pub fn evaluate<'a>(
+    placeholder: &'a Placeholder,
+    input: &'a Input<'_>,
+    expected: Expected,
+) -> Result<Evaluated<'a>, Reason> {
+    evaluate_with(placeholder, input, expected, &|path| {
+        find(input.sparkplug()?, path)
+    })
+}
+
+/// Returns the value like [`evaluate`], but copies decoded values, so that it can outlive the input.
+pub fn evaluate_detached<'a, 'm: 'a>(
     placeholder: &'a Placeholder,
     input: &Input<'m>,
     expected: Expected,
 ) -> Result<Evaluated<'a>, Reason> {
+    evaluate_with(
+        placeholder,
+        input,
+        expected,
+        &|path| match find(input.sparkplug()?, path)? {
+            Value::Json(json) if expected == Expected::Text => {
+                Ok(Value::Text(json.to_owned().into()))
+            }
+            value => value.into_owned().ok_or(Reason::BorrowsInput),
+        },
+    )
+}
+
+/// Function that returns the value at a path in the decoded Sparkplug payload.
+type SparkplugLookup<'f, 'a> = &'f dyn Fn(&[Step]) -> Result<Value<'a>, Reason>;
+
+fn evaluate_with<'a, 'm: 'a>(
+    placeholder: &'a Placeholder,
+    input: &Input<'m>,
+    expected: Expected,
+    sparkplug: SparkplugLookup<'_, 'a>,
+) -> Result<Evaluated<'a>, Reason> {
     let filters = &placeholder.filters;
     // Filters that encode or convert work on the original bytes.
-    let converted = filters.iter().any(|f| !matches!(f, Filter::Default(_)));
+    let converted = filters
+        .iter()
+        .any(|f| !matches!(f, Filter::Default(_) | Filter::Levels));
     let expected = if converted { Expected::Any } else { expected };
-    let mut result: Result<Evaluated<'a>, _> = lookup(&placeholder.source, input, expected);
+    let mut result = lookup(&placeholder.source, input, expected, sparkplug);
     if let Err(reason) = result
         && !may_use_default(reason, &placeholder.source, input)
     {
@@ -66,11 +103,12 @@ pub fn evaluate<'a, 'm: 'a>(
             (Filter::Default(json), Err(_) | Ok(Evaluated::Value(Value::Null))) => {
                 Ok(Evaluated::Value(Value::from_json(json)))
             }
-            (Filter::Default(_), result)
+            (Filter::Default(_) | Filter::Levels, result)
             | (_, result @ (Err(_) | Ok(Evaluated::Value(Value::Null)))) => result,
-            (Filter::Base64, Ok(value)) => Ok(encode(&value, format::base64)?),
-            (Filter::Hex, Ok(value)) => Ok(encode(&value, format::hex)?),
-            (Filter::UrlEncode, Ok(value)) => Ok(encode(&value, format::percent)?),
+            (Filter::Base64, Ok(value)) => Ok(encode(&value, encoding::base64)?),
+            (Filter::Hex, Ok(value)) => Ok(encode(&value, encoding::hex)?),
+            (Filter::UrlEncode, Ok(value)) => Ok(encode(&value, encoding::percent)?),
+            (Filter::Calculate(operation), Ok(value)) => calculate(&value, *operation),
             (Filter::FromSeconds, Ok(value)) => {
                 time_in_seconds(&value).map(|ms| Evaluated::Number(Short::integer(ms)))
             }
@@ -89,7 +127,7 @@ pub fn evaluate<'a, 'm: 'a>(
 /// no fields.
 fn may_use_default(reason: Reason, source: &Source, input: &Input<'_>) -> bool {
     match (reason, source) {
-        (Reason::NoMetadata, _) => false,
+        (Reason::NoMetadata | Reason::Sparkplug(_) | Reason::BorrowsInput, _) => false,
         (Reason::NotJson | Reason::TooDeep, Source::Field(path)) => {
             let opening: &[u8] = match path.first() {
                 Some(Step::Element(_)) => b"[",
@@ -101,10 +139,11 @@ fn may_use_default(reason: Reason, source: &Source, input: &Input<'_>) -> bool {
     }
 }
 
-fn lookup<'a>(
+fn lookup<'a, 'm: 'a>(
     source: &Source,
-    input: &Input<'a>,
+    input: &Input<'m>,
     expected: Expected,
+    sparkplug: SparkplugLookup<'_, 'a>,
 ) -> Result<Evaluated<'a>, Reason> {
     let fields = &input.fields;
     let text = |text: Option<&'a str>| Ok(Value::Text(text.ok_or(Reason::Missing)?.into()));
@@ -127,10 +166,14 @@ fn lookup<'a>(
         ),
         Source::Payload if expected == Expected::Json => input.document().map(Value::from_json),
         Source::Payload => bytes(fields.payload),
-        Source::Field(path) => {
-            let json = path.iter().try_fold(input.document()?, child);
-            json.map(Value::from_json).ok_or(Reason::Missing)
-        }
+        Source::Field(path) => find(input.document()?, path),
+        Source::Sparkplug(path) => sparkplug(path),
+        Source::Item(path) => match input.item.ok_or(Reason::Missing)?.value {
+            Value::Json(json) => find(json, path),
+            scalar if path.is_empty() => Ok(scalar.clone()),
+            _ => Err(Reason::Missing),
+        },
+        Source::Index => return Ok(integer(input.item.ok_or(Reason::Missing)?.index as u64)),
         Source::Timestamp => return fields.timestamp_ms.map(integer).ok_or(Reason::Missing),
         Source::Metadata(field) => input.metadata(*field).map(Value::Text),
         Source::Qos => return Ok(integer(fields.qos as u64)),
@@ -147,6 +190,12 @@ fn lookup<'a>(
         }
     };
     value.map(Evaluated::Value)
+}
+
+/// Returns the value at a path in valid JSON.
+fn find<'a>(json: &'a str, path: &[Step]) -> Result<Value<'a>, Reason> {
+    let json = path.iter().try_fold(json, child);
+    json.map(Value::from_json).ok_or(Reason::Missing)
 }
 
 /// Returns a member of an object or an element of an array.
@@ -184,6 +233,13 @@ fn encode(
         let text = encode(value.as_bytes());
         Ok(Evaluated::Value(Value::Text(text.into())))
     })
+}
+
+fn calculate(value: &Evaluated<'_>, operation: Operation) -> Result<Evaluated<'static>, Reason> {
+    let number = value.with_value(|value| Number::parse(value.as_str()?));
+    let result = operation.apply(number.ok_or(Reason::NotNumber)?);
+    let text = result.ok_or(Reason::Overflow)?.to_string();
+    Ok(Evaluated::Value(Value::Number(text.into())))
 }
 
 fn time(value: &Evaluated<'_>) -> Result<u64, Reason> {

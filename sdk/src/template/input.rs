@@ -11,14 +11,30 @@ use crate::{
     Property, Qos,
     connector::{Batch, Message, Metadata},
     host,
+    sparkplug::{self, Birth},
 };
 
-/// Message for rendering templates. Validates a JSON payload on first use, and only once.
+/// Message for rendering templates. Validates a JSON payload, or decodes a Sparkplug payload, on
+/// first use and only once.
 pub struct Input<'a> {
     pub(super) fields: Fields<'a>,
     pub(super) named: &'a [Option<&'a [u8]>],
     metadata: MetadataSource<'a>,
     document: OnceCell<Result<&'a str, Reason>>,
+    birth: Option<&'a Birth>,
+    sparkplug: SparkplugCache,
+    pub(super) item: Option<Item<'a>>,
+}
+
+type SparkplugCache = OnceCell<Result<String, sparkplug::Error>>;
+
+/// Current element of an array that a plugin splits.
+#[derive(Clone, Copy)]
+pub(super) struct Item<'a> {
+    pub index: usize,
+    pub value: &'a Value<'a>,
+    /// Cache of the input for the whole message, which all elements share.
+    sparkplug: &'a SparkplugCache,
 }
 
 /// Source of the ID and the publisher of a message.
@@ -115,6 +131,50 @@ impl<'a> Input<'a> {
         Input { metadata, ..self }
     }
 
+    /// Adds the birth certificate of the publisher, from which `{sparkplug}` takes the names and
+    /// types that a data message leaves out.
+    #[must_use]
+    pub fn with_birth(self, birth: &'a Birth) -> Self {
+        Input {
+            birth: Some(birth),
+            sparkplug: OnceCell::new(),
+            ..self
+        }
+    }
+
+    /// Returns the input for one element of an array, with the values for `{index}` and `{item}`.
+    ///
+    /// ```
+    /// use dunlin_sdk::{connector::Message, template::{Input, Scope, Template}};
+    ///
+    /// let array = Template::parse("{payload.rooms}")?;
+    /// let line = Template::parse_in("{index}: {item.name}", Scope::default().with_item())?;
+    /// let message = Message::new("house", r#"{"rooms": [{"name": "hall"}, {"name": "attic"}]}"#);
+    /// let input = Input::new(&message);
+    /// let mut lines = Vec::new();
+    /// for (index, item) in array.json_in(&input)?.elements().ok_or("no array")?.enumerate() {
+    ///     lines.push(line.text(&input.for_item(index, &item))?.into_owned());
+    /// }
+    /// assert_eq!(lines, ["0: hall", "1: attic"]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn for_item<'i>(&'i self, index: usize, value: &'i Value<'i>) -> Input<'i> {
+        let document = self.document.get().copied();
+        Input {
+            fields: self.fields,
+            named: self.named,
+            metadata: self.metadata,
+            document: document.map(OnceCell::from).unwrap_or_default(),
+            birth: self.birth,
+            sparkplug: OnceCell::new(),
+            item: Some(Item {
+                index,
+                value,
+                sparkplug: self.sparkplug_cache(),
+            }),
+        }
+    }
+
     /// Returns the whole payload as a JSON value.
     ///
     /// # Errors
@@ -132,6 +192,17 @@ impl<'a> Input<'a> {
                 Invalid::TooDeep(_) => Reason::TooDeep,
             })
         })
+    }
+
+    /// Returns the JSON for a Sparkplug payload.
+    pub(super) fn sparkplug(&self) -> Result<&str, Reason> {
+        let decode = || sparkplug::to_json(self.fields.payload, self.birth);
+        let json = self.sparkplug_cache().get_or_init(decode);
+        json.as_deref().map_err(|error| Reason::Sparkplug(*error))
+    }
+
+    fn sparkplug_cache(&self) -> &SparkplugCache {
+        self.item.map_or(&self.sparkplug, |item| item.sparkplug)
     }
 
     /// Returns the payload without a byte order mark, which parsers may ignore (RFC 8259, section 8.1).
@@ -157,6 +228,9 @@ impl<'a> From<Fields<'a>> for Input<'a> {
             named: &[],
             metadata: MetadataSource::None,
             document: OnceCell::new(),
+            birth: None,
+            sparkplug: OnceCell::new(),
+            item: None,
         }
     }
 }

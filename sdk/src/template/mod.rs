@@ -17,8 +17,10 @@
 //! ```
 //!
 //! Create one [`Input`] for each message and use it for all templates, so that a JSON payload is
-//! validated only once.
+//! validated, or a Sparkplug payload decoded, only once. [`Input::for_item`] shows how to split an
+//! array.
 
+mod arithmetic;
 mod check;
 mod error;
 mod escape;
@@ -28,6 +30,7 @@ mod input;
 mod parse;
 mod render;
 mod scan;
+mod scope;
 mod syntax;
 mod value;
 
@@ -35,4 +38,5 @@ pub use error::{ParseError, Reason, RenderError};
 pub use escape::Escape;
 pub use input::{Fields, Input, Properties};
 pub use render::{Segment, Template, split};
-pub use value::{Members, Value};
+pub use scope::Scope;
+pub use value::{Elements, Members, Value};

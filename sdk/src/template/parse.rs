@@ -3,24 +3,17 @@
 use std::mem;
 
 use super::{
+    arithmetic::{MAX_DECIMALS, Number, Operation},
     error::ParseError,
     scan,
+    scope::Scope,
     syntax::{Filter, JsonContext, Part, Placeholder, Source, Step},
 };
 use crate::connector::Metadata;
 
-/// Parses a template. `{1}` and `{#}` refer to the wildcards of the topic filter.
-pub fn parts(
-    text: &str,
-    topic_filter: Option<&str>,
-    names: &[&str],
-) -> Result<Vec<Part>, ParseError> {
-    let mut parser = Parser {
-        text,
-        topic_filter,
-        names,
-        at: 0,
-    };
+/// Parses a template.
+pub fn parts(text: &str, scope: Scope<'_>) -> Result<Vec<Part>, ParseError> {
+    let mut parser = Parser { text, scope, at: 0 };
     let mut parts = Vec::new();
     let mut literal = String::new();
     let mut json = JsonContext::Value;
@@ -59,9 +52,7 @@ pub fn parts(
 
 struct Parser<'t> {
     text: &'t str,
-    topic_filter: Option<&'t str>,
-    /// Names of the plugin's own placeholders.
-    names: &'t [&'t str],
+    scope: Scope<'t>,
     at: usize,
 }
 
@@ -74,7 +65,8 @@ impl<'t> Parser<'t> {
         Ok(match self.word() {
             "topic" if self.eat(".") => self.levels()?,
             "topic" => Source::Topic,
-            "payload" => self.payload()?,
+            "payload" if self.rest().starts_with(['.', '[']) => Source::Field(self.path()?),
+            "payload" => Source::Payload,
             "timestamp" => Source::Timestamp,
             "qos" => Source::Qos,
             "retain" => Source::Retain,
@@ -86,28 +78,37 @@ impl<'t> Parser<'t> {
                 self.expect(".")?;
                 Source::Property(self.name("")?)
             }
-            // A plugin may have its own placeholder with the name of some metadata.
-            word => match (self.names.iter().position(|name| *name == word), word) {
+            // A plugin may have its own placeholder with one of the following names.
+            word => match (self.scope.names.iter().position(|name| *name == word), word) {
                 (Some(index), _) => Source::Named(index),
                 (None, "message_id") => Source::Metadata(Metadata::MessageId),
                 (None, "client_id") => Source::Metadata(Metadata::ClientId),
                 (None, "username") => Source::Metadata(Metadata::Username),
-                (None, _) => {
-                    let names: String = self.names.iter().flat_map(|name| [name, ", "]).collect();
-                    let reason = format!(
-                        "unknown placeholder (expected {names}topic, payload, timestamp, message_id, \
-                        client_id, username, qos, retain, content_type, response_topic, correlation_data \
-                        or property; write {{{{ for a literal {{)"
-                    );
-                    return Err(self.error(start, reason));
-                }
+                (None, "sparkplug") => Source::Sparkplug(self.path()?),
+                (None, "item") if self.scope.has_item => Source::Item(self.path()?),
+                (None, "index") if self.scope.has_item => Source::Index,
+                (None, _) => return Err(self.unknown_placeholder(start)),
             },
         })
     }
 
+    fn unknown_placeholder(&self, at: usize) -> ParseError {
+        let Scope {
+            names, has_item, ..
+        } = self.scope;
+        let names: String = names.iter().flat_map(|name| [name, ", "]).collect();
+        let item = if has_item { "item, index, " } else { "" };
+        let reason = format!(
+            "unknown placeholder (expected {names}{item}topic, payload, sparkplug, timestamp, \
+            message_id, client_id, username, qos, retain, content_type, response_topic, \
+            correlation_data or property; write {{{{ for a literal {{)"
+        );
+        self.error(at, reason)
+    }
+
     fn wildcard(&mut self) -> Result<Source, ParseError> {
         let start = self.at;
-        let Some(filter) = self.topic_filter else {
+        let Some(filter) = self.scope.topic_filter else {
             let reason =
                 "wildcard placeholders are not available here (use {topic.1} or {topic.2..})";
             return Err(self.error(start, reason));
@@ -141,7 +142,7 @@ impl<'t> Parser<'t> {
         })
     }
 
-    fn payload(&mut self) -> Result<Source, ParseError> {
+    fn path(&mut self) -> Result<Vec<Step>, ParseError> {
         let mut path = Vec::new();
         loop {
             if self.eat(".") {
@@ -155,11 +156,7 @@ impl<'t> Parser<'t> {
                 self.expect("]")?;
             }
         }
-        Ok(if path.is_empty() {
-            Source::Payload
-        } else {
-            Source::Field(path)
-        })
+        Ok(path)
     }
 
     fn filter(&mut self) -> Result<Filter, ParseError> {
@@ -172,16 +169,45 @@ impl<'t> Parser<'t> {
             "rfc3339" => Filter::Rfc3339,
             "date" => Filter::Date,
             "seconds" => Filter::Seconds,
+            "add" => Filter::Calculate(Operation::Add(self.operand()?)),
+            "subtract" => Filter::Calculate(Operation::Subtract(self.operand()?)),
+            "multiply" => Filter::Calculate(Operation::Multiply(self.operand()?)),
+            "divide" => match self.operand()? {
+                zero if zero.to_float() == 0.0 => return Err(self.error(start, "division by zero")),
+                divisor => Filter::Calculate(Operation::Divide(divisor)),
+            },
+            "round" => Filter::Calculate(Operation::Round(self.decimals()?)),
+            "levels" => Filter::Levels,
             "default" => {
                 self.expect(":")?;
                 Filter::Default(self.json()?.to_owned())
             }
             _ => {
                 let reason = "unknown filter (expected base64, hex, urlencode, default, rfc3339, date, \
-                    seconds or from_seconds)";
+                    seconds, from_seconds, add, subtract, multiply, divide, round or levels)";
                 return Err(self.error(start, reason));
             }
         })
+    }
+
+    /// Parses a colon and the number after it.
+    fn operand(&mut self) -> Result<Number, ParseError> {
+        self.expect(":")?;
+        let start = self.at;
+        let number = Number::parse(self.take(|c| !"|}".contains(c)));
+        number.ok_or_else(|| self.error(start, "expected a number, such as 32 or -1.8"))
+    }
+
+    /// Parses the optional argument of `round`.
+    fn decimals(&mut self) -> Result<u32, ParseError> {
+        if !self.eat(":") {
+            return Ok(0);
+        }
+        let start = self.at;
+        match self.take(|c| !"|}".contains(c)).trim_ascii().parse() {
+            Ok(decimals @ ..=MAX_DECIMALS) => Ok(decimals),
+            _ => Err(self.error(start, format!("expected 0 to {MAX_DECIMALS} decimals"))),
+        }
     }
 
     /// Parses an unquoted name, which also ends at any of the given characters.

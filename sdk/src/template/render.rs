@@ -8,9 +8,10 @@ use super::{
     check,
     error::{ParseError, Reason, RenderError},
     escape::{Escape, MAX_OUTPUT_BYTES, Output},
-    evaluate::{Expected, evaluate},
+    evaluate::{Evaluated, Expected, evaluate, evaluate_detached},
     input::Input,
     parse,
+    scope::Scope,
     syntax::{JsonContext, Part, Placeholder, Source},
     value::Value,
 };
@@ -43,7 +44,7 @@ pub fn split(text: &str) -> Result<Vec<Segment>, ParseError> {
             Template::parse(&text[span]).map(Segment::Placeholder)
         }
     };
-    parse::parts(text, None, &[])?
+    parse::parts(text, Scope::default())?
         .into_iter()
         .map(segment)
         .collect()
@@ -55,7 +56,7 @@ impl Template {
     /// # Errors
     /// If a placeholder is invalid.
     pub fn parse(text: &str) -> Result<Self, ParseError> {
-        Self::new(text, None, &[])
+        Self::parse_in(text, Scope::default())
     }
 
     /// Parses a template for messages that match a topic filter. `{1}` stands for the level that
@@ -64,7 +65,7 @@ impl Template {
     /// # Errors
     /// If a placeholder is invalid, or the filter doesn't have the wildcard.
     pub fn parse_with_filter(text: &str, filter: &str) -> Result<Self, ParseError> {
-        Self::new(text, Some(filter), &[])
+        Self::parse_in(text, Scope::default().with_filter(filter))
     }
 
     /// Parses a template with additional placeholders, such as `{key}` for the key of a received
@@ -83,12 +84,16 @@ impl Template {
     /// # Errors
     /// If a placeholder is invalid.
     pub fn parse_with_names(text: &str, names: &[&str]) -> Result<Self, ParseError> {
-        Self::new(text, None, names)
+        Self::parse_in(text, Scope::default().with_names(names))
     }
 
-    fn new(text: &str, filter: Option<&str>, names: &[&str]) -> Result<Self, ParseError> {
+    /// Parses a template with the additional placeholders of a scope.
+    ///
+    /// # Errors
+    /// If a placeholder is invalid.
+    pub fn parse_in(text: &str, scope: Scope<'_>) -> Result<Self, ParseError> {
         Ok(Template {
-            parts: parse::parts(text, filter, names)?,
+            parts: parse::parts(text, scope)?,
             text: text.to_owned(),
         })
     }
@@ -130,6 +135,24 @@ impl Template {
         }
     }
 
+    /// Returns the kind of result for a destination that takes any bytes: [`Escape::Json`] if the
+    /// template looks like an object, an array or a string, and otherwise [`Escape::None`].
+    pub fn implied_escape(&self) -> Escape {
+        let is_blank = |c: char| c.is_whitespace() || c == '\u{feff}';
+        let text = self.text.trim_matches(is_blank);
+        let is_json = match text.as_bytes() {
+            // A placeholder.
+            [b'{', next, ..] if next.is_ascii_alphanumeric() => false,
+            // A literal brace, which may be written as `{{`.
+            [b'{', ..] => text.contains(['"', ':']),
+            [b'[', ..] => true,
+            // CSV can also start and end with a quote.
+            [b'"', .., b'"'] => self.check(Escape::Json).is_ok(),
+            _ => false,
+        };
+        if is_json { Escape::Json } else { Escape::None }
+    }
+
     /// Returns the text from which the template was parsed.
     pub fn as_str(&self) -> &str {
         &self.text
@@ -160,7 +183,7 @@ impl Template {
     /// # Errors
     /// If a value is missing or binary, or the result is too long.
     pub fn text<'a, 'm: 'a>(&'a self, input: &Input<'m>) -> Result<Cow<'a, str>, RenderError> {
-        Ok(match self.typed(input, Expected::Text)? {
+        Ok(match self.detached(input, Expected::Text)? {
             Value::Text(text) | Value::Number(text) => text,
             Value::Json(json) => json.into(),
             Value::Bool(true) => "true".into(),
@@ -174,30 +197,56 @@ impl Template {
     /// `{payload}` is [`Value::Text`] or [`Value::Bytes`].
     ///
     /// # Errors
-    /// If a value is missing, or the result is too long.
+    /// If a value is missing, or the result is too long. Objects and arrays in `{sparkplug}` need
+    /// [`Template::value_in`].
     pub fn value<'a, 'm: 'a>(&'a self, input: &Input<'m>) -> Result<Value<'a>, RenderError> {
-        self.typed(input, Expected::Any)
+        self.detached(input, Expected::Any)
     }
 
     /// Returns the value like [`Template::value`], but parses `{payload}` as JSON.
     ///
     /// # Errors
-    /// If a value is missing or binary, the payload is not JSON, or the result is too long.
+    /// If a value is missing or binary, the payload is not JSON, or the result is too long. Objects
+    /// and arrays in `{sparkplug}` need [`Template::json_in`].
     pub fn json<'a, 'm: 'a>(&'a self, input: &Input<'m>) -> Result<Value<'a>, RenderError> {
-        self.typed(input, Expected::Json)
+        self.detached(input, Expected::Json)
     }
 
-    fn typed<'a, 'm: 'a>(
+    /// Returns the value like [`Template::value`], but borrows the input, which owns the objects and
+    /// arrays in `{sparkplug}`.
+    ///
+    /// # Errors
+    /// If a value is missing, or the result is too long.
+    pub fn value_in<'a>(&'a self, input: &'a Input<'_>) -> Result<Value<'a>, RenderError> {
+        self.typed(input, |it| evaluate(it, input, Expected::Any))
+    }
+
+    /// Returns the value like [`Template::value_in`], but parses `{payload}` as JSON.
+    ///
+    /// # Errors
+    /// If a value is missing or binary, the payload is not JSON, or the result is too long.
+    pub fn json_in<'a>(&'a self, input: &'a Input<'_>) -> Result<Value<'a>, RenderError> {
+        self.typed(input, |it| evaluate(it, input, Expected::Json))
+    }
+
+    fn detached<'a, 'm: 'a>(
         &'a self,
         input: &Input<'m>,
         expected: Expected,
+    ) -> Result<Value<'a>, RenderError> {
+        self.typed(input, |it| evaluate_detached(it, input, expected))
+    }
+
+    fn typed<'a>(
+        &'a self,
+        input: &Input<'_>,
+        evaluate: impl FnOnce(&'a Placeholder) -> Result<Evaluated<'a>, Reason>,
     ) -> Result<Value<'a>, RenderError> {
         match self.parts.as_slice() {
             [Part::Literal(text)] => Ok(Value::Text(text.into())),
             [Part::Placeholder(placeholder)] => {
                 let error = |reason| self.error(placeholder, reason);
-                let value = evaluate(placeholder, input, expected).map_err(error)?;
-                let value = value.into_value();
+                let value = evaluate(placeholder).map_err(error)?.into_value();
                 if value.as_bytes().len() > MAX_OUTPUT_BYTES {
                     return Err(error(Reason::TooLong(MAX_OUTPUT_BYTES)));
                 }

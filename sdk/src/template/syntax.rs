@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use super::arithmetic::Operation;
 use crate::connector::Metadata;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,6 +38,12 @@ pub enum Source {
     Payload,
     /// Value within a JSON payload.
     Field(Vec<Step>),
+    /// Value within the JSON for a Sparkplug B payload.
+    Sparkplug(Vec<Step>),
+    /// Value within the current element of an array that the plugin splits.
+    Item(Vec<Step>),
+    /// Position of the current element in its array, from 0.
+    Index,
     Timestamp,
     Metadata(Metadata),
     Qos,
@@ -66,6 +73,9 @@ pub enum Filter {
     Date,
     Seconds,
     FromSeconds,
+    Calculate(Operation),
+    /// Allows slashes if the result is a topic.
+    Levels,
 }
 
 /// State of a JSON parser after the literal text so far.

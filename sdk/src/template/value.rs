@@ -69,6 +69,38 @@ impl<'a> Value<'a> {
             _ => None,
         }
     }
+
+    /// Returns the elements of a JSON array. Returns `None` for all other values.
+    pub fn elements(&self) -> Option<Elements<'a>> {
+        match self {
+            Value::Json(json) if json.starts_with('[') => Some(Elements(json)),
+            _ => None,
+        }
+    }
+
+    /// Copies the value. Returns `None` for [`Value::Json`], which can only borrow.
+    pub(super) fn into_owned(self) -> Option<Value<'static>> {
+        Some(match self {
+            Value::Null => Value::Null,
+            Value::Bool(boolean) => Value::Bool(boolean),
+            Value::Number(text) => Value::Number(text.into_owned().into()),
+            Value::Text(text) => Value::Text(text.into_owned().into()),
+            Value::Bytes(bytes) => Value::Bytes(bytes.into_owned().into()),
+            Value::Json(_) => return None,
+        })
+    }
+}
+
+/// Iterator over the values in a JSON array.
+#[derive(Clone, Debug)]
+pub struct Elements<'a>(&'a str);
+
+impl<'a> Iterator for Elements<'a> {
+    type Item = Value<'a>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        scan::next_item(&mut self.0).map(Value::from_json)
+    }
 }
 
 /// Iterator over the names and values in a JSON object.

@@ -2,5 +2,6 @@
 
 mod bindings;
 mod components;
+mod sparkplug;
 mod template;
 mod templates;

@@ -1,7 +1,10 @@
 //! Tests of the template language.
 
+mod arithmetic;
 mod injection;
+mod items;
 mod language;
+mod sparkplug;
 
 use dunlin_sdk::{
     connector::Message,

@@ -12,7 +12,7 @@ use dunlin_sdk::{
 };
 
 use crate::{
-    config::{Config, Timestamp, check_topic, escape, parse_partition},
+    config::{Config, Timestamp, check_topic, parse_partition},
     protocol::{
         checksum::key_hash,
         records::Sequence,
@@ -272,7 +272,7 @@ fn render<'a>(
     scratch: &'a mut Vec<u8>,
 ) -> Result<&'a [u8], String> {
     scratch.clear();
-    let rendered = template.render(input, escape(template), scratch);
+    let rendered = template.render(input, template.implied_escape(), scratch);
     rendered.map_err(|error| format!("{option}: {error}"))?;
     Ok(scratch)
 }
