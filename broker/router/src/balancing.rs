@@ -4,7 +4,7 @@
 //! doesn't, its shared subscription is marked as uneven, and the [`Balancer`] checks it until nothing is left to move.
 
 mod donor;
-mod loans;
+mod returns;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -16,8 +16,9 @@ use dunlin_time::Monotonic;
 use tokio::time::{sleep, timeout};
 
 use self::donor::{Exported, Move, Outcome};
-use self::loans::Loans;
-use crate::ports::MemberCounts;
+use self::returns::Returns;
+use crate::loans::LOAN_QUEUE;
+use crate::ports::{MemberCounts, Urgency};
 use crate::publish::dispatch::Dispatch;
 use crate::publish::shared::has_remote_member;
 use crate::router::Router;
@@ -40,7 +41,10 @@ pub async fn balance_groups(dispatch: &RefCell<Dispatch>) {
     loop {
         let pause = balancer.step(&router, &mut dispatch.borrow_mut());
         sleep(pause).await;
-        if balancer.uneven.is_empty() && balancer.loans.is_empty() {
+        if balancer.uneven.is_empty()
+            && router.loans.is_empty()
+            && !router.has_messages_for(LOAN_QUEUE)
+        {
             let added = router.subscriptions.groups.uneven.added.notified();
             match balancer.announce_at {
                 Some(at) => drop(timeout(at - router.now().monotonic, added).await),
@@ -57,14 +61,20 @@ struct Balancer {
     /// Time of the next announcement of all shared subscriptions. `None` outside a cluster, and if there are none.
     announce_at: Option<Monotonic>,
     exported: Exported,
-    loans: Loans,
+    returns: Returns,
 }
 
 impl Balancer {
     /// Checks the uneven shared subscriptions. Returns the minimum pause before the next step.
     fn step(&mut self, router: &Router, dispatch: &mut Dispatch) -> Duration {
         let (groups, now) = (&router.subscriptions.groups, router.now().monotonic);
-        self.loans.settle(router);
+        let settled = router.loans.settle();
+        if !settled.is_empty() {
+            router.record(&settled, Urgency::Later);
+        }
+        if allows_moves(router) {
+            self.returns.pass_on(router, dispatch, now);
+        }
         for number in groups.uneven.take() {
             self.uneven.entry(number).or_default();
         }
@@ -93,7 +103,6 @@ impl Balancer {
                     group: &group,
                     idle,
                     exported: &mut self.exported,
-                    loans: &mut self.loans,
                 };
                 move_from(&mut moving, &offline, &stalled, (had_idle, has_idle))
             };
@@ -142,9 +151,7 @@ fn move_from(
     (had_idle, has_idle): (bool, bool),
 ) -> Outcome {
     let router = moving.router;
-    let may_move = has_idle
-        && router.may_serve(router.now().monotonic)
-        && !(router.is_store_busy() || router.is_storage_low() || router.is_shutting_down());
+    let may_move = has_idle && allows_moves(router);
     let stalled = stalled
         .iter()
         .filter(|_| !moving.group.strategy().is_sticky());
@@ -164,4 +171,9 @@ fn move_from(
         }
     }
     outcome
+}
+
+fn allows_moves(router: &Router) -> bool {
+    router.may_serve(router.now().monotonic)
+        && !(router.is_store_busy() || router.is_storage_low() || router.is_shutting_down())
 }

@@ -31,6 +31,7 @@
 //! | `router` | [`Router`], which combines the components below |
 //! | `acceptance` | Time, ID and publisher that each new message gets |
 //! | `large_fan_outs` | Messages with very many recipients, which are queued in slices |
+//! | `loans` | Stored messages of shared subscriptions that members with clean sessions have |
 //! | `publication` | Input and result of publishing |
 //! | `retained` | Retained messages, their limits, and their delivery to new subscribers |
 //! | `subscriptions` | Topic index, shared subscriptions, observers, and announcements to other nodes |
@@ -49,6 +50,7 @@ mod feed_session;
 mod large_fan_outs;
 mod lifecycle;
 mod listing;
+mod loans;
 mod memory;
 mod paging;
 pub mod ports;
@@ -78,6 +80,7 @@ pub use lifecycle::feed_copy::{FeedExport, FeedImport, FeedPart};
 pub use lifecycle::purge::purge;
 pub use lifecycle::revocation::{revoke, revoke_if};
 pub use listing::Listing;
+pub use loans::LOAN_QUEUE;
 pub use memory::{MemoryBudget, MemoryPressure};
 pub use paging::Paging;
 pub use ports::recipients::Recipients;

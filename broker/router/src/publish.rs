@@ -8,6 +8,7 @@ pub mod execution;
 pub mod fan_out;
 pub mod member_choice;
 pub mod plan;
+pub mod reassignment;
 pub mod routing_plan;
 pub mod shared;
 pub mod slices;

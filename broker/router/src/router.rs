@@ -20,6 +20,7 @@ use crate::acceptance::SerialRanges;
 use crate::availability::{Availability, ServiceState};
 use crate::bequests::Bequests;
 use crate::large_fan_outs::LargeFanOuts;
+use crate::loans::Loans;
 use crate::memory::MemoryPressure;
 use crate::ports::{Barrier, Cluster, Store};
 use crate::queues::capacity::Capacity;
@@ -59,6 +60,7 @@ pub struct Router {
     pub(crate) retained: Retained,
     pub(crate) large_fan_outs: LargeFanOuts,
     pub(crate) bequests: Bequests,
+    pub(crate) loans: Loans,
     pub(crate) retentions: Retentions,
     pub(crate) serials: SerialRanges,
     pub(crate) unconfirmed_wills: Arc<UnconfirmedWills>,
@@ -84,6 +86,7 @@ impl Router {
             retained: Retained::new(settings.retained, clock, store.clone()),
             large_fan_outs: LargeFanOuts::default(),
             bequests: Bequests::default(),
+            loans: Loans::default(),
             retentions: Retentions::default(),
             serials: SerialRanges::new(settings.first_serial),
             unconfirmed_wills: UnconfirmedWills::new(store.clone()).into(),
@@ -430,7 +433,10 @@ impl Router {
     /// broker may have acknowledged them.
     pub fn shed_largest_queues(&self, counters: &WorkerCounters) {
         let sessions = self.list_sessions(usize::MAX);
-        self.queues.capacity.shed_largest(sessions, counters);
+        let is_lent = self.loans.snapshot();
+        self.queues
+            .capacity
+            .shed_largest(sessions, is_lent, counters);
     }
 }
 

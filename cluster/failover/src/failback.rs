@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dunlin_meta::StoreId;
 use dunlin_node::{ClusterView, Node, count_waiting};
-use dunlin_router::Router;
+use dunlin_router::{LOAN_QUEUE, Router};
 use tokio::time::{Instant, sleep, timeout};
 
 /// Interval at which a failover instance checks whether it is still needed.
@@ -69,7 +69,9 @@ pub(crate) async fn can_fail_back(view: &ClusterView, router: &Router) -> bool {
             .store(member.store)
             .is_some_and(|it| it.followers.contains(&owner.node.id)),
         None => {
-            if state.sessions().any(|(_, it)| it.store == member.store) {
+            if state.sessions().any(|(_, it)| it.store == member.store)
+                || router.has_messages_for(LOAN_QUEUE)
+            {
                 return false;
             }
             for (store, _) in state.stores() {

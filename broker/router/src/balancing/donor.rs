@@ -7,10 +7,10 @@ use std::time::Duration;
 use dunlin_codec::Qos;
 use dunlin_journal::{Change, EntryKey};
 use dunlin_metrics::Counter;
-use dunlin_session::{Delivery, Provenance, SessionId};
+use dunlin_session::{Delivery, Provenance};
 use dunlin_time::Monotonic;
 
-use super::loans::Loans;
+use crate::loans::{Loan, may_lend};
 use crate::publish::dispatch::Dispatch;
 use crate::router::Router;
 use crate::sessions::session::Session;
@@ -64,22 +64,6 @@ pub(super) struct Move<'a> {
     /// Members on this node that can take messages. If there are none, messages go to other nodes.
     pub idle: Vec<SessionTarget>,
     pub exported: &'a mut Exported,
-    pub loans: &'a mut Loans,
-}
-
-/// Result of offering a delivery to other members.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Transfer {
-    Kept,
-    Moved,
-    /// The delivery leaves the queue, but [stays in the store](Loans).
-    Lent,
-}
-
-impl Transfer {
-    fn only_if(self, is_accepted: bool) -> Transfer {
-        if is_accepted { self } else { Transfer::Kept }
-    }
 }
 
 impl Move<'_> {
@@ -130,10 +114,7 @@ impl Move<'_> {
         };
         let group = Some(self.group.number());
         let moved = detached.state.outbound.remove_deliveries(|it| {
-            // The store would keep the packet ID of a lent message, so these messages can't be lent.
-            it.group == group
-                && it.qos == Qos::AtLeastOnce
-                && self.hand_over(it, None, now.monotonic) == Transfer::Moved
+            it.group == group && it.qos == Qos::AtLeastOnce && self.hand_over(it, now.monotonic)
         });
         let session = donor.id;
         let stored = moved.iter().filter(|(_, delivery)| delivery.stored);
@@ -150,16 +131,16 @@ impl Move<'_> {
         let taken = donor.take_shared(self.group.number(), limit).into_iter();
         let (mut moved, mut kept, mut removal) = (0, VecDeque::new(), Vec::new());
         for delivery in taken {
-            let transfer = self.hand_over(&delivery, Some(session), now);
-            moved += usize::from(transfer != Transfer::Kept);
-            match transfer {
-                Transfer::Kept => kept.push_back(delivery),
-                Transfer::Moved if delivery.stored => {
-                    let entry = EntryKey::from_delivery(&delivery);
-                    removal.push(Change::Dequeued { session, entry });
-                }
-                Transfer::Moved | Transfer::Lent => {}
+            if !self.hand_over(&delivery, now) {
+                kept.push_back(delivery);
+                continue;
             }
+            moved += 1;
+            if delivery.stored {
+                let entry = EntryKey::from_delivery(&delivery);
+                removal.push(Change::Dequeued { session, entry });
+            }
+            removal.extend(self.router.loans.take(&delivery).map(Loan::end));
         }
         let outcome = self.finish(moved, removal);
         if !kept.is_empty() {
@@ -175,48 +156,24 @@ impl Move<'_> {
         outcome
     }
 
-    /// Queues a delivery for another member. A stored one only goes to a clean session if it has a `lender`.
-    fn hand_over(
-        &mut self,
-        delivery: &Delivery,
-        lender: Option<SessionId>,
-        now: Monotonic,
-    ) -> Transfer {
+    /// Queues a delivery for another member. Returns `false` if it must stay.
+    fn hand_over(&mut self, delivery: &Delivery, now: Monotonic) -> bool {
+        let (router, group, fan_out) = (self.router, self.group, self.dispatch.fan_out());
         if self.idle.is_empty() {
-            let (router, group, fan_out) = (self.router, self.group, self.dispatch.fan_out());
-            let is_sent = self.exported.add(delivery, now)
+            return self.exported.add(delivery, now)
                 && fan_out.hand_over(router, group, delivery, None);
-            return Transfer::Moved.only_if(is_sent);
         }
-        if self.group.strategy().is_sticky() {
-            let member = self.group.next_member(&delivery.message);
-            return member.map_or(Transfer::Kept, |it| self.offer(delivery, lender, &it));
+        let (message, is_on_disk) = (&delivery.message, router.loans.is_on_disk(delivery));
+        let offer = |member: &SessionTarget| {
+            let can_store = member.session.is_stored()
+                || may_lend(message, member.flags.delivery_qos(message.qos()));
+            (can_store || !is_on_disk) && fan_out.hand_over(router, group, delivery, Some(member))
+        };
+        if group.strategy().is_sticky() {
+            return group.next_member(message).as_ref().is_some_and(offer);
         }
         self.idle.rotate_left(1);
-        let idle = std::mem::take(&mut self.idle);
-        let mut offers = idle.iter().map(|it| self.offer(delivery, lender, it));
-        let transfer = offers.find(|it| *it != Transfer::Kept);
-        self.idle = idle;
-        transfer.unwrap_or(Transfer::Kept)
-    }
-
-    /// Offers a delivery to one member on this node.
-    fn offer(
-        &mut self,
-        delivery: &Delivery,
-        lender: Option<SessionId>,
-        member: &SessionTarget,
-    ) -> Transfer {
-        let (router, group, fan_out) = (self.router, self.group, self.dispatch.fan_out());
-        let mut give =
-            |delivery: &Delivery| fan_out.hand_over(router, group, delivery, Some(member));
-        if !delivery.stored || member.session.is_stored() {
-            return Transfer::Moved.only_if(give(delivery));
-        }
-        // After a crash, a lent message would go to a second member, which QoS 2 forbids [MQTT-4.8.2-5].
-        let may_repeat = member.flags.delivery_qos(delivery.message.qos()) != Qos::ExactlyOnce;
-        Transfer::Lent
-            .only_if(may_repeat && lender.is_some_and(|it| self.loans.lend(it, delivery, give)))
+        self.idle.iter().any(offer)
     }
 
     /// Records the new deliveries together with the `removal` of the old ones.

@@ -14,11 +14,10 @@ use crate::memory::MemoryPressure;
 use crate::ports::{Commit, Urgency};
 use crate::publication::{Origin, Published};
 use crate::publish::dispatch::Dispatch;
-use crate::publish::shared::has_remote_member;
+use crate::publish::shared::has_members;
 use crate::router::Router;
 use crate::sessions::detached::DetachedSession;
 use crate::sessions::session::Session;
-use crate::subscriptions::groups::Group;
 use crate::will_access::WillOwner;
 
 /// Maximum length of a queue whose messages are freed by the thread that ends its session.
@@ -213,16 +212,6 @@ impl Dispatch {
             drop(self.router().sessions.discarded.push(messages));
         }
     }
-}
-
-/// Returns whether a shared subscription has members on any node.
-fn has_members(router: &Router, group: &Group) -> bool {
-    router
-        .subscriptions
-        .groups
-        .find(group.subscription())
-        .is_some()
-        || has_remote_member(router, group)
 }
 
 /// Returns the changes that keep an ended session in the store as a [`Bequest`], without the messages that go to other members

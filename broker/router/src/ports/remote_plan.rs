@@ -19,6 +19,8 @@ pub struct PlanRequest<'a> {
     /// Whether the packet ID of the message is stored, so that a retransmission after a restart counts as a duplicate
     /// and isn't forwarded. The message must then be stored as well until the other nodes have it.
     pub is_recorded: bool,
+    /// Whether the message of a shared subscription only goes to a node that keeps it on disk until a member has it.
+    pub must_stay_stored: bool,
     /// Restricts the message to members of the shared subscription with this [identifier](crate::group_identifier).
     /// `None` if it is for all subscribers.
     pub group: Option<NonZeroU32>,

@@ -6,6 +6,7 @@ use dunlin_metrics::Counter;
 use dunlin_session::{Message, MessageParts, SessionId};
 
 use super::fan_out::FanOut;
+use super::member_choice::Custody;
 use super::plan::{LocalDelivery, Plan, RetainedPlan};
 use super::shared::GroupOutcome;
 use crate::ports::{RemotePlan, Urgency};
@@ -117,7 +118,12 @@ impl FanOut {
                 self.queue(router, session, message, delivery, is_from_node, published);
             }
             LocalDelivery::Shared(group) => {
-                match self.queue_to_group(router, group, message, is_from_node, published) {
+                let custody = match origin {
+                    Origin::Node { .. } if router.store.is_durable() => Custody::OtherNode,
+                    _ => Custody::Memory,
+                };
+                match self.queue_to_group(router, group, message, is_from_node, custody, published)
+                {
                     GroupOutcome::Done => {}
                     // Queues between nodes don't count hops, so a message that no member may read would circulate in
                     // them forever.

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use dunlin_session::{Delivery, Message, SessionId};
 
 use super::delivery_options::DeliveryOptions;
+use crate::loans::{LOAN_QUEUE, may_lend};
 use crate::ports::{PluginTime, ReadDecision};
-use crate::queues::mailbox::Queues;
 use crate::queues::outbox::Outbox;
+use crate::router::Router;
 use crate::sessions::access;
 use crate::sessions::session::Session;
 use crate::subscriptions::groups::{Group, MAX_TRIES};
@@ -18,7 +19,10 @@ pub(super) struct MemberChoice<'a> {
     pub group: &'a Group,
     pub message: &'a Message,
     pub is_from_node: bool,
-    pub queues: &'a Queues,
+    pub custody: Custody,
+    pub router: &'a Router,
+    /// The message of each entry in [`Outbox::stored`], while deliveries move to other members.
+    pub reassigned: &'a mut Vec<Message>,
     pub outbox: &'a mut Outbox,
     pub plugin_time: &'a mut PluginTime,
     pub slow_consumer: &'a mut Option<Arc<Session>>,
@@ -26,6 +30,27 @@ pub(super) struct MemberChoice<'a> {
     pub scanned: &'a mut usize,
     /// Whether a member whose queue is full may get the message beyond its limits.
     pub may_overflow: bool,
+}
+
+/// Place of a message before a member gets it. A message from a disk is [lent](crate::loans) to a clean session.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Custody {
+    /// The message is new, or only in memory.
+    Memory,
+    /// Another node had queued the message, and this node is about to record it.
+    OtherNode,
+    /// The message moves from another queue in this node's store.
+    Store,
+}
+
+impl Custody {
+    pub fn of(router: &Router, delivery: &Delivery) -> Self {
+        if router.loans.is_on_disk(delivery) {
+            Custody::Store
+        } else {
+            Custody::Memory
+        }
+    }
 }
 
 /// Result of offering a message to members of a shared subscription.
@@ -148,17 +173,15 @@ impl MemberChoice<'_> {
 
     #[inline]
     fn queue(&mut self, member: &SessionTarget, delivery: Delivery) -> bool {
-        let (session, is_from_node) = (&member.session, self.is_from_node);
+        let session = &member.session;
         if session.is_congested() && !self.may_overflow && !self.has_space(session, &delivery) {
             return false;
         }
-        let is_queued = self.outbox.offer(
-            self.queues,
-            session,
-            delivery,
-            is_from_node,
-            self.slow_consumer,
-        );
+        let is_queued = if self.custody == Custody::Memory || session.is_stored() {
+            self.push(session, delivery)
+        } else {
+            self.lend(session, delivery)
+        };
         if session.is_congested() {
             self.group.set_may_be_full(true);
         }
@@ -168,9 +191,49 @@ impl MemberChoice<'_> {
         is_queued
     }
 
+    #[inline(always)]
+    fn push(&mut self, session: &Arc<Session>, delivery: Delivery) -> bool {
+        let (queues, outbox) = (&self.router.queues, &mut *self.outbox);
+        outbox.offer(
+            queues,
+            session,
+            delivery,
+            self.is_from_node,
+            self.slow_consumer,
+        )
+    }
+
+    /// Queues a copy of a stored message for a clean session, and keeps the original on disk if its QoS permits.
+    #[cold]
+    fn lend(&mut self, session: &Arc<Session>, mut delivery: Delivery) -> bool {
+        let (router, message) = (self.router, self.message);
+        let new_copy = || Message::new(message.parts(), &mut Vec::new());
+        let (copy, qos, reserved) = (new_copy(), delivery.qos, self.outbox.reserved.len());
+        // Until the move is committed, a crash returns the message to its previous queue.
+        copy.hold_until_durable();
+        delivery.message = copy.clone();
+        let is_accepted = self.push(session, delivery);
+        if self.outbox.reserved.len() > reserved && may_lend(message, qos) {
+            let mut original = message.clone();
+            if self.custody == Custody::Store {
+                // Several shared subscriptions can lend one message, and only its ID tells their entries apart.
+                original = new_copy();
+                self.reassigned.push(original.clone());
+            }
+            let queue = router.sessions.get_or_create_node_queue(LOAN_QUEUE);
+            let entry = router
+                .loans
+                .add(queue, self.group.identifier(), original, copy);
+            self.outbox.stored.push(entry);
+            // This wakes the balancer, which settles the loan.
+            self.group.mark_uneven();
+        }
+        is_accepted
+    }
+
     #[cold]
     fn has_space(&self, session: &Session, delivery: &Delivery) -> bool {
-        let (capacity, counters) = (&self.queues.capacity, &self.outbox.counters);
+        let (capacity, counters) = (&self.router.queues.capacity, &self.outbox.counters);
         let (mut limits, qos) = (capacity.limits_of(session), self.message.qos());
         if session.is_connected() && session.deferred().messages > 0 {
             return false;

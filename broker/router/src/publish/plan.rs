@@ -145,6 +145,7 @@ impl<'m> Plan<'m> {
             topic: self.topic,
             message: self.message,
             is_recorded: is_recorded(origin),
+            must_stay_stored: false,
             group,
             local_members: &|subscription| {
                 let mut groups = self.groups();
@@ -177,6 +178,7 @@ impl<'m> Plan<'m> {
             topic: self.topic,
             message: self.message,
             is_recorded: is_recorded(origin),
+            must_stay_stored: false,
             group: Some(group.identifier()),
             local_members: &|_| LocalMembers::None,
             strategy: self.strategy,

@@ -455,7 +455,12 @@ impl Capacity {
     /// Drops messages from the largest queues until half of all queued bytes are freed, or no more can be dropped.
     /// Called while the process is over its memory budget. Messages that are stored on disk are kept, because the
     /// broker may have acknowledged them.
-    pub fn shed_largest(&self, sessions: Vec<Arc<Session>>, counters: &WorkerCounters) {
+    pub fn shed_largest(
+        &self,
+        sessions: Vec<Arc<Session>>,
+        is_lent: impl Fn(&Delivery) -> bool,
+        counters: &WorkerCounters,
+    ) {
         let mut queues: Vec<_> = sessions
             .into_iter()
             .map(|it| (it.queued_bytes().saturating_sub(it.deferred().bytes), it))
@@ -468,7 +473,7 @@ impl Capacity {
             if dropped_bytes * 2 >= total {
                 return;
             }
-            let dropped = session.take_unstored();
+            let dropped = session.take_matching(|it| !it.stored && !is_lent(it));
             if dropped.is_empty() {
                 continue;
             }

@@ -30,11 +30,6 @@ impl Session {
         self.remove_matching(inbox, is_expired)
     }
 
-    /// Removes all messages that aren't stored on disk and returns them. Used when memory is short.
-    pub(crate) fn take_unstored(&self) -> VecDeque<Delivery> {
-        self.remove_matching(self.inbox.lock(), |delivery| !delivery.stored)
-    }
-
     /// Removes some messages, such as those that the client may no longer read, and returns them.
     pub(crate) fn take_matching(
         &self,

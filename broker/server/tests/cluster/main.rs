@@ -35,6 +35,7 @@ mod replicas;
 mod replication;
 mod secret;
 mod sessions;
+mod shared;
 mod slow_link;
 mod status;
 mod stored;

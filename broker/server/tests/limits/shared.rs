@@ -107,6 +107,58 @@ fn stored_messages_stay_on_disk_until_a_clean_member_has_acknowledged_them() {
     daemon.expect_metric("queued_messages", 1);
 }
 
+/// Connects a member with a clean session.
+fn clean_member(daemon: &Daemon, client_id: &str) -> Client {
+    let mut client = daemon.client(client_id);
+    client.subscribe("$share/workers/t", Qos::AtLeastOnce);
+    client
+}
+
+#[test]
+fn stored_messages_stay_on_disk_when_their_sessions_end() {
+    let mut daemon = Daemon::with("");
+    let _hung = member(&daemon, "hung");
+    publish(&daemon, 10);
+    let mut first = clean_member(&daemon, "first");
+    (0..9).for_each(|_| drop(first.receive()));
+    // A clean start ends the session, which still has one message in flight.
+    daemon.client("hung").disconnect();
+    first.receive();
+    let mut second = clean_member(&daemon, "second");
+    first.lose();
+    (0..10).for_each(|_| drop(second.receive()));
+    daemon.crash();
+    daemon.start_again();
+    daemon.expect_metric("queued_messages", 10);
+    assert_eq!(work(&mut member(&daemon, "new"), 10), (0..10).collect());
+}
+
+#[test]
+fn a_message_that_two_groups_lend_returns_to_the_one_that_has_not_acknowledged_it() {
+    let mut daemon = Daemon::with("");
+    let mut absent = member(&daemon, "absent");
+    absent.subscribe("$share/others/t", Qos::AtLeastOnce);
+    absent.disconnect();
+    daemon.expect_metric("clients_connected", 0);
+    publish(&daemon, 1);
+    let mut hung = clean_member(&daemon, "hung");
+    hung.receive();
+    let mut other = daemon.client("other");
+    other.subscribe("$share/others/t", Qos::AtLeastOnce);
+    work(&mut other, 1);
+    other.disconnect();
+    daemon.expect_metric("clients_connected", 1);
+    // The next move commits the end of the second loan.
+    let mut publisher = daemon.client("publisher");
+    publisher.publish("t", &[1], Qos::AtLeastOnce);
+    let mut other = daemon.client("other");
+    other.subscribe("$share/others/t", Qos::AtLeastOnce);
+    other.receive();
+    daemon.crash();
+    daemon.start_again();
+    clean_member(&daemon, "new").expect_message("t", &[0]);
+}
+
 #[test]
 fn unsent_messages_with_qos_2_move_to_a_persistent_member_once() {
     let daemon = Daemon::with("");

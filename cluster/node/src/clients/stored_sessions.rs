@@ -8,7 +8,7 @@ use std::time::Duration;
 use dunlin_connection::is_reserved_client_id;
 use dunlin_meta::{ClusterState, Command, PersistentSession, StoreId};
 use dunlin_router::ports::{Commit, Durability};
-use dunlin_router::{NODE_CLIENT_ID_PREFIX, Router, Session};
+use dunlin_router::{LOAN_QUEUE, NODE_CLIENT_ID_PREFIX, Router, Session};
 use dunlin_time::Monotonic;
 
 use crate::clients::claims::Claims;
@@ -186,7 +186,8 @@ impl StoredSessions {
 /// IDs of session stores, which can belong to other nodes in a new cluster.
 pub(crate) fn drop_queues(router: &Router, claims: &Claims) {
     let mut queues = router.list_sessions(usize::MAX);
-    queues.retain(|queue| queue.client_id.starts_with(NODE_CLIENT_ID_PREFIX));
+    let loans = router.node_queue(LOAN_QUEUE).map(|it| it.id);
+    queues.retain(|it| it.client_id.starts_with(NODE_CLIENT_ID_PREFIX) && Some(it.id) != loans);
     let messages: usize = queues.iter().map(|queue| queue.queue_len()).sum();
     if messages > 0 {
         tracing::warn!(
@@ -217,7 +218,7 @@ mod tests {
         let store = Arc::new(NoStore);
         let router = Router::new(Default::default(), Clock::start(), store, metrics.clone());
         let dispatch = RefCell::new(router.dispatch(Some(0), metrics.register_thread()));
-        for client_id in ["$node.2", "client"] {
+        for client_id in ["$node.0", "$node.2", "client"] {
             let request = AttachRequest {
                 client_id: &client_id.into(),
                 clean_start: true,

@@ -349,6 +349,21 @@ impl RemoteGroups {
         is_due.then(|| group.destination(store, Qos::ExactlyOnce))
     }
 
+    /// Chooses the queue for a node that has members with send quota, and keeps a QoS 2 message on disk whichever member gets
+    /// it. That excludes nodes where a clean session has subscribed with QoS 2.
+    pub fn choose_storing_queue(
+        &self,
+        group: &RemoteGroup,
+        turn: usize,
+    ) -> Option<OfflineDestination> {
+        let mut stores = group.stores.load().to_vec();
+        stores.retain(|it| {
+            it.interest.clean < Some(Qos::ExactlyOnce as u8) && it.counts(self.clock).ready > 0
+        });
+        let (store, _) = self.best(&stores, turn)?;
+        Some(group.destination(store, Qos::ExactlyOnce))
+    }
+
     fn best<'s>(&self, stores: &'s [GroupStore], turn: usize) -> Option<(&'s GroupStore, u8)> {
         let in_turn = (0..stores.len()).map(|step| &stores[turn.wrapping_add(step) % stores.len()]);
         let ranked = in_turn.filter_map(|store| Some((store, store.rank(self.clock)?)));

@@ -164,6 +164,13 @@ fn plan_group(
         None => groups.pick_in_turn(group, local, group.next_turn()),
     }?;
     let qos = request.message.qos;
+    if request.must_stay_stored && qos == Qos::ExactlyOnce {
+        let queue = groups.choose_storing_queue(group, turn);
+        return Some(GroupDelivery {
+            subscription: group.subscription.clone(),
+            destination: queue.map_or(GroupDestination::Unavailable, GroupDestination::Queue),
+        });
+    }
     // With a queue, a QoS 2 message is delivered exactly once even if nodes fail.
     let is_queued = request.is_recorded || qos == Qos::ExactlyOnce;
     let queue = is_queued.then(|| groups.choose_queue(group, turn, request.is_recorded));

@@ -85,6 +85,7 @@ impl Routes {
             topic: TopicName::new("t").unwrap(),
             message: &message(qos),
             is_recorded,
+            must_stay_stored: false,
             group: group.map(group_identifier),
             local_members: &|_| local,
             is_preview: false,

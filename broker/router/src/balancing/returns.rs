@@ -1,0 +1,75 @@
+//! Finds new members for [lent messages](crate::loans) that have lost theirs, for example in a crash.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use dunlin_journal::{Change, EntryKey};
+use dunlin_metrics::Counter;
+use dunlin_time::Monotonic;
+
+use crate::loans::LOAN_QUEUE;
+use crate::publish::dispatch::Dispatch;
+use crate::router::Router;
+
+/// Maximum number of messages that leave the loan queue at once.
+const MAX_PASSED_ON: usize = 1024;
+/// Interval between attempts while no member accepts a message.
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// Number of these attempts after which the messages are dropped. They take five minutes.
+const MAX_ATTEMPTS: u32 = 1200;
+
+/// Progress of the messages that wait in the loan queue.
+#[derive(Default)]
+pub(super) struct Returns {
+    retry_at: Monotonic,
+    /// Number of messages that the last attempt has left.
+    waiting: usize,
+    /// Number of attempts since a message has entered or left the queue.
+    attempts: u32,
+}
+
+impl Returns {
+    /// Offers the waiting messages to the members on all nodes.
+    pub fn pass_on(&mut self, router: &Router, dispatch: &mut Dispatch, now: Monotonic) {
+        let Some(queue) = router.node_queue(LOAN_QUEUE) else {
+            return;
+        };
+        if now < self.retry_at || queue.queue_len() == 0 {
+            return;
+        }
+        let groups = router.subscriptions.groups.all().into_iter();
+        let groups: HashMap<_, _> = groups.map(|it| (it.identifier(), it)).collect();
+        let mut messages = queue.take_matching(|_| true);
+        if messages.len() != self.waiting {
+            self.attempts = 0;
+        }
+        let (fan_out, mut removal) = (dispatch.fan_out(), Vec::new());
+        messages.retain(|delivery| {
+            if removal.len() == MAX_PASSED_ON {
+                return true;
+            }
+            let is_placed = delivery.identifiers.as_slice().first().is_some_and(|it| {
+                fan_out.place_stored(router, *it, groups.get(it), &delivery.message)
+            });
+            if is_placed {
+                self.attempts = 0;
+            } else if self.attempts < MAX_ATTEMPTS {
+                return true;
+            } else {
+                fan_out.outbox.counters.add(Counter::DroppedSessionEnded, 1);
+            }
+            let (session, entry) = (queue.id, EntryKey::from_delivery(delivery));
+            removal.push(Change::Dequeued { session, entry });
+            false
+        });
+        if removal.is_empty() {
+            self.attempts += 1;
+            self.retry_at = now + RETRY_INTERVAL;
+        }
+        self.waiting = messages.len();
+        queue.put_back(messages.into_iter());
+        fan_out.record_reassigned(router, removal);
+        fan_out.reassign_returned(router);
+        dispatch.flush();
+    }
+}

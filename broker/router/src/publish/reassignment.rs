@@ -1,0 +1,291 @@
+//! Moves of messages from one member of a shared subscription to another, in one record with their removal.
+
+use std::borrow::Cow;
+use std::num::NonZeroU32;
+use std::sync::Arc;
+
+use dunlin_codec::Qos;
+use dunlin_journal::{Change, EntryKey, RetainedChange};
+use dunlin_metrics::Counter;
+use dunlin_session::{Delivery, Message};
+use dunlin_topic::TopicName;
+
+use super::fan_out::FanOut;
+use super::member_choice::{Choice, Custody};
+use super::shared::{GroupOutcome, has_available_remote_member, has_members};
+use crate::loans::Loan;
+use crate::ports::{LocalMembers, PlanRequest, ShareOutcome, Urgency};
+use crate::publication::Published;
+use crate::router::Router;
+use crate::sessions::access::SessionAccess;
+use crate::sessions::session::Session;
+use crate::subscriptions::groups::Group;
+use crate::subscriptions::subscriber::SessionTarget;
+
+impl FanOut {
+    /// Passes a delivery of a shared subscription to another member, because the client of `session` may not read it.
+    /// The store records this together with the removal from the session's queue.
+    pub fn pass_on_denied(&mut self, router: &Router, session: &Session, delivery: &Delivery) {
+        if let Some(permissions) = SessionAccess::of(session) {
+            permissions.clear_cache();
+        }
+        let group = delivery
+            .group
+            .and_then(|it| router.subscriptions.groups.get(it));
+        let custody = Custody::of(router, delivery);
+        if let Some(group) = group {
+            let (message, published) = (&delivery.message, &mut Published::default());
+            let may_wait = !has_available_remote_member(router, &group);
+            let mut members = self.members(router, &group, message, false, published);
+            members.custody = custody;
+            let choice = match members.search(may_wait, Some(session.id)) {
+                // The caller reports the message as denied.
+                Choice::Denied(_) => Choice::Denied(None),
+                choice => choice,
+            };
+            if self.finish_choice(router, &group, message, choice, published) != GroupOutcome::Done
+            {
+                self.send_to_remote_member(router, group, message, custody);
+            }
+            self.note_reassigned(message);
+        }
+        let dequeued = delivery.stored.then(|| Change::Dequeued {
+            session: session.id,
+            entry: EntryKey::from_delivery(delivery),
+        });
+        let loan = router.loans.take(delivery);
+        self.record_reassigned(router, dequeued.or(loan.map(Loan::end)));
+        self.reassign_returned(router);
+    }
+
+    /// Redistributes the queue of a session that has ended. Messages from shared subscriptions go to other members
+    /// [MQTT-4.8.2-4]. The store records this together with `removal`. Other messages are dropped.
+    /// `left_groups` contains the shared subscriptions that the session was a member of.
+    pub fn redistribute(
+        &mut self,
+        router: &Router,
+        deliveries: impl IntoIterator<Item = Delivery>,
+        left_groups: &[Arc<Group>],
+        removal: Vec<Change<'static>>,
+    ) {
+        let ended_loans = self.reassign(router, deliveries, left_groups);
+        self.record_reassigned(router, removal.into_iter().chain(ended_loans));
+        self.reassign_returned(router);
+    }
+
+    /// Queues a delivery of another member for `member`, or for a member on another node. Returns `false` if it must stay.
+    /// [`FanOut::record_reassigned`] and [`FanOut::reassign_returned`] must follow.
+    pub fn hand_over(
+        &mut self,
+        router: &Router,
+        group: &Arc<Group>,
+        delivery: &Delivery,
+        member: Option<&SessionTarget>,
+    ) -> bool {
+        let (message, published) = (&delivery.message, &mut Published::default());
+        let custody = Custody::of(router, delivery);
+        let is_moved = match member {
+            Some(member) => {
+                let mut members = self.members(router, group, message, false, published);
+                members.custody = custody;
+                members.hand_to(member)
+            }
+            None if custody == Custody::Store => {
+                self.queue_for_remote_member(router, group.identifier(), message, true)
+            }
+            None => {
+                self.for_remote_members
+                    .push((group.clone(), message.clone()));
+                true
+            }
+        };
+        self.note_reassigned(message);
+        is_moved
+    }
+
+    /// Queues a stored message for a member of the shared subscription with this identifier, on any node. `local` contains
+    /// the members on this node. Returns `false` if none accepts it. [`FanOut::record_reassigned`] must follow.
+    pub fn place_stored(
+        &mut self,
+        router: &Router,
+        identifier: NonZeroU32,
+        local: Option<&Arc<Group>>,
+        message: &Message,
+    ) -> bool {
+        let choice = local.map(|group| {
+            let published = &mut Published::default();
+            let mut members = self.members(router, group, message, false, published);
+            members.custody = Custody::Store;
+            members.offer(|| !has_available_remote_member(router, group))
+        });
+        let is_placed = matches!(choice, Some(Choice::Accepted))
+            || self.queue_for_remote_member(router, identifier, message, false);
+        self.note_reassigned(message);
+        is_placed
+    }
+
+    /// Offers messages from shared subscriptions to other members if the chosen member's session ended while they were
+    /// being recorded, or if no member on this node accepted them.
+    #[inline]
+    pub fn reassign_returned(&mut self, router: &Router) {
+        if !(self.to_reassign.is_empty() && self.for_remote_members.is_empty()) {
+            self.reassign_all(router);
+        }
+    }
+
+    #[cold]
+    fn reassign_all(&mut self, router: &Router) {
+        while !self.to_reassign.is_empty() {
+            let to_reassign = std::mem::take(&mut self.to_reassign);
+            let ended_loans = self.reassign(router, to_reassign, &[]);
+            self.record_reassigned(router, ended_loans);
+        }
+        for (group, message) in std::mem::take(&mut self.for_remote_members) {
+            let forwarder = self.forwarder.as_mut();
+            let outcome = forwarder.map(|forwarder| {
+                forwarder.forward_to_group(&message.parts(), group.subscription())
+            });
+            match outcome {
+                Some(ShareOutcome::Sent) => {}
+                Some(ShareOutcome::Queue(offline)) => {
+                    let mut published = Published::default();
+                    self.queue_for_failed_nodes(router, &message, &[offline], &mut published);
+                }
+                Some(ShareOutcome::NoMembers) | None => {
+                    self.outbox.counters.add(Counter::DroppedSessionEnded, 1);
+                }
+            }
+        }
+    }
+
+    /// Offers deliveries from shared subscriptions to other members. `left_groups` contains the shared subscriptions
+    /// that may have no local members any more, so that the router no longer knows them. Returns the changes that end
+    /// the loans of these deliveries.
+    fn reassign(
+        &mut self,
+        router: &Router,
+        deliveries: impl IntoIterator<Item = Delivery>,
+        left_groups: &[Arc<Group>],
+    ) -> Vec<Change<'static>> {
+        let (mut dropped, is_from_node) = (0, self.is_for_peers);
+        let find = |number| {
+            let find_left = || left_groups.iter().find(|group| group.number() == number);
+            let known = router.subscriptions.groups.get(number);
+            known.or_else(|| find_left().cloned())
+        };
+        let (mut ended_loans, mut unplaced) = (Vec::new(), Vec::new());
+        for delivery in deliveries {
+            let (message, group) = (&delivery.message, delivery.group.and_then(find));
+            if let Some(loan) = router.loans.take(&delivery) {
+                match &group {
+                    Some(it) if !has_members(router, it) => dropped += 1,
+                    Some(it) if self.place_stored(router, it.identifier(), Some(it), message) => {}
+                    _ => {
+                        unplaced.push(loan);
+                        continue;
+                    }
+                }
+                ended_loans.push(loan.end());
+                continue;
+            }
+            let (custody, published) = (Custody::of(router, &delivery), &mut Published::default());
+            if let Some(group) = group
+                && self.queue_to_group(router, &group, message, is_from_node, custody, published)
+                    != GroupOutcome::Done
+            {
+                self.send_to_remote_member(router, group, message, custody);
+            } else {
+                dropped += u64::from(published.matched == published.full);
+            }
+            self.note_reassigned(message);
+        }
+        if !unplaced.is_empty() {
+            unplaced.into_iter().rev().for_each(Loan::give_back);
+            router.subscriptions.groups.uneven.added.notify_one();
+        }
+        self.outbox
+            .counters
+            .add(Counter::DroppedSessionEnded, dropped);
+        ended_loans
+    }
+
+    /// Passes a message that can't stay on this node to a member on another one, through a queue if it is stored.
+    fn send_to_remote_member(
+        &mut self,
+        router: &Router,
+        group: Arc<Group>,
+        message: &Message,
+        custody: Custody,
+    ) {
+        if custody == Custody::Memory
+            || !self.queue_for_remote_member(router, group.identifier(), message, false)
+        {
+            self.for_remote_members.push((group, message.clone()));
+        }
+    }
+
+    /// Puts a message into the queue for another node with members of a shared subscription, so that one record can move
+    /// it there from its previous session. Returns `false` if there is no such queue.
+    fn queue_for_remote_member(
+        &mut self,
+        router: &Router,
+        identifier: NonZeroU32,
+        message: &Message,
+        must_stay_stored: bool,
+    ) -> bool {
+        let topic = TopicName::new_bounded(message.topic(), usize::MAX);
+        let (Some(forwarder), Ok(topic)) = (&mut self.forwarder, topic) else {
+            return false;
+        };
+        let plan = forwarder.plan(PlanRequest {
+            topic,
+            message: &message.parts(),
+            is_recorded: true,
+            must_stay_stored,
+            group: Some(identifier),
+            local_members: &|_| LocalMembers::None,
+            strategy: router.settings().share_strategy,
+            is_preview: false,
+        });
+        let Some(queue) = plan
+            .queued()
+            .next()
+            .filter(|_| message.qos() != Qos::AtMostOnce)
+        else {
+            return false;
+        };
+        let mut published = Published::default();
+        self.queue_for_nodes(router, message, [queue].into_iter(), true, &mut published);
+        published.full == 0
+    }
+
+    /// Notes that the latest entries for the store belong to this message.
+    pub fn note_reassigned(&mut self, message: &Message) {
+        (self.reassigned).resize_with(self.outbox.stored.len(), || message.clone());
+    }
+
+    /// Records in the store that deliveries from shared subscriptions have moved to other sessions. `removal` is the
+    /// change that removes them from their previous session.
+    pub fn record_reassigned(
+        &mut self,
+        router: &Router,
+        removal: impl IntoIterator<Item = Change<'static>>,
+    ) {
+        let messages = std::mem::take(&mut self.reassigned);
+        debug_assert_eq!(messages.len(), self.outbox.stored.len());
+        let moved = self.outbox.stored.iter().zip(&messages);
+        let moved = moved.map(|(queued, message)| Change::Published {
+            message: Cow::Borrowed(message),
+            retained: RetainedChange::Untouched,
+            queued: std::slice::from_ref(queued).into(),
+        });
+        let mut changes: Vec<Change<'_>> = moved.collect();
+        for change in removal {
+            changes.push(change);
+        }
+        if !changes.is_empty() {
+            router.store.record(&changes, Urgency::Now);
+        }
+        self.push_recorded(router);
+    }
+}
