@@ -131,6 +131,24 @@ fn a_message_for_a_shared_subscription_goes_to_one_member() {
 }
 
 #[test]
+fn a_shared_message_that_is_lent_or_moves_to_another_node_returns_to_a_member() {
+    for queue in ["$node.0", "$node.2"] {
+        let (mut store, group) = (Store::new(1), "$share/g/t");
+        let (queue, donor) = (store.session(queue, &[]), store.session("donor", &[group]));
+        let job = || message(1, SessionId::SERVER);
+        let entry = store.queue_as(donor, &job(), Identifiers::None, true);
+        store.queue_as(
+            queue,
+            &job(),
+            Identifiers::One(group_identifier(group)),
+            false,
+        );
+        store.dequeue(donor, entry);
+        assert_eq!(queue_of(&restore(&[&store, &Store::new(2)]), "donor"), [1]);
+    }
+}
+
+#[test]
 fn messages_for_a_missing_store_are_counted() {
     let mut store = Store::new(1);
     let queue = store.session("$node.2", &[]);
