@@ -8,8 +8,10 @@
 //!
 //! The session on the local broker stores messages while the remote system is unreachable. Messages with QoS 1 and 2 are
 //! acknowledged only after the remote system has accepted them or they were dropped, for example because the remote
-//! system has permanently rejected them. One batch is sent at a time, which keeps the messages in order.
+//! system has permanently rejected them. Each topic is in one request at a time, which keeps its messages in order.
 
+mod by_topic;
+mod lane;
 pub(crate) mod protocol;
 pub(crate) mod settings;
 pub(crate) mod source;

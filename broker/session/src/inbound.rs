@@ -185,6 +185,23 @@ impl Inbound {
         }
     }
 
+    /// Sends the acknowledgements that only wait for earlier ones, although MQTT forbids this order [MQTT-4.6.0-2].
+    pub fn acknowledge_out_of_order(&mut self, version: Version, out: &mut Vec<u8>) {
+        let Some(mut deferred) = self.deferred.take() else {
+            return;
+        };
+        for kind in [AckKind::Puback, AckKind::Pubrec] {
+            deferred.queue(kind).retain(|open| {
+                if let Some(reason) = open.reason {
+                    let packet_id = open.packet_id;
+                    self.write(Acknowledgement { kind, packet_id }, reason, version, out);
+                }
+                open.reason.is_none()
+            });
+        }
+        self.deferred = Some(deferred);
+    }
+
     /// Processes PUBREL: frees the packet ID and sends PUBCOMP. PUBCOMP contains reason code 0x92 if the ID is unknown
     /// [MQTT-4.3.3-11] or its PUBREC wasn't sent yet. Returns whether an ID was freed.
     pub fn release(&mut self, packet_id: PacketId, version: Version, out: &mut Vec<u8>) -> bool {

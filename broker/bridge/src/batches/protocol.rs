@@ -34,8 +34,8 @@ pub trait BatchProtocol: Send + 'static {
     /// The messages cannot be encoded. The batch is split, and single messages that fail are skipped.
     fn encode(&mut self, messages: &[TransitMessage]) -> Result<Self::Request, String>;
 
-    /// Sends a request without blocking. The next request is sent after the returned future has completed. Runs in a
-    /// tokio runtime with I/O and time enabled.
+    /// Sends a request without blocking. At most [`concurrency`](crate::BatchSettings::concurrency) requests are open.
+    /// Runs in a tokio runtime with I/O and time enabled.
     fn send(&mut self, request: &Self::Request) -> PendingOutcome;
 }
 

@@ -20,6 +20,10 @@ use crate::topics::{Direction, TopicRule};
 const MAX_BATCH_MESSAGES: u16 = 10_000;
 /// Maximum value of the setting `batch_delay`.
 const MAX_BATCH_DELAY: Duration = Duration::from_secs(3600);
+/// Maximum value of the setting `concurrency`.
+const MAX_CONCURRENCY: u16 = 256;
+/// Minimum window with concurrent requests, which leaves room for the messages of a slow topic even if batches are small.
+const MIN_CONCURRENT_WINDOW: u16 = 1000;
 
 /// Settings of a remote system that receives messages in batches, without those of its protocol.
 #[derive(Clone, PartialEq, Eq)]
@@ -29,13 +33,15 @@ pub struct BatchSettings {
     /// Topic filters with their maximum QoS. Shared subscriptions are supported. At least one is required.
     pub topics: Vec<(String, Qos)>,
     /// Maximum number of messages per batch, without those added by a mapper plugin. 1 to 10,000, default 100. Up to
-    /// twice as many unacknowledged QoS 1 and 2 messages are kept in memory.
+    /// twice as many unacknowledged QoS 1 and 2 messages are kept in memory for each concurrent request.
     pub batch_messages: u16,
     /// Maximum payload size in bytes of a batch with more than one message. Default 1 MiB.
     pub batch_bytes: usize,
     /// Maximum time that a message waits for a batch to fill. 0 sends available messages at once. At most 1 h, default
     /// 100 ms.
     pub batch_delay: Duration,
+    /// Maximum number of open requests, each with other topics. 1 to 256, default 1. Connectors always have one.
+    pub concurrency: u16,
     /// Delay before a batch is sent again. Default 1 s, growing to 30 s. A delay that the remote system has requested
     /// replaces this delay, but can't reduce it below `restart.base`.
     pub restart: RestartDelay,
@@ -67,6 +73,7 @@ impl Default for BatchSettings {
             batch_messages: 100,
             batch_bytes: 1024 * 1024,
             batch_delay: Duration::from_millis(100),
+            concurrency: 1,
             restart: RestartDelay {
                 base: Duration::from_secs(1),
                 cap: Some(Duration::from_secs(30)),
@@ -108,6 +115,10 @@ impl BatchSettings {
             (
                 !(1..=MAX_BATCH_MESSAGES).contains(&self.batch_messages),
                 "batch messages are not 1 to 10,000",
+            ),
+            (
+                !(1..=MAX_CONCURRENCY).contains(&self.concurrency),
+                "concurrency is not 1 to 256",
             ),
             (self.batch_bytes == 0, "batch bytes are 0"),
             (
@@ -160,9 +171,13 @@ impl BatchSettings {
     }
 
     /// Returns the maximum number of unacknowledged messages from the local broker: one batch that is being sent, and
-    /// the next one.
+    /// the next one, for each concurrent request.
     pub(crate) fn window(&self) -> u16 {
-        self.batch_messages.saturating_mul(2)
+        let window = self.batch_messages.saturating_mul(2);
+        match self.concurrency {
+            1 => window,
+            requests => window.saturating_mul(requests).max(MIN_CONCURRENT_WINDOW),
+        }
     }
 }
 

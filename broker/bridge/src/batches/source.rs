@@ -27,7 +27,7 @@ pub(crate) struct BatchSource {
     pub local: LocalSession,
     pub intake: Intake,
     context: Context,
-    settings: BatchSettings,
+    pub settings: BatchSettings,
     topics: Topics,
 }
 
@@ -137,11 +137,6 @@ impl BatchSource {
         result
     }
 
-    /// Whether the next batch is full, or has waited long enough for more messages.
-    pub fn is_batch_due(&self, now: Monotonic) -> bool {
-        self.next_batch_at().is_some_and(|at| at <= now)
-    }
-
     /// Returns the time at which the next batch is due unless more messages arrive, or `None` if there are no messages.
     pub fn next_batch_at(&self) -> Option<Monotonic> {
         let arrived = self.intake.oldest_arrival()?;
@@ -171,6 +166,18 @@ impl BatchSource {
         self.intake
             .publish_dead_letters(now, self.local.connection());
         self.intake.acknowledgements().send(self.local.connection())
+    }
+
+    /// Sends the acknowledgements that wait for earlier messages, so that a slow topic only fills the window with its own.
+    pub fn acknowledge_out_of_order(&mut self) {
+        // After a crash, a skipped message would otherwise be sent again without the later ones of its topic.
+        if !self.has_dead_letters()
+            && let Some(local) = self.local.connection()
+        {
+            local
+                .client
+                .acknowledge_out_of_order(&mut local.wire.output);
+        }
     }
 
     /// Makes the local broker refuse QoS 0 messages if the remote system `is_failing` and the broker may send no more

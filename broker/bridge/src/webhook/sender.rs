@@ -30,7 +30,7 @@ const MAX_BODY_BYTES: u64 = 64 << 10;
 /// sent at that moment fail.
 const MAX_IDLE_AGE: Duration = Duration::from_secs(4);
 
-/// HTTP client for the URL of a webhook. Dropping it cancels the open request.
+/// HTTP client for the URL of a webhook. Dropping it cancels the open requests.
 pub(crate) struct HttpSender {
     agent: Agent,
     encoder: Encoder,
@@ -55,8 +55,8 @@ impl HttpSender {
             .timeout_global(Some(settings.timeout))
             .user_agent(concat!("dunlin/", env!("CARGO_PKG_VERSION")))
             .max_response_header_size(MAX_HEAD_BYTES)
-            .max_idle_connections(1)
-            .max_idle_connections_per_host(1)
+            .max_idle_connections(settings.batches.concurrency.into())
+            .max_idle_connections_per_host(settings.batches.concurrency.into())
             .max_idle_age(MAX_IDLE_AGE);
         let config: Config = if encoder.base.is_encrypted() {
             config.tls_config(tls_config(settings)?).build()

@@ -39,7 +39,8 @@ impl SystemConfig for WebhookConfig {
             // Configurations for Dunlin 0.2.0 raise the limits of clients to give a webhook a longer queue.
             has_client_minimum: true,
             keep_qos_0: self.queue_qos0,
-            inflight_bytes: inflight_bytes(self.batch_messages, self.batch_bytes.0),
+            inflight_bytes: inflight_bytes(self.batch_messages, self.batch_bytes.0)
+                .saturating_mul(self.concurrency.into()),
         })
     }
 

@@ -7,6 +7,7 @@ use dunlin_codec::Qos;
 use dunlin_testkit::http::{self, ReceivedRequest};
 use dunlin_testkit::{Daemon, LISTENER, binary};
 
+mod concurrency;
 mod templates;
 
 use super::dead_letters::expect_dead_letter;
@@ -133,6 +134,7 @@ fn conflicts_are_retried_and_refused_messages_become_dead_letters() {
 #[test]
 fn invalid_webhook_settings_are_rejected() {
     for (keys, expected) in [
+        ("url = \"http://a\"\nconcurrency = 0", "concurrency"),
         ("url = \"ftp://a\"", "webhook app: "),
         (
             "url = \"http://a\"\nheaders = { Host = \"b\" }",

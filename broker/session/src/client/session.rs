@@ -196,6 +196,12 @@ impl Client {
             .acknowledge_deferred(handle, reason, self.version, out);
     }
 
+    /// Sends the acknowledgements that only wait for earlier ones. MQTT forbids this order [MQTT-4.6.0-2], but Dunlin's
+    /// server accepts it.
+    pub fn acknowledge_out_of_order(&mut self, out: &mut Vec<u8>) {
+        self.inbound.acknowledge_out_of_order(self.version, out);
+    }
+
     /// Starts a re-authentication with the authentication method of CONNECT (section 4.12.1). Returns `false` and sends
     /// nothing if CONNECT had no such method, or while an earlier AUTH has no response.
     pub fn reauthenticate(&mut self, data: &[u8], out: &mut Vec<u8>) -> bool {

@@ -53,7 +53,8 @@ impl Intake {
         Some(SkipOutcome::Skipped(blocking))
     }
 
-    fn drop_expired(&mut self, now: Monotonic, batch: &mut Vec<TransitMessage>) {
+    /// Updates the lifetimes in a batch, and drops the messages that have expired.
+    pub fn drop_expired(&mut self, now: Monotonic, batch: &mut Vec<TransitMessage>) {
         batch.retain_mut(|message| {
             let is_alive = message.update_expiry(now);
             if !is_alive {

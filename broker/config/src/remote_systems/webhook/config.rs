@@ -90,6 +90,9 @@ section! {
         pub batch_bytes: ByteSize = ByteSize::mib(1); 1024..=268_435_456,
         /// Maximum time that a message waits for others to be sent in the same request.
         pub batch_delay: Duration = Duration::from_millis(100); 0..=3_600_000,
+        /// Maximum number of requests at the same time. Each topic is in one request at a time, so
+        /// its messages keep their order. With 1, all messages keep their order.
+        pub concurrency: u16 = 1; 1..=256,
         /// Timeout of an HTTP request.
         pub timeout: Duration = Duration::from_secs(10); 1..=3_600_000,
         /// Shortest delay before retrying a failed request.

@@ -43,6 +43,7 @@ pub fn webhook_settings(config: &WebhookConfig) -> Result<WebhookSettings, Syste
             batch_messages: config.batch_messages,
             batch_bytes: bytes(config.batch_bytes.0),
             batch_delay: config.batch_delay,
+            concurrency: config.concurrency,
             restart: RestartDelay {
                 base: config.restart_pause,
                 cap: Some(config.restart_pause_max),

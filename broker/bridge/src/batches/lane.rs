@@ -1,0 +1,318 @@
+//! Sends one batch at a time to a remote system: repeats it, splits it, and skips the messages that are rejected.
+
+use std::collections::VecDeque;
+use std::task::{self, Poll};
+use std::time::Duration;
+
+use dunlin_time::{Monotonic, Now};
+
+use super::protocol::{BatchProtocol, Outcome, PendingOutcome};
+use super::source::BatchSource;
+use crate::backoff::{Backoff, RestartDelay};
+use crate::system::blocking::{BlockingMessage, SkipOutcome};
+use crate::system::kind::LogEvent;
+use crate::system::life_cycle::Context;
+use crate::system::mapper::TransitMessage;
+
+/// Source and destination of messages, which all lanes of a remote system share.
+pub(super) struct Ends<P> {
+    pub context: Context,
+    pub source: BatchSource,
+    pub protocol: P,
+}
+
+impl<P: BatchProtocol> Ends<P> {
+    fn skip(&mut self, now: Now, message: &TransitMessage, error: &str) {
+        let server = self.protocol.address();
+        self.context.status.set_remote_error(&server, error);
+        let intake = &mut self.source.intake;
+        intake.skip_message(now.monotonic, message.into(), error);
+    }
+}
+
+/// Messages that are sent together.
+struct Batch<R> {
+    messages: Vec<TransitMessage>,
+    request: R,
+}
+
+/// Sequence of requests, of which at most one is open.
+pub(super) struct Lane<P: BatchProtocol> {
+    /// Topics that other lanes can't use until this one is idle.
+    pub topics: Vec<String>,
+    /// Batches that the remote system has not accepted yet: a single one, or the remaining parts of a batch that
+    /// needs several requests. The first one is being sent or will be sent next.
+    batches: VecDeque<Batch<P::Request>>,
+    /// Outcome of sending the first batch.
+    open_request: Option<PendingOutcome>,
+    /// Time at which the open request was sent.
+    sent_at: Monotonic,
+    backoff: Backoff,
+    /// Earliest time for the next request.
+    retry_at: Monotonic,
+    /// Whether the last request failed and will be sent again.
+    is_failing: bool,
+    /// Error of the last request, if it will be sent again and one of its messages can be the cause.
+    blocking_error: Option<String>,
+    /// Set while an operator waits for a message to be skipped: the number of batches behind the one that has failed.
+    search: Option<usize>,
+}
+
+impl<P: BatchProtocol> Lane<P> {
+    pub fn new(restart: RestartDelay) -> Self {
+        Lane {
+            topics: Vec::new(),
+            batches: VecDeque::new(),
+            open_request: None,
+            sent_at: Monotonic(0),
+            backoff: Backoff::new(restart),
+            retry_at: Monotonic(0),
+            is_failing: false,
+            blocking_error: None,
+            search: None,
+        }
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.batches.is_empty()
+    }
+
+    pub fn is_failing(&self) -> bool {
+        self.is_failing && !self.is_idle()
+    }
+
+    pub fn is_searching(&self) -> bool {
+        self.search.is_some()
+    }
+
+    /// Returns the messages that the remote system has not accepted yet.
+    pub fn messages(&self) -> impl Iterator<Item = &TransitMessage> {
+        self.batches.iter().flat_map(|batch| &batch.messages)
+    }
+
+    /// Returns the number of messages in the open request.
+    pub fn in_flight(&self) -> usize {
+        let open = self.batches.front().filter(|_| self.open_request.is_some());
+        open.map_or(0, |batch| batch.messages.len())
+    }
+
+    /// Returns the time at which the next batch can be sent, if there is one and no request is open.
+    pub fn next_request_at(&self) -> Option<Monotonic> {
+        (self.open_request.is_none() && !self.is_idle()).then_some(self.retry_at)
+    }
+
+    pub fn send_if_due(&mut self, protocol: &mut P, now: Monotonic) {
+        if self.next_request_at().is_some_and(|at| at <= now) {
+            self.open_request = self.batches.front().map(|it| protocol.send(&it.request));
+            self.sent_at = now;
+        }
+    }
+
+    /// Polls the open request. Its outcome must be passed to [`Lane::on_answered`].
+    pub fn poll_outcome(&mut self, context: &mut task::Context<'_>) -> Option<Outcome> {
+        let Poll::Ready(outcome) = self.open_request.as_mut()?.as_mut().poll(context) else {
+            return None;
+        };
+        self.open_request = None;
+        Some(outcome)
+    }
+
+    /// Starts the search for the message that an operator wants to skip.
+    pub fn start_search(&mut self, now: Monotonic) {
+        // The unchanged request comes first, because the remote system may have recovered.
+        self.search
+            .get_or_insert(self.batches.len().saturating_sub(1));
+        self.retry_at = now;
+    }
+
+    /// Divides new messages into requests. Skips those that the protocol can't send.
+    pub fn add_requests(
+        &mut self,
+        ends: &mut Ends<P>,
+        now: Now,
+        mut messages: Vec<TransitMessage>,
+    ) {
+        messages.retain(|message| {
+            let checked = ends.protocol.check(message);
+            checked
+                .inspect_err(|error| ends.skip(now, message, error))
+                .is_ok()
+        });
+        let mut starts = Vec::new();
+        let mut start = 0;
+        while start < messages.len() {
+            starts.push(start);
+            start += ends.protocol.request_len(&messages[start..]).max(1);
+        }
+        // Each batch is added at the front.
+        for start in starts.into_iter().rev() {
+            self.add_batch(ends, now, messages.drain(start..).collect());
+        }
+    }
+
+    /// Creates the batch to send next from new messages or half of a rejected batch. Skips messages that can't be
+    /// encoded.
+    fn add_batch(&mut self, ends: &mut Ends<P>, now: Now, messages: Vec<TransitMessage>) {
+        if messages.is_empty() {
+            return;
+        }
+        match ends.protocol.encode(&messages) {
+            Ok(request) => self.batches.push_front(Batch { messages, request }),
+            Err(error) => self.on_rejected(ends, now, messages, &error, true),
+        }
+    }
+
+    /// Handles the outcome of a request.
+    pub fn on_answered(&mut self, ends: &mut Ends<P>, now: Now, outcome: Outcome) {
+        ends.context
+            .status
+            .outgoing()
+            .record_latency(now.monotonic - self.sent_at);
+        let batch = self.batches.pop_front();
+        debug_assert!(
+            batch.is_some(),
+            "an open request belongs to the first batch"
+        );
+        let Some(batch) = batch else {
+            return;
+        };
+        (self.is_failing, self.blocking_error) = (false, None);
+        match outcome {
+            Outcome::Delivered => self.on_delivered(ends, batch.messages),
+            Outcome::Retry { error, after } => {
+                self.batches.push_front(batch);
+                self.on_failed(ends, now, &error, after);
+            }
+            Outcome::Unreachable(error) => {
+                self.batches.push_front(batch);
+                self.schedule_retry(ends, now, &error, None);
+                self.end_search(ends, &SkipOutcome::Unreachable(error));
+            }
+            Outcome::Rejected { error, divisible } => {
+                self.backoff.reset();
+                self.on_rejected(ends, now, batch.messages, &error, divisible);
+            }
+            Outcome::PerMessage(outcomes) => {
+                self.on_each_answered(ends, now, batch.messages, &outcomes)
+            }
+        }
+        if self.search.is_some_and(|later| self.batches.len() <= later) {
+            self.end_search(ends, &SkipOutcome::NotBlocked);
+        }
+    }
+
+    /// Handles a separate outcome for each message of a request.
+    fn on_each_answered(
+        &mut self,
+        ends: &mut Ends<P>,
+        now: Now,
+        messages: Vec<TransitMessage>,
+        outcomes: &[Outcome],
+    ) {
+        let (mut delivered, mut remaining) = (Vec::new(), Vec::new());
+        let mut retry = ("the response has no result for a message", None);
+        for (index, message) in messages.into_iter().enumerate() {
+            match outcomes.get(index) {
+                Some(Outcome::Delivered) => delivered.push(message),
+                Some(Outcome::Rejected { error, .. }) => ends.skip(now, &message, error),
+                Some(Outcome::Retry { error, after }) => {
+                    retry = (error, *after);
+                    remaining.push(message);
+                }
+                Some(Outcome::PerMessage(_) | Outcome::Unreachable(_)) | None => {
+                    remaining.push(message)
+                }
+            }
+        }
+        if !delivered.is_empty() {
+            self.on_delivered(ends, delivered);
+        }
+        if !remaining.is_empty() {
+            self.add_batch(ends, now, remaining);
+            self.on_failed(ends, now, retry.0, retry.1);
+        }
+    }
+
+    fn on_delivered(&mut self, ends: &mut Ends<P>, messages: Vec<TransitMessage>) {
+        self.backoff.reset();
+        for message in messages {
+            let bytes = message.content_bytes();
+            ends.source.intake.deliver_message(message.origin, bytes);
+        }
+    }
+
+    /// Handles a failure of the first batch that one of its messages may have caused. In a search for that message, it
+    /// splits the batch or skips its only message.
+    fn on_failed(&mut self, ends: &mut Ends<P>, now: Now, error: &str, after: Option<Duration>) {
+        self.blocking_error = Some(error.to_owned());
+        let is_searched = self.search.is_some_and(|later| self.batches.len() > later);
+        let Some(blocking) = self.blocking_batch().filter(|_| is_searched) else {
+            return self.schedule_retry(ends, now, error, after);
+        };
+        if let Some(batch) = self.batches.pop_front() {
+            self.on_rejected(ends, now, batch.messages, &blocking.skip_reason(), true);
+        }
+        if blocking.messages == 1 {
+            self.blocking_error = None;
+            self.backoff.reset();
+            self.end_search(ends, &SkipOutcome::Skipped(blocking));
+        }
+    }
+
+    pub fn blocking_batch(&self) -> Option<BlockingMessage> {
+        let (messages, error) = (
+            &self.batches.front()?.messages,
+            self.blocking_error.as_ref()?,
+        );
+        Some(BlockingMessage::new(
+            messages.first()?,
+            messages.len(),
+            error,
+        ))
+    }
+
+    fn end_search(&mut self, ends: &Ends<P>, outcome: &SkipOutcome) {
+        if self.search.take().is_some() {
+            ends.context.status.answer_skip(outcome);
+        }
+    }
+
+    /// Schedules another attempt after a failed request.
+    fn schedule_retry(&mut self, ends: &Ends<P>, now: Now, error: &str, after: Option<Duration>) {
+        self.is_failing = true;
+        let pause = match after {
+            Some(after) => after.max(ends.source.settings.restart.base),
+            None => self.backoff.next(),
+        };
+        self.retry_at = now.monotonic + pause;
+        ends.context.status.set_disconnected();
+        let server = &ends.protocol.address();
+        ends.context.id.log(&LogEvent::DeliveryFailed {
+            server,
+            error,
+            pause,
+            blocking: self.blocking_batch().as_ref(),
+        });
+        ends.context.status.set_remote_error(server, error);
+    }
+
+    /// Handles messages that the remote system rejects or that can't be encoded: splits them into two batches if they
+    /// are `divisible`, and otherwise skips them.
+    fn on_rejected(
+        &mut self,
+        ends: &mut Ends<P>,
+        now: Now,
+        mut messages: Vec<TransitMessage>,
+        error: &str,
+        divisible: bool,
+    ) {
+        if divisible && messages.len() > 1 {
+            let second = messages.split_off(messages.len() / 2);
+            self.add_batch(ends, now, second);
+            return self.add_batch(ends, now, messages);
+        }
+        for message in &messages {
+            ends.skip(now, message, error);
+        }
+    }
+}
