@@ -4,7 +4,8 @@ use crate::host;
 
 pub use crate::calls::TokenError;
 
-/// Verifies a password against a hash created by `dunlin passwd` or `mosquitto_passwd`.
+/// Verifies a password against a hash created by `dunlin passwd` or `mosquitto_passwd`, or against
+/// `PBKDF2$ALGORITHM$ROUNDS$SALT$DIGEST` with `sha256` or `sha512`, and with salt and digest in base64.
 ///
 /// # Errors
 /// If the hash has an unknown format, or is too slow for the kind of plugin.

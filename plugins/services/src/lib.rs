@@ -9,6 +9,7 @@
 //! | `http.send` | [`HttpClient::send`], blocks until the response or the deadline |
 //! | `http.send` of connectors | [`ConnectorHttpClient::send`], also ends on [`Cancellation`] |
 //! | `tcp.connection` | [`TcpClient::connect`] and [`TcpConnection`] |
+//! | `crypto.verify-password` | [`Pbkdf2Hash::verify`], for the format that password files don't have |
 //! | `crypto.verify-token` | [`KeySets::verify`], never waits for the network |
 //! | `log.write`, `broker` | [`RateLimiter::try_acquire`] |
 //! | `metrics.add`, `metrics.set` | [`PluginMetrics`], exported at `/metrics` |
@@ -67,6 +68,7 @@ mod http;
 mod keys;
 mod metrics;
 mod net;
+mod pbkdf2_hash;
 mod rate_limiter;
 mod tcp;
 #[cfg(test)]
@@ -77,5 +79,6 @@ pub use http::{ConnectorHttpClient, HttpClient, HttpError, Request, Response};
 pub use keys::{KeySetSettings, KeySets, KeySource, TokenError};
 pub use metrics::{MetricValue, PluginMetrics};
 pub use net::{cancellation::Cancellation, error::TcpError, tls::ClientTls, tls::TlsFiles};
+pub use pbkdf2_hash::{InvalidPbkdf2Hash, Pbkdf2Hash};
 pub use rate_limiter::RateLimiter;
 pub use tcp::{TcpClient, TcpConnection, TcpGrants};

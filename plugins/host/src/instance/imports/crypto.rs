@@ -1,14 +1,20 @@
 //! Import `crypto`: password hashes, tokens and HMAC.
 
+use std::time::Instant;
+
 use dunlin_auth::PasswordHash;
-use dunlin_plugin_services::{KeySets, TokenError};
+use dunlin_plugin_services::{KeySets, Pbkdf2Hash, TokenError};
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 use wasmtime::component::HasData;
 
 use crate::{
     bindings::dunlin::plugin::crypto::{Host, TokenError as WitTokenError},
-    instance::{call::PluginCall, hashing::HashingSemaphore, imports::clock::unix_time},
+    instance::{
+        call::PluginCall,
+        hashing::{HashingPermit, HashingSemaphore},
+        imports::clock::unix_time,
+    },
 };
 
 pub(super) struct CryptoImport<'a> {
@@ -28,25 +34,7 @@ impl Host for CryptoImport<'_> {
         password: Vec<u8>,
     ) -> wasmtime::Result<Result<bool, String>> {
         self.call.check_serving()?;
-        let hash = match PasswordHash::parse(&hash) {
-            Ok(hash) => hash,
-            Err(error) => return Ok(Err(error.to_string())),
-        };
-        if hash.is_slow() && self.call.is_inline() {
-            return Ok(Err(
-                "this hash is too slow for plugins that run inline; verify it in an auth plugin"
-                    .into(),
-            ));
-        }
-        let _permit = if hash.is_slow() {
-            match self.hashing.acquire(self.call.deadline()) {
-                Some(permit) => Some(permit),
-                None => return Ok(Err("too many concurrent password verifications".into())),
-            }
-        } else {
-            None
-        };
-        let verified = hash.verify(&password).map_err(|error| error.to_string());
+        let verified = self.matches(&hash, &password);
         self.call.check_deadline()?;
         Ok(verified)
     }
@@ -73,5 +61,35 @@ impl Host for CryptoImport<'_> {
         let mut mac = Hmac::<Sha256>::new_from_slice(&key)?;
         mac.update(&data);
         Ok(mac.finalize().into_bytes().to_vec())
+    }
+}
+
+impl CryptoImport<'_> {
+    fn matches(&self, hash: &str, password: &[u8]) -> Result<bool, String> {
+        if hash.starts_with(Pbkdf2Hash::PREFIX) {
+            let hash = Pbkdf2Hash::parse(hash).map_err(|error| error.to_string())?;
+            let _permit = self.slow_hash_permit()?;
+            return Ok(hash.verify(password));
+        }
+        let hash = PasswordHash::parse(hash).map_err(|error| error.to_string())?;
+        let _permit = hash
+            .is_slow()
+            .then(|| self.slow_hash_permit())
+            .transpose()?;
+        hash.verify(password).map_err(|error| error.to_string())
+    }
+
+    fn slow_hash_permit(&self) -> Result<HashingPermit<'_>, &'static str> {
+        if self.call.is_inline() {
+            return Err(
+                "this hash is too slow for plugins that run inline; verify it in an auth plugin",
+            );
+        }
+        // A quarter of the time remains for the hash. Otherwise calls would exceed their deadline when
+        // many clients connect at once, and open the circuit breaker.
+        let deadline = self.call.deadline();
+        let reserve = deadline.saturating_duration_since(Instant::now()) / 4;
+        let permit = self.hashing.acquire(deadline - reserve);
+        permit.ok_or("too many concurrent password verifications")
     }
 }
