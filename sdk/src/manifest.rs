@@ -25,7 +25,8 @@ pub enum Import {
     Http,
     /// Functions of [`crate::broker`], not for [`Connector`](crate::Connector) plugins.
     Broker,
-    /// Connections of [`crate::tcp`], only for [`Connector`](crate::Connector) plugins.
+    /// Connections of [`crate::tcp`], only for [`Auth`](crate::Auth) and
+    /// [`Connector`](crate::Connector) plugins.
     Tcp,
 }
 

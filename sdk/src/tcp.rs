@@ -1,6 +1,7 @@
 //! TCP connections, optionally with TLS, to the addresses in the plugin's grants.
 //!
-//! Needs [`Import::Tcp`](crate::Import::Tcp). Works only in [`Connector`](crate::Connector) plugins.
+//! Needs [`Import::Tcp`](crate::Import::Tcp). Works only in [`Auth`](crate::Auth) and
+//! [`Connector`](crate::Connector) plugins.
 
 use std::{fmt, time::Duration};
 

@@ -61,6 +61,7 @@ pub use sections::listener::{
 pub use sections::logging::{LogDestination, LogFormat, LogLevel, LoggingConfig};
 pub use sections::opentelemetry::{OpenTelemetryConfig, OtlpProtocol};
 pub use sections::plugin::{KeySetConfig, OnFailure, PluginConfig, PluginGrants, PluginLimits};
+pub use sections::plugin_tls::PluginTls;
 pub use snapshot::{ConfigSnapshot, FileCopies};
 
 pub use crate::remote_systems::connector::ConnectorConfig;

@@ -28,7 +28,7 @@ pub fn referenced_files(config: &Config) -> Vec<PathBuf> {
     for plugin in &config.plugins {
         files.push(plugin.path.clone());
         files.extend(plugin.config.referenced_files());
-        files.extend(plugin.cases.clone());
+        files.extend(plugin.tls.files().chain(&plugin.cases).cloned());
         let secrets = plugin.key_sets.iter();
         files.extend(secrets.filter_map(|key_set| key_set.secret_file.clone()));
     }

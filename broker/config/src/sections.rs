@@ -10,3 +10,4 @@ pub mod listener;
 pub mod logging;
 pub mod opentelemetry;
 pub mod plugin;
+pub mod plugin_tls;

@@ -60,8 +60,8 @@ impl PluginClass {
         match interface {
             "types" | "log" | "metrics" | "clock" | "random" | "crypto" => true,
             "broker" => self != Self::Connector,
-            "http" => matches!(self, Self::Auth | Self::Connector),
-            "tcp" | "metadata" => self == Self::Connector,
+            "http" | "tcp" => matches!(self, Self::Auth | Self::Connector),
+            "metadata" => self == Self::Connector,
             _ => false,
         }
     }

@@ -27,7 +27,7 @@ pub struct PluginSettings {
     pub grants: Grants,
     /// Key sets for `crypto.verify-token`.
     pub key_sets: Vec<KeySetSettings>,
-    /// Authorities and client certificate for the TCP and HTTPS connections of a connector.
+    /// Authorities and client certificate for TCP connections, and for the HTTPS requests of a connector.
     pub tls: TlsFiles,
     /// Limits that differ from the defaults of the plugin's class.
     pub limits: LimitSettings,
@@ -65,7 +65,7 @@ pub struct Grants {
     pub broker: bool,
     /// Origins to which the plugin may send HTTP requests. If the list is empty, it may send none.
     pub http: Vec<String>,
-    /// Hosts and ports to which a connector may connect, such as `*.example.com:9092-9094`.
+    /// Hosts and ports to which the plugin may connect, such as `*.example.com:9092-9094`.
     pub tcp: Vec<String>,
 }
 

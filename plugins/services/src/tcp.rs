@@ -1,4 +1,4 @@
-//! TCP client for connectors, restricted to granted hosts and ports.
+//! TCP client for connectors and auth plugins, restricted to granted hosts and ports.
 //!
 //! ```text
 //!   host, port -> Patterns (granted?) -> NameResolver -> Socket (addresses forbidden?)
@@ -26,7 +26,7 @@ pub use connection::TcpConnection;
 use patterns::{Patterns, parse_host};
 use usage::{Lease, Usage};
 
-/// Hosts and ports that the instances of a connector may connect to.
+/// Hosts and ports that the instances of a plugin may connect to.
 ///
 /// Patterns have the form `HOST:PORT`:
 ///
@@ -55,7 +55,7 @@ impl TcpGrants {
     }
 }
 
-/// Opens the connections of one connector instance, at most 256 at a time.
+/// Opens the connections of one plugin instance, at most 256 at a time.
 pub struct TcpClient {
     grants: Arc<TcpGrants>,
     tls: ClientTls,

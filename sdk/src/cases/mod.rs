@@ -25,7 +25,8 @@
 //! | User properties and attributes | arrays of two strings |
 //!
 //! Each test case runs in a new plugin instance. `http` lists the responses to the plugin's HTTP
-//! requests, and `then` lists the client's responses in an enhanced authentication.
+//! requests, and `then` lists the client's responses in an enhanced authentication. `tcp` has an
+//! array for each connection, with the server's reply to each write.
 //!
 //! `expect` contains the expected answer. Only the fields in it are compared:
 //!
@@ -62,7 +63,7 @@ pub mod write;
 pub fn auth<P: Auth>(config: &str, cases: &str) {
     for case in all(cases) {
         let mut plugin = configured::<P>(config);
-        case.read(Network::with_http(&case.json));
+        case.read(Network::install(&case.json));
         let request = case.read(read::request(&case.json["authenticate"]));
         let mut outcome = plugin.authenticate(&request);
         for data in case.read(read::then(&case.json)) {

@@ -16,7 +16,7 @@ pub(super) struct Network {
 
 impl Network {
     /// Replaces the mock's HTTP responses with those of a test case.
-    pub(super) fn with_http(case: &Value) -> Result<Network, String> {
+    fn with_http(case: &Value) -> Result<Network, String> {
         let network = Network::default();
         let mut responses = read::responses(case)?;
         let requests = Rc::clone(&network.requests);

@@ -259,6 +259,8 @@ pub mod dunlin {
             impl ::core::error::Error for TokenError {}
             #[allow(unused_unsafe, clippy::all)]
             /// Verifies a password against a hash created by `dunlin passwd` or `mosquitto_passwd`.
+            /// Since Dunlin 0.3.0, it may also be `PBKDF2$ALGORITHM$ROUNDS$SALT$DIGEST`, with `sha256` or
+            /// `sha512`, and with salt and digest in base64.
             ///
             /// Slow hashes (PBKDF2, Argon2) return an error except in the worlds `auth-plugin` and
             /// `connector-plugin`.
@@ -911,153 +913,10 @@ pub mod dunlin {
                 }
             }
         }
-        /// Requests to the broker. Needs the grant `broker`. At most 100 calls per second are accepted.
-        ///
-        /// Not available in the `connector-plugin` world, where `poll` returns the messages to publish.
-        #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
-        pub mod broker {
-            use super::super::super::_rt;
-            pub type Qos = super::super::super::dunlin::plugin::types::Qos;
-            #[allow(unused_unsafe, clippy::all)]
-            /// Publishes a message on behalf of the broker after the current call has succeeded.
-            #[allow(async_fn_in_trait)]
-            pub fn publish(
-                topic: &str,
-                payload: &[u8],
-                qos: Qos,
-                retain: bool,
-            ) -> Result<(), _rt::String> {
-                unsafe {
-                    #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
-                    #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
-                    struct RetArea(
-                        [::core::mem::MaybeUninit<
-                            u8,
-                        >; 3 * ::core::mem::size_of::<*const u8>()],
-                    );
-                    let mut ret_area = RetArea(
-                        [::core::mem::MaybeUninit::uninit(); 3
-                            * ::core::mem::size_of::<*const u8>()],
-                    );
-                    let vec0 = topic;
-                    let ptr0 = vec0.as_ptr().cast::<u8>();
-                    let len0 = vec0.len();
-                    let vec1 = payload;
-                    let ptr1 = vec1.as_ptr().cast::<u8>();
-                    let len1 = vec1.len();
-                    let ptr2 = ret_area.0.as_mut_ptr().cast::<u8>();
-                    #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "dunlin:plugin/broker@0.1.0")]
-                    unsafe extern "C" {
-                        #[link_name = "publish"]
-                        fn wit_import3(
-                            _: *mut u8,
-                            _: usize,
-                            _: *mut u8,
-                            _: usize,
-                            _: i32,
-                            _: i32,
-                            _: *mut u8,
-                        );
-                    }
-                    #[cfg(not(target_arch = "wasm32"))]
-                    unsafe extern "C" fn wit_import3(
-                        _: *mut u8,
-                        _: usize,
-                        _: *mut u8,
-                        _: usize,
-                        _: i32,
-                        _: i32,
-                        _: *mut u8,
-                    ) {
-                        unreachable!()
-                    }
-                    wit_import3(
-                        ptr0.cast_mut(),
-                        len0,
-                        ptr1.cast_mut(),
-                        len1,
-                        qos.clone() as i32,
-                        match &retain {
-                            true => 1,
-                            false => 0,
-                        },
-                        ptr2,
-                    );
-                    let l4 = i32::from(*ptr2.add(0).cast::<u8>());
-                    let result8 = match l4 {
-                        0 => {
-                            let e = ();
-                            Ok(e)
-                        }
-                        1 => {
-                            let e = {
-                                let l5 = *ptr2
-                                    .add(::core::mem::size_of::<*const u8>())
-                                    .cast::<*mut u8>();
-                                let l6 = *ptr2
-                                    .add(2 * ::core::mem::size_of::<*const u8>())
-                                    .cast::<usize>();
-                                let len7 = l6;
-                                let bytes7 = _rt::Vec::from_raw_parts(
-                                    l5.cast(),
-                                    len7,
-                                    len7,
-                                );
-                                _rt::string_lift(bytes7)
-                            };
-                            Err(e)
-                        }
-                        _ => _rt::invalid_enum_discriminant(),
-                    };
-                    result8
-                }
-            }
-            #[allow(unused_unsafe, clippy::all)]
-            /// Disconnects a client with reason code 0x98 (administrative action).
-            #[allow(async_fn_in_trait)]
-            pub fn disconnect(client_id: &str) -> () {
-                unsafe {
-                    let vec0 = client_id;
-                    let ptr0 = vec0.as_ptr().cast::<u8>();
-                    let len0 = vec0.len();
-                    #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "dunlin:plugin/broker@0.1.0")]
-                    unsafe extern "C" {
-                        #[link_name = "disconnect"]
-                        fn wit_import1(_: *mut u8, _: usize);
-                    }
-                    #[cfg(not(target_arch = "wasm32"))]
-                    unsafe extern "C" fn wit_import1(_: *mut u8, _: usize) {
-                        unreachable!()
-                    }
-                    wit_import1(ptr0.cast_mut(), len0);
-                }
-            }
-            #[allow(unused_unsafe, clippy::all)]
-            /// Invalidates all cached answers of this plugin. The broker authorizes existing subscriptions
-            /// again.
-            #[allow(async_fn_in_trait)]
-            pub fn invalidate() -> () {
-                unsafe {
-                    #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "dunlin:plugin/broker@0.1.0")]
-                    unsafe extern "C" {
-                        #[link_name = "invalidate"]
-                        fn wit_import0();
-                    }
-                    #[cfg(not(target_arch = "wasm32"))]
-                    unsafe extern "C" fn wit_import0() {
-                        unreachable!()
-                    }
-                    wit_import0();
-                }
-            }
-        }
         /// TCP connections to the addresses in the plugin's grants. Needs the grant `tcp`.
         ///
-        /// Only available in the `connector-plugin` world. Timeouts never exceed the remaining time of the
-        /// plugin's deadline, less a margin for processing the error.
+        /// Only available in the world `connector-plugin`, and since Dunlin 0.3.0 in `auth-plugin`. Timeouts
+        /// never exceed the remaining time of the plugin's deadline, less a margin for processing the error.
         #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
         pub mod tcp {
             use super::super::super::_rt;
@@ -1263,7 +1122,7 @@ pub mod dunlin {
                 /// Performs a TLS handshake and encrypts all further data.
                 ///
                 /// The broker verifies that the server's certificate is valid for the host, with the
-                /// certificate authorities in the connector's settings. Fails if the server has sent data
+                /// certificate authorities in the plugin's settings. Fails if the server has sent data
                 /// that the plugin hasn't read.
                 #[allow(async_fn_in_trait)]
                 pub fn start_tls(&self, timeout_ms: u32) -> Result<(), Error> {
@@ -1582,6 +1441,149 @@ pub mod dunlin {
                         };
                         result14
                     }
+                }
+            }
+        }
+        /// Requests to the broker. Needs the grant `broker`. At most 100 calls per second are accepted.
+        ///
+        /// Not available in the `connector-plugin` world, where `poll` returns the messages to publish.
+        #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
+        pub mod broker {
+            use super::super::super::_rt;
+            pub type Qos = super::super::super::dunlin::plugin::types::Qos;
+            #[allow(unused_unsafe, clippy::all)]
+            /// Publishes a message on behalf of the broker after the current call has succeeded.
+            #[allow(async_fn_in_trait)]
+            pub fn publish(
+                topic: &str,
+                payload: &[u8],
+                qos: Qos,
+                retain: bool,
+            ) -> Result<(), _rt::String> {
+                unsafe {
+                    #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
+                    #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
+                    struct RetArea(
+                        [::core::mem::MaybeUninit<
+                            u8,
+                        >; 3 * ::core::mem::size_of::<*const u8>()],
+                    );
+                    let mut ret_area = RetArea(
+                        [::core::mem::MaybeUninit::uninit(); 3
+                            * ::core::mem::size_of::<*const u8>()],
+                    );
+                    let vec0 = topic;
+                    let ptr0 = vec0.as_ptr().cast::<u8>();
+                    let len0 = vec0.len();
+                    let vec1 = payload;
+                    let ptr1 = vec1.as_ptr().cast::<u8>();
+                    let len1 = vec1.len();
+                    let ptr2 = ret_area.0.as_mut_ptr().cast::<u8>();
+                    #[cfg(target_arch = "wasm32")]
+                    #[link(wasm_import_module = "dunlin:plugin/broker@0.1.0")]
+                    unsafe extern "C" {
+                        #[link_name = "publish"]
+                        fn wit_import3(
+                            _: *mut u8,
+                            _: usize,
+                            _: *mut u8,
+                            _: usize,
+                            _: i32,
+                            _: i32,
+                            _: *mut u8,
+                        );
+                    }
+                    #[cfg(not(target_arch = "wasm32"))]
+                    unsafe extern "C" fn wit_import3(
+                        _: *mut u8,
+                        _: usize,
+                        _: *mut u8,
+                        _: usize,
+                        _: i32,
+                        _: i32,
+                        _: *mut u8,
+                    ) {
+                        unreachable!()
+                    }
+                    wit_import3(
+                        ptr0.cast_mut(),
+                        len0,
+                        ptr1.cast_mut(),
+                        len1,
+                        qos.clone() as i32,
+                        match &retain {
+                            true => 1,
+                            false => 0,
+                        },
+                        ptr2,
+                    );
+                    let l4 = i32::from(*ptr2.add(0).cast::<u8>());
+                    let result8 = match l4 {
+                        0 => {
+                            let e = ();
+                            Ok(e)
+                        }
+                        1 => {
+                            let e = {
+                                let l5 = *ptr2
+                                    .add(::core::mem::size_of::<*const u8>())
+                                    .cast::<*mut u8>();
+                                let l6 = *ptr2
+                                    .add(2 * ::core::mem::size_of::<*const u8>())
+                                    .cast::<usize>();
+                                let len7 = l6;
+                                let bytes7 = _rt::Vec::from_raw_parts(
+                                    l5.cast(),
+                                    len7,
+                                    len7,
+                                );
+                                _rt::string_lift(bytes7)
+                            };
+                            Err(e)
+                        }
+                        _ => _rt::invalid_enum_discriminant(),
+                    };
+                    result8
+                }
+            }
+            #[allow(unused_unsafe, clippy::all)]
+            /// Disconnects a client with reason code 0x98 (administrative action).
+            #[allow(async_fn_in_trait)]
+            pub fn disconnect(client_id: &str) -> () {
+                unsafe {
+                    let vec0 = client_id;
+                    let ptr0 = vec0.as_ptr().cast::<u8>();
+                    let len0 = vec0.len();
+                    #[cfg(target_arch = "wasm32")]
+                    #[link(wasm_import_module = "dunlin:plugin/broker@0.1.0")]
+                    unsafe extern "C" {
+                        #[link_name = "disconnect"]
+                        fn wit_import1(_: *mut u8, _: usize);
+                    }
+                    #[cfg(not(target_arch = "wasm32"))]
+                    unsafe extern "C" fn wit_import1(_: *mut u8, _: usize) {
+                        unreachable!()
+                    }
+                    wit_import1(ptr0.cast_mut(), len0);
+                }
+            }
+            #[allow(unused_unsafe, clippy::all)]
+            /// Invalidates all cached answers of this plugin. The broker authorizes existing subscriptions
+            /// again.
+            #[allow(async_fn_in_trait)]
+            pub fn invalidate() -> () {
+                unsafe {
+                    #[cfg(target_arch = "wasm32")]
+                    #[link(wasm_import_module = "dunlin:plugin/broker@0.1.0")]
+                    unsafe extern "C" {
+                        #[link_name = "invalidate"]
+                        fn wit_import0();
+                    }
+                    #[cfg(not(target_arch = "wasm32"))]
+                    unsafe extern "C" fn wit_import0() {
+                        unreachable!()
+                    }
+                    wit_import0();
                 }
             }
         }

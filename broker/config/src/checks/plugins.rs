@@ -6,6 +6,7 @@ use crate::remote_systems::label;
 use crate::schema::checker::Checker;
 use crate::sections::listener::ListenerConfig;
 use crate::sections::plugin::{KeySetConfig, PluginConfig};
+use crate::sections::plugin_tls::PluginTls;
 
 pub fn check(config: &Config, checker: &mut Checker<'_>) {
     for (index, plugin) in config.plugins.iter().enumerate() {
@@ -18,6 +19,11 @@ pub fn check(config: &Config, checker: &mut Checker<'_>) {
             checker.check_file(&format!("{path}.path"), Some(&plugin.path));
         }
         checker.check_file(&format!("{path}.cases"), plugin.cases.as_deref());
+        plugin.tls.check(&format!("{path}.tls"), checker);
+        if plugin.grants.tcp.is_empty() && plugin.tls != PluginTls::default() {
+            let text = "only applies to the addresses in `grants.tcp`; set them, or remove `tls`";
+            checker.report_error(&format!("{path}.tls"), text);
+        }
         for (at, name) in plugin.listeners.iter().enumerate() {
             let listeners = config.listeners.iter().map(ListenerConfig::label);
             let remote_systems = config.remote_systems.iter();
@@ -116,6 +122,8 @@ mod tests {
             (two_sources, "exactly one of"),
             (twice, "already named \"k\""),
             ("grant = {}", "grants"),
+            ("tls.server_name = \"db\"", "only applies to"),
+            ("grants.tcp = [\"db:1\"]\ntls.key = \"k\"", "needs both"),
             ("limits.instances = 129", "from 1 to 128"),
         ] {
             let errors = errors(more);

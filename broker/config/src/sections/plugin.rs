@@ -9,6 +9,7 @@ use crate::schema::digest::Sha256Digest;
 use crate::schema::freeform::FreeformTable;
 use crate::schema::quantity::ByteSize;
 use crate::schema::tree::Secret;
+use crate::sections::plugin_tls::PluginTls;
 
 section! {
     /// A plugin. Authentication plugins run after the password file, ACL plugins in addition to the
@@ -27,6 +28,9 @@ section! {
         pub config: FreeformTable = FreeformTable::default(),
         /// Permissions of the plugin, in addition to logging, metrics and the clock.
         pub grants: PluginGrants = PluginGrants::default(),
+        /// Certificates for the connections to the addresses in `grants.tcp`. The plugin's own
+        /// settings decide whether it uses TLS.
+        pub tls: PluginTls = PluginTls::default(),
         /// Keys with which the plugin can verify tokens, such as JSON Web Tokens.
         pub key_sets: Vec<KeySetConfig> = Vec::new(),
         /// Names of the listeners that use the plugin; all if empty. Bridges, webhooks and
@@ -55,6 +59,10 @@ section! {
         /// Origins that the plugin may send HTTP requests to, such as `https://idp.example.org`.
         /// Host names that resolve to a private address need the prefix `private:`.
         pub http: Vec<String> = Vec::new(),
+        /// Addresses that an authentication plugin may connect to, as `"HOST:PORT"`. The host is a
+        /// name, `*.suffix`, an IP address or a network such as `10.0.0.0/8`. The port is a number,
+        /// a range or `*`. Link-local addresses are never allowed.
+        pub tcp: Vec<String> = Vec::new(),
     }
 }
 

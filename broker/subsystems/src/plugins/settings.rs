@@ -24,9 +24,9 @@ pub fn plugin_settings(
             crypto: wanted.grants.crypto,
             broker: wanted.grants.broker,
             http: wanted.grants.http.clone(),
-            tcp: Vec::new(),
+            tcp: wanted.grants.tcp.clone(),
         },
-        tls: TlsFiles::default(),
+        tls: tls_files(&wanted.tls),
         key_sets: wanted
             .key_sets
             .iter()
@@ -64,13 +64,7 @@ pub fn connector_settings(
             http: wanted.grants.http.clone(),
             tcp: wanted.grants.tcp.clone(),
         },
-        tls: TlsFiles {
-            authorities: wanted.tls.authorities.first().cloned(),
-            certificate: wanted.tls.certificate.clone(),
-            key: wanted.tls.key.clone(),
-            pinned_certificates: wanted.tls.pinned_certificates.clone(),
-            server_name: wanted.tls.server_name.clone(),
-        },
+        tls: tls_files(&wanted.tls),
         key_sets: Vec::new(),
         limits: LimitSettings {
             memory_bytes: Some(usize::try_from(wanted.limits.memory.0).unwrap_or(usize::MAX)),
@@ -80,6 +74,16 @@ pub fn connector_settings(
         on_failure: OnFailure::Refuse,
         cases: wanted.cases.clone(),
     })
+}
+
+fn tls_files(wanted: &dunlin_config::PluginTls) -> TlsFiles {
+    TlsFiles {
+        authorities: wanted.authorities.first().cloned(),
+        certificate: wanted.certificate.clone(),
+        key: wanted.key.clone(),
+        pinned_certificates: wanted.pinned_certificates.clone(),
+        server_name: wanted.server_name.clone(),
+    }
 }
 
 fn key_set(wanted: &dunlin_config::KeySetConfig) -> Result<KeySetSettings, PluginError> {

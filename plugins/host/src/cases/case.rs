@@ -65,8 +65,9 @@ pub struct CaseResult {
 /// Request that a test case sends to a plugin.
 #[derive(Clone, Debug)]
 pub(crate) enum CaseInput {
-    /// Authentication request, and the client's responses each time the plugin returns `continue`.
-    Authenticate(ConnectRequest, Vec<Vec<u8>>),
+    /// Authentication request, the client's responses each time the plugin returns `continue`, and
+    /// the server for each of the plugin's connections.
+    Authenticate(ConnectRequest, Vec<Vec<u8>>, VecDeque<RecordedServer>),
     Authorize(Principal, Vec<Question>),
     Publish(Principal, Message),
     /// Direction, name of the bridge, and batch.
@@ -126,7 +127,7 @@ fn parse_input(case: &Value) -> Result<CaseInput, String> {
     let principal = || input::principal(read::client(&json["client"])?);
     Ok(match key {
         "authenticate" => {
-            CaseInput::Authenticate(input::connect_request(read::request(json)?)?, then)
+            CaseInput::Authenticate(input::connect_request(read::request(json)?)?, then, servers)
         }
         "authorize" => {
             read::fields(json, key, &["client", "questions"])?;
@@ -191,7 +192,7 @@ mod tests {
         let cases = parse_cases(text).expect("valid");
         let names: Vec<&str> = cases.iter().map(|case| &*case.name).collect();
         assert_eq!(names, ["bob", "line 5", "line 6", "line 7", "line 8"]);
-        assert!(matches!(&cases[0].input, CaseInput::Authenticate(_, then) if then.len() == 1));
+        assert!(matches!(&cases[0].input, CaseInput::Authenticate(_, then, _) if then.len() == 1));
     }
 
     #[test]

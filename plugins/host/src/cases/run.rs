@@ -15,6 +15,7 @@ use crate::{
         input::{with_message, with_questions},
         output::{answers_json, fault_json, outcome_json, verdict_json},
     },
+    instance::{network::Network, recorded_network::RecordedNetwork},
     plugin::{
         auth_convert::{CheckedOutcome, RequestView, check_outcome},
         client::ClientView,
@@ -33,8 +34,9 @@ use crate::{
 pub fn replay(plugin: &Plugin, case: &Case) -> Result<CaseResult, CaseError> {
     let http = case.http.clone();
     let run = match (plugin, &case.input) {
-        (Plugin::Auth(plugin), CaseInput::Authenticate(request, responses)) => {
-            authenticate(plugin, http, request, responses)
+        (Plugin::Auth(plugin), CaseInput::Authenticate(request, responses, servers)) => {
+            let tcp = RecordedNetwork::new(servers.clone(), Vec::new());
+            authenticate(plugin, http, tcp, request, responses)
         }
         (Plugin::Acl(plugin), CaseInput::Authorize(client, questions)) => {
             authorize(plugin, http, client, questions)
@@ -111,12 +113,14 @@ fn publish(
 fn authenticate(
     plugin: &AuthPlugin,
     http: Vec<Response>,
+    tcp: RecordedNetwork,
     request: &ConnectRequest,
     responses: &[Vec<u8>],
 ) -> DryRun<Value> {
     let input = RequestView::new(request);
     let enhanced = request.authentication.is_some();
     plugin.core.dry_run(http, |store, guest| {
+        store.data_mut().network = Some(Network::Recorded(tcp));
         let mut replies = responses.iter();
         let mut answer = guest.call_authenticate(&mut *store, input.request())?;
         loop {

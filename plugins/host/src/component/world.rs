@@ -82,12 +82,12 @@ fn class(exports: &[&str]) -> Result<PluginClass, String> {
 fn import(class: PluginClass, name: &str) -> Result<&str, String> {
     match interface(name)? {
         Some(interface) if class.may_import(interface) => Ok(interface),
-        Some("http") => Err(format!(
-            "imports http, which is only available to auth plugins and connectors, not in the world {}",
+        Some(interface @ ("http" | "tcp")) => Err(format!(
+            "imports {interface}, which is only available to auth plugins and connectors, not in the world {}",
             class.world()
         )),
-        Some(interface @ ("tcp" | "metadata")) => Err(format!(
-            "imports {interface}, which is only available to connectors, not in the world {}",
+        Some("metadata") => Err(format!(
+            "imports metadata, which is only available to connectors, not in the world {}",
             class.world()
         )),
         _ if name.starts_with("wasi:") => Err(format!(
@@ -169,7 +169,7 @@ mod tests {
         );
         for (name, expected) in [
             ("dunlin:plugin/http@0.1.0", "only available to auth plugins"),
-            ("dunlin:plugin/tcp@0.1.0", "only available to connectors"),
+            ("dunlin:plugin/tcp@0.1.0", "only available to auth plugins"),
             (
                 "dunlin:plugin/metadata@0.1.0",
                 "only available to connectors",

@@ -60,8 +60,10 @@ pub(crate) fn load(
     drop(bytes);
     let plugin = match linked.class {
         PluginClass::Auth => {
+            let uses_tcp = linked.imports.iter().any(|name| name == "tcp");
+            let network = uses_tcp.then(|| NetworkGrants::new(&settings.grants, &settings.tls));
             let core = build::<AuthWorld>(runtime, name, settings, linked)?;
-            Plugin::Auth(Arc::new(AuthPlugin::new(core)))
+            Plugin::Auth(Arc::new(AuthPlugin::new(core, network.transpose()?)))
         }
         PluginClass::Acl => {
             let core = build::<AclWorld>(runtime, name, settings, linked)?;

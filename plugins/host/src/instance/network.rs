@@ -1,4 +1,4 @@
-//! Network access of a connector instance.
+//! Network access of an instance of a connector or an auth plugin.
 
 use std::{
     collections::HashMap,
@@ -13,11 +13,12 @@ use dunlin_plugin_services::{
 
 use crate::{fault::HostTrap, instance::recorded_network::RecordedNetwork, settings::Grants};
 
-/// Trap for a connector that uses the network before `open`.
-pub(crate) const NO_NETWORK: HostTrap =
-    HostTrap::Forbidden("`configure` and `check` may not use the network; connect in `open`");
+/// Trap for a plugin that uses the network before `open` or `authenticate`.
+pub(crate) const NO_NETWORK: HostTrap = HostTrap::Forbidden(
+    "`configure` and `check` may not use the network; connect in `open` or `authenticate`",
+);
 
-/// Destinations and TLS configuration, shared by the instances of a connector.
+/// Destinations and TLS configuration, shared by the instances of a plugin.
 pub(crate) struct NetworkGrants {
     tcp: Arc<TcpGrants>,
     http_origins: Vec<String>,
@@ -70,7 +71,7 @@ impl NetworkGrants {
     }
 }
 
-/// Target of a connector's TCP connections and HTTP requests. Connections are identified by
+/// Target of an instance's TCP connections and HTTP requests. Connections are identified by
 /// handles.
 pub(crate) enum Network {
     Live(Box<LiveNetwork>),

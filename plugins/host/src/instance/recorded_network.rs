@@ -1,4 +1,4 @@
-//! Servers of a test case, which a connector reaches instead of the network.
+//! Servers of a test case, which a plugin reaches instead of the network.
 
 use std::collections::VecDeque;
 

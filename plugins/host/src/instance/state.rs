@@ -23,8 +23,8 @@ pub(crate) struct InstanceState {
     /// HTTP responses from a test case, which the plugin receives instead of responses from the
     /// network.
     pub(crate) recorded_responses: Option<VecDeque<Response>>,
-    /// Network of a connector instance. `None` for other plugins, and while a connector is
-    /// configured or checked.
+    /// Network of a connector, or of an auth plugin with the grant `tcp`. `None` for other plugins,
+    /// and while a plugin is configured or checked.
     pub(crate) network: Option<Network>,
     /// Metadata of the messages in the running call of `deliver`. Empty in all other calls.
     pub(crate) batch_metadata: BatchMetadata,

@@ -4,6 +4,7 @@ use std::{any::Any, sync::Arc, time::Instant};
 
 use bytes::Bytes;
 use dunlin_auth::{Authenticator, AuthenticatorOutcome, BoxFuture, ConnectRequest, Denial};
+use dunlin_plugin_services::Cancellation;
 use tokio::{
     sync::Semaphore,
     task::spawn_blocking,
@@ -14,6 +15,7 @@ use wasmtime::Store;
 use crate::{
     bindings::exports::dunlin::plugin::auth,
     fault::{Fault, FaultKind},
+    instance::network::NetworkGrants,
     instance::state::InstanceState,
     instance::world,
     plugin::auth_convert::{CheckedOutcome, RequestView, check_outcome},
@@ -37,6 +39,8 @@ pub struct AuthPlugin {
     /// Limits the number of plugin calls that run at the same time. Each call owns its permit, so
     /// the permit stays taken if the caller stops waiting.
     permits: Arc<Semaphore>,
+    /// `None` if the plugin doesn't import `tcp`.
+    network: Option<Arc<NetworkGrants>>,
 }
 
 world!(AuthWorld, Auth, auth);
@@ -54,10 +58,11 @@ pub(crate) struct Reply {
 }
 
 impl AuthPlugin {
-    pub(crate) fn new(core: PluginCore<AuthWorld>) -> Self {
+    pub(crate) fn new(core: PluginCore<AuthWorld>, network: Option<NetworkGrants>) -> Self {
         AuthPlugin {
             permits: Arc::new(Semaphore::new(core.limits.instances)),
             core: Arc::new(core),
+            network: network.map(Arc::new),
         }
     }
 
@@ -113,13 +118,16 @@ impl AuthPlugin {
         // The time in the queue doesn't count for the call. Otherwise all calls would exceed their
         // deadline when many clients connect at once, and open the circuit breaker.
         let until = Instant::now() + deadline;
-        let core = Arc::clone(&self.core);
+        let (core, network) = (Arc::clone(&self.core), self.network.clone());
         let call = spawn_blocking(move || {
             let answer = if Instant::now() < until {
                 let result = core.call(
                     Some(&request.client_id),
                     TimeLimit::Until(until),
-                    |store, guest| ask_guest(store, guest, &request, reply.as_ref()),
+                    |store, guest| {
+                        provide_network(store.data_mut(), network.as_deref())?;
+                        ask_guest(store, guest, &request, reply.as_ref())
+                    },
                 );
                 result.answer
             } else {
@@ -172,6 +180,19 @@ impl Authenticator for AuthPlugin {
             self.ask(request, Some(reply), exchange.steps).await
         })
     }
+}
+
+/// Gives an instance its network before its first call. Its connections stay open between calls.
+fn provide_network(
+    state: &mut InstanceState,
+    grants: Option<&NetworkGrants>,
+) -> wasmtime::Result<()> {
+    if let (None, Some(grants)) = (&state.network, grants) {
+        // HTTP requests use the client that all instances share, and only its deadline ends a call.
+        let network = grants.for_instance(0, &Cancellation::new());
+        state.network = Some(network.map_err(wasmtime::Error::msg)?);
+    }
+    Ok(())
 }
 
 /// Passes an authentication request, or the client's `reply` to an earlier step, to a plugin

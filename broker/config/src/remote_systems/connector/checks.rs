@@ -2,7 +2,7 @@
 
 use dunlin_topic::{Subscription, TopicFilter};
 
-use super::config::{ConnectorConfig, ConnectorTls};
+use super::config::ConnectorConfig;
 use crate::remote_systems::foreign_placeholders;
 use crate::schema::checker::Checker;
 
@@ -16,7 +16,7 @@ pub fn check(connector: &ConnectorConfig, path: &str, checker: &mut Checker<'_>)
     checker.check_file(&format!("{path}.cases"), connector.cases.as_deref());
     check_topics(connector, path, checker);
     foreign_placeholders::check_table(&connector.config, &format!("{path}.config"), checker);
-    check_tls(&connector.tls, &format!("{path}.tls"), checker);
+    connector.tls.check(&format!("{path}.tls"), checker);
 }
 
 fn check_topics(connector: &ConnectorConfig, path: &str, checker: &mut Checker<'_>) {
@@ -41,30 +41,5 @@ fn check_topics(connector: &ConnectorConfig, path: &str, checker: &mut Checker<'
         if let Err(error) = TopicFilter::new(filter) {
             checker.report_error(&format!("{path}.incoming_topics[{at}]"), &error.to_string());
         }
-    }
-}
-
-fn check_tls(tls: &ConnectorTls, path: &str, checker: &mut Checker<'_>) {
-    if tls.authorities.len() > 1 {
-        let text = "has more than one file; put all certificates into one PEM file";
-        checker.report_error(&format!("{path}.authorities"), text);
-    }
-    if !tls.authorities.is_empty() && tls.pinned_certificates.is_some() {
-        checker.report_error(path, "set either authorities or pinned_certificates");
-    }
-    if tls.server_name.as_deref() == Some("") {
-        checker.report_error(&format!("{path}.server_name"), "must not be empty");
-    }
-    let files = [
-        ("pinned_certificates", tls.pinned_certificates.as_ref()),
-        ("authorities[0]", tls.authorities.first()),
-        ("certificate", tls.certificate.as_ref()),
-        ("key", tls.key.as_ref()),
-    ];
-    for (name, file) in files {
-        checker.check_file(&format!("{path}.{name}"), file.map(AsRef::as_ref));
-    }
-    if tls.certificate.is_some() != tls.key.is_some() {
-        checker.report_error(path, "needs both certificate and key, or neither");
     }
 }

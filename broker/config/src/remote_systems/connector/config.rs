@@ -9,6 +9,7 @@ use crate::schema::digest::Sha256Digest;
 use crate::schema::freeform::FreeformTable;
 use crate::schema::quantity::ByteSize;
 use crate::sections::limits::WhenFull;
+use crate::sections::plugin_tls::PluginTls;
 
 section! {
     /// A connector is a plugin that exchanges messages with a remote system, such as Kafka or a
@@ -36,7 +37,7 @@ section! {
         pub grants: ConnectorGrants = ConnectorGrants::default(),
         /// Certificates for the plugin's TLS and HTTPS connections. The plugin's own settings decide
         /// whether it uses TLS.
-        pub tls: ConnectorTls = ConnectorTls::default(),
+        pub tls: PluginTls = PluginTls::default(),
         /// QoS of the subscriptions. With 0, messages may be dropped while the remote system is
         /// unreachable.
         pub qos: u8 = 1; 0..=2,
@@ -100,25 +101,6 @@ section! {
 }
 
 section! {
-    /// Certificates for the TLS and HTTPS connections of a connector.
-    pub struct ConnectorTls {
-        /// A list with one PEM file of the certificate authorities that are trusted to sign the
-        /// servers' certificates. Defaults to the authorities of the operating system.
-        pub authorities: Vec<PathBuf> = Vec::new(),
-        /// Client certificate with its intermediate certificates, in a PEM file.
-        pub certificate: Option<PathBuf> = None,
-        /// Private key of the client certificate, in a separate PEM file.
-        pub key: Option<PathBuf> = None,
-        /// Name for which the servers' certificates must be valid, instead of their hosts. It can
-        /// be the common name of a certificate without subject alternative names.
-        pub server_name: Option<String> = None,
-        /// PEM file with the only certificates that the servers may have, such as self-signed
-        /// ones. Their issuers, names and dates are not checked.
-        pub pinned_certificates: Option<PathBuf> = None,
-    }
-}
-
-section! {
     /// Resource limits of a connector.
     pub struct ConnectorLimits {
         /// Maximum memory of each of the two instances. Messages larger than a quarter of it become
@@ -127,14 +109,5 @@ section! {
         /// Maximum duration of a call, such as the delivery of a batch. An instance that exceeds it
         /// is replaced.
         pub deadline: Duration = Duration::from_secs(60); 1..=60_000,
-    }
-}
-
-impl ConnectorTls {
-    /// Returns all configured files.
-    pub fn files(&self) -> impl Iterator<Item = &PathBuf> {
-        let authorities = self.authorities.iter();
-        let identity = self.certificate.iter().chain(&self.key);
-        authorities.chain(identity).chain(&self.pinned_certificates)
     }
 }

@@ -53,7 +53,9 @@ impl Host for HttpImport<'_> {
 
 impl HttpImport<'_> {
     fn respond(&mut self, request: Request) -> Result<Incoming, HttpError> {
-        if let (Some(recorded), None) = (&mut self.recorded, &self.network) {
+        if let Some(recorded) = &mut self.recorded
+            && !self.call.is_connector()
+        {
             let next = recorded.pop_front();
             return next.ok_or_else(|| {
                 HttpError::Failed("the test case has no more HTTP responses".into())

@@ -1,4 +1,4 @@
-//! Import `tcp`: connections to the hosts and ports in a connector's grants.
+//! Import `tcp`: connections to the hosts and ports in a plugin's grants.
 
 use std::time::Instant;
 
