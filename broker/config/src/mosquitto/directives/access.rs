@@ -20,6 +20,21 @@ const PLUGINS_UNSUPPORTED: &str =
 /// Error message for directives about Mosquitto's dynamic security plugin.
 const DYNAMIC_SECURITY_UNSUPPORTED: &str = "dynamic security is not supported; remove it and use the password_file and acl_file created \
      by `dunlin import-mosquitto dynamic-security.json`";
+/// Error message for directives that load or configure mosquitto-go-auth.
+const GO_AUTH_UNSUPPORTED: &str = "mosquitto-go-auth is not supported; remove it and use the plugin auth-postgres or auth-redis, \
+     see guides/database-users.md in the manual";
+
+/// Prefixes of the options of mosquitto-go-auth that the guide to its replacements covers.
+const GO_AUTH_OPTIONS: &[&str] = &[
+    "backends",
+    "pg_",
+    "redis_",
+    "hasher",
+    "cache",
+    "auth_cache_",
+    "acl_cache_",
+    "disable_superuser",
+];
 
 /// File names of the Mosquitto plugins that Dunlin replaces, each with the equivalent configuration
 /// key.
@@ -36,7 +51,7 @@ pub const DIRECTIVES: &[Directive] = table! {
         "allow_zero_length_clientid" default "true" => Key(
             "access.allow_zero_length_clientid", Bool,
         ),
-        "auth_opt_*" => Refused(PLUGINS_UNSUPPORTED),
+        "auth_opt_*" => Handler(refuse_option),
         "auth_plugin" => Handler(load),
         "auth_plugin_deny_special_chars" default "true" => Refused(PLUGINS_UNSUPPORTED),
         "auto_id_prefix" => Key("access.auto_id_prefix", Text),
@@ -60,7 +75,7 @@ pub const DIRECTIVES: &[Directive] = table! {
         "plugin_opt_acl_file" => Handler(file),
         "plugin_opt_config_file" => Refused(DYNAMIC_SECURITY_UNSUPPORTED),
         "plugin_opt_password_file" => Handler(file),
-        "plugin_opt_*" => Refused(PLUGINS_UNSUPPORTED),
+        "plugin_opt_*" => Handler(refuse_option),
     }
     Global {
         "global_plugin" => Handler(load_global),
@@ -100,9 +115,21 @@ fn load_named(translation: &mut Translation, line: &Line) -> Result<(), String> 
     load_built_in(translation, Some(name.into()), file.trim())
 }
 
+/// Refuses Mosquitto's directives `auth_opt_NAME value` and `plugin_opt_NAME value`.
+fn refuse_option(_: &mut Translation, line: &Line) -> Result<(), String> {
+    let (_, name) = line.name.split_once("_opt_").unwrap_or_default();
+    if GO_AUTH_OPTIONS.iter().any(|start| name.starts_with(start)) {
+        Err(GO_AUTH_UNSUPPORTED.into())
+    } else {
+        Err(PLUGINS_UNSUPPORTED.into())
+    }
+}
+
 fn unsupported_message(plugin: &FilePath) -> &'static str {
     if plugin.ends_with("mosquitto_dynamic_security.so") {
         DYNAMIC_SECURITY_UNSUPPORTED
+    } else if plugin.to_string_lossy().ends_with("go-auth.so") {
+        GO_AUTH_UNSUPPORTED
     } else {
         PLUGINS_UNSUPPORTED
     }

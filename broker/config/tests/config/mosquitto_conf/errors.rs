@@ -157,6 +157,13 @@ const INVALID_FILES: &[(&str, &str)] = &[
          password_file and acl_file",
     ),
     (
+        "auth_plugin /mosquitto/go-auth.so\nauth_opt_pg_password hunter2",
+        "m.conf:1: auth_plugin: mosquitto-go-auth is not supported; remove it and use the plugin \
+         auth-postgres or auth-redis, see guides/database-users.md in the manual\n\
+         m.conf:2: auth_opt_pg_password: mosquitto-go-auth is not supported; remove it and use the \
+         plugin auth-postgres or auth-redis, see guides/database-users.md in the manual",
+    ),
+    (
         "global_plugin /usr/lib/mosquitto_dynamic_security.so\nplugin_opt_config_file y",
         "m.conf:1: global_plugin: dynamic security is not supported; remove it and use the \
          password_file and acl_file created by `dunlin import-mosquitto dynamic-security.json`\n\
