@@ -10,16 +10,15 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use dunlin_logins::cache::{Cache, Key};
 use dunlin_sdk::{
     Auth, Denial, Grant, Import, Manifest, Outcome, Plugin, Request, clock, http, json, metrics,
 };
 use serde::Deserialize;
 use serde_json::Value;
 
-pub mod cache;
 pub mod template;
 
-use cache::{Cache, Key};
 use template::Body;
 
 /// Plugin with its configuration.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dunlin_postgres_client::login::Login;
 use dunlin_sdk::tcp;
 use serde::Deserialize;
 
@@ -35,14 +36,7 @@ impl Config {
         for address in &self.hosts {
             tcp::split_address(address)?;
         }
-        let texts = [
-            Some(&self.user),
-            self.password.as_ref(),
-            self.database.as_ref(),
-        ];
-        if texts.into_iter().flatten().any(|text| text.contains('\0')) {
-            return Err("user, password and database must not contain NUL".into());
-        }
+        self.login().check()?;
         // The name becomes part of SQL statements.
         let is_name = |name: &str| {
             name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
@@ -54,6 +48,15 @@ impl Config {
             );
         }
         Ok(())
+    }
+
+    pub fn login(&self) -> Login<'_> {
+        Login {
+            user: &self.user,
+            password: self.password.as_deref(),
+            database: self.database.as_deref(),
+            tls: self.tls,
+        }
     }
 
     pub fn timeout(&self) -> Duration {

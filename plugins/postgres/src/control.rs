@@ -3,14 +3,16 @@
 //! The first control row is that of a message that has been written before. The others are the failed row with plain
 //! values. These are only planned and never run, so no trigger sees data that no client has sent.
 
+use dunlin_postgres_client::{
+    error::{Error, ServerError, UNIQUE_VIOLATION},
+    session::{Answer, Session},
+    wire::{Oid, Request},
+};
 use dunlin_sdk::template::Input;
 
 use crate::{
-    error::{Error, ServerError, UNIQUE_VIOLATION},
     rows::{Rows, SavedRow},
-    session::{Answer, Session},
     statement::Statement,
-    wire::{Oid, Request},
 };
 
 /// `bigint`, `smallint`, `integer`, `text`, `real`, `double precision`, `character`, `varchar` and `numeric`.

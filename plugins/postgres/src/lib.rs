@@ -5,9 +5,13 @@
 //! - `statement` replaces placeholders with parameters, and `rows` encodes their values.
 //! - `pipeline` sends the rows and finds the invalid ones, if necessary with the help of `control`.
 //! - `progress` records each batch in the database, so that a retry doesn't write rows twice.
-//! - `login` opens a `session`, which exchanges the messages of `wire` (protocol version 3.0).
+//!
+//! `dunlin-postgres-client` implements the protocol.
 #![forbid(unsafe_code)]
 
+use std::time::Duration;
+
+use dunlin_postgres_client::{error::Error, session::Session, wire::Request};
 use dunlin_sdk::{
     Connector, Import, Manifest, Plugin, clock,
     connector::{Batch, Direction, Outcome},
@@ -17,21 +21,16 @@ use serde::Deserialize;
 
 mod config;
 mod control;
-mod error;
 mod lexer;
-mod login;
 mod pipeline;
 mod progress;
 mod rows;
-mod session;
 mod statement;
 #[cfg(test)]
 mod tests;
-mod wire;
 mod writer;
 
 use config::Config;
-use session::Session;
 use writer::{History, Writer};
 
 /// Maximum duration of a call, as a multiple of the configured timeout.
@@ -116,19 +115,29 @@ impl Postgres {
         let mut errors = Vec::new();
         while errors.len() < hosts.len() && clock::monotonic() < deadline {
             let address = &hosts[self.next_host];
-            let session = login::connect(&self.config, address, &self.name, deadline).and_then(
-                |mut session| {
-                    progress::create_table(&mut session, &self.config)?;
-                    Ok(session)
-                },
-            );
-            match session {
+            match self.connect(address, deadline) {
                 Ok(session) => return Ok(session),
                 Err(error) => errors.push(format!("{address}: {error}")),
             }
             self.next_host = (self.next_host + 1) % hosts.len();
         }
         Err(errors.join("; "))
+    }
+
+    /// Opens a session, if the server accepts writes.
+    fn connect(&self, address: &str, deadline: Duration) -> Result<Session, Error> {
+        let mut session = Session::connect(address, self.config.timeout(), deadline)?;
+        self.config.login().perform(&mut session, &self.name)?;
+        let answer = session.query(
+            Request::default()
+                .run("SHOW transaction_read_only", &[])
+                .sync(),
+        )?;
+        if answer.row != ["off"] {
+            return Err(Error::Other("the server is a standby or read-only".into()));
+        }
+        progress::create_table(&mut session, &self.config)?;
+        Ok(session)
     }
 }
 

@@ -2,16 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use dunlin_postgres_client::{
+    error::{Error, ServerError},
+    session::Session,
+    wire::{Oid, Request},
+};
 use dunlin_sdk::{clock, connector::Batch, template::Input};
 
 use crate::{
     config::Config,
     control::{Control, Passed},
-    error::{Error, ServerError},
     progress::Progress,
     rows::{Rows, SavedRow},
-    session::Session,
-    wire::{Oid, Request},
 };
 
 // Limits for the isolated rows of one round trip. Their errors can quote the values, and have to fit into the network

@@ -6,14 +6,14 @@
 
 use std::collections::BTreeMap;
 
-use dunlin_sdk::{connector::Outcome, log};
-
-use crate::{
-    config::Config,
+use dunlin_postgres_client::{
     error::{Error, INSUFFICIENT_PRIVILEGE},
     session::Session,
     wire::Request,
 };
+use dunlin_sdk::{connector::Outcome, log};
+
+use crate::config::Config;
 
 const COLUMNS: &str = "batch bigint PRIMARY KEY, connector text NOT NULL, messages integer NOT NULL DEFAULT 0, \
                        rejected text NOT NULL DEFAULT '{}', updated timestamptz NOT NULL DEFAULT now()";

@@ -2,9 +2,8 @@
 
 use std::{borrow::Cow, ops::Range};
 
+use dunlin_postgres_client::wire::{self, Oid, Parameters};
 use dunlin_sdk::template::{Input, Template, Value};
-
-use crate::wire::{self, Oid, Parameters};
 
 const BYTEA: Oid = 17;
 const INT8: Oid = 20;

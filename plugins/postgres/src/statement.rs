@@ -2,13 +2,11 @@
 
 use std::{fmt::Write, ops::Range};
 
+use dunlin_postgres_client::wire::MAX_PARAMETERS;
 use dunlin_sdk::template::Template;
 use serde::Deserialize;
 
-use crate::{
-    lexer::{self, Kind, Token},
-    wire::MAX_PARAMETERS,
-};
+use crate::lexer::{self, Kind, Token};
 
 /// Statements that can write rows and cannot end the transaction.
 const COMMANDS: [&str; 7] = [

@@ -29,7 +29,7 @@ fn message(tag: u8, body: &[u8]) -> Vec<u8> {
 fn row(columns: &[&str]) -> Vec<u8> {
     let mut body = (columns.len() as u16).to_be_bytes().to_vec();
     for column in columns {
-        crate::wire::put_value(&mut body, column.as_bytes());
+        dunlin_postgres_client::wire::put_value(&mut body, column.as_bytes());
     }
     message(b'D', &body)
 }

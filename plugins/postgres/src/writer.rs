@@ -10,6 +10,11 @@
 //! If a row is invalid, the transaction is repeated with isolated rows. Describing the statement locks its tables,
 //! so the types cannot change before the commit.
 
+use dunlin_postgres_client::{
+    error::{Error, FEATURE_NOT_SUPPORTED},
+    session::Session,
+    wire::{Oid, Request},
+};
 use dunlin_sdk::{
     connector::{Batch, Outcome},
     template::Input,
@@ -17,12 +22,9 @@ use dunlin_sdk::{
 
 use crate::{
     config::Config,
-    error::{Error, FEATURE_NOT_SUPPORTED},
     pipeline::Pipeline,
     progress::{self, Progress},
     rows::{Rows, SavedRow},
-    session::Session,
-    wire::{Oid, Request},
 };
 
 /// Size of the encoded rows at which a transaction ends. It limits the memory for statements that repeat the payload.

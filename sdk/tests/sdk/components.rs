@@ -13,6 +13,8 @@ fn built_plugins_export_their_world() {
         ("acl-pattern", "acl", &[][..]),
         ("auth-http", "auth", &["http"]),
         ("auth-jwt", "auth", &["crypto"]),
+        ("auth-postgres", "auth", &["tcp", "crypto", "random"]),
+        ("auth-redis", "auth", &["tcp", "crypto"]),
         ("auth-scram", "auth", &["random"]),
         ("bridge-map", "bridge", &[]),
         ("filter-json", "filter", &[]),

@@ -30,6 +30,8 @@ fn included_plugins_pass_their_recorded_cases() {
     for name in [
         "acl-pattern",
         "auth-http",
+        "auth-postgres",
+        "auth-redis",
         "auth-scram",
         "bridge-map",
         "filter-json",

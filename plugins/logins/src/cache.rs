@@ -1,4 +1,4 @@
-//! Cache of authentication results from the web service.
+//! Cache of authentication results.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Cache {
-    granted: u32,
+    granted: Option<u32>,
     refused: u32,
     /// Maximum number of entries in `results` and `order`.
     entries: usize,
@@ -35,9 +35,8 @@ struct Entry {
 }
 
 impl Key {
-    /// Creates a key from the claimed user name and the request body. The user name is included because the service may
-    /// accept it without naming it in the response.
-    pub fn new(username: Option<&str>, body: &[u8]) -> Self {
+    /// Creates a key from the claimed user name and all other data on which the result depends.
+    pub fn new(username: Option<&str>, data: &[u8]) -> Self {
         let mut hash = Sha256::new();
         match username {
             None => hash.update([0]),
@@ -47,7 +46,7 @@ impl Key {
                 hash.update(name);
             }
         }
-        hash.update(body);
+        hash.update(data);
         Key(hash.finalize().into())
     }
 }
@@ -55,7 +54,7 @@ impl Key {
 impl Default for Cache {
     fn default() -> Self {
         Cache {
-            granted: 0,
+            granted: None,
             refused: 0,
             entries: 1000,
             results: BTreeMap::new(),
@@ -65,6 +64,11 @@ impl Default for Cache {
 }
 
 impl Cache {
+    /// Sets the lifetime of grants, unless it is configured.
+    pub fn set_default_granted(&mut self, seconds: u32) {
+        self.granted.get_or_insert(seconds);
+    }
+
     /// Returns a cached result that is still valid. Reduces the remaining time of a grant by the age of the entry.
     pub fn get(&self, key: &Key, now: Duration) -> Option<Outcome> {
         let entry = self.results.get(key)?;
@@ -87,7 +91,7 @@ impl Cache {
     /// Caches a result for the configured time.
     pub fn insert(&mut self, key: Key, now: Duration, outcome: &Outcome) {
         let seconds = match outcome {
-            Outcome::Granted(_) => self.granted,
+            Outcome::Granted(_) => self.granted.unwrap_or(0),
             Outcome::Denied(Denial::Unavailable(_)) | Outcome::Continue(_) => 0,
             Outcome::Denied(_) | Outcome::Next => self.refused,
         };
@@ -126,7 +130,7 @@ mod tests {
 
     fn cache(entries: usize) -> Cache {
         Cache {
-            granted: 10,
+            granted: Some(10),
             refused: 5,
             entries,
             ..Cache::default()

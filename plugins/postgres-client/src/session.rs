@@ -116,12 +116,37 @@ impl Session {
     /// Sends a request that ends with its only Sync, and returns the answer with the last result row.
     pub fn query(&mut self, request: &Request) -> Result<Answer, Error> {
         self.send(request)?;
-        self.read_answer(true)
+        let mut row = Vec::new();
+        let answer = self.read_answer(MAX_ROW_BYTES, |body| {
+            row = wire::columns(body)?;
+            Ok(())
+        })?;
+        Ok(Answer { row, ..answer })
+    }
+
+    /// Sends a request that ends with its only Sync, and returns the only column of all result rows.
+    pub fn column(&mut self, request: &Request, max_bytes: usize) -> Result<Vec<String>, Error> {
+        self.send(request)?;
+        let (mut values, mut bytes) = (Vec::new(), 0);
+        self.read_answer(max_bytes + 1, |body| {
+            bytes += body.len();
+            if bytes > max_bytes {
+                return Err(Error::Other(format!(
+                    "the result has more than {max_bytes} bytes"
+                )));
+            }
+            let Ok([value]) = <[String; 1]>::try_from(wire::columns(body)?) else {
+                return Err(Error::Other("the result must have one column".into()));
+            };
+            values.push(value);
+            Ok(())
+        })?;
+        Ok(values)
     }
 
     /// Reads the answer up to the next Sync, and ignores result rows.
     pub fn answer(&mut self) -> Result<Answer, Error> {
-        self.read_answer(false)
+        self.read_answer(MAX_MESSAGE_BYTES, |_| Ok(()))
     }
 
     /// Returns the tag and the body of the next message. Truncates long bodies.
@@ -154,12 +179,12 @@ impl Session {
         Ok(base)
     }
 
-    fn read_answer(&mut self, keep_row: bool) -> Result<Answer, Error> {
-        let max_bytes = if keep_row {
-            MAX_ROW_BYTES
-        } else {
-            MAX_MESSAGE_BYTES
-        };
+    /// Reads the answer up to the next Sync. `on_row` gets the first `max_bytes` of each result row.
+    fn read_answer(
+        &mut self,
+        max_bytes: usize,
+        mut on_row: impl FnMut(&[u8]) -> Result<(), Error>,
+    ) -> Result<Answer, Error> {
         let mut answer = Answer::default();
         let mut failure = None;
         let (mut is_bound, mut is_first) = (false, true);
@@ -180,11 +205,11 @@ impl Session {
                     answer.has_no_effect |= is_first && self.body.ends_with(b" 0\0");
                     is_first = false;
                 }
-                b'D' if keep_row => answer.row = wire::columns(&self.body)?,
+                b'D' => on_row(&self.body)?,
                 b't' => answer.parameter_types = wire::parameter_types(&self.body)?,
-                // ParseComplete, DataRow, RowDescription, NoData, BackendKeyData, and the messages that
+                // ParseComplete, RowDescription, NoData, BackendKeyData, and the messages that
                 // can arrive at any time: NoticeResponse, NotificationResponse and ParameterStatus.
-                b'1' | b'D' | b'T' | b'n' | b'K' | b'N' | b'A' | b'S' => {}
+                b'1' | b'T' | b'n' | b'K' | b'N' | b'A' | b'S' => {}
                 _ => return Err(Error::malformed()),
             }
         }

@@ -1,13 +1,10 @@
-//! Start of a session: TLS, authentication, and the check that the server accepts writes.
-
-use std::time::Duration;
+//! Start of a session: TLS and authentication.
 
 use dunlin_scram::{Client, Mechanism, saslprep};
 use dunlin_sdk::random;
 use md5::{Digest, Md5};
 
 use crate::{
-    config::Config,
     error::{Error, ServerError},
     session::Session,
     wire::{self, Request},
@@ -23,48 +20,53 @@ const SASL_FINAL: u32 = 12;
 
 const NONCE_BYTES: u32 = 18;
 
-/// Opens a session for the connector `name`.
-pub fn connect(
-    config: &Config,
-    address: &str,
-    name: &str,
-    deadline: Duration,
-) -> Result<Session, Error> {
-    let mut session = Session::connect(address, config.timeout(), deadline)?;
-    if config.tls {
-        session.start_tls()?;
-    }
-    session.send(Request::default().startup(&[
-        ("user", &config.user),
-        ("database", config.database.as_ref().unwrap_or(&config.user)),
-        ("application_name", &format!("dunlin {name}")),
-        ("client_encoding", "UTF8"),
-    ]))?;
-    authenticate(&mut session, config)?;
-    session.answer()?;
-
-    let answer = session.query(
-        Request::default()
-            .run("SHOW transaction_read_only", &[])
-            .sync(),
-    )?;
-    if answer.row != ["off"] {
-        return Err(Error::Other("the server is a standby or read-only".into()));
-    }
-    Ok(session)
+/// Role and database of a session.
+pub struct Login<'a> {
+    pub user: &'a str,
+    pub password: Option<&'a str>,
+    /// `None` for the database with the name of the role.
+    pub database: Option<&'a str>,
+    /// Whether TLS is required.
+    pub tls: bool,
 }
 
-fn authenticate(session: &mut Session, config: &Config) -> Result<(), Error> {
+impl Login<'_> {
+    /// Checks that the protocol can carry the values.
+    pub fn check(&self) -> Result<(), String> {
+        let texts = [Some(self.user), self.password, self.database];
+        if texts.into_iter().flatten().any(|text| text.contains('\0')) {
+            return Err("user, password and database must not contain NUL".into());
+        }
+        Ok(())
+    }
+
+    /// Logs in on a new session, for the plugin `name`.
+    pub fn perform(&self, session: &mut Session, name: &str) -> Result<(), Error> {
+        if self.tls {
+            session.start_tls()?;
+        }
+        session.send(Request::default().startup(&[
+            ("user", self.user),
+            ("database", self.database.unwrap_or(self.user)),
+            ("application_name", &format!("dunlin {name}")),
+            ("client_encoding", "UTF8"),
+        ]))?;
+        authenticate(session, self)?;
+        session.answer().map(drop)
+    }
+}
+
+fn authenticate(session: &mut Session, login: &Login<'_>) -> Result<(), Error> {
     let password = || {
         let missing =
             || Error::Other("the server requires a password, but none is configured".into());
-        config.password.as_deref().ok_or_else(missing)
+        login.password.ok_or_else(missing)
     };
     match next_step(session)? {
         (OK, _) => return Ok(()),
         (CLEARTEXT_PASSWORD, _) => session.send(Request::default().password(password()?))?,
         (MD5_PASSWORD, salt) => {
-            let stored = md5_hex(password()?, config.user.as_bytes());
+            let stored = md5_hex(password()?, login.user.as_bytes());
             session
                 .send(Request::default().password(&format!("md5{}", md5_hex(&stored, &salt))))?;
         }

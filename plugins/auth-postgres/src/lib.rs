@@ -1,0 +1,205 @@
+//! Plugin that reads users and access rules from PostgreSQL, with the queries of mosquitto-go-auth.
+//!
+//! This crate only runs the queries. `dunlin-logins` verifies passwords, caches results and chooses the server.
+#![forbid(unsafe_code)]
+
+use std::time::Duration;
+
+use dunlin_logins::{Account, Database, Filters, Logins, MAX_ANSWER_BYTES};
+use dunlin_postgres_client::{error::Error, login::Login, session::Session, wire::Request};
+use dunlin_sdk::{Import, Manifest, clock};
+use serde::Deserialize;
+
+const NAME: &str = "auth-postgres";
+
+// Values of `$2` in `acl_query`: Mosquitto's kinds of access.
+const READ: &str = "1";
+const WRITE: &str = "2";
+const SUBSCRIBE: &str = "4";
+
+/// Sets the server's time limit for the rest of the transaction, and returns no rows. Without it, abandoned queries
+/// that wait for a lock would use up the server's connections.
+const LIMIT_TIME: &str = "SELECT 1 WHERE set_config('statement_timeout', $1, true) IS NULL";
+
+/// SQLSTATEs for a user name that doesn't fit the type of its column, such as `uuid`, or the database's encoding.
+const INVALID_NAME_CODES: [&str; 3] = ["22P02", "22003", "22P05"];
+
+/// Settings that are specific to PostgreSQL. `schema.json` describes them.
+#[derive(Deserialize)]
+pub struct Postgres {
+    user: String,
+    password: Option<String>,
+    database: Option<String>,
+    tls: Option<bool>,
+    user_query: String,
+    superuser_query: Option<String>,
+    acl_query: Option<String>,
+    tenant_query: Option<String>,
+}
+
+impl Database for Postgres {
+    type Connection = Session;
+
+    fn describe() -> Manifest {
+        Manifest::new(NAME, env!("CARGO_PKG_VERSION"))
+            .needs([Import::Tcp, Import::Crypto, Import::Random])
+            .schema(include_str!("../schema.json"))
+    }
+
+    fn check(&self) -> Result<(), String> {
+        for (key, query) in [
+            ("user_query", Some(&self.user_query)),
+            ("superuser_query", self.superuser_query.as_ref()),
+            ("acl_query", self.acl_query.as_ref()),
+            ("tenant_query", self.tenant_query.as_ref()),
+        ] {
+            if query.is_some_and(|sql| !sql.contains("$1") || sql.contains('\0')) {
+                return Err(format!("`{key}` must be SQL with $1 for the user name"));
+            }
+        }
+        if self
+            .acl_query
+            .as_ref()
+            .is_some_and(|sql| !sql.contains("$2"))
+        {
+            return Err(
+                "`acl_query` needs $2 for the access; to allow all, add AND $2 = $2".into(),
+            );
+        }
+        self.login().check()
+    }
+
+    fn connect(&self, address: &str, deadline: Duration) -> Result<Session, String> {
+        let session = Session::connect(address, Duration::MAX, deadline);
+        session
+            .and_then(|mut session| self.login().perform(&mut session, NAME).map(|()| session))
+            .map_err(|error| error.to_string())
+    }
+
+    fn account(
+        &self,
+        session: &mut Session,
+        username: &str,
+        deadline: Duration,
+    ) -> Result<Option<Account>, String> {
+        session.set_deadline(deadline);
+        let mut lookup = Lookup {
+            session,
+            username,
+            deadline,
+        };
+        let Some(hash) = lookup.hash(&self.user_query)? else {
+            return Ok(None);
+        };
+        let filters = match (&self.acl_query, &self.superuser_query) {
+            (None, _) => None,
+            (_, Some(sql)) if lookup.is_superuser(sql)? => None,
+            (Some(sql), _) => Some(lookup.filters(sql)?),
+        };
+        let tenant = self.tenant_query.as_ref().map(|sql| lookup.tenant(sql));
+        Ok(Some(Account {
+            hash: hash.into_bytes(),
+            filters,
+            tenant: tenant.transpose()?,
+        }))
+    }
+}
+
+impl Postgres {
+    fn login(&self) -> Login<'_> {
+        Login {
+            user: &self.user,
+            password: self.password.as_deref(),
+            database: self.database.as_deref(),
+            tls: self.tls.unwrap_or(true),
+        }
+    }
+}
+
+/// Queries about one user.
+struct Lookup<'a> {
+    session: &'a mut Session,
+    username: &'a str,
+    deadline: Duration,
+}
+
+impl Lookup<'_> {
+    fn hash(&mut self, sql: &str) -> Result<Option<String>, String> {
+        match self.run(sql, &[self.username]) {
+            Ok(rows) => Ok(rows.into_iter().next().filter(|hash| !hash.is_empty())),
+            Err(error) if INVALID_NAME_CODES.iter().any(|code| error.has_code(code)) => Ok(None),
+            Err(error) => Err(format!("`user_query` failed: {error}")),
+        }
+    }
+
+    fn is_superuser(&mut self, sql: &str) -> Result<bool, String> {
+        let rows = self.run(sql, &[self.username]);
+        let rows = rows.map_err(|error| format!("`superuser_query` failed: {error}"))?;
+        let count = rows.first().filter(|count| !count.is_empty());
+        match count.map_or(Ok(0), |count| count.parse::<i64>()) {
+            Ok(count) => Ok(count > 0),
+            Err(_) => Err("`superuser_query` must return an integer, such as count(*)".into()),
+        }
+    }
+
+    fn filters(&mut self, sql: &str) -> Result<Filters, String> {
+        let mut allowed = |access| {
+            let rows = self.run(sql, &[self.username, access]);
+            rows.map_err(|error| format!("`acl_query` failed: {error}"))
+        };
+        Ok(Filters {
+            read: allowed(READ)?,
+            write: allowed(WRITE)?,
+            subscribe: allowed(SUBSCRIBE)?,
+        })
+    }
+
+    fn tenant(&mut self, sql: &str) -> Result<String, String> {
+        let rows = self.run(sql, &[self.username]);
+        let rows = rows.map_err(|error| format!("`tenant_query` failed: {error}"))?;
+        // A missing row must not give a user access to the topics outside of its tenant.
+        match <[String; 1]>::try_from(rows) {
+            Ok([tenant]) => Ok(tenant),
+            Err(_) => Err("`tenant_query` must return one row, with NULL for no tenant".into()),
+        }
+    }
+
+    /// Returns the only column of a query's result. NULL becomes an empty string.
+    fn run(&mut self, sql: &str, parameters: &[&str]) -> Result<Vec<String>, Error> {
+        let remaining = self.deadline.saturating_sub(clock::monotonic());
+        let limit_ms = remaining.as_millis().max(1).to_string();
+        let mut request = Request::default();
+        request.run(LIMIT_TIME, &[&limit_ms]).run(sql, parameters);
+        self.session.column(request.sync(), MAX_ANSWER_BYTES)
+    }
+}
+
+dunlin_sdk::auth!(Logins<Postgres>);
+
+#[cfg(test)]
+mod tests {
+    use dunlin_sdk::{cases, mock};
+
+    use super::*;
+
+    #[test]
+    fn recorded_cases_pass() {
+        let hash = "PBKDF2$sha512$10$c2FsdA==$8e8nbMl8TkPmlA3KlrndPb8DwxTpKp4NmFv5nmErH6o=";
+        mock::password(hash, "secret");
+        let config = include_str!("../config.json");
+        cases::auth::<Logins<Postgres>>(config, include_str!("../cases.jsonl"));
+        let log = format!("{:?}", mock::lines());
+        for cause in ["one column", "an integer", "one row"] {
+            assert!(log.contains(cause), "{cause}: {log}");
+        }
+    }
+
+    #[test]
+    fn queries_need_their_parameters() {
+        for (parameter, key) in [("$1", "`user_query`"), ("$2", "`acl_query`")] {
+            let config = include_str!("../config.json").replace(parameter, "?");
+            let error = cases::configure::<Logins<Postgres>>(&config).err().unwrap();
+            assert!(error.contains(key) && error.contains(parameter), "{error}");
+        }
+    }
+}

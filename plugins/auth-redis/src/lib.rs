@@ -1,0 +1,150 @@
+//! Plugin that reads users and access rules from Redis, with the keys of mosquitto-go-auth.
+//!
+//! This file reads the keys, and `session` implements the protocol. `dunlin-logins` verifies passwords, caches results
+//! and chooses the server.
+#![forbid(unsafe_code)]
+
+use std::time::Duration;
+
+use dunlin_logins::{Account, Database, Filters, Logins};
+use dunlin_sdk::{Import, Manifest, log};
+use serde::Deserialize;
+
+mod session;
+#[cfg(test)]
+mod tests;
+
+use session::{Error, Session};
+
+/// Settings that are specific to Redis. `schema.json` describes them.
+#[derive(Deserialize)]
+#[serde(default)]
+pub struct Redis {
+    user: Option<String>,
+    password: Option<String>,
+    database: u32,
+    tls: bool,
+    superusers: bool,
+}
+
+impl Default for Redis {
+    fn default() -> Self {
+        Redis {
+            user: None,
+            password: None,
+            database: 1,
+            tls: true,
+            superusers: true,
+        }
+    }
+}
+
+impl Database for Redis {
+    type Connection = Session;
+
+    fn describe() -> Manifest {
+        Manifest::new("auth-redis", env!("CARGO_PKG_VERSION"))
+            .needs([Import::Tcp, Import::Crypto])
+            .schema(include_str!("../schema.json"))
+    }
+
+    fn check(&self) -> Result<(), String> {
+        if self.user.is_some() && self.password.is_none() {
+            return Err("`user` needs a `password`".into());
+        }
+        Ok(())
+    }
+
+    fn connect(&self, address: &str, deadline: Duration) -> Result<Session, String> {
+        let mut session = Session::connect(address, self.tls, deadline)?;
+        match (&self.user, &self.password) {
+            (Some(user), Some(password)) => session.run(["AUTH", user, password])?,
+            (None, Some(password)) => session.run(["AUTH", password])?,
+            (_, None) => {}
+        }
+        // Servers with a single database may not have the command.
+        if self.database != 0 {
+            session.run(["SELECT", &self.database.to_string()])?;
+        }
+        Ok(session)
+    }
+
+    fn account(
+        &self,
+        session: &mut Session,
+        username: &str,
+        deadline: Duration,
+    ) -> Result<Option<Account>, String> {
+        session.set_deadline(deadline);
+        session.send(&[["GET", username]])?;
+        let hash = match session.value() {
+            Ok(Some(hash)) => hash,
+            Ok(None) => return Ok(None),
+            // The client has sent the name of another key, such as `common:racls`.
+            Err(Error::Server(error)) if error.starts_with("WRONGTYPE") => return Ok(None),
+            Err(error) => return Err(error.into()),
+        };
+        send_for_keys(session, "GET", username, ["su", "tenant"])?;
+        let is_superuser = session.value()?.is_some_and(|value| value == b"true");
+        let tenant = session.value()?.map(String::from_utf8).transpose();
+        let tenant = tenant.map_err(|_| "the user's tenant is not UTF-8")?;
+        let filters = if is_superuser && self.superusers {
+            None
+        } else {
+            Some(filters(session, username)?)
+        };
+        Ok(Some(Account {
+            hash,
+            filters,
+            tenant,
+        }))
+    }
+}
+
+/// Reads the user's own rules and the common ones.
+fn filters(session: &mut Session, username: &str) -> Result<Filters, Error> {
+    // mosquitto-go-auth replaces placeholders only in common rules, but the broker would replace them in all.
+    let is_literal = |filter: &String| {
+        let has_placeholder = filter.contains("%u") || filter.contains("%c");
+        if has_placeholder {
+            log::warn(format!(
+                "ignoring a rule of user {username:?}: only common rules can contain %u and %c"
+            ));
+        }
+        !has_placeholder
+    };
+    let mut filters = Filters::default();
+    for (owner, is_common) in [(username, false), ("common", true)] {
+        send_for_keys(
+            session,
+            "SMEMBERS",
+            owner,
+            ["racls", "wacls", "sacls", "rwacls"],
+        )?;
+        let mut next_set = || -> Result<_, Error> {
+            let mut members = session.members()?;
+            members.retain(|filter| is_common || is_literal(filter));
+            Ok(members)
+        };
+        filters.read.extend(next_set()?);
+        filters.write.extend(next_set()?);
+        filters.subscribe.extend(next_set()?);
+        let both = next_set()?;
+        filters.read.extend_from_slice(&both);
+        filters.write.extend(both);
+    }
+    Ok(filters)
+}
+
+/// Sends a command for each key `OWNER:SUFFIX`.
+fn send_for_keys<const N: usize>(
+    session: &mut Session,
+    command: &str,
+    owner: &str,
+    suffixes: [&str; N],
+) -> Result<(), Error> {
+    let keys = suffixes.map(|suffix| format!("{owner}:{suffix}"));
+    session.send(&keys.each_ref().map(|key| [command, key]))
+}
+
+dunlin_sdk::auth!(Logins<Redis>);

@@ -1,0 +1,135 @@
+//! Connection to a server: sends commands and reads their replies (RESP2) within time and size limits.
+
+use std::time::Duration;
+
+use dunlin_logins::MAX_ANSWER_BYTES;
+use dunlin_sdk::{clock, tcp};
+
+const MAX_LINE_BYTES: usize = 1024;
+
+/// Smallest size of a member in a reply: `$0\r\n\r\n`.
+const MEMBER_OVERHEAD_BYTES: usize = 6;
+
+pub struct Session {
+    connection: tcp::Connection,
+    /// Monotonic time at which all operations have to end.
+    deadline: Duration,
+}
+
+pub enum Error {
+    /// The server has replied with an error. The session can still be used.
+    Server(String),
+    Network(tcp::Error),
+    Malformed,
+    TooLarge,
+}
+
+impl Session {
+    pub fn connect(address: &str, tls: bool, deadline: Duration) -> Result<Self, String> {
+        let (host, port) = tcp::split_address(address)?;
+        let timeout = deadline.saturating_sub(clock::monotonic());
+        let connection = tcp::Connection::connect(host, port, timeout).map_err(Error::Network)?;
+        let mut session = Session {
+            connection,
+            deadline,
+        };
+        if tls {
+            session.limited().start_tls().map_err(|error| match error {
+                // A server without TLS waits for the end of what it takes for a command.
+                tcp::Error::TimedOut => {
+                    "the TLS handshake timed out; if the server has no TLS, set tls = false".into()
+                }
+                error => format!("cannot encrypt the connection: {error}"),
+            })?;
+        }
+        Ok(session)
+    }
+
+    pub fn set_deadline(&mut self, deadline: Duration) {
+        self.deadline = deadline;
+    }
+
+    /// Sends commands with one write. Each argument has a length, so its content cannot become a command.
+    pub fn send<const N: usize>(&mut self, commands: &[[&str; N]]) -> Result<(), Error> {
+        let mut request = String::new();
+        for command in commands {
+            request += &format!("*{N}\r\n");
+            request.extend(command.map(|it| format!("${}\r\n{it}\r\n", it.len())));
+        }
+        Ok(self.limited().write_all(request.as_bytes())?)
+    }
+
+    /// Runs a command whose reply is a status.
+    pub fn run<const N: usize>(&mut self, command: [&str; N]) -> Result<(), Error> {
+        self.send(&[command])?;
+        self.header(b'+').map(drop)
+    }
+
+    /// Reads the reply to `GET`.
+    pub fn value(&mut self) -> Result<Option<Vec<u8>>, Error> {
+        let length: usize = match &*self.header(b'$')? {
+            "-1" => return Ok(None),
+            digits => digits.parse().map_err(|_| Error::Malformed)?,
+        };
+        if length > MAX_ANSWER_BYTES {
+            return Err(Error::TooLarge);
+        }
+        let bytes = self.limited().read_exact(length + 2)?;
+        let value = bytes.strip_suffix(b"\r\n").ok_or(Error::Malformed)?;
+        Ok(Some(value.to_vec()))
+    }
+
+    /// Reads the reply to `SMEMBERS`. Omits members that are not UTF-8, which no topic can match.
+    pub fn members(&mut self) -> Result<Vec<String>, Error> {
+        let count: usize = self.header(b'*')?.parse().map_err(|_| Error::Malformed)?;
+        let (mut members, mut bytes) = (Vec::new(), 0);
+        for _ in 0..count {
+            let member = self.value()?.ok_or(Error::Malformed)?;
+            bytes += MEMBER_OVERHEAD_BYTES + member.len();
+            if bytes > MAX_ANSWER_BYTES {
+                return Err(Error::TooLarge);
+            }
+            members.extend(String::from_utf8(member));
+        }
+        Ok(members)
+    }
+
+    /// Returns the first line of a reply, without the byte that names its type.
+    fn header(&mut self, expected: u8) -> Result<String, Error> {
+        let line = self.limited().read_line(MAX_LINE_BYTES)?;
+        let (&kind, text) = line.split_first().ok_or(Error::Malformed)?;
+        let text = String::from_utf8_lossy(text).into_owned();
+        match kind {
+            b'-' => Err(Error::Server(text)),
+            _ if kind == expected => Ok(text),
+            _ => Err(Error::Malformed),
+        }
+    }
+
+    /// Returns the connection, with the remaining time as its timeout.
+    fn limited(&mut self) -> &mut tcp::Connection {
+        let remaining = self.deadline.saturating_sub(clock::monotonic());
+        self.connection.set_timeout(remaining);
+        &mut self.connection
+    }
+}
+
+impl From<tcp::Error> for Error {
+    fn from(error: tcp::Error) -> Self {
+        Error::Network(error)
+    }
+}
+
+impl From<Error> for String {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Server(text) if text.starts_with("MOVED ") => {
+                "Redis Cluster is not supported; use a server that has all keys".into()
+            }
+            Error::Server(text) => format!("the server replied {text:?}"),
+            Error::Network(error) => error.to_string(),
+            Error::Malformed => "the server sent a reply that violates the Redis protocol".into(),
+            Error::TooLarge => format!("a key has more than {MAX_ANSWER_BYTES} bytes"),
+        }
+    }
+}

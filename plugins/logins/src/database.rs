@@ -1,0 +1,42 @@
+//! Interface to a kind of database.
+
+use std::time::Duration;
+
+use dunlin_sdk::Manifest;
+use serde::de::DeserializeOwned;
+
+use crate::rules::Filters;
+
+/// Maximum size of the answer to one query or command.
+pub const MAX_ANSWER_BYTES: usize = 256 << 10;
+
+/// Settings and protocol of a kind of database. Deadlines are monotonic times, and errors are texts for the log.
+pub trait Database: DeserializeOwned {
+    type Connection;
+
+    /// Returns the manifest of the plugin.
+    fn describe() -> Manifest;
+
+    /// Validates the settings beyond the schema.
+    fn check(&self) -> Result<(), String>;
+
+    /// Connects to a server, and logs in.
+    fn connect(&self, address: &str, deadline: Duration) -> Result<Self::Connection, String>;
+
+    /// Reads the account of a user, or `None` if the user is unknown. After an error, the connection is dropped.
+    fn account(
+        &self,
+        connection: &mut Self::Connection,
+        username: &str,
+        deadline: Duration,
+    ) -> Result<Option<Account>, String>;
+}
+
+/// Stored data of a user.
+pub struct Account {
+    /// Password hash. Its salt may be binary.
+    pub hash: Vec<u8>,
+    /// `None` if the user may use all topics.
+    pub filters: Option<Filters>,
+    pub tenant: Option<String>,
+}

@@ -1,0 +1,110 @@
+//! Decision about a login.
+
+use std::time::Duration;
+
+use dunlin_sdk::{
+    Auth, Denial, Grant, Manifest, Outcome, Plugin, Request, clock, crypto, log, metrics,
+};
+use serde::Deserialize;
+
+use crate::{
+    cache::{Cache, Key},
+    database::Database,
+    password::{self, SaltEncoding},
+    servers::Servers,
+};
+
+const DEFAULT_CACHE_SECONDS: u32 = 30;
+
+/// Minimum time between two log lines with the same error.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Plugin that authenticates clients with a database. Its grants contain all rules of the user, so that messages never
+/// wait for the database.
+#[derive(Deserialize)]
+#[serde(bound = "")]
+pub struct Logins<D: Database> {
+    #[serde(flatten)]
+    servers: Servers<D>,
+    #[serde(default)]
+    salt_encoding: SaltEncoding,
+    /// Seconds until a client must authenticate again.
+    ttl: Option<u32>,
+    #[serde(default)]
+    cache: Cache,
+    /// Error that was logged last, and its time.
+    #[serde(skip)]
+    logged: Option<(String, Duration)>,
+}
+
+impl<D: Database> Plugin for Logins<D> {
+    fn describe() -> Manifest {
+        D::describe()
+    }
+
+    fn configure(mut self) -> Result<Self, String> {
+        self.servers.check()?;
+        self.cache.set_default_granted(DEFAULT_CACHE_SECONDS);
+        Ok(self)
+    }
+}
+
+impl<D: Database> Auth for Logins<D> {
+    fn authenticate(&mut self, request: &Request) -> Outcome {
+        let password = request.password.as_ref().filter(|it| !it.is_empty());
+        let (Some(username), Some(password), None) = (&request.username, password, &request.method)
+        else {
+            return Outcome::Next;
+        };
+        let (key, now) = (Key::new(Some(username), password), clock::monotonic());
+        if let Some(outcome) = self.cache.get(&key, now) {
+            metrics::add("cache_hits", 1);
+            return outcome;
+        }
+        let outcome = self
+            .decide(username, password)
+            .unwrap_or_else(|reason| self.unavailable(username, reason, now));
+        self.cache.insert(key, now, &outcome);
+        outcome
+    }
+}
+
+impl<D: Database> Logins<D> {
+    fn decide(&mut self, username: &str, password: &[u8]) -> Result<Outcome, String> {
+        let Some(account) = self.servers.account(username)? else {
+            // The broker refuses a user name that no authenticator accepts.
+            return Ok(Outcome::Next);
+        };
+        let Some(hash) = password::normalize(&account.hash, self.salt_encoding) else {
+            log::warn(format!(
+                "refusing user {username:?}: the stored value is not a PBKDF2, bcrypt or argon2id hash"
+            ));
+            return Ok(Outcome::Denied(Denial::BadCredentials));
+        };
+        if !crypto::verify_password(&hash, password)? {
+            return Ok(Outcome::Denied(Denial::BadCredentials));
+        }
+        let rules = account.filters.map(|filters| filters.to_rules(username));
+        let tenant = account.tenant.filter(|name| !name.is_empty());
+        Ok(Outcome::Granted(Grant {
+            rules: rules.transpose()?,
+            attributes: Vec::from_iter(tenant.map(|name| ("tenant".into(), name))),
+            expires_in: self.ttl,
+            ..Grant::to(username)
+        }))
+    }
+
+    /// Refuses a client in a way that counts neither for the circuit breaker nor for bans.
+    fn unavailable(&mut self, username: &str, error: String, now: Duration) -> Outcome {
+        if !matches!(&self.logged, Some((last, at)) if *last == error && now < *at + LOG_INTERVAL) {
+            // A long name may be a token for another plugin.
+            log::warn(format!(
+                "cannot check the login of \"{username:.64}\": {error}"
+            ));
+            self.logged = Some((error, now));
+        }
+        // The client receives this text, so it must not name servers, roles or tables.
+        let text = "cannot check the login in the user database; see the broker's log";
+        Outcome::Denied(Denial::Unavailable(text.into()))
+    }
+}
