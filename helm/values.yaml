@@ -18,6 +18,7 @@ tls:
   secret: "" # Secret with tls.crt and tls.key; opens the ports with TLS
   issuer: "" # alternatively, a ClusterIssuer of cert-manager that creates the certificate
   hosts: [] # host names for the certificate from the issuer
+  admin: false # true serves dashboard, API, metrics and probes over HTTPS, with the same certificate
 
 external: # load balancer for clients outside the Kubernetes cluster
   enabled: false

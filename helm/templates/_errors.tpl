@@ -7,6 +7,8 @@
   "listeners" "use ports and listeners"
   "admin.address" "use ingress.dashboard for access from outside"
   "admin.token" "use secrets.admin"
+  "admin.tls.certificate" "use tls.admin"
+  "admin.tls.key" "use tls.admin"
   "access.allow_anonymous" "use access.anonymous"
   "access.password_file" "use access.users or secrets.users"
   "access.acl_file" "use access.acl"

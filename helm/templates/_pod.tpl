@@ -75,6 +75,12 @@
   valueFrom: { secretKeyRef: { name: {{ .Values.secrets.cluster | default (printf "%s-cluster" $name) | quote }}, key: secret } }
 - name: DUNLIN__ADMIN__TOKEN
   valueFrom: { secretKeyRef: { name: {{ $admin }}, key: token } }
+{{- if .Values.tls.admin }}
+{{- if not (include "dunlin.tls" .) }}{{ fail "tls.admin: needs a certificate; set tls.secret or tls.issuer" }}{{ end }}
+# Not in dunlin.toml, which running pods would load while their probes still use HTTP.
+- { name: DUNLIN__ADMIN__TLS__CERTIFICATE, value: /etc/dunlin/tls/tls.crt }
+- { name: DUNLIN__ADMIN__TLS__KEY, value: /etc/dunlin/tls/tls.key }
+{{- end }}
 {{- $next := (.Values.config.admin).tokens | default list | len }}
 - { name: DUNLIN__ADMIN__TOKENS__{{ $next }}__NAME, value: prometheus }
 - name: DUNLIN__ADMIN__TOKENS__{{ $next }}__TOKEN
@@ -166,4 +172,12 @@ resources:
   limits: {{ pick (.Values.resources.limits | default dict) "cpu" "memory" | toJson }}
 securityContext:
   {{- include "dunlin.container-security" . | nindent 2 }}
+{{- end }}
+
+{{- /* Takes the name of a TLS Secret. Returns the volumes of a job that needs its certificates, but not its key. */}}
+{{- define "dunlin.trust-volumes" -}}
+volumes:
+  - name: tls
+    # Optional, because not every Secret has ca.crt.
+    secret: { secretName: {{ . | quote }}, optional: true, items: [{ key: tls.crt, path: tls.crt }, { key: ca.crt, path: ca.crt }] }
 {{- end }}

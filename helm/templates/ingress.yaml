@@ -24,7 +24,11 @@ metadata:
   name: {{ $name }}-{{ $kind }}
   labels:
     {{- include "dunlin.labels" $ | nindent 4 }}
-  {{- with $ingress.annotations }}
+  {{- $annotations := deepCopy ($ingress.annotations | default dict) }}
+  {{- if and $is_dashboard $.Values.tls.admin }}
+  {{- $annotations = merge $annotations (dict "nginx.ingress.kubernetes.io/backend-protocol" "HTTPS") }}
+  {{- end }}
+  {{- with $annotations }}
   annotations:
     {{- toYaml . | nindent 4 }}
   {{- end }}

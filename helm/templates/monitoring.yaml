@@ -15,6 +15,13 @@ spec:
   podMetricsEndpoints:
     - port: admin
       path: /metrics
+      {{- if .Values.tls.admin }}
+      scheme: https
+      tlsConfig:
+        ca: { secret: { name: {{ include "dunlin.tls" . | quote }}, key: tls.crt } }
+        # Prometheus connects to the IP address of a pod, for which the certificate is not valid.
+        serverName: {{ first (.Values.tls.hosts | default list) | default (printf "%s.%s.svc" $name .Release.Namespace) | replace "*" $name | quote }}
+      {{- end }}
       authorization:
         {{- $metrics := include "dunlin.metrics" . }}
         credentials: { name: {{ $metrics | default (include "dunlin.admin" .) }}, key: {{ ternary "token" "read" (not (empty $metrics)) }} }

@@ -2,6 +2,12 @@
        changes if the remaining nodes would have no majority, or if sessions would get lost. */}}
 {{- $name := include "dunlin.name" . }}
 {{- with include "dunlin.leaving" . | fromJsonArray }}
+{{- /* The job connects to the existing pods, so their TLS settings apply instead of the new values. */}}
+{{- $pod := (lookup "apps/v1" "StatefulSet" $.Release.Namespace $name).spec.template.spec }}
+{{- $tls := "" }}
+{{- if eq (dig "readinessProbe" "httpGet" "scheme" "" (first $pod.containers)) "HTTPS" }}
+{{- range $pod.volumes }}{{ if eq .name "tls" }}{{ $tls = .secret.secretName }}{{ end }}{{ end }}
+{{- end }}
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -27,6 +33,9 @@ spec:
             - remove
             - --if-member
             - --admin={{ $name }}-0.{{ $name }}-peers.{{ $.Release.Namespace }}.svc:9883
+            {{- if $tls }}
+            - --admin-cafile=/etc/dunlin/tls/tls.crt
+            {{- end }}
             {{- if eq (int $.Values.scaleDown.loseSessions) (int $.Values.replicas) }}
             - --with-sessions
             {{- end }}
@@ -36,4 +45,8 @@ spec:
           env:
             - name: DUNLIN__ADMIN__TOKEN
               valueFrom: { secretKeyRef: { name: {{ include "dunlin.admin" $ | quote }}, key: token } }
+      {{- with $tls }}
+          volumeMounts: [{ name: tls, mountPath: /etc/dunlin/tls, readOnly: true }]
+      {{- include "dunlin.trust-volumes" . | nindent 6 }}
+      {{- end }}
 {{- end }}

@@ -33,7 +33,7 @@ spec:
     {{- range $ports }}
     - { name: {{ .name }}, port: {{ .port }}, targetPort: {{ .name }}{{ if .quic }}, protocol: UDP{{ end }} }
     {{- end }}
-    - { name: admin, port: 9883, targetPort: admin }
+    - { name: admin, port: 9883, targetPort: admin{{ if .Values.tls.admin }}, appProtocol: https{{ end }} }
 {{- if .Values.external.enabled }}
 {{- $outside := list }}
 {{- range $ports }}

@@ -2,6 +2,7 @@
 {{- $is_persistent := ne (toString (.Values.persistence).enabled) "false" }}
 {{- $pre_stop := ternary 30 5 .Values.external.enabled }}
 {{- if regexMatch "^[0-9]+$" (toString .Values.preStopSeconds) }}{{ $pre_stop = int .Values.preStopSeconds }}{{ end }}
+{{- $scheme := ternary ", scheme: HTTPS" "" (.Values.tls.admin | default false) }}
 {{- include "dunlin.reject-immutable-changes" . }}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -60,17 +61,17 @@ spec:
             - { name: peers, containerPort: 7883, protocol: UDP }
           # Allows an hour, because loading a large store takes minutes and a new cluster waits for all seed nodes.
           startupProbe:
-            httpGet: { path: /startupz, port: admin }
+            httpGet: { path: /startupz, port: admin{{ $scheme }} }
             initialDelaySeconds: 3
             periodSeconds: 2
             failureThreshold: 1800
           readinessProbe:
-            httpGet: { path: /readyz, port: admin }
+            httpGet: { path: /readyz, port: admin{{ $scheme }} }
             periodSeconds: 5
             timeoutSeconds: 3
             failureThreshold: 2
           livenessProbe:
-            httpGet: { path: /livez, port: admin }
+            httpGet: { path: /livez, port: admin{{ $scheme }} }
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6

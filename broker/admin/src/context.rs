@@ -6,6 +6,7 @@ mod config;
 mod live_stats;
 mod mqtt;
 pub mod records;
+mod tls;
 mod tokens;
 pub mod trends;
 
@@ -13,4 +14,5 @@ pub use broker::Admin;
 pub use config::{ActiveConfig, ReloadError, ReloadRequest, Reloaded};
 pub use live_stats::{Counts, Flood, LiveStats};
 pub use mqtt::MqttEndpoint;
+pub use tls::AdminTls;
 pub use tokens::AdminTokens;

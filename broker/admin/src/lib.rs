@@ -1,4 +1,4 @@
-//! HTTP server on `admin.address`: metrics, health checks, the management API and the dashboard.
+//! HTTP or HTTPS server on `admin.address`: metrics, health checks, the management API and the dashboard.
 //!
 //! ```text
 //!  server       accepts connections ─┬─▶ health     /livez /readyz /startupz
@@ -55,7 +55,8 @@ mod topics;
 pub use api::table::openapi;
 pub use cluster::condition::exchange_conditions;
 pub use context::{
-    ActiveConfig, Admin, AdminTokens, LiveStats, MqttEndpoint, ReloadError, ReloadRequest, Reloaded,
+    ActiveConfig, Admin, AdminTls, AdminTokens, LiveStats, MqttEndpoint, ReloadError,
+    ReloadRequest, Reloaded,
 };
 pub use peers::identity::is_api_request;
 pub use server::connections::{listen, serve_node};

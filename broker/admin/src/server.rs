@@ -2,6 +2,7 @@
 
 pub mod connections;
 mod health;
+mod https;
 mod mqtt;
 mod requests;
 pub mod startup;

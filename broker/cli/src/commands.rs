@@ -2,6 +2,7 @@
 
 mod api_client;
 mod api_connection;
+mod api_endpoint;
 mod backup;
 mod bridges;
 mod check;

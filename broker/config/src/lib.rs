@@ -48,7 +48,7 @@ pub use managed_feeds::parse_feed;
 pub use referenced::referenced_files;
 pub use request::{ConfigRequest, ConfigSource, INSTALLED_CONFIG};
 pub use sections::access::{AccessConfig, AccessOverrides, AnonymousAccess};
-pub use sections::admin::{AdminConfig, AdminRole, AdminToken};
+pub use sections::admin::{AdminConfig, AdminRole, AdminTlsConfig, AdminToken};
 pub use sections::bans::BansConfig;
 pub use sections::cluster::ClusterConfig;
 pub use sections::feeds::{InvalidFeed, QueueConfig, StreamConfig};

@@ -255,6 +255,7 @@ fn for_failover_instance(mut config: Config) -> Config {
     }
     config.pid_file = None;
     config.admin.address = None;
+    config.admin.tls = None;
     // Replicated sessions are always on disk, even if the broker on this machine keeps its own
     // sessions in memory.
     config.store = StoreKind::Disk;

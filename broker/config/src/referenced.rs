@@ -19,6 +19,10 @@ pub fn referenced_files(config: &Config) -> Vec<PathBuf> {
             files.extend(tls.crl.clone());
         }
     }
+    if let Some(tls) = &config.admin.tls {
+        files.extend([tls.certificate.clone(), tls.key.clone()]);
+        files.extend(tls.intermediates.iter().cloned());
+    }
     let remote_systems = config.remote_systems.iter();
     files.extend(remote_systems.flat_map(|(_, system)| system.referenced_files()));
     let connectors = config.remote_systems.connectors.iter();

@@ -24,7 +24,7 @@ pub use error::{ConnectError, TlsConfigError};
 pub use failure::TlsFailure;
 pub use quic::{DEFAULT_QUIC_PORT, QuicConfig, QuicFailure};
 pub use rustls::ClientConfig;
-pub use trust::{TlsSettings, load_ca_certificates, tls_config};
+pub use trust::{TlsSettings, load_ca_certificates, pinning_tls_config, tls_config};
 
 pub use crate::websocket::WebSocketError;
 use crate::websocket::{WebSocket, request_upgrade};

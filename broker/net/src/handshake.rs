@@ -175,6 +175,15 @@ pub async fn handshake(
         .map_err(|_| HandshakeError::Timeout(limit))?
 }
 
+/// Performs only the TLS handshake, for a server of another protocol than MQTT. The caller limits its duration.
+///
+/// # Errors
+/// The handshake failed. The socket is closed then.
+pub async fn accept_tls(stream: Stream, tls: &Tls) -> Result<Stream, TlsError> {
+    let (encrypted, _) = tls.accept(stream).await?;
+    Ok(Stream::Boxed(encrypted))
+}
+
 async fn accept_quic(
     attempt: Box<QuicIncoming>,
     transport: &Transport,
@@ -221,14 +230,14 @@ fn into_stream(accepted: AcceptedConnection) -> io::Result<(Stream, Peer)> {
         }
         // A stream that is not a socket has no client address, and its client doesn't count as local.
         AcceptedSocket::Stream(stream) => (Stream::Boxed(stream), None, Protocol::Unix),
-        AcceptedSocket::WebSocket(socket, address, received) => {
-            let below = Stream::Tcp(TcpStream::from_std(socket)?, ReadinessSource::Runtime);
-            let websocket = WebSocket::server(below, received);
-            (
-                Stream::Boxed(Box::new(websocket)),
-                Some(address),
-                Protocol::Ws,
-            )
+        AcceptedSocket::WebSocket(mut below, address, received) => {
+            below.move_to_current_runtime()?;
+            let protocol = match *below {
+                Stream::Boxed(_) => Protocol::Wss,
+                _ => Protocol::Ws,
+            };
+            let websocket = WebSocket::server(*below, received);
+            (Stream::Boxed(Box::new(websocket)), Some(address), protocol)
         }
     };
     Ok((

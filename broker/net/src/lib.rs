@@ -44,7 +44,7 @@ mod wrong_protocol;
 
 pub use certificate::ClientCertificate;
 pub use forwarded::{AddressRange, is_forwarding_header};
-pub use handshake::{HandshakeError, Peer, Protocol, Transport, handshake};
+pub use handshake::{HandshakeError, Peer, Protocol, Transport, accept_tls, handshake};
 pub use listener::{AcceptedConnection, BindError, Listener};
 pub use proxy::Error as ProxyError;
 pub use quic::{QuicError, QuicPort};

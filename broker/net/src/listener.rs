@@ -14,7 +14,7 @@ use tokio::io::unix::AsyncFd;
 
 use crate::quic::{QuicIncoming, QuicListener, QuicPort};
 use crate::settings::{ListenAddress, ListenerSettings};
-use crate::stream::ByteStream;
+use crate::stream::{ByteStream, Stream};
 use crate::unix_file::UnixFile;
 use crate::wildcard::with_ipv4_fallback;
 
@@ -51,7 +51,7 @@ pub(crate) enum AcceptedSocket {
     Stream(Box<dyn ByteStream>),
     /// A connection that was already upgraded to WebSocket. The buffer contains data received after the upgrade
     /// request.
-    WebSocket(TcpStream, SocketAddr, BytesMut),
+    WebSocket(Box<Stream>, SocketAddr, BytesMut),
     Quic(Box<QuicIncoming>),
 }
 
@@ -64,11 +64,11 @@ impl AcceptedConnection {
         }
     }
 
-    /// Creates a connection from a socket that another server has already upgraded to WebSocket. `received` is the data
-    /// that followed the upgrade request.
-    pub fn from_websocket(socket: TcpStream, address: SocketAddr, received: &[u8]) -> Self {
+    /// Creates a connection from a TCP or TLS stream that another server has already upgraded to WebSocket. `received` is
+    /// the data that followed the upgrade request.
+    pub fn from_websocket(stream: Stream, address: SocketAddr, received: &[u8]) -> Self {
         Self {
-            socket: AcceptedSocket::WebSocket(socket, address, received.into()),
+            socket: AcceptedSocket::WebSocket(Box::new(stream), address, received.into()),
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
+use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -104,6 +105,21 @@ impl Stream {
         match self {
             Self::Boxed(stream) => stream.poll_address_change(context),
             _ => Poll::Pending,
+        }
+    }
+
+    /// Registers the TCP socket with this thread's runtime, so that it no longer depends on the thread that accepted it.
+    pub(crate) fn move_to_current_runtime(&mut self) -> io::Result<()> {
+        match self {
+            Self::Tcp(socket, _) => {
+                // The socket can't be taken out of the layers above it, so a duplicate replaces it.
+                *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
+                Ok(())
+            }
+            Self::Boxed(stream) => stream
+                .inner_mut()
+                .map_or(Ok(()), Self::move_to_current_runtime),
+            Self::Unix(..) => Ok(()),
         }
     }
 

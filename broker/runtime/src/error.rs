@@ -13,7 +13,7 @@ use dunlin_subsystems::plugins::PluginError;
 use dunlin_subsystems::referenced_files::SetupError;
 use dunlin_subsystems::storage::error::StorageError;
 use dunlin_subsystems::telemetry::TelemetryError;
-use dunlin_subsystems::wiring::ListenerError;
+use dunlin_subsystems::wiring::{AdminTlsError, ListenerError};
 
 /// Reason why a broker cannot start, refuses a reload, or has ended. The message is meant for operators.
 #[derive(Debug, thiserror::Error)]
@@ -44,6 +44,8 @@ pub enum Error {
     Plugin(#[from] PluginError),
     #[error(transparent)]
     Listener(#[from] ListenerError),
+    #[error(transparent)]
+    AdminTls(#[from] AdminTlsError),
     #[error(transparent)]
     Bridge(#[from] BridgeError),
     #[error(transparent)]

@@ -7,6 +7,7 @@ use dunlin_subsystems::feeds::wait_for_feeds;
 use dunlin_subsystems::listeners::ReviewCompletion;
 use dunlin_subsystems::logging::LogHandle;
 use dunlin_subsystems::managed_access::leftovers;
+use dunlin_subsystems::wiring::load_admin_tls;
 use tokio::task::spawn_local;
 
 use crate::broker::{Broker, READY_STATUS};
@@ -118,6 +119,7 @@ async fn apply(
     }
     let changes = Config::diff(&current.config, &loaded.config);
     let config = &loaded.config;
+    let admin_tls = load_admin_tls(config)?;
     let files = listeners.borrow().read_files(config);
     let files = files.await?;
     let (plugins, prepared, staged) = {
@@ -151,6 +153,7 @@ async fn apply(
     };
     // Apply the access rules of the admin API before waiting for bridges, which can take seconds.
     admin.set_configuration(&loaded);
+    admin.tls.set(admin_tls);
     // Messages published after the reload must reach the new bridges, so wait until these have subscribed.
     starting.wait_until_subscribed().await;
     wait_for_feeds(&admin.feeds, &loaded).await;

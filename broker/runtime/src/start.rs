@@ -39,6 +39,7 @@ use dunlin_subsystems::storage::restore::{Restored, complete_staging, restore};
 use dunlin_subsystems::storage::{Storage, StoreThreads};
 use dunlin_subsystems::telemetry::{self, Collector, Resource};
 use dunlin_subsystems::topic_history::TopicHistory;
+use dunlin_subsystems::wiring::load_admin_tls;
 use dunlin_subsystems::{local_nodes, version};
 use dunlin_time::Clock;
 use tokio::sync::mpsc;
@@ -100,6 +101,7 @@ pub async fn start(
     log_start(config);
     complete_staging(config)?;
     let startup = Rc::new(Startup::new(config));
+    startup.tls().set(load_admin_tls(config)?);
     let address = open_admin(&loaded, startup.clone()).await?;
     let report_wait = |wait| startup.set_stage(StartupStage::Waiting(wait));
     let preload = cluster::prepare_data_dir(&loaded, report_wait)
@@ -227,6 +229,7 @@ pub async fn start(
         name: cluster::node_name(config),
         config: ActiveConfig::new(request.clone(), &loaded, sender),
         tokens: AdminTokens::new(address, is_exposed),
+        tls: startup.tls().clone(),
         mqtt_endpoint,
         cpu: CpuUsage::default(),
         router,
@@ -426,7 +429,8 @@ async fn open_admin(
     };
     match listening {
         Ok(address) => {
-            tracing::info!(url = %format_args!("http://{address}/"), "dashboard, metrics and API");
+            let scheme = loaded.config.admin.tls.as_ref().map_or("http", |_| "https");
+            tracing::info!(url = %format_args!("{scheme}://{address}/"), "dashboard, metrics and API");
             Ok(Some(address))
         }
         Err(error) if is_configured => Err(Error::AdminAddress(address, error)),

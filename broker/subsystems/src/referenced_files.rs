@@ -6,7 +6,7 @@ use dunlin_config::Config;
 use crate::bridges::{self, BridgeError};
 use crate::plugins::{PluginError, Plugins};
 use crate::telemetry::{Collector, TelemetryError};
-use crate::wiring::{AccessFiles, ListenerError, check_listeners};
+use crate::wiring::{AccessFiles, AdminTlsError, ListenerError, check_listeners, load_admin_tls};
 
 /// Subsystem that cannot be set up with a configuration, with the reason.
 #[derive(Debug, thiserror::Error)]
@@ -15,6 +15,8 @@ pub enum SetupError {
     Plugin(#[from] PluginError),
     #[error(transparent)]
     Listener(#[from] ListenerError),
+    #[error(transparent)]
+    AdminTls(#[from] AdminTlsError),
     #[error(transparent)]
     Bridge(#[from] BridgeError),
     #[error(transparent)]
@@ -30,6 +32,7 @@ pub fn check_referenced_files(config: &Config) -> Result<(Plugins, Vec<AccessPol
     let plugins = Plugins::check(config)?;
     let files = AccessFiles::read(config);
     let policies = check_listeners(config, &plugins, &files)?;
+    load_admin_tls(config)?;
     bridges::prepare(config, &plugins, &files, 0)?;
     Collector::from_config(&config.opentelemetry)?;
     Ok((plugins, policies))

@@ -2,6 +2,7 @@
 
 mod access;
 mod access_files;
+mod admin_tls;
 mod error;
 mod limits;
 mod options;
@@ -10,6 +11,7 @@ mod sockets;
 pub use access::has_logins;
 pub(crate) use access::{LoginState, check_listeners, load_access_policy};
 pub use access_files::{AccessFiles, AccessPaths};
+pub use admin_tls::{AdminTlsError, load_admin_tls};
 pub use error::ListenerError;
 pub(crate) use limits::router_settings;
 pub use limits::{effective_limits, system_queue_limits};

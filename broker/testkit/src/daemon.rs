@@ -160,7 +160,8 @@ impl Daemon {
         if let Some(address) = after(&line, "listening address=\"") {
             self.listeners.push(address.parse().expect("an address"));
         }
-        if let Some(address) = after(&line, "dashboard, metrics and API url=http://") {
+        if let Some(url) = after(&line, "dashboard, metrics and API url=") {
+            let (_, address) = url.split_once("://").expect("a URL");
             let address = address.trim_end_matches('/').parse();
             self.admin = Some(address.expect("an address"));
         }

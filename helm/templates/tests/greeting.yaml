@@ -5,12 +5,19 @@
 {{- $node := printf "%s-%%d.%s-peers.%s.svc:9883" $name $name .Release.Namespace }}
 {{- $url := printf "--url=ws://%s/mqtt" $node }}
 {{- $options := list "-u" "helm-test" "-q" "1" "-t" "dunlin-helm-test/$(POD_UID)" }}
+{{- $ready := list "ready" "--wait=60" }}
+{{- if .Values.tls.admin }}
+{{- $url = replace "ws://" "wss://" $url }}
+{{- $ready = append $ready "--admin-cafile=/etc/dunlin/tls/tls.crt" }}
+{{- /* The certificate lacks the host names of the pods. With --insecure, its issuer is still verified. */}}
+{{- $options = concat $options (list "--capath=/etc/dunlin/tls/" "--insecure") }}
+{{- end }}
 {{- $token := dict "name" (include "dunlin.admin" .) "key" "token" }}
 {{- $steps := list }}
 {{- /* Version 0.1 has no command `ready`. */}}
 {{- if not (include "dunlin.is-0.1" .) }}
 {{- range until (int .Values.replicas) }}
-{{- $steps = append $steps (dict "name" (printf "ready-%d" .) "args" (list "ready" "--wait=60" (printf "--admin=%s" (printf $node .)))) }}
+{{- $steps = append $steps (dict "name" (printf "ready-%d" .) "args" (append $ready (printf "--admin=%s" (printf $node .)))) }}
 {{- end }}
 {{- end }}
 {{- $expiry := list "-D" "publish" "message-expiry-interval" "3600" }}
@@ -38,6 +45,9 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   {{- include "dunlin.job-spec" . | nindent 2 }}
+  {{- if .Values.tls.admin }}
+  {{- include "dunlin.trust-volumes" (include "dunlin.tls" .) | nindent 2 }}
+  {{- end }}
   initContainers:
   {{- range $index, $step := $steps }}
   {{- if eq (add1 $index) (len $steps) }}
@@ -46,6 +56,9 @@ spec:
     - name: {{ .name }}
       {{- include "dunlin.job-container" $ | nindent 6 }}
       args: {{ toJson .args }}
+      {{- if $.Values.tls.admin }}
+      volumeMounts: [{ name: tls, mountPath: /etc/dunlin/tls, readOnly: true }]
+      {{- end }}
       env:
         - name: POD_UID
           valueFrom: { fieldRef: { fieldPath: metadata.uid } }

@@ -1,9 +1,10 @@
 //! The running broker, as API handlers see it.
 
 use std::cell::{Cell, RefCell};
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use dunlin_config::{Config, LoadedConfig};
 use dunlin_connection::{Admissions, Traces};
@@ -17,7 +18,7 @@ use dunlin_subsystems::process::usage::CpuUsage;
 use dunlin_subsystems::storage::Storage;
 use dunlin_subsystems::topic_history::TopicHistory;
 
-use super::{ActiveConfig, AdminTokens, LiveStats, MqttEndpoint};
+use super::{ActiveConfig, AdminTls, AdminTokens, LiveStats, MqttEndpoint};
 
 /// State and handles that the admin server needs from the broker.
 pub struct Admin {
@@ -27,6 +28,8 @@ pub struct Admin {
     pub config: ActiveConfig,
     /// Tokens that are accepted on the admin address.
     pub tokens: AdminTokens,
+    /// Certificate and key of the admin address.
+    pub tls: AdminTls,
     /// Accepts MQTT over WebSocket on the admin address.
     pub mqtt_endpoint: MqttEndpoint,
     /// CPU usage of this process.
@@ -69,6 +72,18 @@ impl Admin {
     /// Returns whether `text` is this node's name or ID.
     pub fn has_name_or_id(&self, text: &str) -> bool {
         self.name == text || self.cluster.has_id(text)
+    }
+
+    /// Returns the server certificates, each with the name of its listener, its file and its expiry time. The admin address
+    /// counts as a listener.
+    pub fn certificates(&self) -> Vec<(String, PathBuf, SystemTime)> {
+        let mut certificates = self.listeners.borrow().certificates();
+        if let Some(settings) = &self.config.running().current.config.admin.tls
+            && let Some(expiry) = self.tls.get().and_then(|tls| tls.certificate_expiry())
+        {
+            certificates.push(("admin".into(), settings.certificate.clone(), expiry));
+        }
+        certificates
     }
 
     /// Stores a reloaded configuration and updates the accepted tokens.

@@ -18,14 +18,13 @@ use dunlin_config::{AdminRole, AdminToken, Config, ListenerConfig};
 use dunlin_connection::{
     Admissions, ConnectionLimits, ListenerAdmissions, ListenerContext, NewConnection,
 };
-use dunlin_net::{AcceptedConnection, Transport};
+use dunlin_net::{AcceptedConnection, Stream, Transport};
 use dunlin_router::Router;
 use dunlin_session::ServerOptions;
 use dunlin_subsystems::process::workers::Workers;
 use dunlin_subsystems::wiring;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
-use tokio::net::TcpStream;
 
 use crate::http::guard::find_token;
 
@@ -119,12 +118,11 @@ impl MqttEndpoint {
     /// # Errors
     /// A connection limit is reached.
     pub(crate) fn accept(&self, upgraded: Upgraded, address: SocketAddr) -> Result<(), String> {
-        let parts = upgraded.downcast::<TokioIo<TcpStream>>();
-        // This never fails, because the admin address accepts only TCP connections.
-        let parts = parts.map_err(|_| "not a TCP connection")?;
-        let socket = parts.io.into_inner().into_std();
-        let socket = socket.map_err(|error| error.to_string())?;
-        let accepted = AcceptedConnection::from_websocket(socket, address, &parts.read_buf);
+        let parts = upgraded.downcast::<TokioIo<Stream>>();
+        // This never fails, because all connections to the admin address have this type.
+        let parts = parts.map_err(|_| "not a connection to the admin address")?;
+        let stream = parts.io.into_inner();
+        let accepted = AcceptedConnection::from_websocket(stream, address, &parts.read_buf);
         let admission = self.connections.admit(Some(address.ip()));
         let connection = NewConnection {
             listener: self.context.clone(),

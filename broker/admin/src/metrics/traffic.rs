@@ -100,7 +100,7 @@ fn listeners(admin: &Admin) -> Vec<MetricFamily> {
     // Several listeners may have the same name, if the operating system chose their ports. The earliest expiry is
     // reported for them.
     let mut expiries = BTreeMap::new();
-    for (listener, _, expiry) in listeners.certificates() {
+    for (listener, _, expiry) in admin.certificates() {
         let first = expiries.entry(listener).or_insert(expiry);
         *first = expiry.min(*first);
     }

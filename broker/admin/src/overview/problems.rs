@@ -41,7 +41,7 @@ pub async fn current(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
         }
         problems.extend(nodes(&status));
     }
-    let certificates = admin.listeners.borrow().certificates();
+    let certificates = admin.certificates();
     problems.extend(certificates.iter().filter_map(|(listener, file, end)| {
         expiring_certificate(listener, file, end.duration_since(SystemTime::now()).ok())
     }));

@@ -21,6 +21,7 @@ use tokio::sync::{Semaphore, SetOnce};
 use tokio::task::{AbortHandle, spawn_local};
 use tokio::time::{sleep, timeout};
 
+use super::https;
 use super::requests::{ConnectionContext, handle};
 use super::startup::Startup;
 use crate::api::dispatch;
@@ -34,7 +35,7 @@ const MAX_CONNECTIONS: usize = 128;
 /// Maximum number of admin connections that stream events. The remaining connections stay available for health checks
 /// and other requests.
 const MAX_STREAMS: usize = 64;
-/// Time limit for receiving the headers of an HTTP request, and for idle connections.
+/// Time limit for the TLS handshake, for receiving the headers of an HTTP request, and for idle connections.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time after which an admin connection is closed and its client has to reconnect. Event streams may last longer.
 const LIFETIME: Duration = Duration::from_secs(60);
@@ -116,8 +117,21 @@ async fn accept(listener: TcpListener, startup: Rc<Startup>) {
 }
 
 async fn connection(stream: TcpStream, context: &ConnectionContext, streams: Arc<Semaphore>) {
+    let (address, tls) = (context.address, context.startup.tls());
+    let negotiated = timeout(HEAD_TIMEOUT, https::negotiate(stream, tls.get().as_deref())).await;
+    let (stream, is_encrypted) = match negotiated {
+        Ok(Ok(negotiated)) => negotiated,
+        Ok(Err(error)) => {
+            return tracing::debug!(%address, %error, "TLS handshake on the admin address failed");
+        }
+        Err(_) => return tracing::debug!(%address, "TLS handshake on the admin address timed out"),
+    };
     let stream_duration = Cell::new(Duration::ZERO);
     let answer = service_fn(|request| async {
+        // A reload may have enabled TLS since the connection was opened.
+        if !is_encrypted && tls.get().is_some() {
+            return Ok(https::refuse_plain_http());
+        }
         let reply = limit_streams(handle(context, request).await, &streams);
         if let Body::Stream(stream) = reply.body() {
             stream_duration.set(stream.max_duration());

@@ -13,7 +13,7 @@ use hyper::{HeaderMap, Method};
 use tokio::task::spawn_local;
 
 use crate::clients::bans;
-use crate::context::Admin;
+use crate::context::{Admin, AdminTls};
 use crate::http::guard;
 use crate::http::reply::Reply;
 use crate::metrics::exposition;
@@ -27,6 +27,7 @@ pub struct Startup {
     member: OnceCell<(Cluster, Arc<Router>)>,
     /// Tokens that may read metrics during the startup. If the list is empty, requests need no token.
     tokens: Vec<AdminToken>,
+    tls: AdminTls,
     admin: OnceCell<Rc<Admin>>,
 }
 
@@ -61,8 +62,14 @@ impl Startup {
             stage: RefCell::new(StartupStage::ReadingStore),
             member: OnceCell::new(),
             tokens,
+            tls: AdminTls::default(),
             admin: OnceCell::new(),
         }
+    }
+
+    /// Returns the TLS configuration of the admin address.
+    pub fn tls(&self) -> &AdminTls {
+        &self.tls
     }
 
     /// Returns the progress of reading the store at startup.

@@ -14,7 +14,7 @@ pub struct BackupOptions {
     /// File to create or replace, or - for standard output
     pub file: PathBuf,
     /// Save the data directory of a stopped broker instead of a running one
-    #[arg(long, value_name = "DIRECTORY", conflicts_with_all = ["admin", "admin_token", "config"])]
+    #[arg(long, value_name = "DIRECTORY", conflicts_with_all = ["admin", "admin_cafile", "admin_token", "config"])]
     pub data_dir: Option<PathBuf>,
     #[command(flatten)]
     pub api: ApiOptions,

@@ -1,5 +1,7 @@
 //! Commands for the queues and streams of a running broker.
 
+use std::path::PathBuf;
+
 use clap::{Args, Subcommand};
 use dunlin_client::Subscribe;
 
@@ -154,6 +156,9 @@ pub struct SubOptions {
         help_heading = "Replay"
     )]
     pub admin: Option<String>,
+    /// PEM file with the CA of the API's certificate, or with that certificate
+    #[arg(long, value_name = "FILE", requires = "since", help_heading = "Replay")]
+    pub admin_cafile: Option<PathBuf>,
     /// Admin token for the lookup; can also be set with the variable DUNLIN__ADMIN__TOKEN
     #[arg(
         long,

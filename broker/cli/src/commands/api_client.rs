@@ -1,7 +1,7 @@
 //! Client for the HTTP API of a running broker.
 
 use std::cell::Cell;
-use std::io::{self, BufRead, BufReader, ErrorKind, Read};
+use std::io::{self, BufRead, BufReader, Read};
 use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 
 use crate::arguments::{ApiOptions, CONFIG_VARIABLE};
 use crate::commands::api_connection::{ApiConnection, answering_node};
+use crate::commands::api_endpoint::ApiEndpoint;
 use crate::commands::credentials::Credentials;
 
 /// Time limit for probes during an event stream, which should outlast a reload that compiles a plugin.
@@ -29,7 +30,7 @@ const PAGE_MAX: usize = 1000;
 
 /// Client for the HTTP API of a broker, with its address and credentials.
 pub struct ApiClient {
-    address: String,
+    endpoint: ApiEndpoint,
     credentials: Credentials,
     /// Whether the broker has answered a request of this client.
     has_answered: Cell<bool>,
@@ -77,17 +78,18 @@ impl ApiClient {
         let token = token.or_else(|| std::env::var("DUNLIN__ADMIN__TOKEN").ok());
         // Treats an empty environment variable like a missing one.
         let token = token.filter(|token| !token.is_empty());
+        let cafile = options.admin_cafile.as_deref();
         if let Some(address) = &options.admin {
-            let address = address.trim_start_matches("http://").trim_end_matches('/');
+            let endpoint = ApiEndpoint::parse(address, cafile)?;
             let found = || {
                 // Unresolvable host names are ignored here, and cause an error when the request is
                 // sent.
-                let targets = address.to_socket_addrs().map(Vec::from_iter);
+                let targets = endpoint.address.to_socket_addrs().map(Vec::from_iter);
                 local_token::find(&targets.unwrap_or_default(), None)
             };
             return Ok(ApiClient {
-                address: address.into(),
                 credentials: Credentials::new(token, found),
+                endpoint,
                 has_answered: Cell::new(false),
             });
         }
@@ -138,7 +140,7 @@ impl ApiClient {
             found
         };
         Ok(ApiClient {
-            address: address.to_string(),
+            endpoint: ApiEndpoint::local(address, &config.admin, cafile)?,
             credentials: Credentials::new(token, found),
             has_answered: Cell::new(false),
         })
@@ -151,11 +153,11 @@ impl ApiClient {
     pub fn dashboard_url(&self) -> Result<String, String> {
         // This request finds out whether the broker is reachable, and which admin token it accepts.
         self.get("listeners")?;
-        let address = &self.address;
+        let url = self.endpoint.url();
         // The token is in the fragment after `#`, which browsers don't send to the server.
         Ok(match self.credentials.token() {
-            Some(token) => format!("http://{address}/#token={}", encode(&token)),
-            None => format!("http://{address}/"),
+            Some(token) => format!("{url}#token={}", encode(&token)),
+            None => url,
         })
     }
 
@@ -279,11 +281,13 @@ impl ApiClient {
     ) -> Result<impl Iterator<Item = Result<Value, String>>, String> {
         let mut answer = self.stream("GET", path)?;
         let mut name = String::new();
-        answer.get_mut().probe_timeout = Some(STREAM_PROBE_TIMEOUT);
+        answer
+            .get_mut()
+            .set_probe_timeout(Some(STREAM_PROBE_TIMEOUT));
         Ok(answer.lines().filter_map(move |line| {
             let line = match line {
                 Ok(line) => line,
-                Err(error) => return Some(Err(self.read_error(&error))),
+                Err(error) => return Some(Err(self.endpoint.describe(&error))),
             };
             if let Some(event) = line.strip_prefix("event: ") {
                 name = event.to_owned();
@@ -308,7 +312,7 @@ impl ApiClient {
             if !status.contains(" 401") {
                 return Ok((status, answer));
             }
-            self.credentials.use_next_token(&self.address)?;
+            self.credentials.use_next_token(&self.endpoint.address)?;
         }
     }
 
@@ -320,18 +324,15 @@ impl ApiClient {
         path: &str,
         body: Option<&Value>,
     ) -> Result<(String, BufReader<ApiConnection>), String> {
-        let mut stream = ApiConnection::open(&self.address).map_err(|error| {
-            let address = &self.address;
-            format!("cannot connect to a broker at {address}: {error}; set its admin.address with --admin")
-        })?;
-        let failed = |error| self.read_error(&error);
+        let mut stream = self.endpoint.connect()?;
+        let failed = |error| self.endpoint.describe(&error);
         if method != "GET" {
             // A frozen broker would make the change when it continues, long after the command has failed.
             if !self.has_answered.get() {
                 stream.probe().map_err(failed)?;
             }
             // The change itself may keep the broker from answering probes, for example by compiling a plugin.
-            stream.probe_timeout = None;
+            stream.set_probe_timeout(None);
         }
         let token = self.credentials.token();
         let token = token.map(|token| format!("Authorization: Bearer {token}\r\n"));
@@ -339,7 +340,7 @@ impl ApiClient {
         let request = format!(
             "{method} {path} HTTP/1.0\r\nHost: {}\r\nContent-Type: application/json\r\n\
              Content-Length: {}\r\n{}\r\n{body}",
-            self.address,
+            self.endpoint.address,
             body.len(),
             token.unwrap_or_default()
         );
@@ -357,25 +358,13 @@ impl ApiClient {
     }
 
     fn read_body(&self, answer: impl Read) -> Result<String, String> {
-        io::read_to_string(answer.take(RESPONSE_BYTES_MAX)).map_err(|error| self.read_error(&error))
-    }
-
-    /// Describes the failure of an established connection.
-    fn read_error(&self, error: &io::Error) -> String {
-        let address = &self.address;
-        if error.kind() == ErrorKind::TimedOut {
-            format!(
-                "the broker at {address} accepts connections but doesn't answer; it may be frozen or \
-                 overloaded. In a cluster, ask another node with --admin"
-            )
-        } else {
-            format!("lost the connection to the broker at {address}: {error}")
-        }
+        io::read_to_string(answer.take(RESPONSE_BYTES_MAX))
+            .map_err(|error| self.endpoint.describe(&error))
     }
 
     /// Describes a response without the JSON that the HTTP API returns.
     fn unexpected_response(&self, status: &str, text: &str) -> String {
-        let address = &self.address;
+        let address = &self.endpoint.address;
         if status.contains(" 414") {
             format!(
                 "the broker at {address} refused the request because its path is longer than \
@@ -384,6 +373,8 @@ impl ApiClient {
             )
         } else if status.contains(" 503") {
             format!("the broker at {address} is not ready: {}", text.trim_end())
+        } else if let Some(error) = error_of(&serde_json::from_str(text).unwrap_or_default()) {
+            error
         } else {
             format!("{address} is not a Dunlin broker: unexpected response {status:?}")
         }
@@ -471,11 +462,12 @@ mod tests {
         std::fs::write(file.path(), text).expect("write file");
         let api = ApiClient::new(&ApiOptions {
             admin: None,
+            admin_cafile: None,
             admin_token: None,
             config: Some(file.path().into()),
             json: false,
         });
-        assert_eq!(api.expect("valid address").address, "127.0.0.1:7");
+        assert_eq!(api.expect("valid address").endpoint.address, "127.0.0.1:7");
     }
 
     #[test]

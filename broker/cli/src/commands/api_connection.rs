@@ -1,13 +1,17 @@
 //! HTTP connection to the admin address, which notices within seconds if the broker is frozen.
 //!
 //! The kernel accepts connections for a stopped process, and a working broker may need half a minute for a request that
-//! involves other nodes. So a silent broker gets a second request, for `/livez`, which it answers at once.
+//! involves other nodes. So a silent broker gets a second request, for `/livez`, which it answers at once. The
+//! probe needs no TLS, because the refusal of plain HTTP is an answer, too.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use dunlin_subsystems::local_nodes;
+use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, ClientConnection};
 
 /// Time limit for establishing a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -21,10 +25,16 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// Connection whose reads fail with [`ErrorKind::TimedOut`] if the broker doesn't answer.
 pub struct ApiConnection {
+    socket: ProbedSocket,
+    tls: Option<ClientConnection>,
+}
+
+/// Socket that probes the broker while it waits for data.
+struct ProbedSocket {
     stream: TcpStream,
     peer: SocketAddr,
     /// Time limit for the response to a probe, or `None` to send no probes.
-    pub probe_timeout: Option<Duration>,
+    probe_timeout: Option<Duration>,
 }
 
 impl ApiConnection {
@@ -37,11 +47,12 @@ impl ApiConnection {
                     stream.set_read_timeout(Some(PROBE_INTERVAL))?;
                     stream.set_write_timeout(Some(SILENCE_TIMEOUT))?;
                     let probe_timeout = Some(PROBE_TIMEOUT);
-                    return Ok(ApiConnection {
+                    let socket = ProbedSocket {
                         stream,
                         peer,
                         probe_timeout,
-                    });
+                    };
+                    return Ok(ApiConnection { socket, tls: None });
                 }
                 Err(error) => failure = error,
             }
@@ -49,19 +60,61 @@ impl ApiConnection {
         Err(failure)
     }
 
+    /// Performs the TLS handshake with the server of this name.
+    pub fn start_tls(
+        &mut self,
+        config: Arc<ClientConfig>,
+        name: ServerName<'static>,
+    ) -> io::Result<()> {
+        let mut tls = ClientConnection::new(config, name).map_err(io::Error::other)?;
+        self.socket.stream.set_nodelay(true)?;
+        tls.complete_io(&mut self.socket)?;
+        self.tls = Some(tls);
+        Ok(())
+    }
+
     /// Sends a request.
     pub fn send(&mut self, request: &str) -> io::Result<()> {
-        self.stream.write_all(request.as_bytes())
+        let Some(tls) = &mut self.tls else {
+            return self.socket.write_all(request.as_bytes());
+        };
+        let mut stream = rustls::Stream::new(tls, &mut self.socket);
+        stream.write_all(request.as_bytes())?;
+        stream.flush()
     }
 
     /// Checks that the broker answers.
     pub fn probe(&self) -> io::Result<()> {
+        self.socket.probe()
+    }
+
+    /// Sets the time limit for the response to a probe. With `None`, no probes are sent.
+    pub fn set_probe_timeout(&mut self, timeout: Option<Duration>) {
+        self.socket.probe_timeout = timeout;
+    }
+}
+
+impl Read for ApiConnection {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let Some(tls) = &mut self.tls else {
+            return self.socket.read(buffer);
+        };
+        match rustls::Stream::new(tls, &mut self.socket).read(buffer) {
+            // A broker that exits sends no close_notify. JSON and backups show by themselves whether they are complete.
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(0),
+            result => result,
+        }
+    }
+}
+
+impl ProbedSocket {
+    fn probe(&self) -> io::Result<()> {
         self.probe_timeout
             .map_or(Ok(()), |timeout| probe(self.peer, timeout))
     }
 }
 
-impl Read for ApiConnection {
+impl Read for ProbedSocket {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let begin = Instant::now();
         loop {
@@ -79,6 +132,16 @@ impl Read for ApiConnection {
                 return Err(error);
             }
         }
+    }
+}
+
+impl Write for ProbedSocket {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.stream.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.stream.flush()
     }
 }
 

@@ -200,7 +200,7 @@ fn check_websocket(listener: &ListenerConfig, path: &str, checker: &mut Checker<
     }
 }
 
-fn check_tls(tls: &TlsConfig, path: &str, checker: &mut Checker<'_>) {
+pub(super) fn check_tls(tls: &TlsConfig, path: &str, checker: &mut Checker<'_>) {
     for (name, file) in [("certificate", &tls.certificate), ("key", &tls.key)] {
         let key = format!("{path}.{name}");
         if file.as_os_str().is_empty() {

@@ -1,5 +1,6 @@
 //! Checks of the settings for the whole process, the admin address and the cluster.
 
+use super::listeners::check_tls;
 use crate::broker::{Config, StoreKind};
 use crate::schema::checker::Checker;
 use crate::schema::tree::Secret;
@@ -40,6 +41,9 @@ pub fn check(config: &Config, checker: &mut Checker<'_>) {
 }
 
 fn check_admin(admin: &AdminConfig, checker: &mut Checker<'_>) {
+    if let Some(tls) = admin.listener_tls() {
+        check_tls(&tls, "admin.tls", checker);
+    }
     let is_public = admin
         .address
         .is_some_and(|address| !address.ip().is_loopback());

@@ -1,10 +1,13 @@
 //! Settings of the admin address, and the tokens for the HTTP API.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
+use super::listener::TlsConfig;
 use crate::schema::declare::{choices, section};
 use crate::schema::quantity::ByteSize;
 use crate::schema::tree::Secret;
+use crate::schema::versions::TlsVersion;
 
 section! {
     /// Settings for the dashboard, metrics, health checks and HTTP API.
@@ -26,6 +29,25 @@ section! {
         /// If it is used up, the least recently used topics are forgotten. With 0, no messages are
         /// recorded, and only topics with a retained message are listed.
         pub topic_history_bytes: ByteSize = ByteSize::mib(8),
+        /// TLS settings. The address serves HTTPS instead of HTTP if a certificate is configured.
+        pub tls: Option<AdminTlsConfig> = None,
+    }
+}
+
+section! {
+    /// TLS settings of the admin address. All files are in PEM format. A reload reads them again
+    /// without closing connections.
+    pub struct AdminTlsConfig {
+        /// Server certificate, followed by its intermediate certificates. With it, the address
+        /// serves HTTPS instead of HTTP. Commands that read the configuration trust it.
+        pub certificate: PathBuf = PathBuf::new(),
+        /// Files and directories to search for intermediate certificates, if `certificate` does not
+        /// contain them.
+        pub intermediates: Vec<PathBuf> = Vec::new(),
+        /// Private key of the server certificate.
+        pub key: PathBuf = PathBuf::new(),
+        /// Minimum TLS version. Use 1.3 if all clients support it.
+        pub min_version: TlsVersion = TlsVersion::Tls12,
     }
 }
 
@@ -59,6 +81,17 @@ choices! {
 }
 
 impl AdminConfig {
+    /// Returns the TLS settings in the form of a listener's, which requests no client certificates.
+    pub fn listener_tls(&self) -> Option<TlsConfig> {
+        self.tls.clone().map(|tls| TlsConfig {
+            certificate: tls.certificate,
+            intermediates: tls.intermediates,
+            key: tls.key,
+            min_version: tls.min_version,
+            ..TlsConfig::default()
+        })
+    }
+
     /// Returns all admin tokens: `token`, which has the role `admin`, and `tokens`.
     pub fn all_tokens(&self) -> Vec<AdminToken> {
         let first = self.token.as_ref().map(|token| AdminToken {

@@ -38,6 +38,26 @@ pub struct TlsSettings {
 /// A file is unreadable or invalid, there are no CA certificates, or the client certificate and its key don't match or
 /// are not both configured.
 pub fn tls_config(settings: &TlsSettings) -> Result<Arc<ClientConfig>, TlsConfigError> {
+    config_with_pins(settings, Vec::new())
+}
+
+/// Creates the TLS configuration of a client that trusts the certificates in `file`: as CAs, and as the certificate of the
+/// server itself. Names and dates of such a pinned certificate don't matter, but the server must have its key.
+///
+/// # Errors
+/// The file is unreadable or invalid.
+pub fn pinning_tls_config(file: &Path) -> Result<Arc<ClientConfig>, TlsConfigError> {
+    let settings = TlsSettings {
+        authorities: vec![file.into()],
+        ..TlsSettings::default()
+    };
+    config_with_pins(&settings, load_ca_certificates(&settings.authorities)?)
+}
+
+fn config_with_pins(
+    settings: &TlsSettings,
+    pinned: Vec<CertificateDer<'static>>,
+) -> Result<Arc<ClientConfig>, TlsConfigError> {
     let provider = Arc::new(ring::default_provider());
     let versions: &[_] = if settings.only_tls13 {
         &[&rustls::version::TLS13]
@@ -48,15 +68,15 @@ pub fn tls_config(settings: &TlsSettings) -> Result<Arc<ClientConfig>, TlsConfig
     let verifier = WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(&provider))
         .build()
         .map_err(TlsConfigError::Verifier)?;
-    let verifier: Arc<dyn ServerCertVerifier> = if settings.insecure {
-        Arc::new(IgnoreName(verifier))
-    } else {
-        verifier
-    };
+    let verifier = Arc::new(Verifier {
+        standard: verifier,
+        ignores_name: settings.insecure,
+        pinned,
+    });
     let builder = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(versions)
         .map_err(TlsConfigError::Versions)?
-        // rustls considers any custom verifier dangerous. This one always checks the certificate chain.
+        // rustls considers any custom verifier dangerous. This one checks the chain of each certificate that is not pinned.
         .dangerous()
         .with_custom_certificate_verifier(verifier);
     let mut config = match (&settings.certificate, &settings.key) {
@@ -127,12 +147,17 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsConfigEr
         .map_err(|problem| TlsConfigError::CertificateFile(path.into(), problem))
 }
 
-/// Accepts server certificates that were issued for other host names. rustls verifies the name last, so if only this
-/// check fails, the chain, validity period and purpose are valid.
+/// Verifier of rustls, with the exceptions that the user has asked for.
 #[derive(Debug)]
-struct IgnoreName(Arc<WebPkiServerVerifier>);
+struct Verifier {
+    standard: Arc<WebPkiServerVerifier>,
+    /// Whether to accept certificates that were issued for other host names.
+    ignores_name: bool,
+    /// Server certificates that are accepted as they are.
+    pinned: Vec<CertificateDer<'static>>,
+}
 
-impl ServerCertVerifier for IgnoreName {
+impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -141,13 +166,21 @@ impl ServerCertVerifier for IgnoreName {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let verified =
-            self.0
-                .verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now);
+        if self.pinned.contains(end_entity) {
+            return Ok(ServerCertVerified::assertion());
+        }
+        let verified = self.standard.verify_server_cert(
+            end_entity,
+            intermediates,
+            server_name,
+            ocsp_response,
+            now,
+        );
         match verified {
+            // rustls verifies the name last, so if only this check fails, the chain, validity period and purpose are valid.
             Err(Error::InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-            )) => Ok(ServerCertVerified::assertion()),
+            )) if self.ignores_name => Ok(ServerCertVerified::assertion()),
             other => other,
         }
     }
@@ -158,7 +191,7 @@ impl ServerCertVerifier for IgnoreName {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls12_signature(message, cert, dss)
+        self.standard.verify_tls12_signature(message, cert, dss)
     }
 
     fn verify_tls13_signature(
@@ -167,10 +200,10 @@ impl ServerCertVerifier for IgnoreName {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls13_signature(message, cert, dss)
+        self.standard.verify_tls13_signature(message, cert, dss)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_verify_schemes()
+        self.standard.supported_verify_schemes()
     }
 }

@@ -10,6 +10,7 @@ mod compatibility;
 mod deleted_users;
 mod explain;
 mod feeds;
+mod https;
 mod logins;
 mod many_sessions;
 mod metrics;

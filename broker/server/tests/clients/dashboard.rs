@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use dunlin_testkit::tls::Identity;
 use dunlin_testkit::{Program, Wait, installed, script};
 use tempfile::TempDir;
 
@@ -29,6 +30,16 @@ fn the_dashboard_of_a_new_broker_shows_first_steps() {
     let mut command = chromium("first-day.cjs");
     command.args([SCREENSHOTS, &url]);
     let output = Program::start(&mut command).succeed();
+    assert_eq!(output, ["ok"]);
+}
+
+#[test]
+fn the_dashboard_works_over_https() {
+    let directory = temp_dir();
+    Identity::self_signed("127.0.0.1").write(&directory, "admin.pem", "admin.key");
+    let tls = "admin.tls = { certificate = \"admin.pem\", key = \"admin.key\" }";
+    let (_broker, url) = Broker::with_dashboard(directory, tls);
+    let output = Program::start(chromium("https.cjs").arg(url)).succeed();
     assert_eq!(output, ["ok"]);
 }
 

@@ -102,7 +102,7 @@ def check(files, directory, values):
 def certificate(directory):
     """Creates a certificate with its key, like cert-manager does."""
     request = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
-    names = ["-subj", "/CN=dunlin", "-addext", "subjectAltName=DNS:dunlin"]
+    names = ["-subj", "/CN=dunlin", "-addext", "subjectAltName=DNS:dunlin", "-addext", "basicConstraints=critical,CA:FALSE"]
     run(*request, *names, "-keyout", directory / "tls.key", "-out", directory / "tls.crt")
 
 
@@ -309,6 +309,32 @@ def nodes():
             members(pods, [0, 1, 2])
             print("node 0 joined again after losing its disk")
             scale_down(pods, cluster)
+
+
+def admin_tls():
+    """Tests that probes, commands, `helm test` and the removal of nodes work with HTTPS, also while a node starts."""
+    values = {"tls": {"secret": "own", "admin": True, "hosts": ["dunlin"]}, "monitoring.podMonitor": True}
+    assert "tls.admin: needs a certificate" in refusal(HELM, "template", CHART, "--set", "tls.admin=true")
+    with tempfile.TemporaryDirectory() as directory:
+        cluster = Cluster(Path(directory) / "kubeconfig")
+        objects, _ = upgrade(cluster, {"tls": values["tls"]})
+        cluster.apply(objects, "dunlin", NAMESPACE)
+        assert objects["ConfigMap", "dunlin"] == upgrade(cluster, {"tls.secret": "own"})[0]["ConfigMap", "dunlin"]
+        [endpoint] = render(values)["PodMonitor", "dunlin"]["spec"]["podMetricsEndpoints"]
+        trust = {"ca": {"secret": {"name": "own", "key": "tls.crt"}}, "serverName": "dunlin"}
+        assert (endpoint["scheme"], endpoint["tlsConfig"]) == ("https", trust), endpoint
+        # The job must use HTTPS even if its upgrade turns TLS off.
+        job = upgrade(cluster, {"replicas": 2, "scaleDown.loseSessions": 2})[0]["Job", "dunlin-scale-down"]
+        for object in [job, *objects.values()]:
+            kubernetes_validate.validate(object, KUBERNETES[0], strict=True)
+        certificate(Path(directory))
+        files = {name: (Path(directory) / name).read_text() for name in ["tls.crt", "tls.key"]}
+        with Pods(objects | {("Secret", "own"): {"stringData": files}}, directory) as pods:
+            start_cluster(pods)
+            helm_test(pods)
+            command = [pods.local(argument, 0) for argument in pod_of(job)["spec"]["containers"][0]["args"]]
+            pods.until(lambda: pods.command(0, *command).returncode == 0, lambda: pods.command(0, *command))
+            members(pods, [0, 1])
 
 
 def start_cluster(pods):

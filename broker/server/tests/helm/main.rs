@@ -68,6 +68,12 @@ fn pods_form_a_cluster() {
     run_case("nodes");
 }
 
+#[cfg(feature = "cluster")]
+#[test]
+fn pods_work_with_tls_on_the_admin_address() {
+    run_case("admin_tls");
+}
+
 #[test]
 #[ignore = "needs a Kubernetes cluster, see `tests/helm/kubernetes`"]
 fn release_survives_scaling_and_a_lost_disk() {

@@ -9,6 +9,7 @@ import os
 import re
 import shutil
 import signal
+import ssl
 import subprocess
 import time
 import urllib.error
@@ -162,14 +163,17 @@ class Pods:
 
     def probe(self, number, kind="readinessProbe"):
         """Sends the request of a probe. Returns the status and body of the response."""
-        path = self.container[kind]["httpGet"]["path"]
-        return self.get(number, path)
+        request = self.container[kind]["httpGet"]
+        return self.get(number, request["path"], scheme=request.get("scheme", "HTTP").lower())
 
-    def get(self, number, path, token=None):
+    def get(self, number, path, token=None, scheme="http"):
         headers = {"Authorization": f"Bearer {token}"} if token else {}
-        request = urllib.request.Request(f"http://{self.at(number, 9883)}{path}", headers=headers)
+        request = urllib.request.Request(f"{scheme}://{self.at(number, 9883)}{path}", headers=headers)
+        # The kubelet doesn't verify certificates.
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
         try:
-            with urllib.request.urlopen(request, timeout=5) as answer:
+            with urllib.request.urlopen(request, timeout=5, context=context) as answer:
                 return answer.status, answer.read().decode()
         except urllib.error.HTTPError as error:
             return error.code, error.read().decode()

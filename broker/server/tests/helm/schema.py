@@ -14,7 +14,8 @@ Schema = dict[str, Any]
 
 # Keys that the chart sets itself. The schema accepts any value, so that the templates can name the value to use instead.
 CHART_KEYS = re.compile(
-    r"(data_dir|drain_timeout|pid_file|admin\.(address|token)|access\.(allow_anonymous|password_file|acl_file)"
+    r"(data_dir|drain_timeout|pid_file|admin\.(address|token|tls\.(certificate|key))"
+    r"|access\.(allow_anonymous|password_file|acl_file)"
     r"|cluster\.(address|advertise|name|join|secret|instance|token|token_file))$"
 )
 
@@ -137,7 +138,7 @@ def schema(reference: str) -> Schema:
             acl=TEXT,
             anonymous=FLAG,
         ),
-        tls=closed(secret=secret_name, issuer=TEXT, hosts=TEXTS),
+        tls=closed(secret=secret_name, issuer=TEXT, hosts=TEXTS, admin=FLAG),
         external=closed(
             enabled=FLAG,
             ports={"type": "array", "items": one_of(*ports)},

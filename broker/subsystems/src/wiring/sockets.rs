@@ -1,6 +1,6 @@
 //! Sockets and transports of listeners.
 
-use dunlin_config::{Config, ListenerConfig, Protocol};
+use dunlin_config::{Config, ListenerConfig, Protocol, TlsConfig};
 use dunlin_net::{
     ListenAddress, ListenerSettings, ProxyTls, TlsSettings, TlsVersion, Transport,
     WebSocketSettings,
@@ -42,7 +42,7 @@ pub fn socket_settings(
             dunlin_config::ProxyTls::Required => ProxyTls::Required,
             dunlin_config::ProxyTls::Certificate => ProxyTls::Certificate,
         },
-        tls: tls_settings(listener),
+        tls: listener.tls.as_ref().map(tls_settings),
         websocket: (listener.protocol == Protocol::WebSockets).then(|| WebSocketSettings {
             paths: listener.websocket.paths.clone(),
             proxies: listener.websocket.proxies.clone(),
@@ -65,10 +65,9 @@ pub fn load_transport(
     Transport::load(settings).map_err(|error| ListenerError::Transport(listener.label(), error))
 }
 
-/// Returns the TLS settings of a listener, if it has any.
-fn tls_settings(listener: &ListenerConfig) -> Option<TlsSettings> {
-    let tls = listener.tls.as_ref()?;
-    Some(TlsSettings {
+/// Converts the TLS settings of a listener or of the admin address.
+pub(super) fn tls_settings(tls: &TlsConfig) -> TlsSettings {
+    TlsSettings {
         intermediates: tls.intermediates.clone(),
         client_ca: tls.client_ca.clone(),
         require_client_certificate: tls.require_client_certificate,
@@ -79,5 +78,5 @@ fn tls_settings(listener: &ListenerConfig) -> Option<TlsSettings> {
             dunlin_config::TlsVersion::Tls13 => TlsVersion::Tls13,
         },
         ..TlsSettings::new(tls.certificate.clone(), tls.key.clone())
-    })
+    }
 }

@@ -109,7 +109,8 @@ fn describe_admin(config: &Config, address: SocketAddr, has_logins: bool) -> Str
     } else {
         "accessible to all local users until logins or an admin.token are configured"
     };
-    format!("{address}: dashboard, metrics and API; {access}")
+    let https = config.admin.tls.as_ref().map_or("", |_| " over HTTPS");
+    format!("{address}: dashboard, metrics and API{https}; {access}")
 }
 
 fn describe(

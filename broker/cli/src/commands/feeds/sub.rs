@@ -19,6 +19,7 @@ const ALTERNATIVES: &str = "name the stream with --stream, or the broker's HTTP 
 pub fn sub(options: SubOptions) -> Result<(), Failure> {
     let api = ApiOptions {
         admin: options.admin,
+        admin_cafile: options.admin_cafile,
         admin_token: options.admin_token,
         config: None,
         json: false,

@@ -22,12 +22,14 @@ dunlin() {
             # The time limit ends the broker if the test has to kill this shell.
             timeout 300 "$DUNLIN" "$@" "${port[@]}" >broker.log 2>&1 &
             broker=$!
-            "$DUNLIN" ready --wait 60
+            local config=()
+            if grep -qs '^admin\.tls' dunlin.toml; then config=(--config dunlin.toml); fi
+            "$DUNLIN" ready --wait 60 "${config[@]}"
             ;;
-        pub*" -u "*) MQTT_PASSWORD=secret "$DUNLIN" "$@" "${port[@]}" ;;
+        pub*" -u "*) MQTT_PASSWORD=${MQTT_PASSWORD:-secret} "$DUNLIN" "$@" "${port[@]}" ;;
         pub* | sub*) "$DUNLIN" "$@" "${port[@]}" ;;
         bench*) "$DUNLIN" "$@" --broker 127.0.0.1:1883 --warm-up 0.1 --seconds 0.2 ;;
-        passwd*--delete) "$DUNLIN" "$@" ;;
+        passwd*--delete | users*--generate*) "$DUNLIN" "$@" ;;
         passwd* | "users add"* | "users passwd"*) "$DUNLIN" "$@" --password-stdin <<<secret ;;
         *) "$DUNLIN" "$@" ;;
     esac
