@@ -195,6 +195,14 @@ impl Transition<'_> {
                 began_at,
             } => self.move_sessions(from, store, &clients, began_at),
             Command::EditAccess { version, entries } => state.access.edit(version, entries),
+            Command::EditAccessPart {
+                version,
+                offset,
+                total,
+                entries,
+            } => state
+                .access
+                .edit_part(from, version, offset..total, entries),
             Command::ImportAccess {
                 version,
                 offset,

@@ -61,6 +61,7 @@ wire_enum! {
         21 SetFollowers { store incarnation followers are_enough now } since 4
         22 PlaceReplicas { store nodes } since 4
         23 Promote { store node } since 4
+        24 EditAccessPart { version offset total entries } since 4
         30 SetCopies { store clients are_present } since 4
         31 MoveSessions { store clients began_at } since 4
         35 Lease { lease_ms } since 4

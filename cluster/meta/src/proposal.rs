@@ -265,6 +265,18 @@ pub enum Command {
         /// New values by key. An empty value deletes the entry.
         entries: BTreeMap<String, String>,
     },
+    /// Adds a part of an [`EditAccess`](Self::EditAccess) that is too large for one proposal. The change takes effect with
+    /// its last part. Any other change discards the earlier parts.
+    EditAccessPart {
+        /// Version of the [`AccessDocument`](crate::AccessDocument) on which the change is based.
+        version: u64,
+        /// Number of entries in the earlier parts. With 0, an incomplete change of any node is discarded.
+        offset: u64,
+        /// Number of entries in all parts.
+        total: u64,
+        /// New values by key. An empty value deletes the entry.
+        entries: BTreeMap<String, String>,
+    },
     /// Adds a part of the managed users and access rules that a node had before it belonged to this cluster. They take
     /// effect with the last part. Refused if the cluster has its own.
     ImportAccess {

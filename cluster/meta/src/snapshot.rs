@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::ids::{ClientHash, ClusterIdentity, Incarnation, NodeId, StoreId, TokenHash, UnixTime};
 use crate::state::ClusterState;
-use crate::state::access::Access;
+use crate::state::access::{Access, StagedEdit};
 use crate::state::invariants;
 use crate::state::members::{Member, MemberStatus};
 use crate::state::routes::Interest;
@@ -93,6 +93,12 @@ enum Item {
         key: String,
         value: String,
     },
+    /// Entry of a change of the managed users and access rules that `node` has not completed yet.
+    StagedAccessEntry {
+        node: NodeId,
+        key: String,
+        value: String,
+    },
 }
 
 wire_enum! {
@@ -111,6 +117,7 @@ wire_enum! {
         41 Access { version importer } since 3
         42 AccessEntry { key value } since 3
         43 Replicas { store followers outdated placement } since 4
+        44 StagedAccessEntry { node key value } since 4
         50 Copy { store client } since 4
         55 Lease { node lease_ms } since 4
     }
@@ -192,7 +199,15 @@ impl Access {
             value: value.clone(),
         });
         let head = is_used.then_some(Item::Access { version, importer });
-        head.into_iter().chain(entries)
+        let staged = self.staged.iter().flat_map(|staged| {
+            let entries = staged.entries.iter();
+            entries.map(|(key, value)| Item::StagedAccessEntry {
+                node: staged.node,
+                key: key.clone(),
+                value: value.clone(),
+            })
+        });
+        head.into_iter().chain(entries).chain(staged)
     }
 }
 
@@ -366,6 +381,11 @@ impl SnapshotDecoder {
             }
             Item::AccessEntry { key, value } => {
                 Arc::make_mut(&mut state.access.document.entries).insert(key, value);
+            }
+            Item::StagedAccessEntry { node, key, value } => {
+                let staged = &mut state.access.staged;
+                let staged = staged.get_or_insert_with(|| StagedEdit::new(node));
+                Arc::make_mut(&mut staged.entries).insert(key, value);
             }
             Item::End => self.complete = true,
         }

@@ -27,6 +27,22 @@ pub(crate) struct Access {
     pub document: AccessDocument,
     /// Node whose import is incomplete.
     pub importer: Option<NodeId>,
+    pub staged: Option<StagedEdit>,
+}
+
+/// Parts of a change whose last part is still missing.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct StagedEdit {
+    /// Node that proposes the parts.
+    pub node: NodeId,
+    pub entries: Arc<BTreeMap<String, String>>,
+}
+
+impl StagedEdit {
+    pub fn new(node: NodeId) -> Self {
+        let entries = Arc::default();
+        StagedEdit { node, entries }
+    }
 }
 
 impl Access {
@@ -43,6 +59,37 @@ impl Access {
         }
         self.write(entries);
         self.document.version = next;
+        Ok(())
+    }
+
+    /// Adds a part of a change, and makes the change if it is complete. `remaining` has the positions of the entries in this
+    /// part and all later ones.
+    pub fn edit_part(
+        &mut self,
+        from: NodeId,
+        version: u64,
+        remaining: Range<u64>,
+        entries: BTreeMap<String, String>,
+    ) -> Result<(), Refusal> {
+        if version != self.document.version {
+            return Err(Refusal::AccessChanged);
+        }
+        if remaining.end > MAX_ENTRIES as u64 {
+            return Err(Refusal::LimitReached);
+        }
+        self.check_size(&entries)?;
+        if remaining.start == 0 {
+            self.staged = Some(StagedEdit::new(from));
+        }
+        let is_next =
+            |it: &mut StagedEdit| it.node == from && it.entries.len() as u64 == remaining.start;
+        let mut staged = self.staged.take_if(is_next).ok_or(Refusal::AccessChanged)?;
+        Arc::make_mut(&mut staged.entries).extend(entries);
+        if staged.entries.len() as u64 >= remaining.end {
+            return self.edit(version, Arc::unwrap_or_clone(staged.entries));
+        }
+        // Snapshots store only the entries.
+        self.staged = Some(staged).filter(|it| !it.entries.is_empty());
         Ok(())
     }
 
@@ -86,6 +133,8 @@ impl Access {
     }
 
     fn write(&mut self, entries: BTreeMap<String, String>) {
+        // Staged parts are based on the previous entries.
+        self.staged = None;
         let stored = Arc::make_mut(&mut self.document.entries);
         for (key, value) in entries {
             if value.is_empty() {

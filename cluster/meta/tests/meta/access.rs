@@ -30,6 +30,16 @@ fn import(offset: u64, key: &str) -> Command {
     }
 }
 
+/// Returns a part of a change of two entries.
+fn part(version: u64, offset: u64, key: &str, value: &str) -> Command {
+    Command::EditAccessPart {
+        version,
+        offset,
+        total: 2,
+        entries: entries(&[(key, value)]),
+    }
+}
+
 /// Applies a command, and checks that a snapshot preserves the result.
 fn apply(state: &mut ClusterState, command: Command) -> Option<Refusal> {
     let batch = Proposal::Batch {
@@ -105,4 +115,33 @@ fn snapshots_have_the_bytes_of_version_3() {
         let chunks: Vec<_> = state(3, commands).snapshot().collect();
         assert_eq!(chunks, [written]);
     }
+}
+
+#[test]
+fn an_edit_in_parts_is_one_change() {
+    let mut state = state(4, vec![edit(0, &[("a", "1"), ("b", "2")])]);
+    let before = document(&state);
+    for first in [part(1, 0, "discarded", "x"), part(1, 0, "a", "")] {
+        assert_eq!(apply(&mut state, first), None);
+        assert_eq!(document(&state), before);
+    }
+    assert_eq!(apply(&mut state, part(1, 1, "c", "3")), None);
+    let expected = entries(&[("b", "2"), ("c", "3")]);
+    assert_eq!(document(&state), Some((2, expected)));
+}
+
+#[test]
+fn another_change_discards_the_parts_of_an_edit() {
+    let mut state = state(4, vec![part(0, 0, "a", "x"), edit(0, &[("c", "1")])]);
+    for version in [0, 1] {
+        let refusal = apply(&mut state, part(version, 1, "b", "x"));
+        assert_eq!(refusal, Some(Refusal::AccessChanged));
+    }
+    assert_eq!(document(&state), Some((1, entries(&[("c", "1")]))));
+}
+
+#[test]
+fn staged_parts_have_the_bytes_of_version_4() {
+    let chunks: Vec<_> = state(4, vec![part(0, 0, "a", "x")]).snapshot().collect();
+    assert!(chunks[0].ends_with(&golden("2c 01 'a' 'x' 08")));
 }

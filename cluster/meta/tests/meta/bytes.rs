@@ -172,6 +172,15 @@ fn commands() -> Vec<(Command, &'static str)> {
             },
             "14 07 02 03 01 'a' 'b'",
         ),
+        (
+            Command::EditAccessPart {
+                version: 7,
+                offset: 2,
+                total: 3,
+                entries: [("a".into(), "b".into())].into(),
+            },
+            "18 07 02 03 01 'a' 'b'",
+        ),
         (Command::Lease { lease_ms: 5_000 }, "23 88 27"),
         (
             Command::SetCopies {
@@ -358,7 +367,7 @@ fn snapshots_of_a_failover_have_the_bytes_of_version_1() {
     assert_eq!(restore.finish(), Ok(state));
     // Together with the snapshots in `snapshots_have_the_bytes_of_version_1`, `voters.rs`, `access.rs`, `leases.rs`,
     // `rules/moves.rs` and `rules/replicas.rs`, this one contains all kinds of items.
-    expect_numbers((1..=10).chain(40..=43).chain([50, 55]).collect(), |kind| {
+    expect_numbers((1..=10).chain(40..=44).chain([50, 55]).collect(), |kind| {
         SnapshotDecoder::default().add(&[1, 0, kind])
     });
 }
