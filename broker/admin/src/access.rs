@@ -4,4 +4,5 @@ pub mod change;
 mod listing;
 pub mod rules;
 pub mod status;
+pub mod transfer;
 pub mod users;

@@ -13,8 +13,6 @@ use crate::context::Admin;
 use crate::http::guard::Caller;
 use crate::http::reply::{self, Reply};
 
-/// Maximum size of a request body in bytes.
-const BODY_MAX: usize = 2 * 1024 * 1024;
 /// Time limit for receiving a request body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -63,11 +61,11 @@ impl Call {
 ///
 /// # Errors
 /// An error response, if the body is too large or is not received completely in time.
-pub async fn read_body(body: Incoming) -> Result<Bytes, Reply> {
-    match timeout(BODY_TIMEOUT, Limited::new(body, BODY_MAX).collect()).await {
+pub async fn read_body(body: Incoming, max_bytes: usize) -> Result<Bytes, Reply> {
+    match timeout(BODY_TIMEOUT, Limited::new(body, max_bytes).collect()).await {
         Ok(Ok(body)) => Ok(body.to_bytes()),
         Ok(Err(error)) if error.is::<LengthLimitError>() => {
-            let what = format!("the request body exceeds {BODY_MAX} bytes");
+            let what = format!("the request body exceeds {max_bytes} bytes");
             Err(reply::error(StatusCode::PAYLOAD_TOO_LARGE, &what))
         }
         Ok(Err(error)) => Err(reply::bad_request(&error.to_string())),

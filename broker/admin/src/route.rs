@@ -14,6 +14,9 @@ use crate::http::reply::{self, Answer, Reply};
 use crate::http::stream::{self, Download, Stream};
 use crate::peers::replies::NodeReplies;
 
+/// Maximum size of a request body, unless its route has another limit.
+const MAX_BODY_BYTES: usize = 2 << 20;
+
 /// Function that handles the requests of a route, and whose result is the type of the route's response.
 pub trait Handler<T>: AsyncFn(&Call) -> Answer<T> + Copy + Send + Sync + 'static {}
 
@@ -48,6 +51,7 @@ pub struct Route {
     pub parameters: Vec<Parameter>,
     /// Schema of the request body, if the route takes one.
     pub body: Option<Describe>,
+    pub max_body_bytes: usize,
     /// [`Response::CONTENT`] of the response that API clients get.
     pub content: Option<(&'static str, Describe)>,
     /// Schema of one line, if the route can also respond with JSON Lines.
@@ -73,6 +77,7 @@ impl Route {
             role: AdminRole::Read,
             parameters: Vec::new(),
             body: None,
+            max_body_bytes: MAX_BODY_BYTES,
             content: T::CONTENT,
             line: None,
             handler: Box::new(move |call| Box::pin(async move { to_reply(handler(&call).await) })),
@@ -146,6 +151,15 @@ impl Route {
     pub fn with_parameters(self, parameters: &[Parameter]) -> Self {
         let parameters = parameters.to_vec();
         Route { parameters, ..self }
+    }
+
+    /// Sets the maximum size of the request body.
+    #[must_use]
+    pub fn with_body_limit(self, max_body_bytes: usize) -> Self {
+        Route {
+            max_body_bytes,
+            ..self
+        }
     }
 
     /// Documents that the route can also respond with JSON Lines, each of the form `L`.

@@ -22,5 +22,6 @@ pub mod messages;
 pub mod operations;
 pub mod overview;
 pub mod topics;
+pub mod user_transfer;
 
 pub use response::{Anything, Error, Nothing};

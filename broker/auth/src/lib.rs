@@ -68,8 +68,9 @@ pub use invisible::{describe_invisible, find_invisible, is_invisible};
 pub use login::{Login, LoginStatus, UserGeneration};
 pub use managed::{ManagedAccess, ManagedError};
 pub use password::{
-    HashError, HashingBacklog, HashingPool, InvalidHash, PasswordAuthenticator, PasswordFile,
-    PasswordFileChange, PasswordHash, delete_user, hash_password, set_password,
+    GeneratedPassword, HashError, HashingBacklog, HashingPool, InvalidHash, PasswordAuthenticator,
+    PasswordFile, PasswordFileChange, PasswordHash, delete_user, generate_password, hash_password,
+    set_password,
 };
 pub use principal::{Principal, PrincipalDetails};
 pub use request::{AccessRequest, Action, Coverage, Decision, RequestedSubscription};

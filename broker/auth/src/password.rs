@@ -6,6 +6,7 @@ mod combined;
 mod deletions;
 mod edit;
 mod file;
+mod generated;
 mod hash;
 mod pool;
 
@@ -13,5 +14,6 @@ pub use authenticator::PasswordAuthenticator;
 pub(crate) use combined::CombinedPasswords;
 pub use edit::{PasswordFileChange, delete_user, set_password};
 pub use file::PasswordFile;
+pub use generated::{GeneratedPassword, generate_password};
 pub use hash::{HashError, InvalidHash, PasswordHash, hash_password};
 pub use pool::{HashingBacklog, HashingPool};

@@ -19,7 +19,10 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use dunlin_client::Publish;
 use dunlin_load::scenario::Scenario;
 
-pub use self::access::{AclCommand, ChangeOptions, ListOptions, PasswordOptions, UsersCommand};
+pub use self::access::{
+    AclCommand, ChangeOptions, GenerateOptions, ListOptions, PasswordOptions, UserExportOptions,
+    UserImportOptions, UsersCommand,
+};
 pub use self::api::ApiOptions;
 pub use self::backup::{BackupOptions, RestoreOptions};
 pub use self::cluster::ClusterCommand;

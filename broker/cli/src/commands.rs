@@ -27,6 +27,7 @@ mod store;
 mod table;
 mod top;
 pub(crate) mod topics;
+mod users;
 
 pub(crate) use backup::backup;
 pub(crate) use bridges::bridges;
@@ -42,3 +43,4 @@ pub(crate) use reference::reference;
 pub(crate) use restore::restore;
 pub(crate) use store::store;
 pub(crate) use top::top;
+pub(crate) use users::users;

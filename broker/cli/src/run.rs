@@ -6,7 +6,7 @@ use dunlin_config::ConfigRequest;
 use crate::arguments::{Command, ConfigCommand, hide_token};
 use crate::commands::{
     backup, bridges, check, cluster, drops, feeds, history, import, live, operator, passwd, plugin,
-    reference, restore, store, top, topics,
+    reference, restore, store, top, topics, users,
 };
 use crate::help;
 
@@ -64,7 +64,7 @@ pub fn run<E: std::error::Error>(
         Command::Backup(options) => backup(&options),
         Command::Restore(options) => restore(options),
         Command::Cluster { command } => cluster(command),
-        Command::Users { command } => operator::access::users(&command),
+        Command::Users { command } => users(&command),
         Command::Acl { command } => operator::access::acl(&command),
         Command::Queues { command } => feeds::queues(&command),
         Command::Streams { command } => feeds::streams(&command),

@@ -1,5 +1,6 @@
 //! Steps that all changes of managed users, rules, queues and streams share: the check of the version, the commit and the audit log.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dunlin_api::access::{Access, AccessChanged};
@@ -15,6 +16,9 @@ use crate::call::Call;
 use crate::http::parameter::{Parameter, ParameterType};
 use crate::http::reply::{self, Reply};
 use crate::peers::request::NodeRequest;
+
+/// Number of imported user names in an entry of the audit log. An entry for each user would overflow the log's queue.
+const NAMES_PER_ENTRY: usize = 25;
 
 /// Parameter with the version on which a change is based.
 pub const VERSION: Parameter = Parameter::new(
@@ -106,6 +110,7 @@ fn audit(call: &Call, base: &Document, edit: &Edit, is_confirmed: bool) {
         Edit::CreateUser { name, .. } => ("create user", Some(name), None),
         Edit::SetPassword { name, .. } => ("set password", Some(name), None),
         Edit::DeleteUser { name, .. } => ("delete user", Some(name), None),
+        Edit::ImportUsers { .. } => ("import users", None, None),
         Edit::CreateRule(rule) => ("create rule", None, Some((base.head.last_rule + 1, rule))),
         Edit::DeleteRule(id) => ("delete rule", None, base.rules.get(id).map(|it| (*id, it))),
         Edit::SetFeed { id, settings, .. } => {
@@ -128,8 +133,25 @@ fn audit(call: &Call, base: &Document, edit: &Edit, is_confirmed: bool) {
         confirmed = is_confirmed,
         "users and rules changed"
     );
-    if let Edit::DeleteUser { rules, .. } = edit {
-        leftovers::audit(base, rules);
+    match edit {
+        Edit::DeleteUser { rules, .. } => leftovers::audit(base, rules),
+        Edit::ImportUsers { users, .. } => audit_imported(base, users),
+        _ => {}
+    }
+}
+
+/// Writes the names of the users that an import creates or changes to the audit log.
+fn audit_imported(base: &Document, users: &BTreeMap<String, String>) {
+    let changed = users
+        .keys()
+        .filter(|name| base.users.get(*name) != users.get(*name));
+    let (replaced, created): (Vec<_>, Vec<_>) =
+        changed.partition(|name| base.users.contains_key(*name));
+    let version = base.version + 1;
+    for (change, names) in [("create user", created), ("set password", replaced)] {
+        for users in names.chunks(NAMES_PER_ENTRY) {
+            tracing::info!(target: "audit", change, version, ?users, "users imported");
+        }
     }
 }
 

@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use dunlin_api::access::{
     AccessChanged, NewPassword, NewUser, User, UserCreated, UserDeleted, Users,
 };
-use dunlin_auth::{AccessPolicy, PasswordHash, hash_password};
+use dunlin_auth::{AccessPolicy, hash_password};
 use dunlin_config::AdminRole;
-use dunlin_subsystems::managed_access::edit::{DEFAULT_DENY_TOPIC, Edit};
+use dunlin_subsystems::managed_access::edit::{
+    DEFAULT_DENY_TOPIC, Edit, MAX_HASH_BYTES, MAX_PASSWORD_BYTES, check_hash,
+};
 use dunlin_subsystems::managed_access::leftovers;
 use hyper::StatusCode;
 use serde_json::Value;
@@ -49,9 +51,6 @@ pub fn routes() -> Vec<Route> {
         .with_role(AdminRole::Admin),
     ]
 }
-
-const MAX_PASSWORD_BYTES: usize = 1_024;
-const MAX_HASH_BYTES: usize = 512;
 
 /// Lets one password be hashed at a time, which takes 19 MiB.
 static HASHING: Semaphore = Semaphore::const_new(1);
@@ -106,14 +105,11 @@ async fn create(call: &Call, user: NewUser) -> Answer<UserCreated> {
             places.join(", ")
         )
     });
-    // The first user ends access to the API without a token. A caller that had this access must not be locked out.
-    let had_no_token = call.caller.name.is_none() && !call.caller.is_node;
-    let token = call.admin.tokens.created().filter(|_| had_no_token);
     Ok(UserCreated {
         change,
         effects: scope.first_user_effects(),
         warnings: warning.map(|warning| vec![warning]),
-        admin_token: token.map(|token| token.reveal().into()),
+        admin_token: token_for(call),
     })
 }
 
@@ -164,6 +160,14 @@ async fn delete(call: &Call) -> Answer<UserDeleted> {
     })
 }
 
+/// Returns the admin token for a caller that needed none. The first user ends such access to the API, which must not lock
+/// out the caller.
+pub(super) fn token_for(call: &Call) -> Option<String> {
+    let had_no_token = call.caller.name.is_none() && !call.caller.is_node;
+    let token = call.admin.tokens.created().filter(|_| had_no_token);
+    token.map(|token| token.reveal().into())
+}
+
 /// Returns an error response if a password file has this user.
 fn refuse_configured(scope: &Scope, name: &str) -> Answer<()> {
     let mut policies = scope.policies.iter();
@@ -179,7 +183,7 @@ fn refuse_configured(scope: &Scope, name: &str) -> Answer<()> {
 }
 
 /// Returns the password file that takes precedence over a managed user with this name.
-fn overriding_file<'a>(
+pub(super) fn overriding_file<'a>(
     policies: impl Iterator<Item = &'a AccessPolicy>,
     name: &str,
 ) -> Option<String> {
@@ -198,16 +202,10 @@ fn file_with(policy: &AccessPolicy, name: &str) -> Option<String> {
 async fn new_hash(password: Option<Value>, given: Option<Value>) -> Answer<String> {
     let problem = match (password, given) {
         (Some(password), None) => return hash(password).await,
-        (None, Some(Value::String(text))) if text.len() <= MAX_HASH_BYTES => {
-            match PasswordHash::parse(&text) {
-                Ok(_) => return Ok(text),
-                // The advice after the semicolon is about password files.
-                Err(problem) => format!(
-                    "password_hash: {}",
-                    problem.to_string().split(';').next().unwrap_or_default()
-                ),
-            }
-        }
+        (None, Some(Value::String(text))) => match check_hash(&text) {
+            Ok(()) => return Ok(text),
+            Err(problem) => format!("password_hash: {problem}"),
+        },
         (None, Some(_)) => {
             format!("password_hash: must be a text of at most {MAX_HASH_BYTES} bytes")
         }

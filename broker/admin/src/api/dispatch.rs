@@ -61,7 +61,7 @@ async fn handle_request(
     }
     let parameters = query::parse(head.uri.query(), &route.parameters);
     let parameters = parameters.map_err(|what| reply::bad_request(&what))?;
-    let body = call::read_body(body).await?;
+    let body = call::read_body(body, route.max_body_bytes).await?;
     // The token may have been revoked while the body was on its way.
     if !admin.tokens.still_admit(&caller) {
         return Err(Refusal::Token.reply());

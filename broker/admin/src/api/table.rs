@@ -43,6 +43,7 @@ pub static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         bans::routes(),
         access::status::routes(),
         access::users::routes(),
+        access::transfer::routes(),
         access::rules::routes(),
         listeners::routes(),
         bridges::routes(),

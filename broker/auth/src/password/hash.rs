@@ -195,12 +195,7 @@ impl PasswordHash {
         let mut buffer = [0; SHA512_BYTES];
         let computed = &mut buffer[..self.digest.len()];
         match self.scheme {
-            Scheme::Sha512 => {
-                let digest = Sha512::new()
-                    .chain_update(password)
-                    .chain_update(&self.salt);
-                computed.copy_from_slice(&digest.finalize());
-            }
+            Scheme::Sha512 => computed.copy_from_slice(&salted_sha512(password, &self.salt)),
             Scheme::Pbkdf2 { rounds } => {
                 pbkdf2::pbkdf2_hmac::<Sha512>(password, &self.salt, rounds, computed);
             }
@@ -291,6 +286,11 @@ impl Argon2Cost {
             // Lack of memory is the only possible error, because `parse` has checked all lengths and parameters.
             .map_err(|_| HashError::OutOfMemory)
     }
+}
+
+pub(super) fn salted_sha512(password: &[u8], salt: &[u8]) -> [u8; SHA512_BYTES] {
+    let digest = Sha512::new().chain_update(password).chain_update(salt);
+    digest.finalize().into()
 }
 
 const RESET_HINT: &str = "set a new password with `dunlin passwd`";

@@ -1,5 +1,7 @@
 //! Commands that manage the users and access rules of a running broker.
 
+use std::path::PathBuf;
+
 use clap::{Args, Subcommand};
 
 use super::api::ApiOptions;
@@ -20,6 +22,10 @@ pub enum UsersCommand {
         #[command(flatten)]
         change: ChangeOptions,
     },
+    /// Create the users of a CSV file, all of them or none
+    Import(UserImportOptions),
+    /// Write the managed users with their password hashes as CSV
+    Export(UserExportOptions),
 }
 
 /// Subcommands of `dunlin acl`.
@@ -88,13 +94,58 @@ pub struct PasswordOptions {
     /// User name
     pub name: String,
     /// Read the password from the first line of standard input instead of prompting for it
-    #[arg(long)]
+    #[arg(long, conflicts_with = "generate")]
     pub password_stdin: bool,
     /// Read a hash instead of the password from standard input, in a format of password files
-    #[arg(long, conflicts_with = "password_stdin")]
+    #[arg(long, conflicts_with_all = ["password_stdin", "generate"])]
     pub hash_stdin: bool,
     #[command(flatten)]
+    pub generation: GenerateOptions,
+    #[command(flatten)]
     pub change: ChangeOptions,
+}
+
+/// Options for random passwords.
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub struct GenerateOptions {
+    /// Generate a random password where none is given, and print it once; logins with it are fast
+    #[arg(long)]
+    pub generate: bool,
+    /// Write generated passwords to this new file, which only you can read, instead of printing them
+    #[arg(long, value_name = "FILE", requires = "generate")]
+    pub secrets_file: Option<PathBuf>,
+}
+
+/// Options of `dunlin users import`.
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub struct UserImportOptions {
+    /// CSV file with the columns name, password or password_hash, and optionally tenant; - for standard input
+    pub file: PathBuf,
+    /// Check the file and show what would change, without changing or generating anything
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Change the passwords of users that exist already
+    #[arg(long)]
+    pub replace: bool,
+    /// Keep the passwords of users that exist already
+    #[arg(long, conflicts_with = "replace")]
+    pub skip_existing: bool,
+    #[command(flatten)]
+    pub generation: GenerateOptions,
+    #[command(flatten)]
+    pub change: ChangeOptions,
+}
+
+/// Options of `dunlin users export`.
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub struct UserExportOptions {
+    /// New file, which only you can read [default: standard output]
+    pub file: Option<PathBuf>,
+    /// Export only the names, for which the role read is enough
+    #[arg(long)]
+    pub no_hashes: bool,
+    #[command(flatten)]
+    pub api: ApiOptions,
 }
 
 /// Options of all changes of users and rules.

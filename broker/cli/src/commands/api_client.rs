@@ -36,6 +36,17 @@ pub struct ApiClient {
     has_answered: Cell<bool>,
 }
 
+/// Failure of a request that changes something.
+#[derive(Debug, thiserror::Error)]
+pub enum ChangeError {
+    /// Nothing was changed.
+    #[error("{0}")]
+    Refused(String),
+    /// The change may have been made.
+    #[error("{0}")]
+    Unconfirmed(String),
+}
+
 /// Rules for finding a broker without `--admin`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Lookup {
@@ -221,6 +232,24 @@ impl ApiClient {
     pub fn request(&self, method: &str, path: &str, body: Option<&Value>) -> Result<Value, String> {
         let (_, answer) = self.fetch(method, path, body)?;
         error_of(&answer).map_or(Ok(answer), Err)
+    }
+
+    /// Posts a change to a path below `/api/v1/`.
+    ///
+    /// # Errors
+    /// The change was refused, or its result is unknown.
+    pub fn change(&self, path: &str, body: &Value) -> Result<Value, ChangeError> {
+        let fetched = self.fetch("POST", path, Some(body));
+        let (status, answer) = fetched.map_err(ChangeError::Unconfirmed)?;
+        let code = status
+            .split_whitespace()
+            .nth(1)
+            .and_then(|it| it.parse().ok());
+        match (code, error_of(&answer)) {
+            (Some(200u16), None) => Ok(answer),
+            (Some(400..500 | 503 | 507), Some(error)) => Err(ChangeError::Refused(error)),
+            (_, error) => Err(ChangeError::Unconfirmed(error.unwrap_or(status))),
+        }
     }
 
     /// Deletes the resource at `path` below `/api/v1/`. Returns whether it existed.

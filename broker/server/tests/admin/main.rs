@@ -27,6 +27,7 @@ mod streams;
 mod tokens;
 mod topics;
 mod user_changes;
+mod user_import;
 mod users;
 
 use std::io::{Read, Write};

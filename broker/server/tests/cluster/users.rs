@@ -3,6 +3,7 @@
 use std::process::Command;
 use std::thread::scope;
 
+use dunlin_auth::generate_password;
 use dunlin_codec::{Connect, Qos, ReasonCode, Version, Will};
 use dunlin_testkit::managed::{
     delete, expect_refusal, get, log_in, log_in_with, password_of, request, resume_with_will, rule,
@@ -18,6 +19,7 @@ use crate::reference::{current_binary, reference_binary};
 use crate::replication::expect_replicas;
 
 const NAMES: &str = "cluster.name = \"dunlin-{node}\"\n";
+const IMPORT: &str = "access/users/import";
 
 const WAIT: Wait = Wait::seconds(60).every_ms(50);
 
@@ -226,6 +228,50 @@ fn changes_reach_nodes_of_the_previous_release() {
     log_in(&nodes[0], "ada");
     change(&nodes, 0, "POST", "users", &user("bob"));
     log_in(&nodes[2], "bob");
+    let (large, _) = devices(2_000);
+    let plan = succeed(&nodes[1], "POST", "access/users/check", &large);
+    let (status, refusal) = request(&nodes[1], "POST", IMPORT, &large);
+    assert_eq!((status, &refusal["error"]), (503, &plan["obstacle"]));
+    assert!(
+        refusal.to_string().contains("need a newer release"),
+        "{refusal}"
+    );
+    let (small, password) = devices(1_000);
+    change(&nodes, 1, "POST", IMPORT, &small);
+    assert_eq!(get(&nodes[0], "access")["version"], 3);
+    assert_eq!(
+        log_in_with(&nodes[0], "pump-999", &password).1,
+        ReasonCode::Success
+    );
+}
+
+/// Returns the body of an import, and the password of its users.
+fn devices(count: usize) -> (Value, String) {
+    let generated = generate_password().expect("randomness");
+    let device =
+        |number| json!({ "name": format!("pump-{number}"), "password_hash": generated.hash });
+    let users = Vec::from_iter((0..count).map(device));
+    (json!({ "users": users }), generated.password)
+}
+
+#[test]
+fn a_large_import_is_one_change_on_all_nodes() {
+    let mut nodes = three_nodes_with(NAMES);
+    change(&nodes, 0, "POST", "users", &user("ada"));
+    let (body, password) = devices(10_000);
+    change(&nodes, 1, "POST", IMPORT, &body);
+    // This node has to read the parts from the metadata log again.
+    nodes[2].crash();
+    std::fs::remove_file(nodes[2].file("dunlin-data/access.json")).expect("a file");
+    nodes[2].start_again();
+    for (number, node) in nodes.iter().enumerate() {
+        expect_version(node, &json!(2));
+        assert_eq!(get(node, "access")["users"], 10_001);
+        let name = format!("pump-999{number}");
+        WAIT.until("a login", || {
+            log_in_with(node, &name, &password).1 == ReasonCode::Success
+        });
+    }
 }
 
 /// Stops a broker, runs `dunlin cluster` in its directory, and starts it again. Returns the printed join token.

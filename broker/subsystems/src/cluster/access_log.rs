@@ -17,9 +17,13 @@ const ACCESS_VERSION: u16 = 3;
 const GENERATIONS_VERSION: u16 = 4;
 /// Cluster version that introduced declared queues and streams.
 const FEEDS_VERSION: u16 = 4;
+/// Cluster version that introduced changes in several parts.
+const PARTS_VERSION: u16 = 4;
+/// Description of the changes that need several parts.
+const LARGE_CHANGES: &str = "changes of more than 128 KiB (about 1,000 users)";
 /// Maximum time to wait for the result of a command.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Size in bytes at which a part of an import is complete.
+/// Size in bytes at which a part of an import or change is complete.
 const PART_BYTES: usize = 128 * 1024;
 
 type Entries = BTreeMap<String, String>;
@@ -67,7 +71,39 @@ impl AccessLog {
     /// Another change came first, or the cluster is unavailable.
     pub async fn edit(&self, version: u64, entries: Entries) -> Result<(), CommitError> {
         self.require_support().await?;
-        self.propose(Command::EditAccess { version, entries }).await
+        if fits_one_part(&entries) {
+            return self.propose(Command::EditAccess { version, entries }).await;
+        }
+        self.require(PARTS_VERSION, LARGE_CHANGES).await?;
+        let total = entries.len() as u64;
+        for (offset, entries) in split(entries) {
+            let is_last = offset + entries.len() as u64 == total;
+            let part = Command::EditAccessPart {
+                version,
+                offset,
+                total,
+                entries,
+            };
+            if is_last {
+                self.propose(part).await?;
+            } else {
+                self.propose_preparation(part).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that [`edit`](Self::edit) is possible now, without changing anything.
+    ///
+    /// # Errors
+    /// A node has an older release, or the cluster is unavailable.
+    pub async fn check_edit(&self, entries: &Entries) -> Result<(), CommitError> {
+        self.check_support(ACCESS_VERSION, "managed users and rules")
+            .await?;
+        if !fits_one_part(entries) {
+            self.check_support(PARTS_VERSION, LARGE_CHANGES).await?;
+        }
+        Ok(())
     }
 
     /// Sets the first entries of the cluster, with this version.
@@ -76,17 +112,8 @@ impl AccessLog {
     /// The cluster has entries already, or is unavailable.
     pub async fn import(&self, version: u64, all: Entries) -> Result<(), CommitError> {
         self.require_support().await?;
-        let (mut offset, total) = (0, all.len() as u64);
-        let mut remaining = all.into_iter();
-        while offset < total {
-            let (mut entries, mut bytes) = (Entries::new(), 0);
-            while bytes < PART_BYTES
-                && let Some((key, value)) = remaining.next()
-            {
-                bytes += key.len() + value.len();
-                entries.insert(key, value);
-            }
-            let count = entries.len() as u64;
+        let total = all.len() as u64;
+        for (offset, entries) in split(all) {
             let part = Command::ImportAccess {
                 version,
                 offset,
@@ -94,7 +121,6 @@ impl AccessLog {
                 entries,
             };
             self.propose(part).await?;
-            offset += count;
         }
         Ok(())
     }
@@ -115,6 +141,15 @@ impl AccessLog {
     /// Checks that the cluster has the version that introduced a feature. A cluster of one node keeps the oldest cluster
     /// version, so this raises it. Nodes of older releases, which would ignore the feature, can then no longer join.
     async fn require(&self, version: u16, feature: &str) -> Result<(), CommitError> {
+        if self.check_support(version, feature).await? < version {
+            self.propose_preparation(Command::Version { version })
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Checks that all nodes support the version that introduced a feature. Returns the cluster's version.
+    async fn check_support(&self, version: u16, feature: &str) -> Result<u16, CommitError> {
         let unavailable = CommitError::Unavailable;
         if let Some(reason) = self.node.not_ready_reason() {
             return Err(unavailable(format!(
@@ -124,7 +159,7 @@ impl AccessLog {
         let view = self.node.view().await;
         let view = view.ok_or_else(|| unavailable("the broker is stopping".into()))?;
         if view.state.version() >= version {
-            return Ok(());
+            return Ok(view.state.version());
         }
         let members = view.state.members().map(|member| &member.node);
         let older = members.filter(|node| node.versions.newest < version);
@@ -135,8 +170,13 @@ impl AccessLog {
                 older.join(", ")
             )));
         }
-        match self.propose(Command::Version { version }).await {
-            Err(CommitError::Unconfirmed) => Err(unavailable(
+        Ok(view.state.version())
+    }
+
+    /// Proposes a command that changes no user or rule by itself, even if it takes effect later.
+    async fn propose_preparation(&self, command: Command) -> Result<(), CommitError> {
+        match self.propose(command).await {
+            Err(CommitError::Unconfirmed) => Err(CommitError::Unavailable(
                 "a majority of the cluster does not respond".into(),
             )),
             outcome => outcome,
@@ -153,4 +193,25 @@ impl AccessLog {
             Ok(Err(refused)) => Err(CommitError::Unavailable(refused.to_string())),
         }
     }
+}
+
+fn fits_one_part(entries: &Entries) -> bool {
+    let sizes = entries.iter().map(|(key, value)| key.len() + value.len());
+    sizes.sum::<usize>() <= PART_BYTES
+}
+
+/// Splits entries into parts that fit into a proposal, each with the number of entries before it.
+fn split(all: Entries) -> impl Iterator<Item = (u64, Entries)> {
+    let (total, mut remaining) = (all.len(), all.into_iter());
+    std::iter::from_fn(move || {
+        let offset = (total - remaining.len()) as u64;
+        let (mut entries, mut bytes) = (Entries::new(), 0);
+        while bytes < PART_BYTES
+            && let Some((key, value)) = remaining.next()
+        {
+            bytes += key.len() + value.len();
+            entries.insert(key, value);
+        }
+        (!entries.is_empty()).then_some((offset, entries))
+    })
 }

@@ -219,6 +219,10 @@ impl AccessLog {
         Err(CommitError::Unavailable(NOT_BUILT.into()))
     }
 
+    pub async fn check_edit(&self, _: &BTreeMap<String, String>) -> Result<(), CommitError> {
+        Err(CommitError::Unavailable(NOT_BUILT.into()))
+    }
+
     pub async fn import(&self, _: u64, _: BTreeMap<String, String>) -> Result<(), CommitError> {
         Err(CommitError::Unavailable(NOT_BUILT.into()))
     }

@@ -1,15 +1,19 @@
 //! Changes of managed users, rules, queues and streams, and their validation.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use dunlin_auth::PasswordHash;
 use dunlin_config::parse_feed;
 use dunlin_feeds::FeedId;
 
 use super::document::{Document, RuleRecord, parse_rule};
 use super::feeds::FeedSettings;
 
-/// Maximum number of managed users. Each change rewrites the file with all of them.
-const MAX_USERS: usize = 10_000;
+/// Maximum number of managed users. Each change rewrites the file with all of them, and each user takes two of the
+/// 65,536 entries that the metadata log allows.
+pub const MAX_USERS: usize = 25_000;
+pub const MAX_PASSWORD_BYTES: usize = 1_024;
+pub const MAX_HASH_BYTES: usize = 512;
 /// Maximum number of managed rules.
 const MAX_RULES: usize = 10_000;
 /// Maximum number of managed rules for the same clients. They are checked one by one for a message.
@@ -35,6 +39,12 @@ pub enum Edit {
     DeleteUser {
         name: String,
         rules: RuleRemoval,
+    },
+    ImportUsers {
+        /// Password hashes by user name.
+        users: BTreeMap<String, String>,
+        /// Whether existing users may get another hash.
+        may_replace: bool,
     },
     CreateRule(RuleRecord),
     DeleteRule(u32),
@@ -84,6 +94,14 @@ impl Edit {
                 next.generations.remove(name);
                 rules.apply(&mut next)?;
             }
+            Edit::ImportUsers { users, may_replace } => {
+                for (name, hash) in users {
+                    match next.users.get_mut(name) {
+                        Some(stored) if *may_replace || stored == hash => stored.clone_from(hash),
+                        _ => create_user(&mut next, name, hash)?,
+                    }
+                }
+            }
             Edit::CreateRule(rule) => create_rule(&mut next, rule)?,
             Edit::DeleteRule(id) => {
                 let no_rule = || EditError::NotFound(format!("no managed rule has the ID {id}"));
@@ -129,16 +147,39 @@ impl RuleRemoval {
     }
 }
 
-fn create_user(document: &mut Document, name: &str, hash: &str) -> Result<(), EditError> {
-    check_name(name).map_err(|problem| EditError::Invalid(format!("name: {problem}")))?;
+/// Checks the name of a new user.
+///
+/// # Errors
+/// The name is invalid. The error is phrased to follow "the name".
+pub fn check_user_name(name: &str) -> Result<(), String> {
+    check_name(name)?;
     if name.trim() != name {
-        let problem = "name: must not begin or end with a space";
-        return Err(EditError::Invalid(problem.into()));
+        return Err("must not begin or end with a space".into());
     }
     // Browsers remove these segments from the path of a request, so the dashboard could not delete such a user.
     if matches!(name, "." | "..") {
-        return Err(EditError::Invalid("name: must not be . or ..".into()));
+        return Err("must not be . or ..".into());
     }
+    Ok(())
+}
+
+/// Checks the password hash of a user.
+///
+/// # Errors
+/// The hash is invalid. The error contains no part of it.
+pub fn check_hash(hash: &str) -> Result<(), String> {
+    if hash.len() > MAX_HASH_BYTES {
+        return Err(format!("must be a text of at most {MAX_HASH_BYTES} bytes"));
+    }
+    PasswordHash::parse(hash).map(drop).map_err(|problem| {
+        // The advice after the semicolon is about password files.
+        let problem = problem.to_string();
+        problem.split(';').next().unwrap_or_default().into()
+    })
+}
+
+fn create_user(document: &mut Document, name: &str, hash: &str) -> Result<(), EditError> {
+    check_user_name(name).map_err(|problem| EditError::Invalid(format!("name: {problem}")))?;
     if document.users.contains_key(name) {
         return Err(EditError::Conflict(format!("user {name:?} exists already")));
     }
@@ -266,7 +307,7 @@ mod tests {
         let users = (0..MAX_USERS).map(|number| (number.to_string(), String::new()));
         document.users.extend(users);
         let (name, hash) = ("ada".into(), String::new());
-        expect_conflict(Edit::CreateUser { name, hash }, &document, "10000 managed");
+        expect_conflict(Edit::CreateUser { name, hash }, &document, "25000 managed");
         let rules = |count| (1..=count).map(|id: u32| (id, rule("ada", &id.to_string())));
         document.rules.extend(rules(1_000));
         let create = |user| Edit::CreateRule(rule(user, "new"));

@@ -15,7 +15,7 @@ use super::error::AccessError;
 /// Version of the file format.
 const FORMAT: u32 = 1;
 /// Maximum size of the file. The largest document needs about half of it.
-const MAX_FILE_BYTES: u64 = 64 << 20;
+const MAX_FILE_BYTES: u64 = 128 << 20;
 
 #[derive(Deserialize, Serialize)]
 struct Contents<D> {

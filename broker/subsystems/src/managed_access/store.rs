@@ -187,6 +187,20 @@ impl AccessStore {
         }
     }
 
+    /// Checks that the cluster could store the change from `base` to `next` now.
+    ///
+    /// # Errors
+    /// A node has an older release, or the cluster is unavailable.
+    pub async fn check(&self, base: &Document, mut next: Document) -> Result<(), CommitError> {
+        let Some(log) = &self.log else {
+            return Ok(());
+        };
+        if !log.stores_generations().await {
+            next = next.without_generations();
+        }
+        log.check_edit(&next.entries_since(base)).await
+    }
+
     async fn commit(&self, base: &Document, mut next: Document) -> Result<(), CommitError> {
         debug_assert!(self.is_writable() && next.version == base.version + 1);
 

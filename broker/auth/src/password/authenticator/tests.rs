@@ -250,3 +250,18 @@ fn has_users_stays_true_after_reload_without_users() {
     assert!(has_users("", true));
     assert!(has_users(&format!("ann:{SHA512_HASH}"), false));
 }
+
+#[tokio::test]
+async fn generated_passwords_pass_a_full_queue() {
+    let generated = crate::generate_password().expect("randomness");
+    let file = PasswordFile::parse("passwd".as_ref(), &format!("pump:{}\n", generated.hash));
+    let pool = Arc::new(HashingPool::new(1, 0));
+    let _only = pool.slot(None).await.expect("a slot");
+    let passwords = PasswordAuthenticator::new(file, pool.clone()).expect("randomness");
+    let login = ConnectRequest {
+        password: Some(generated.password.into()),
+        ..request("pump", "")
+    };
+    let granted = authenticate_request(&passwords, &login).await;
+    assert_eq!(granted, Ok(Some("pump".into())));
+}

@@ -1,0 +1,181 @@
+//! `access/users`: imports and exports managed users with their password hashes.
+//!
+//! The routes are not below `users`, where each path is the name of a user. They take no passwords, because hashing
+//! thousands of them would take CPU time from clients for minutes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dunlin_api::access::{User, UserCreated};
+use dunlin_api::user_transfer::{ImportCounts, ImportPlan, UserRecord, UserRecords, UsersImported};
+use dunlin_config::AdminRole;
+use dunlin_subsystems::managed_access::document::Document;
+use dunlin_subsystems::managed_access::edit::{Edit, EditError, check_hash, check_user_name};
+use dunlin_subsystems::managed_access::leftovers;
+
+use super::change::{self, VERSION};
+use super::status::Scope;
+use super::users::{overriding_file, token_for};
+use crate::call::Call;
+use crate::http::parameter::{Parameter, ParameterType};
+use crate::http::reply::{self, Answer};
+use crate::route::Route;
+
+pub fn routes() -> Vec<Route> {
+    vec![
+        Route::post_json(
+            "access/users/import",
+            "Create or change many managed users in one change",
+            import,
+        )
+        .with_parameters(&[VERSION, REPLACE])
+        .with_body_limit(MAX_BODY_BYTES)
+        .with_role(AdminRole::Admin),
+        Route::post_json(
+            "access/users/check",
+            "Preview an import of users, without changing anything",
+            check,
+        )
+        .with_parameters(&[VERSION])
+        .with_body_limit(MAX_BODY_BYTES)
+        .with_role(AdminRole::Admin),
+        Route::post(
+            "access/users/export",
+            "All managed users with their password hashes",
+            export,
+        )
+        .with_role(AdminRole::Admin),
+    ]
+}
+
+const REPLACE: Parameter = Parameter::new(
+    "replace",
+    ParameterType::Flag,
+    "Change the passwords of existing users, instead of failing with 409",
+);
+/// Enough for the maximum number of users with the longest names and hashes.
+const MAX_BODY_BYTES: usize = 32 << 20;
+
+/// Password hashes by user name.
+type Hashes = BTreeMap<String, String>;
+
+async fn import(call: &Call, records: UserRecords) -> Answer<UsersImported> {
+    let scope = Scope::of(&call.admin);
+    change::base(call, scope.user_obstacle()).await?;
+    let users = validate(records)?;
+    let edit = Edit::ImportUsers {
+        users: users.clone(),
+        may_replace: call.flag(REPLACE.name) == Some(true),
+    };
+    let refuse_files = |base: &Document| match plan(&scope, base, &users).in_files.first() {
+        Some(User {
+            name,
+            file: Some(file),
+            ..
+        }) => Err(reply::conflict(&format!(
+            "user {name:?} exists already in {file}"
+        ))),
+        _ => Ok(()),
+    };
+    let (base, change) = change::commit(call, &edit, refuse_files).await?;
+    let done = plan(&scope, &base, &users);
+    Ok(UsersImported {
+        counts: done.counts,
+        outcome: UserCreated {
+            change,
+            effects: done.effects,
+            warnings: Some(done.warnings).filter(|all| !all.is_empty()),
+            admin_token: token_for(call),
+        },
+    })
+}
+
+async fn check(call: &Call, records: UserRecords) -> Answer<ImportPlan> {
+    let scope = Scope::of(&call.admin);
+    let base = change::base(call, scope.user_obstacle()).await?;
+    let users = validate(records)?;
+    let plan = plan(&scope, &base, &users);
+    let edit = Edit::ImportUsers {
+        users,
+        may_replace: true,
+    };
+    let obstacle = match edit.apply(&base) {
+        Ok(next) => {
+            let checked = call.admin.access.check(&base, next).await;
+            checked.err().map(|error| error.to_string())
+        }
+        Err(EditError::Invalid(what) | EditError::NotFound(what) | EditError::Conflict(what)) => {
+            Some(what)
+        }
+    };
+    Ok(ImportPlan { obstacle, ..plan })
+}
+
+async fn export(call: &Call) -> Answer<UserRecords> {
+    let document = call.admin.access.document();
+    tracing::info!(
+        target: "audit",
+        caller = call.caller.name,
+        address = call.caller.address.map(tracing::field::display),
+        users = document.users.len(),
+        version = document.version,
+        "password hashes exported"
+    );
+    let users = document.users.iter().map(|(name, hash)| UserRecord {
+        name: name.clone(),
+        password_hash: hash.clone(),
+    });
+    let users = users.collect();
+    Ok(UserRecords { users })
+}
+
+fn validate(records: UserRecords) -> Answer<Hashes> {
+    let mut users = Hashes::new();
+    for (index, user) in records.users.into_iter().enumerate() {
+        let invalid =
+            |field, what: &str| reply::bad_request(&format!("users[{index}].{field}: {what}"));
+        check_user_name(&user.name).map_err(|what| invalid("name", &what))?;
+        check_hash(&user.password_hash).map_err(|what| invalid("password_hash", &what))?;
+        if users.insert(user.name, user.password_hash).is_some() {
+            return Err(invalid("name", "an earlier user has the same name"));
+        }
+    }
+    Ok(users)
+}
+
+/// Compares the users of an import with the existing ones.
+fn plan(scope: &Scope, base: &Document, users: &Hashes) -> ImportPlan {
+    let mut plan = ImportPlan::default();
+    let mut new = Vec::new();
+    for (name, hash) in users {
+        let policies = scope.policies.iter().map(|(_, policy)| &**policy);
+        match (base.users.get(name), overriding_file(policies, name)) {
+            (Some(stored), _) if stored == hash => plan.counts.unchanged += 1,
+            (Some(_), _) => plan.existing.push(name.clone()),
+            (None, None) => new.push(name),
+            (None, file) => plan.in_files.push(User {
+                name: name.clone(),
+                file,
+                ..User::default()
+            }),
+        }
+    }
+    plan.counts = ImportCounts {
+        created: new.len(),
+        replaced: plan.existing.len(),
+        ..plan.counts
+    };
+    if !new.is_empty() {
+        plan.effects = scope.first_user_effects();
+    }
+    let with_rules: BTreeSet<_> = base.rules.values().flat_map(|rule| &rule.user).collect();
+    new.retain(|name| {
+        with_rules.contains(name) || !leftovers::files_with_rules(&scope.policies, name).is_empty()
+    });
+    if let Some(first) = new.first() {
+        plan.warnings.push(format!(
+            "Rules exist already for {} of the new names, such as {first:?}, and apply to these users.",
+            new.len()
+        ));
+    }
+    plan
+}

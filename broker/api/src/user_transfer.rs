@@ -1,0 +1,65 @@
+//! Import and export of managed users.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::access::{User, UserCreated};
+
+// The types with password hashes have no `Debug`, so that these cannot end up in the log.
+
+/// Managed users with their password hashes.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct UserRecords {
+    /// Users, each with a different name.
+    pub users: Vec<UserRecord>,
+}
+
+/// Managed user with its password hash.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(inline)]
+pub struct UserRecord {
+    /// User name.
+    #[schemars(length(min = 1, max = 256))]
+    pub name: String,
+    /// Hash as in a password file.
+    #[schemars(length(max = 512))]
+    pub password_hash: String,
+}
+
+responses! {
+    /// Numbers of users in an import.
+    pub struct ImportCounts {
+        /// Number of new users.
+        pub created: usize,
+        /// Number of existing users that get another hash.
+        pub replaced: usize,
+        /// Number of existing users that have the same hash.
+        pub unchanged: usize,
+    }
+
+    /// Preview of an import of users.
+    pub struct ImportPlan {
+        #[serde(flatten)]
+        pub counts: ImportCounts,
+        /// Names of the managed users that have another hash. The import fails because of them unless it has `replace`.
+        pub existing: Vec<String>,
+        /// Users of password files with the name of a new user. The import fails because of them.
+        pub in_files: Vec<User>,
+        /// Other reason why the import would fail, such as a limit.
+        pub obstacle: Option<String>,
+        /// Effects of the new users on other clients and on operators.
+        pub effects: Vec<String>,
+        /// Notes about rules that exist already for the names of new users.
+        pub warnings: Vec<String>,
+    }
+
+    /// Result of an import of users.
+    pub struct UsersImported {
+        #[serde(flatten)]
+        pub counts: ImportCounts,
+        #[serde(flatten)]
+        pub outcome: UserCreated,
+    }
+}

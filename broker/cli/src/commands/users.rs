@@ -1,0 +1,120 @@
+//! `dunlin users`: manages the users of a running broker.
+
+mod csv;
+mod export;
+mod import;
+mod problems;
+mod secrets;
+mod sheet;
+
+use dunlin_api::access::{NewPassword, NewUser, User, UserDeleted, Users};
+use dunlin_auth::generate_password;
+use dunlin_text::percent::encode;
+use dunlin_text::printable::printable;
+use serde_json::{Value, json};
+
+use self::secrets::SecretOutput;
+use crate::arguments::{PasswordOptions, UsersCommand};
+use crate::commands::api_client::ApiClient;
+use crate::commands::operator::access::{change_path, describe_change, footer, list, report, send};
+use crate::commands::output::{cell, name_cell, parse};
+use crate::commands::passwd::{prompt_for_password, read_password};
+use crate::commands::table::format_table;
+
+/// Runs `dunlin users`.
+///
+/// # Errors
+/// A password or file cannot be read or written, or the broker cannot be reached or returned an error.
+pub fn users(command: &UsersCommand) -> Result<(), String> {
+    match command {
+        UsersCommand::List(options) => list(options, "users", "users", user_table),
+        UsersCommand::Add(options) => {
+            let done = format!("User {} created", printable(&options.name));
+            set_password(options, "users", &done, |secret| {
+                json!(NewUser {
+                    name: options.name.clone(),
+                    password: secret.password,
+                    password_hash: secret.password_hash
+                })
+            })
+        }
+        UsersCommand::Passwd(options) => {
+            let path = format!("users/{}", encode(&options.name));
+            let done = format!("Password of {} changed", printable(&options.name));
+            set_password(options, &path, &done, |secret| json!(secret))
+        }
+        UsersCommand::Import(options) => import::import(options),
+        UsersCommand::Export(options) => export::export(options),
+        UsersCommand::Delete { name, change } => {
+            let path = format!("users/{}", encode(name));
+            let answer = send(change, "DELETE", &path, false, None)?;
+            let rules = match parse::<UserDeleted>(&answer)?.deleted_rules.len() {
+                0 => String::new(),
+                1 => " with its rule".into(),
+                count => format!(" with its {count} rules"),
+            };
+            report(
+                change,
+                answer,
+                &format!("User {} deleted{rules}", printable(name)),
+            )
+        }
+    }
+}
+
+/// Reads or generates a password, and posts the `body` with it to `path`.
+fn set_password(
+    options: &PasswordOptions,
+    path: &str,
+    done: &str,
+    body: impl Fn(NewPassword) -> Value,
+) -> Result<(), String> {
+    let change = &options.change;
+    if !options.generation.generate {
+        let body = body(credentials(options)?);
+        return report(change, send(change, "POST", path, false, Some(body))?, done);
+    }
+    let output = SecretOutput::new(options.generation.secrets_file.as_deref())?;
+    let api = ApiClient::new(&change.api)?;
+    // A wrong address or token is noticed before a password is written.
+    api.get("access")?;
+    let generated = generate_password().map_err(|error| error.to_string())?;
+    let body = body(NewPassword {
+        password: None,
+        password_hash: Some(generated.hash.into()),
+    });
+    let commit = || api.change(&change_path(change, path, None), &body);
+    let answer = output.write_before(&format!("{}\n", generated.password), commit)?;
+    output.report(&describe_change(change, answer, done)?)
+}
+
+fn credentials(options: &PasswordOptions) -> Result<NewPassword, String> {
+    let (password, password_hash) = if options.hash_stdin {
+        let text = read_password()?;
+        (
+            None,
+            Some(text.trim_start_matches('\u{feff}').trim().into()),
+        )
+    } else if options.password_stdin {
+        (Some(read_password()?.into()), None)
+    } else {
+        (Some(prompt_for_password(&options.name)?.into()), None)
+    };
+    Ok(NewPassword {
+        password,
+        password_hash,
+    })
+}
+
+fn user_table(Users { users, page }: Users) -> String {
+    let row = |user: User| {
+        let source = match (user.file, user.overridden_by) {
+            (None, None) => "managed".into(),
+            (None, file) => format!("managed, overridden by {}", cell(file)),
+            (file, _) => format!("{} (read-only)", cell(file)),
+        };
+        [name_cell(user.name), source]
+    };
+    let rows: Vec<_> = users.into_iter().map(row).collect();
+    format_table(["USER", "SOURCE"], &rows) + &footer(rows.len(), &page)
+}

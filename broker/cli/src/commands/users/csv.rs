@@ -1,0 +1,137 @@
+//! Syntax of CSV files, and the protection of their cells against being evaluated as formulas.
+
+use csv_core::{ReadFieldResult, Reader, ReaderBuilder};
+
+/// Characters with which a formula begins. Spreadsheets in East Asian locales also accept their full-width forms.
+const FORMULA_STARTS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
+
+/// Cell of a record.
+#[derive(Default)]
+pub struct Cell {
+    pub text: String,
+    pub is_quoted: bool,
+    /// Whether the cell begins with a quote, but doesn't end with the matching one.
+    pub is_malformed: bool,
+}
+
+/// Row of a table. It has several lines if a cell contains line breaks.
+pub struct Record {
+    /// Number of the first line, from 1.
+    pub line: usize,
+    pub cells: Vec<Cell>,
+}
+
+/// Iterator over the records of a text whose line breaks are `\n`.
+pub struct Records<'a> {
+    reader: Reader,
+    rest: &'a str,
+    line: usize,
+    /// Content of the current cell. The whole text fits into it.
+    buffer: Vec<u8>,
+}
+
+impl<'a> Records<'a> {
+    /// Creates the iterator. `separator` must be an ASCII character.
+    pub fn new(text: &'a str, separator: u8) -> Self {
+        debug_assert!(separator.is_ascii());
+        Records {
+            reader: ReaderBuilder::new().delimiter(separator).build(),
+            rest: text,
+            line: 1,
+            buffer: vec![0; text.len() + 1],
+        }
+    }
+
+    /// Returns the next cell, and whether it is the last of its record.
+    fn read_cell(&mut self) -> (Cell, bool) {
+        let unpadded = self.rest.trim_start_matches(' ');
+        let is_quoted = unpadded.starts_with('"');
+        let input = if is_quoted { unpadded } else { self.rest };
+        let (result, read, written) = self.reader.read_field(input.as_bytes(), &mut self.buffer);
+        let (mut raw, rest) = input.split_at(read);
+        self.rest = rest;
+        self.line += raw.matches('\n').count();
+        if let ReadFieldResult::Field { .. } = result {
+            raw = &raw[..read.saturating_sub(1)];
+        }
+        let padding = if is_quoted {
+            raw.len() - raw.trim_end_matches(' ').len()
+        } else {
+            0
+        };
+        let text = String::from_utf8_lossy(&self.buffer[..written - padding]).into_owned();
+        // The parser accepts any input. It would drop quotes from a password, or read all further rows as one cell.
+        let is_malformed = is_quoted && quote(&text) != raw[..raw.len() - padding];
+        let cell = Cell {
+            text,
+            is_quoted,
+            is_malformed,
+        };
+        (cell, result != ReadFieldResult::Field { record_end: false })
+    }
+}
+
+impl Iterator for Records<'_> {
+    type Item = Record;
+
+    fn next(&mut self) -> Option<Record> {
+        while let Some(rest) = self.rest.strip_prefix('\n') {
+            (self.rest, self.line) = (rest, self.line + 1);
+        }
+        if self.rest.is_empty() {
+            return None;
+        }
+        let (line, mut cells) = (self.line, Vec::new());
+        loop {
+            let (cell, is_last) = self.read_cell();
+            cells.push(cell);
+            if is_last {
+                return Some(Record { line, cells });
+            }
+        }
+    }
+}
+
+/// Formats a table. A cell that would be a formula gets an apostrophe in front, which [`unescape_formula`] removes.
+pub fn format<'a, const N: usize>(
+    header: [&str; N],
+    rows: impl Iterator<Item = [&'a str; N]>,
+) -> String {
+    let mut text = header.join(",") + "\n";
+    for row in rows {
+        text += &row.map(format_cell).join(",");
+        text.push('\n');
+    }
+    // Excel reads files without a byte order mark in the code page of the system.
+    if !text.is_ascii() {
+        text.insert(0, '\u{FEFF}');
+    }
+    text
+}
+
+/// Removes the apostrophe that [`format`] adds.
+pub fn unescape_formula(text: &str) -> &str {
+    let unescaped = text.strip_prefix('\'').filter(|rest| needs_escape(rest));
+    unescaped.unwrap_or(text)
+}
+
+fn format_cell(text: &str) -> String {
+    // Spreadsheets may split at other characters than commas, so all unusual cells get quotes.
+    let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_.@$/=".contains(it);
+    if needs_escape(text) {
+        quote(&format!("'{text}"))
+    } else if text.chars().all(is_plain) {
+        text.into()
+    } else {
+        quote(text)
+    }
+}
+
+/// Returns whether a text looks like a formula, or like an escaped one.
+fn needs_escape(text: &str) -> bool {
+    text.trim_start_matches('\'').starts_with(FORMULA_STARTS)
+}
+
+fn quote(text: &str) -> String {
+    format!("\"{}\"", text.replace('"', "\"\""))
+}

@@ -1,0 +1,246 @@
+//! `dunlin users import`: checks a file, hashes its passwords, and sends all users as one change.
+
+use std::collections::{HashMap, HashSet};
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+use std::sync::mpsc;
+use std::thread;
+
+use dunlin_api::access::Access;
+use dunlin_api::user_transfer::{ImportCounts, ImportPlan, UserRecord, UserRecords};
+use dunlin_auth::{HashError, generate_password, hash_password};
+use serde_json::{Value, json};
+
+use super::csv;
+use super::secrets::SecretOutput;
+use super::sheet::{Row, Secret, Sheet};
+use crate::arguments::UserImportOptions;
+use crate::commands::api_client::ApiClient;
+use crate::commands::operator::access::{change_path, describe_change};
+use crate::commands::output::{at, cell, count, parse, print};
+use crate::commands::progress::ProgressBar;
+
+const MAX_FILE_BYTES: u64 = 32 << 20;
+/// Maximum number of passwords to hash at a time. Each takes 19 MiB, possibly in the broker's container.
+const MAX_THREADS: usize = 8;
+
+/// Runs `dunlin users import`.
+///
+/// # Errors
+/// The file is invalid, or the broker cannot be reached or returned an error. The error lists all problems of the file.
+pub fn import(options: &UserImportOptions) -> Result<(), String> {
+    let (file, change) = (&*options.file, &options.change);
+    let output = SecretOutput::new(options.generation.secrets_file.as_deref())?;
+    let mut sheet = Sheet::parse(&read(file).map_err(at(file))?).map_err(at(file))?;
+    for warning in sheet.notes.iter().chain(&sheet.warnings.messages()) {
+        eprintln!("Warning: {}", at(file)(warning));
+    }
+    let api = ApiClient::new(&change.api)?;
+    let listed = sheet.rows.len();
+    let plan = check(&api, options, &mut sheet)?;
+    let skipped = listed - sheet.rows.len();
+    // Standard output is reserved for the generated passwords, even if there are none.
+    let report = |text: &str| {
+        if options.generation.generate && !options.dry_run {
+            output.report(text)
+        } else {
+            print(text)
+        }
+    };
+    if options.dry_run || plan.counts.created + plan.counts.replaced == 0 {
+        return report(&describe_plan(options, &plan, skipped));
+    }
+    hash_passwords(&mut sheet.rows).map_err(|error| error.to_string())?;
+    let (body, generated) = request_body(&sheet.rows)?;
+    let path = change_path(
+        change,
+        "access/users/import",
+        options.replace.then_some("replace"),
+    );
+    let commit = || api.change(&path, &body);
+    let mut answer = match generated {
+        Some(passwords) => output.write_before(&passwords, commit)?,
+        None => commit().map_err(|error| error.to_string())?,
+    };
+    let done = describe_counts(&parse(&answer)?, skipped, "created");
+    answer["skipped"] = skipped.into();
+    report(&describe_change(change, answer, &done)?)
+}
+
+fn read(path: &Path) -> io::Result<Vec<u8>> {
+    let input: Box<dyn Read> = if path == Path::new("-") {
+        Box::new(io::stdin())
+    } else {
+        Box::new(File::open(path)?)
+    };
+    let mut bytes = Vec::new();
+    if input.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)? as u64 > MAX_FILE_BYTES {
+        let limit = MAX_FILE_BYTES >> 20;
+        return Err(io::Error::other(format!(
+            "is larger than {limit} MiB; delete the columns that the import ignores"
+        )));
+    }
+    Ok(bytes)
+}
+
+/// Returns what the import will do, or all reasons why it would fail.
+fn check(
+    api: &ApiClient,
+    options: &UserImportOptions,
+    sheet: &mut Sheet,
+) -> Result<ImportPlan, String> {
+    let plan = compare_with_broker(api, options, sheet);
+    let column = sheet.password_column();
+    for row in &sheet.rows {
+        if row.secret == Secret::Missing && !options.generation.generate {
+            let text = "the user has no password; enter a `password` or `password_hash`, or add --generate";
+            sheet.errors.add(row.line, column, text);
+        }
+    }
+    let messages = sheet.errors.messages().into_iter();
+    let mut errors: Vec<_> = messages.map(at(&options.file)).collect();
+    match plan {
+        Ok(plan) if errors.is_empty() => return Ok(plan),
+        plan => errors.extend(plan.err()),
+    }
+    Err(errors.join("\n") + "\nNo user was imported.")
+}
+
+/// Adds an error to the sheet for each user that exists already, or removes its row with `--skip-existing`.
+fn compare_with_broker(
+    api: &ApiClient,
+    options: &UserImportOptions,
+    sheet: &mut Sheet,
+) -> Result<ImportPlan, String> {
+    // The broker refuses a wrong token without reading the body, so a large request would only see a broken connection.
+    let Access { role, .. } = parse(&api.get("access")?)?;
+    if role != "admin" {
+        return Err(format!(
+            "an import needs a token with the role admin, but this one has the role {role}"
+        ));
+    }
+    let path = change_path(&options.change, "access/users/check", None);
+    let ask = |rows: &[Row]| {
+        parse::<ImportPlan>(&api.request("POST", &path, Some(&request_body(rows)?.0))?)
+    };
+    let mut plan = ask(&sheet.rows)?;
+    let existing: HashSet<_> = plan.existing.iter().collect();
+    let files: HashMap<_, _> = plan
+        .in_files
+        .iter()
+        .map(|it| (&it.name, &it.file))
+        .collect();
+    if options.skip_existing {
+        sheet
+            .rows
+            .retain(|row| !existing.contains(&row.name) && !files.contains_key(&row.name));
+        plan = ask(&sheet.rows)?;
+    } else {
+        let column = sheet.name_column();
+        for row in &sheet.rows {
+            if let Some(file) = files.get(&row.name).map(cell) {
+                let text = format!(
+                    "the user exists already in {file}; delete it there, or add --skip-existing"
+                );
+                sheet.errors.add(row.line, column, text);
+            } else if existing.contains(&row.name) && !options.replace {
+                let text = "the user exists already; add --replace to change its password, or --skip-existing";
+                sheet.errors.add(row.line, column, text);
+            }
+        }
+    }
+    plan.obstacle.take().map_or(Ok(plan), Err)
+}
+
+/// Replaces all passwords by their hashes, and shows the progress.
+fn hash_passwords(rows: &mut [Row]) -> Result<(), HashError> {
+    let secrets = rows.iter_mut().map(|row| &mut row.secret);
+    let mut secrets: Vec<_> = secrets
+        .filter(|it| matches!(it, Secret::Password(_)))
+        .collect();
+    let total = secrets.len();
+    let threads = thread::available_parallelism().map_or(1, |it| it.get().min(MAX_THREADS));
+    let mut progress = ProgressBar::new(&format!("Hashing {}", count(total, "password")));
+    thread::scope(|scope| {
+        let (sender, results) = mpsc::channel();
+        for share in secrets.chunks_mut(total.div_ceil(threads).max(1)) {
+            let sender = sender.clone();
+            // After an error, sending fails and ends the thread.
+            scope.spawn(move || share.iter_mut().try_for_each(|it| sender.send(hash(it))));
+        }
+        drop(sender);
+        for (done, result) in (1..).zip(results) {
+            result?;
+            progress.set(done, total as u64);
+        }
+        Ok(())
+    })
+}
+
+fn hash(secret: &mut Secret) -> Result<(), HashError> {
+    if let Secret::Password(password) = secret {
+        *secret = Secret::Hash(hash_password(password.as_bytes())?);
+    }
+    Ok(())
+}
+
+/// Returns the body of a request, and a table of the passwords that were generated for rows without a hash. In the check,
+/// these also stand in for the passwords that are not hashed yet.
+fn request_body(rows: &[Row]) -> Result<(Value, Option<String>), String> {
+    let (mut users, mut passwords) = (Vec::new(), Vec::new());
+    for row in rows {
+        let password_hash = if let Secret::Hash(hash) = &row.secret {
+            hash.clone()
+        } else {
+            let generated = generate_password().map_err(|error| error.to_string())?;
+            passwords.push((&*row.name, generated.password));
+            generated.hash
+        };
+        users.push(UserRecord {
+            name: row.name.clone(),
+            password_hash,
+        });
+    }
+    let table = passwords
+        .iter()
+        .map(|(name, password)| [*name, password.as_str()]);
+    let table = (!passwords.is_empty()).then(|| csv::format(["name", "password"], table));
+    Ok((json!(UserRecords { users }), table))
+}
+
+fn describe_plan(options: &UserImportOptions, plan: &ImportPlan, skipped: usize) -> String {
+    if options.change.api.json {
+        let mut answer = json!(plan);
+        answer["skipped"] = skipped.into();
+        return format!("{answer}\n");
+    }
+    let verb = if options.dry_run {
+        "would be created"
+    } else {
+        "created"
+    };
+    let counts = describe_counts(&plan.counts, skipped, verb);
+    let mut lines = vec![format!("{counts}. Nothing was changed.")];
+    lines.extend(plan.effects.iter().map(cell));
+    lines.extend(
+        plan.warnings
+            .iter()
+            .map(|it| format!("Warning: {}", cell(it))),
+    );
+    lines.join("\n") + "\n"
+}
+
+fn describe_counts(counts: &ImportCounts, skipped: usize, verb: &str) -> String {
+    let mut text = format!("{} {verb}", count(counts.created, "user"));
+    for (number, what) in [
+        (counts.replaced, "given a new password"),
+        (counts.unchanged, "unchanged"),
+        (skipped, "skipped"),
+    ] {
+        if number > 0 {
+            text += &format!(", {number} {what}");
+        }
+    }
+    text
+}

@@ -1,0 +1,108 @@
+//! Output of generated passwords and exported hashes.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::fd::AsFd;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+use crate::commands::api_client::ChangeError;
+use crate::commands::output::{at, print};
+
+/// New file that only its owner can read, or standard output.
+pub struct SecretOutput<'a> {
+    pub file: Option<&'a Path>,
+}
+
+impl<'a> SecretOutput<'a> {
+    /// Selects a file, or standard output for `None` and `-`.
+    ///
+    /// # Errors
+    /// The file exists, and may have the only copy of other passwords. Or its directory doesn't exist.
+    pub fn new(file: Option<&'a Path>) -> Result<Self, String> {
+        let file = file.filter(|path| *path != Path::new("-"));
+        if let Some(path) = file {
+            fs::metadata(directory_of(path)).map_err(at(path))?;
+            if path.symlink_metadata().is_ok() {
+                return Err(at(path)(
+                    "exists already and is not overwritten; choose another name",
+                ));
+            }
+        }
+        Ok(SecretOutput { file })
+    }
+
+    /// Writes the text, and waits until it is on disk if the output is a file.
+    ///
+    /// # Errors
+    /// The text was not written completely. Unlike for other output, a closed pipe is an error.
+    pub fn write(&self, text: &str) -> Result<(), String> {
+        let Some(path) = self.file else {
+            let output = io::stdout().as_fd().try_clone_to_owned();
+            let written = output.and_then(|output| write_durably(output.into(), text));
+            return written.map_err(|error| format!("standard output: {error}"));
+        };
+        let mut options = File::options();
+        options.write(true).create_new(true).mode(0o600);
+        write_durably(options.open(path).map_err(at(path))?, text)
+            .and_then(|()| File::open(directory_of(path))?.sync_all())
+            .inspect_err(|_| self.discard())
+            .map_err(at(path))
+    }
+
+    /// Writes generated passwords, and then makes the `change` that sets them. In this order, no user can get a password that
+    /// was not saved.
+    ///
+    /// # Errors
+    /// Writing or the change has failed. The error says whether the passwords may be valid.
+    pub fn write_before<T>(
+        &self,
+        passwords: &str,
+        change: impl FnOnce() -> Result<T, ChangeError>,
+    ) -> Result<T, String> {
+        self.write(passwords)
+            .map_err(|error| format!("{error}; nothing was changed"))?;
+        change().map_err(|error| match error {
+            ChangeError::Refused(error) => {
+                self.discard();
+                format!("{error}\nNo generated password was set.")
+            }
+            ChangeError::Unconfirmed(error) => format!(
+                "{error}\nKeep the generated passwords, because the broker may have set them. Try to log in with one."
+            ),
+        })
+    }
+
+    /// Prints the result of a command, on standard error if the secrets are on standard output.
+    ///
+    /// # Errors
+    /// The text cannot be written.
+    pub fn report(&self, text: &str) -> Result<(), String> {
+        if self.file.is_some() {
+            return print(text);
+        }
+        eprint!("{text}");
+        Ok(())
+    }
+
+    fn discard(&self) {
+        if let Some(path) = self.file
+            && let Err(error) = fs::remove_file(path)
+        {
+            eprintln!("cannot remove the unused file {}: {error}", path.display());
+        }
+    }
+}
+
+fn write_durably(mut file: File, text: &str) -> io::Result<()> {
+    file.write_all(text.as_bytes())?;
+    if file.metadata()?.is_file() {
+        file.sync_all()?;
+    }
+    Ok(())
+}
+
+fn directory_of(path: &Path) -> &Path {
+    let parent = path.parent().filter(|it| !it.as_os_str().is_empty());
+    parent.unwrap_or(Path::new("."))
+}

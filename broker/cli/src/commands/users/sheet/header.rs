@@ -1,0 +1,124 @@
+//! Finds the header of a table of users, and with it the separator.
+
+use std::cmp::Reverse;
+
+use crate::commands::users::csv::{Record, Records};
+use crate::commands::users::problems::Column;
+
+/// Separators that are recognized without a line `sep=`.
+const SEPARATORS: [u8; 4] = *b",;\t|";
+/// Number of rows that are searched for the header, which may follow a title.
+const MAX_HEADER_ROW: usize = 20;
+
+// Spellings of the headings, in lower case and with only their letters and digits.
+const LOGIN: &[&str] = &[
+    "username",
+    "userid",
+    "login",
+    "loginname",
+    "mqttuser",
+    "mqttusername",
+];
+/// Headings that mean the user name unless there is one of [`LOGIN`].
+const NAME: &[&str] = &["name", "user"];
+const PASSWORD: &[&str] = &[
+    "password",
+    "passwd",
+    "pass",
+    "pwd",
+    "secret",
+    "mqttpassword",
+];
+const HASH: &[&str] = &["passwordhash", "hashedpassword", "hash"];
+const TENANT: &[&str] = &["tenant", "tenantid", "tenantname"];
+
+/// Row with the headings, and the meaning of its columns.
+pub struct Header {
+    pub record: Record,
+    pub separator: u8,
+    pub name: Column,
+    pub password: Option<Column>,
+    pub hash: Option<Column>,
+    pub tenant: Option<Column>,
+}
+
+impl Header {
+    /// Finds the first row with the most known headings.
+    ///
+    /// # Errors
+    /// No column has the user names, or two columns have the same meaning.
+    pub fn find(text: &str) -> Result<Header, String> {
+        let separators = declared_separator(text).map_or(SEPARATORS.into(), |it| vec![it]);
+        let rows = separators.into_iter().flat_map(|separator| {
+            let records = Records::new(text, separator).take(MAX_HEADER_ROW);
+            records.map(move |record| (separator, record))
+        });
+        let known = [LOGIN, NAME, PASSWORD, HASH, TENANT].concat();
+        let best = rows.min_by_key(|(_, row)| (Reverse(positions(row, &known).len()), row.line));
+        let (separator, record) = best.ok_or("is empty; start it with the line `name,password`")?;
+        let line = record.line;
+        let column = |heading, spellings| match positions(&record, spellings)[..] {
+            [] => Ok(None),
+            [index] => Ok(Some(Column {
+                index,
+                heading: Some(heading),
+            })),
+            [first, second, ..] => Err(format!(
+                "line {line}, columns {} and {}: both mean `{heading}`; rename or delete one",
+                first + 1,
+                second + 1
+            )),
+        };
+        let has_login = !positions(&record, LOGIN).is_empty();
+        let name = column("name", if has_login { LOGIN } else { NAME })?;
+        let name = name.ok_or_else(|| {
+            format!("line {line}: no column has the heading `name`; rename one, or add a header such as `name,password`")
+        })?;
+        Ok(Header {
+            name,
+            password: column("password", PASSWORD)?,
+            hash: column("password_hash", HASH)?,
+            tenant: column("tenant", TENANT)?,
+            separator,
+            record,
+        })
+    }
+
+    /// Returns the column at a position.
+    pub fn column(&self, index: usize) -> Column {
+        let used = [Some(self.name), self.password, self.hash, self.tenant];
+        let found = used.into_iter().flatten().find(|it| it.index == index);
+        found.unwrap_or(Column {
+            index,
+            heading: None,
+        })
+    }
+
+    /// Returns whether spaces surround the heading of a column, so that they are no part of its cells either.
+    pub fn is_padded(&self, column: Column) -> bool {
+        let heading = &self.record.cells[column.index].text;
+        heading.trim() != heading
+    }
+
+    /// Returns whether a row repeats the header, as in concatenated files. In a single column, it is a user.
+    pub fn is_repeated_by(&self, row: &Record) -> bool {
+        let [own, other] = [&self.record, row].map(|it| it.cells.iter().map(|cell| &cell.text));
+        own.len() > 1 && own.eq(other)
+    }
+}
+
+/// Returns the separator in a first line such as `sep=;`, which Excel understands.
+pub fn declared_separator(text: &str) -> Option<u8> {
+    let line = text.lines().next()?.trim_matches('"').to_ascii_lowercase();
+    let separator = line.strip_prefix("sep=")?.bytes().next();
+    separator.filter(|it| it.is_ascii_punctuation() || *it == b'\t')
+}
+
+fn positions(row: &Record, spellings: &[&str]) -> Vec<usize> {
+    let matches = |index: &usize| {
+        let mut heading = row.cells[*index].text.to_lowercase();
+        heading.retain(char::is_alphanumeric);
+        spellings.contains(&&*heading)
+    };
+    (0..row.cells.len()).filter(matches).collect()
+}

@@ -1,0 +1,90 @@
+use proptest::prelude::*;
+
+use super::*;
+use crate::commands::users::csv;
+
+/// Returns the users of a valid file as `NAME:PASSWORD`.
+fn users(bytes: &[u8]) -> Vec<String> {
+    let sheet = Sheet::parse(bytes).expect("a table");
+    assert_eq!(sheet.errors.messages(), [""; 0]);
+    let describe = |row: Row| match row.secret {
+        Secret::Password(password) => format!("{}:{password}", row.name),
+        _ => row.name,
+    };
+    sheet.rows.into_iter().map(describe).collect()
+}
+
+#[test]
+fn reads_what_spreadsheets_save() {
+    let expected = ["zoë:a,b", "007:=x"];
+    for text in [
+        "name,password\nzoë,\"a,b\"\n007,=x",
+        "\u{FEFF}User Name;Password\r\nzoë;a,b\r\n;\r\n007;=x\r\n",
+        "sep=:\rlogin:pwd\rzoë:a,b\r007:=x\r",
+        "User\n\nName\tSecret\tUsername\nZoë\ta,b\tzoë\nJames\t=x\t007\n",
+        "user_id,password,is_superuser\nzoë,\"a,b\",false\n007,=x,",
+        "name, password\nzoë , \"a,b\" \nname, password\n007, =x\n",
+    ] {
+        assert_eq!(users(text.as_bytes()), expected, "{text}");
+        let utf_16 = Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+        assert_eq!(users(&utf_16), expected, "{text}");
+    }
+    assert_eq!(users(b"name;pass\nzo\xEB;a,b\n007;=x"), expected);
+    assert_eq!(users(b"name,tenant\na,x\na,y\na,"), ["a@x", "a@y", "a"]);
+}
+
+#[test]
+fn reports_all_errors_with_their_place() {
+    let text = "name,password,hash,note\na,x,,\"two\nlines\"\n,x\n,x\n\na,x\nb,x \nc,,ff\nd,x,,,y\n\
+                3.57E+14,x\ne,\"x\"y\nf,x,$6$\ni;x\ng,x,,\"open\nh,x\n";
+    let expected = [
+        "lines 4-5, column 1 (name): the name is missing",
+        "line 7, column 1 (name): the user is also in line 2",
+        "line 8, column 2 (password): the password begins or ends with a space",
+        "line 9, column 3 (password_hash): only hashes that begin with",
+        "line 10, column 5: the row has more cells",
+        "line 11, column 1 (name): a spreadsheet has made a number",
+        "line 12, column 2 (password): the quotes don't match",
+        "line 13, column 3 (password_hash): the row also has a password",
+        "line 14, column 1 (name): the row has only one cell",
+        "line 15, column 4: the quotes don't match",
+    ];
+    let sheet = Sheet::parse(text.as_bytes()).expect("a table");
+    let messages = sheet.errors.messages();
+    assert_eq!(messages.len(), expected.len(), "{messages:#?}");
+    for (message, start) in messages.iter().zip(expected) {
+        assert!(message.starts_with(start), "{message}");
+    }
+}
+
+#[test]
+fn refuses_other_files() {
+    for (text, part) in [
+        ("", "is empty"),
+        ("ada,x\n", "line 1: no column has the heading `name`"),
+        ("name,pass,secret\n", "columns 2 and 3: both mean"),
+        ("PK\x03\x04\0", "save it as"),
+    ] {
+        let error = Sheet::parse(text.as_bytes()).err().expect("an error");
+        assert!(error.contains(part), "{error}");
+    }
+}
+
+proptest! {
+    #[test]
+    fn exported_names_are_no_formulas_and_return_unchanged(name in "([-=+@＝'\",; é#\u{FEFF}]|1E\\+1|name|hash){1,5}") {
+        prop_assume!(check_user_name(&name).is_ok());
+        let text = csv::format(["name"], [[&*name]].into_iter());
+        for separator in *b",;" {
+            let mut cells = Records::new(&text, separator).flat_map(|it| it.cells);
+            prop_assert!(!cells.any(|cell| cell.text.starts_with(['=', '+', '-', '@', '＝'])));
+        }
+        prop_assert_eq!(users(text.as_bytes()), [name]);
+    }
+
+    #[test]
+    fn any_text_gives_valid_names_or_errors(rows in "[\",; \n\r\taé\u{FEFF}]{0,30}") {
+        let sheet = Sheet::parse(format!("name,password\n{rows}").as_bytes()).expect("a table");
+        prop_assert!(sheet.rows.iter().all(|row| check_user_name(&row.name).is_ok()));
+    }
+}

@@ -1,0 +1,206 @@
+//! `dunlin users import` and `export`, and generated passwords.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
+
+use dunlin_auth::generate_password;
+use dunlin_codec::ReasonCode;
+use dunlin_testkit::managed::{expect_refusal, get, log_in, log_in_with, request, succeed, user};
+use dunlin_testkit::{Daemon, Program, binary};
+use serde_json::json;
+
+fn command(daemon: &Daemon, arguments: &str) -> Command {
+    let mut command = Command::new(binary());
+    command.arg("users").args(arguments.split(' '));
+    command.arg(format!("--admin={}", daemon.admin()));
+    command.current_dir(daemon.file(""));
+    command
+}
+
+/// Runs `dunlin users`, which must succeed. Returns its standard output.
+fn users(daemon: &Daemon, arguments: &str) -> String {
+    let output = command(daemon, arguments).output().expect("it runs");
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).expect("text")
+}
+
+fn expect_errors(daemon: &Daemon, arguments: &str, parts: &[&str]) {
+    let error = Program::start(&mut command(daemon, arguments)).fail();
+    assert!(parts.iter().all(|part| error.contains(part)), "{error}");
+}
+
+fn is_accepted(daemon: &Daemon, name: &str, password: &str) -> bool {
+    log_in_with(daemon, name, password).1 == ReasonCode::Success
+}
+
+fn read_private(daemon: &Daemon, name: &str) -> String {
+    let metadata = fs::metadata(daemon.file(name)).expect("a file");
+    assert_eq!(metadata.permissions().mode() & 0o777, 0o600);
+    fs::read_to_string(daemon.file(name)).expect("text")
+}
+
+#[test]
+fn a_fleet_is_one_change_and_survives_a_restart() {
+    let mut daemon = Daemon::with("");
+    succeed(&daemon, "POST", "users", &user("ada"));
+    let devices = String::from_iter((0..20_000).map(|number| format!("pump-{number};\n")));
+    daemon.write(
+        "fleet.csv",
+        &format!("User;Password\nbob;secret-of-bob\n{devices}"),
+    );
+    let import = "import fleet.csv --generate --secrets-file secrets.csv";
+    let plan = users(&daemon, &format!("{import} --dry-run"));
+    assert_eq!(plan, "20001 users would be created. Nothing was changed.\n");
+    assert_eq!(users(&daemon, import), "20001 users created (version 2).\n");
+    daemon.expect_log("import users");
+    daemon.expect_log("pump-0");
+    expect_errors(&daemon, import, &["secrets.csv: exists already"]);
+    daemon.crash();
+    daemon.start_again();
+    let secrets = read_private(&daemon, "secrets.csv");
+    assert_eq!(secrets.lines().count(), 20_001);
+    for line in secrets.lines().skip(1).step_by(500) {
+        let (name, password) = line.split_once(',').expect("two cells");
+        assert!(is_accepted(&daemon, name, password), "{name}");
+    }
+    log_in(&daemon, "ada");
+    log_in(&daemon, "bob");
+    daemon.write(
+        "more.csv",
+        &format!("name;\n{}", devices.replace("pump", "valve")),
+    );
+    expect_errors(
+        &daemon,
+        "import more.csv --generate --dry-run",
+        &["limit of 25000"],
+    );
+}
+
+#[test]
+fn errors_are_reported_together_and_change_nothing() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let hash = generate_password().expect("randomness").hash;
+    fs::write(directory.path().join("passwd"), format!("eve:{hash}\n")).expect("a file");
+    let config = format!(
+        "access.password_file = \"passwd\"\n{}",
+        dunlin_testkit::LISTENER
+    );
+    let daemon = Daemon::prepared(directory, &config);
+    succeed(&daemon, "POST", "users", &user("ada"));
+    daemon.write("a.csv", "name,password\nbob,x\nada,x\n,x\neve,x\ncy,\n");
+    let errors = [
+        "a.csv: line 3, column 1 (name): the user exists already; add --replace",
+        "a.csv: line 4, column 1 (name): the name is missing",
+        "a.csv: line 5, column 1 (name): the user exists already in",
+        "a.csv: line 6, column 2 (password): the user has no password",
+    ];
+    expect_errors(&daemon, "import a.csv", &errors);
+    // The broker doesn't rely on the checks of the command.
+    for (name, second, status) in [
+        ("ada", &*hash, 409),
+        ("eve", &hash, 409),
+        ("abe", &hash, 400),
+        (" x", &hash, 400),
+        ("cy", "plain", 400),
+    ] {
+        let first = json!({ "name": "abe", "password_hash": hash });
+        let body = json!({ "users": [first, { "name": name, "password_hash": second }] });
+        let answer = request(&daemon, "POST", "access/users/import", &body);
+        assert_eq!(answer.0, status, "{answer:?}");
+    }
+    assert_eq!(get(&daemon, "access")["version"], 1);
+}
+
+#[test]
+fn existing_users_are_skipped_or_replaced() {
+    let daemon = Daemon::with("");
+    succeed(&daemon, "POST", "users", &user("ada"));
+    daemon.write("a.csv", "name,password\nada,new\nbob,x\n");
+    let done = users(&daemon, "import a.csv --skip-existing");
+    assert_eq!(done, "1 user created, 1 skipped (version 2).\n");
+    log_in(&daemon, "ada");
+    expect_errors(
+        &daemon,
+        "import a.csv --replace --if-version 1",
+        &["version 2, not 1"],
+    );
+    users(&daemon, "import a.csv --replace");
+    expect_refusal(&daemon, "ada");
+    assert!(is_accepted(&daemon, "ada", "new"));
+}
+
+#[test]
+fn an_export_restores_the_same_users() {
+    let (mut first, second) = (Daemon::with(""), Daemon::with(""));
+    let names = ["=1+1", "+49", "-x", "@a", "'=b", "zoë, \"z\""];
+    for name in names {
+        succeed(&first, "POST", "users", &user(name));
+    }
+    users(&first, "export all.csv");
+    first.expect_log("password hashes exported");
+    let exported = read_private(&first, "all.csv");
+    assert!(exported.contains("\n\"'=1+1\",\"$argon2id$"), "{exported}");
+    second.write("all.csv", &exported);
+    users(&second, "import all.csv");
+    assert_eq!(users(&second, "export"), exported);
+    for name in names {
+        log_in(&second, name);
+    }
+    let again = users(&second, "import all.csv");
+    assert_eq!(
+        again,
+        "0 users created, 6 unchanged. Nothing was changed.\n"
+    );
+}
+
+#[test]
+fn hashes_need_the_role_admin() {
+    let daemon = Daemon::with(
+        "admin.address = \"127.0.0.1:0\"\nadmin.token = \"0123456789abcdef\"\n\
+         admin.tokens = [{ name = \"desk\", token = \"fedcba9876543210\", role = \"operate\" }]\n",
+    );
+    users(&daemon, "add ada --generate --admin-token 0123456789abcdef");
+    let names = users(&daemon, "export --no-hashes --admin-token fedcba9876543210");
+    assert_eq!(names, "name\nada\n");
+    for route in ["import", "check", "export"] {
+        let (path, token) = (
+            format!("/api/v1/access/users/{route}"),
+            "Authorization: Bearer fedcba9876543210\r\n",
+        );
+        assert_eq!(daemon.http_with("POST", &path, token, "").0, 403, "{route}");
+    }
+}
+
+#[test]
+fn generated_passwords_are_only_set_after_they_are_written() {
+    let daemon = Daemon::with("");
+    let old = users(&daemon, "add ada --generate");
+    daemon.write("a.csv", "name\nada\n");
+    for arguments in ["passwd ada --generate", "import a.csv --generate --replace"] {
+        let full = fs::File::create("/dev/full").expect("a device");
+        let output = command(&daemon, arguments)
+            .stdout(full)
+            .output()
+            .expect("it runs");
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            !output.status.success() && error.contains("nothing was changed"),
+            "{error}"
+        );
+    }
+    assert!(is_accepted(&daemon, "ada", old.trim_end()));
+    // The file of a refused change is removed, so its name is free again.
+    expect_errors(
+        &daemon,
+        "add ada --generate --secrets-file new",
+        &["No generated password"],
+    );
+    users(&daemon, "passwd ada --generate --secrets-file new");
+    assert!(is_accepted(
+        &daemon,
+        "ada",
+        read_private(&daemon, "new").trim_end()
+    ));
+    assert!(!is_accepted(&daemon, "ada", old.trim_end()));
+}
