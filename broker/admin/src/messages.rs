@@ -5,5 +5,6 @@ pub mod payload;
 pub mod publish;
 mod publisher;
 pub mod retained;
+pub mod sparkplug;
 pub mod topics;
 pub mod trace;

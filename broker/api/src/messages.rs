@@ -56,6 +56,35 @@ responses! {
         pub payload: Option<String>,
         /// Payload in Base64, if it is not UTF-8.
         pub payload_base64: Option<String>,
+        /// Decoded payload, if the topic belongs to Sparkplug B. Not in traces, dead letters and exports.
+        pub sparkplug: Option<Sparkplug>,
+    }
+
+    /// Decoded Sparkplug B payload.
+    pub struct Sparkplug {
+        /// Sequence number.
+        pub seq: Option<u64>,
+        /// Metrics, with the names and types from the retained birth certificate.
+        pub metrics: Vec<SparkplugMetric>,
+        /// Whether only the start of the payload was decoded.
+        pub truncated: bool,
+        /// Reason why the payload was not decoded.
+        pub error: Option<String>,
+    }
+
+    /// Metric in a Sparkplug B payload.
+    pub struct SparkplugMetric {
+        /// Name of the metric.
+        pub name: Option<String>,
+        /// Number that stands for the name.
+        pub alias: Option<u64>,
+        /// Data type, such as `Int32`.
+        #[serde(rename = "type")]
+        pub data_type: Option<String>,
+        /// Value as JSON text, which keeps all digits of 64-bit integers.
+        pub value: String,
+        /// Whether the value is an earlier one that the publisher has buffered.
+        pub historical: bool,
     }
 
     /// Result of publishing a message.
@@ -163,5 +192,17 @@ responses! {
         pub note: Option<String>,
         #[serde(flatten)]
         pub content: Payload,
+    }
+}
+
+impl SparkplugMetric {
+    /// Returns the name for display, or else the alias.
+    pub fn label(&self) -> String {
+        let alias = || {
+            self.alias
+                .map_or("unnamed".into(), |it| format!("alias {it}"))
+        };
+        let note = if self.historical { " (historical)" } else { "" };
+        self.name.clone().unwrap_or_else(alias) + note
     }
 }

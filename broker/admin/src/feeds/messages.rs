@@ -17,6 +17,7 @@ use crate::call::Call;
 use crate::http::parameter::{FILTER, LIMIT, Parameter, ParameterType};
 use crate::http::reply::Answer;
 use crate::http::stream;
+use crate::messages::sparkplug::Decoder;
 use crate::route::Route;
 
 /// Client ID under which requests appear among the readers of a stream.
@@ -92,6 +93,10 @@ async fn messages(call: &Call) -> Answer<StreamMessages> {
             break Some(excerpt.reader.position());
         }
     };
+    let mut decoder = Decoder::new(&call.admin.router);
+    for StreamMessage { message, .. } in &mut messages {
+        decoder.annotate(&message.topic, &mut message.content, message.bytes);
+    }
     let next = next.map(|offset| offset.to_string());
     Ok(StreamMessages { messages, next })
 }

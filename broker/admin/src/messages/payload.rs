@@ -24,6 +24,7 @@ pub fn payload_excerpt(cut: &[u8], payload_bytes: usize) -> Payload {
     Payload {
         payload: text.ok().map(Into::into),
         payload_base64: text.is_err().then(|| BASE64_STANDARD.encode(cut)),
+        sparkplug: None,
     }
 }
 

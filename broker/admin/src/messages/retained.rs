@@ -8,6 +8,7 @@ use tokio::task::yield_now;
 
 use super::payload::payload_excerpt;
 use super::publisher::publish_as_operator;
+use super::sparkplug::Decoder;
 use crate::call::Call;
 use crate::http::parameter::{FILTER, LIMIT, Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
@@ -84,9 +85,12 @@ fn find(call: &Call) -> Answer<Message> {
 
 async fn details(call: &Call) -> Answer<RetainedMessage> {
     let message = find(call)?;
+    let payload = message.payload();
+    let mut content = payload_excerpt(payload, payload.len());
+    Decoder::new(&call.admin.router).annotate(message.topic(), &mut content, payload.len());
     Ok(RetainedMessage {
         summary: summary(&message),
-        content: payload_excerpt(message.payload(), message.payload().len()),
+        content,
         content_type: message.properties().content_type().map(Into::into),
     })
 }

@@ -9,6 +9,7 @@ use dunlin_topic::SubscriptionBuf;
 use tokio::time::sleep;
 
 use super::payload::payload_preview;
+use super::sparkplug::Decoder;
 use crate::call::Call;
 use crate::http::parameter::{FILTER, NODE};
 use crate::http::reply::{self, Answer};
@@ -54,6 +55,10 @@ async fn stream_topics(call: &Call) -> Answer<Stream<TopicEvent>> {
                 if topics.len() < MAX_TOPICS_PER_EVENT {
                     topics.push(describe(&seen.message, router.now().wall.0, *count));
                 }
+            }
+            let mut decoder = Decoder::new(&router);
+            for it in &mut topics {
+                decoder.annotate(&it.topic, &mut it.content, it.bytes);
             }
             if !topics.is_empty() {
                 sender.send(&TopicEvent::Topics(topics)).await;

@@ -1,6 +1,6 @@
 // @ts-check
-// Display of message payloads: JSON as an outline, text as is, and a summary of binary data. A dialog shows the raw
-// payload.
+// Display of message payloads: JSON as an outline, text as is, the metrics of Sparkplug B, and a summary of other binary
+// data. A dialog shows the raw payload.
 
 import { h } from "./dom.js";
 import { parseContainer } from "./json.js";
@@ -12,6 +12,13 @@ import { count, printableLines, some } from "./words.js";
  * @property {Uint8Array} data The payload, or its first part.
  * @property {string | null} text Decoded data; null if it is binary.
  * @property {number} size Length of the whole payload in bytes.
+ * @property {Sparkplug} [sparkplug]
+ */
+
+/**
+ * Sparkplug B payload, as the broker has decoded it. The values of its metrics are JSON.
+ * @typedef {{ seq: number | null, metrics: Metric[], truncated: boolean, error: string | null }} Sparkplug
+ * @typedef {{ name: string | null, alias: number | null, type: string | null, value: string, historical: boolean }} Metric
  */
 
 /**
@@ -19,6 +26,7 @@ import { count, printableLines, some } from "./words.js";
  * @typedef {object} ApiValue
  * @property {string} [payload]
  * @property {string} [payload_base64]
+ * @property {Sparkplug} [sparkplug]
  * @property {number} bytes
  * @property {number} qos
  * @property {boolean} [retain]
@@ -51,9 +59,9 @@ export function fromBytes(data, size = data.length) {
   }
 }
 
-/** @param {ApiValue} value */
-export const fromApi = ({ payload, payload_base64: base64, bytes }) => fromBytes(payload === undefined
-  ? Uint8Array.from(atob(base64 ?? ""), (char) => char.charCodeAt(0)) : new TextEncoder().encode(payload), bytes);
+/** @type {(value: ApiValue) => Payload} */
+export const fromApi = ({ payload, payload_base64: base64, bytes, sparkplug }) => ({ sparkplug, ...fromBytes(payload === undefined
+  ? Uint8Array.from(atob(base64 ?? ""), (char) => char.charCodeAt(0)) : new TextEncoder().encode(payload), bytes) });
 
 /**
  * Returns the payload as a number for a chart. Returns null if it is no number, or too large to be exact.
@@ -74,7 +82,8 @@ export const preview = (payload) => h("span.payload", display(payload, { ...IN_R
  * Shows a payload with one line per JSON entry, and nested entries indented.
  * @param {Payload} payload
  */
-export const outline = (payload) => h("div.payload.indented", display(payload, { ...IN_PANEL }));
+export const outline = (payload) => h("div.payload.indented", display(payload, { ...IN_PANEL }),
+  payload.sparkplug && h("p", h("small", sparkplugNote(payload.sparkplug))));
 
 /**
  * Creates a button that opens the raw payload. `load` returns the payload, and may request it from the broker.
@@ -88,8 +97,7 @@ export const rawButton = (topic, load) => h("button.raw",
  * @param {Payload} payload
  * @param {{ entries: number, characters: number }} room Remaining space, which this function reduces.
  */
-function display({ data, text, size }, room) {
-  if (text === null) return h("small", some(size, "byte") + ", binary");
+function display({ data, text, size, sparkplug }, room) {
   if (!size) return h("small", "empty");
   /** @param {string} part */
   const cut = (part) => {
@@ -110,6 +118,12 @@ function display({ data, text, size }, room) {
     const rest = value.entries.length - shown.length;
     return h("dl.json", shown, rest > 0 && h("div", h("dt", "…"), " ", h("dd", count(rest) + " more")));
   };
+  if (sparkplug && !sparkplug.error) {
+    const { metrics, truncated } = sparkplug;
+    return [metrics.length > 0 && nested({ isArray: false, entries: metrics.map(metricEntry) }),
+      truncated ? h("small", "… " + some(size, "byte")) : !metrics.length && h("small", "no metrics")];
+  }
+  if (text === null) return h("small", some(size, "byte") + ", binary");
   const isComplete = data.length === size;
   const container = isComplete && text.length <= MAX_JSON_LENGTH && parseContainer(text);
   if (container) return nested(container);
@@ -117,6 +131,16 @@ function display({ data, text, size }, room) {
   if (isComplete && shown === text) return new Text(printableLines(text));
   return [new Text(printableLines(shown === text ? text + "…" : shown)), " ", h("small", some(size, "byte"))];
 }
+
+/** @type {(metric: Metric) => [string, import("./json.js").Container | string]} */
+const metricEntry = ({ name, alias, value, historical }) => [
+  (name ?? (alias === null ? "unnamed" : "alias " + alias)) + (historical ? " (historical)" : ""), parseContainer(value) ?? value];
+
+/** @param {Sparkplug} sparkplug */
+const sparkplugNote = ({ seq, metrics, truncated, error }) => (error ? error[0].toUpperCase() + error.slice(1) + "." : [
+  "Sparkplug B", seq !== null && ", sequence number " + seq, ".", truncated && " Only the first metrics are available here.",
+  metrics.some(({ name, type }) => name === null || type === null) && " Names or types are missing without a birth certificate.",
+  metrics.some(({ type }) => type === null) && " Integers without a type appear unsigned."]);
 
 /** @param {Payload} payload */
 function showRaw({ data, text, size }) {

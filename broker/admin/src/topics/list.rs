@@ -17,6 +17,7 @@ use crate::call::Call;
 use crate::context::Admin;
 use crate::http::parameter::{FILTER, LIMIT, Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
+use crate::messages::sparkplug::Decoder;
 use crate::peers::replies::NodeReplies;
 use crate::peers::request::NodeRequest;
 use crate::route::Route;
@@ -140,12 +141,18 @@ async fn respond(
     let latest = latest_values(&nodes);
     let rows = page.rows.iter();
     let rows = rows.map(|(name, row)| describe(admin, name, row, latest.get(&**name).copied()));
+    let (mut topics, mut decoder) = (rows.collect::<Vec<_>>(), Decoder::new(&admin.router));
+    for Topic { topic, value, .. } in &mut topics {
+        if let Some(value) = value {
+            decoder.annotate(topic, &mut value.content, value.bytes);
+        }
+    }
     let has_next = page.has_more && selection.is_by_name();
     // A row with an empty name can't be a cursor. No other row sorts before the cursor `/`.
     let next = page.rows.last().filter(|_| has_next);
     let next = next.map(|(name, _)| if name.is_empty() { "/" } else { name.as_str() });
     Ok(Topics {
-        topics: rows.collect(),
+        topics,
         total: page.total_rows,
         total_topics: page.total_topics,
         next: next.map(Into::into),

@@ -9,6 +9,7 @@ use super::value::{self, rounded};
 use crate::call::Call;
 use crate::http::parameter::{LIMIT, Parameter, ParameterType};
 use crate::http::reply::Answer;
+use crate::messages::sparkplug::Decoder;
 use crate::peers::replies::NodeReplies;
 use crate::route::Route;
 
@@ -36,12 +37,18 @@ async fn values(call: &Call) -> Answer<TopicValues> {
     let topic = TopicName::new_bounded(name, usize::MAX).ok();
     let topic = topic.filter(|_| !call.caller.is_node);
     let retained = topic.and_then(|topic| admin.router.retained_message(topic));
+    let mut retained = retained.map(|message| value::retained(&message, RETAINED_PAYLOAD_BYTES));
+    let mut values: Vec<_> = values.take(call.limit()).collect();
+    let mut decoder = Decoder::new(&admin.router);
+    for value in retained.iter_mut().chain(&mut values) {
+        decoder.annotate(name, &mut value.content, value.bytes);
+    }
     Ok(TopicValues {
         topic: name.into(),
         messages_per_second: rate.messages,
         bytes_per_second: rate.bytes,
-        values: values.take(call.limit()).collect(),
-        retained: retained.map(|message| value::retained(&message, RETAINED_PAYLOAD_BYTES)),
+        values,
+        retained,
         history_enabled: admin.topic_history.is_enabled(),
         missing: Vec::new(),
     })

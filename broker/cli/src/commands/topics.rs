@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use dunlin_api::messages::Payload;
+use dunlin_api::messages::{Payload, Sparkplug, SparkplugMetric};
 use dunlin_api::topics::{Topic, TopicEvent, TopicValues, Topics};
 use dunlin_text::display::format_thousands;
 
@@ -11,7 +11,7 @@ use super::api_client::{ApiClient, with_query};
 use super::live::{follow, payload, time_of_day};
 use super::output::{cell, missing_nodes, name_cell, print, show, topic_cell};
 use super::screen::Screen;
-use super::table::{format_table, shorten};
+use super::table::{Column, format_items, format_table, shorten};
 use crate::arguments::{ApiOptions, TopicListOptions};
 
 /// Maximum number of topics that the live view remembers, and that it shows if the terminal has enough lines.
@@ -23,6 +23,12 @@ const LIVE_TOPIC_WIDTH: usize = 50;
 const VALUE_WIDTH: usize = 200;
 /// Default number of topics in a list.
 const DEFAULT_LIMIT: usize = 100;
+
+const METRIC_COLUMNS: [Column<SparkplugMetric>; 3] = [
+    ("METRIC", |it| topic_cell(it.label())),
+    ("TYPE", |it| cell(&it.data_type)),
+    ("VALUE", |it| shorten(cell(&it.value), VALUE_WIDTH)),
+];
 
 /// Runs `dunlin topics`: a list if `list` has any option, and otherwise a live view.
 ///
@@ -70,8 +76,18 @@ pub fn topic(options: &ApiOptions, name: &str) -> Result<(), String> {
 fn format_values(answer: TopicValues) -> String {
     let [messages, bytes] = [answer.messages_per_second, answer.bytes_per_second].map(rate);
     let mut out = format!("Estimated rate: {messages} messages/s, {bytes} bytes/s\n");
-    if let Some(value) = answer.retained {
+    if let Some(value) = &answer.retained {
         out += &format!("Retained: {}\n", value_cell(&value.content, value.bytes));
+    }
+    // The retained message is more complete than its sample.
+    let latest = answer
+        .values
+        .first()
+        .filter(|it| !(it.retain && answer.retained.is_some()));
+    if let Some(latest) = latest.or(answer.retained.as_ref())
+        && let Some(sparkplug) = &latest.content.sparkplug
+    {
+        out += &format!("\n{}\n", format_metrics(sparkplug));
     }
     let rows = answer.values.into_iter().map(|value| {
         [
@@ -88,6 +104,21 @@ fn format_values(answer: TopicValues) -> String {
         format_table(["TIME (UTC)", "CLIENT", "QOS", "VALUE"], &rows)
     };
     out + &notes(answer.history_enabled, false, &answer.missing)
+}
+
+/// Formats the metrics of a topic's latest Sparkplug message.
+fn format_metrics(sparkplug: &Sparkplug) -> String {
+    if let Some(error) = &sparkplug.error {
+        return format!("Latest message: {}\n", cell(error));
+    }
+    let mut out = format_items(METRIC_COLUMNS, &sparkplug.metrics);
+    if sparkplug.truncated {
+        out += "Only the first metrics are available.\n";
+    }
+    if sparkplug.metrics.iter().any(|it| it.data_type.is_none()) {
+        out += "Types are missing without a birth certificate, so integers appear unsigned.\n";
+    }
+    out
 }
 
 /// On a terminal, shows the latest messages of the topics with the most messages. Otherwise prints the latest message
@@ -172,9 +203,25 @@ fn rate(per_second: f64) -> String {
     }
 }
 
-/// Formats a payload of `bytes` bytes for a table: summarises binary data, and cuts long text.
+/// Formats a payload of `bytes` bytes for a table: lists Sparkplug metrics, summarises other binary data, and cuts long text.
 fn value_cell(content: &Payload, bytes: usize) -> String {
     let size = format_thousands(bytes as u64);
+    let cut = |line: String, is_incomplete: bool| {
+        let shown: String = line.chars().take(VALUE_WIDTH).collect();
+        if shown.len() < line.len() || is_incomplete {
+            format!("{shown}... ({size} bytes)")
+        } else {
+            shown
+        }
+    };
+    if let Some(sparkplug) = content.sparkplug.as_ref().filter(|it| it.error.is_none()) {
+        if sparkplug.metrics.is_empty() && !sparkplug.truncated {
+            return "(no metrics)".into();
+        }
+        let pair = |it: &SparkplugMetric| format!("{}={}", it.label(), it.value);
+        let pairs: Vec<_> = sparkplug.metrics.iter().map(pair).collect();
+        return cut(cell(pairs.join(", ")), sparkplug.truncated);
+    }
     let is_binary = |text: &str| text.contains(|c: char| c.is_control() && !c.is_whitespace());
     let Some(text) = content.payload.as_deref().filter(|text| !is_binary(text)) else {
         let unit = if bytes == 1 { "byte" } else { "bytes" };
@@ -183,13 +230,7 @@ fn value_cell(content: &Payload, bytes: usize) -> String {
     if text.is_empty() {
         return "(empty)".into();
     }
-    let line = payload(content);
-    let shown: String = line.chars().take(VALUE_WIDTH).collect();
-    if shown.len() < line.len() || text.len() < bytes {
-        format!("{shown}... ({size} bytes)")
-    } else {
-        shown
-    }
+    cut(payload(content), text.len() < bytes)
 }
 
 #[cfg(test)]

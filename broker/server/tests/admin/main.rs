@@ -23,6 +23,7 @@ mod requests;
 mod retained;
 mod revocation;
 mod schema;
+mod sparkplug;
 mod streams;
 mod tokens;
 mod topics;

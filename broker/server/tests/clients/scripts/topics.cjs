@@ -4,6 +4,7 @@
 // Arguments: directory for screenshots, URL of the dashboard, and MQTT URL of the broker.
 "use strict";
 const assert = require("node:assert");
+const fs = require("node:fs");
 const mqtt = require("mqtt");
 const { withPage } = require("./chromium.cjs");
 
@@ -69,6 +70,29 @@ async function inspect(page) {
   await page.shows(/Latest[^]*empty/);
 }
 
+async function decodeSparkplug(page) {
+  const edge = await mqtt.connectAsync(broker, { clientId: "edge" });
+  const send = (topic, name, retain) => edge.publishAsync(topic,
+    fs.readFileSync(`${__dirname}/../../../../../sdk/tests/sdk/sparkplug/${name}.bin`), { qos: 1, retain });
+  const show = async (topic, name) => {
+    await send(topic, name, false);
+    await page.open(url + "#topics/" + encodeURIComponent(topic));
+  };
+  await show("spBv1.0/plant/NBIRTH/meter", "scalars");
+  await page.shows(/UInt64\s+18446744073709551615\s+Float\s+21\.3\s[^]*Sparkplug B, sequence number 3/);
+  await show("spBv1.0/plant/NBIRTH/mill", "structures");
+  await page.shows(/motor\s+rpm\s+-900[^]*t \(historical\)\s+3/);
+  await show("acme/spBv1.0/plant/NDATA/edge", "data");
+  await page.shows(/alias 7\s+65531[^]*without a birth certificate/);
+  await send("acme/$sparkplug/certificates/spBv1.0/plant/NBIRTH/edge", "birth", true);
+  await page.shows(/Hall\/Temperature\s+-5/);
+  await page.call(() => document.querySelector("input[type=search]").select());
+  await page.type("spBv1.0");
+  await page.shows("4 topics match");
+  await page.capture(screenshots, "topic-sparkplug");
+  await edge.endAsync();
+}
+
 async function receive(page) {
   await page.open(url + "#messages");
   await page.shows(/connected to ws:/);
@@ -87,7 +111,7 @@ async function main() {
   const stop = await publish();
   await withPage(async (page) => {
     await page.look({});
-    for (const step of [browse, inspect, receive]) await step(page);
+    for (const step of [browse, inspect, decodeSparkplug, receive]) await step(page);
     assert.deepEqual(page.output, []);
   });
   await stop();

@@ -1,0 +1,167 @@
+//! Decodes the Sparkplug B payloads in responses.
+
+use std::collections::HashMap;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use dunlin_api::messages::{Payload, Sparkplug, SparkplugMetric};
+use dunlin_router::Router;
+use dunlin_sdk::sparkplug::{self, Birth};
+use dunlin_sdk::template::Value;
+use dunlin_topic::TopicName;
+use serde_json::json;
+
+const NAMESPACE: &str = "spBv1.0/";
+const CERTIFICATES: &str = "$sparkplug/certificates/";
+/// Maximum size of the birth certificates, and of the decoded payloads, for one response. Decoding blocks the main
+/// thread, and a short payload can refer to long names.
+const BUDGET_BYTES: usize = 8 << 20;
+
+/// Decoder for the payloads of one response.
+pub struct Decoder<'r> {
+    router: &'r Router,
+    /// Birth certificates by their topic.
+    births: HashMap<String, Option<Birth>>,
+    birth_bytes: usize,
+    json_bytes: usize,
+}
+
+impl<'r> Decoder<'r> {
+    pub fn new(router: &'r Router) -> Self {
+        Decoder {
+            router,
+            births: HashMap::new(),
+            birth_bytes: 0,
+            json_bytes: 0,
+        }
+    }
+
+    /// Adds the metrics to the start of a payload of `payload_bytes` bytes, if it has a topic of Sparkplug B.
+    pub fn annotate(&mut self, topic: &str, content: &mut Payload, payload_bytes: usize) {
+        let Some(certificate) = certificate_topic(topic).filter(|_| payload_bytes > 0) else {
+            return;
+        };
+        let decoded = self.decode(certificate, content, payload_bytes);
+        content.sparkplug = Some(decoded.unwrap_or_else(|error| Sparkplug {
+            error: Some(error),
+            ..Sparkplug::default()
+        }));
+    }
+
+    fn decode(
+        &mut self,
+        certificate: String,
+        content: &Payload,
+        payload_bytes: usize,
+    ) -> Result<Sparkplug, String> {
+        if self.json_bytes >= BUDGET_BYTES {
+            return Err("not decoded, because the response has too many Sparkplug metrics".into());
+        }
+        let start = match &content.payload_base64 {
+            Some(base64) => BASE64_STANDARD
+                .decode(base64)
+                .map_err(|it| it.to_string())?,
+            None => content.payload.clone().unwrap_or_default().into_bytes(),
+        };
+        let truncated = start.len() < payload_bytes;
+        let payload = if truncated {
+            sparkplug::complete_prefix(&start)
+        } else {
+            &start
+        };
+        if payload.is_empty() {
+            return Err("the start of the payload has no complete Sparkplug metric".into());
+        }
+        // Without the birth, the work is proportional to the excerpt, so damaged payloads need no budget.
+        let mut json = sparkplug::to_json(payload, None).map_err(|it| it.to_string())?;
+        if let Some(birth) = self
+            .birth(certificate)
+            .filter(|it| !it.is_newer_than(payload))
+        {
+            json = sparkplug::to_json(payload, Some(birth)).map_err(|error| {
+                // The size of the discarded JSON is unknown.
+                self.json_bytes += BUDGET_BYTES / 4;
+                error.to_string()
+            })?;
+        }
+        self.json_bytes += json.len();
+        let decoded = Value::Json(&json);
+        Ok(Sparkplug {
+            seq: integer(&decoded, "seq"),
+            metrics: metrics(&decoded).unwrap_or_default(),
+            truncated,
+            error: None,
+        })
+    }
+
+    fn birth(&mut self, topic: String) -> Option<&Birth> {
+        let birth = self.births.entry(topic).or_insert_with_key(|topic| {
+            let topic = TopicName::new_bounded(topic, usize::MAX).ok()?;
+            let message = self.router.retained_message(topic)?;
+            let total = self.birth_bytes + message.payload().len();
+            self.birth_bytes = (total <= BUDGET_BYTES).then_some(total)?;
+            Birth::decode(message.payload()).ok()
+        });
+        birth.as_ref()
+    }
+}
+
+/// Returns the topic of the birth certificate for a message of an edge node or device. Returns `None` for other topics,
+/// including `STATE`, whose payload is JSON.
+fn certificate_topic(topic: &str) -> Option<String> {
+    let (prefix, rest) = topic.split_once(NAMESPACE)?;
+    let mount_point = prefix.strip_suffix(CERTIFICATES).unwrap_or(prefix);
+    let (group, rest) = rest.split_once('/')?;
+    let (kind, publisher) = rest.split_once('/')?;
+    let birth = match kind {
+        "NBIRTH" | "NDATA" | "NCMD" | "NDEATH" => "NBIRTH",
+        "DBIRTH" | "DDATA" | "DCMD" | "DDEATH" => "DBIRTH",
+        _ => return None,
+    };
+    Some(format!(
+        "{mount_point}{CERTIFICATES}{NAMESPACE}{group}/{birth}/{publisher}"
+    ))
+}
+
+/// Returns the metrics of a decoded payload or template, and `None` for other values.
+fn metrics(parent: &Value<'_>) -> Option<Vec<SparkplugMetric>> {
+    let describe = |metric: Value<'_>| SparkplugMetric {
+        name: text(&metric, "name"),
+        alias: integer(&metric, "alias"),
+        data_type: text(&metric, "type"),
+        value: value_text(&member(&metric, "value").unwrap_or(Value::Null)),
+        historical: member(&metric, "is_historical").is_some(),
+    };
+    Some(
+        member(parent, "metrics")?
+            .elements()?
+            .map(describe)
+            .collect(),
+    )
+}
+
+/// Returns a value as JSON, and a template as an object with the values of its members.
+fn value_text(value: &Value<'_>) -> String {
+    match (value, metrics(value)) {
+        (_, Some(members)) => {
+            let entry = |it: &SparkplugMetric| format!("{}:{}", json!(it.label()), it.value);
+            let entries: Vec<_> = members.iter().map(entry).collect();
+            format!("{{{}}}", entries.join(","))
+        }
+        (Value::Text(text), _) => json!(text).to_string(),
+        _ => value.as_str().unwrap_or_default().into(),
+    }
+}
+
+fn member<'a>(object: &Value<'a>, name: &str) -> Option<Value<'a>> {
+    let (_, value) = object.members()?.find(|(key, _)| key == name)?;
+    (value != Value::Null).then_some(value)
+}
+
+fn text(object: &Value<'_>, name: &str) -> Option<String> {
+    member(object, name)?.as_str().map(Into::into)
+}
+
+fn integer(object: &Value<'_>, name: &str) -> Option<u64> {
+    member(object, name)?.as_str()?.parse().ok()
+}
