@@ -2,6 +2,7 @@
 // Alarms page: active and past problems of all nodes, with their times.
 
 import { poll, query } from "./api.js";
+import { banCauseButton } from "./ban-dialogs.js";
 import { fill, h } from "./dom.js";
 import { choice, chosen, heading, icon, search } from "./parts.js";
 import { count, link, moment, nodeList, span } from "./words.js";
@@ -55,7 +56,7 @@ export async function alarms(signal) {
 function row({ kind, subject, title, text, page: [page = "overview", ...item], nodes, raised_at: from, cleared_at: until }) {
   return h("tr", { "data-id": [kind, subject, from].join("/") },
     h("td", h("a", { href: link(page, ...item), "data-row": "" }, title), h("p", text),
-      h("small", "Reported by " + nodeList(nodes))),
+      h("small", "Reported by " + nodeList(nodes)), banCauseButton(kind, subject)),
     h("td", until ? [icon("pass"), "Cleared ", h("time", moment(until))] : [icon("warn"), "Active"]),
     h("td", { "data-label": "Raised" }, moment(from)),
     h("td", { "data-label": "Duration" }, span(((until ?? Date.now()) - from) / 1000)));

@@ -1,6 +1,7 @@
 // Panel with the details of one client, and a live trace of its packets.
 
 import { follow, poll, post, query, remove } from "./api.js";
+import { banClientButton } from "./ban-dialogs.js";
 import { fill, h, throttled } from "./dom.js";
 import { bar, confirmAction, facts, icon, notify, topicText } from "./parts.js";
 import { byteRate, messageRate, shortened } from "./rates.js";
@@ -35,6 +36,7 @@ export function client(signal, changed) {
 
   const path = () => id && clientPath(id);
   const update = poll(signal, 2, path, (one) => one.client_id === id && show(one), handleMissing);
+  const refresh = () => Promise.all([changed(), update()]);
   function open(newId) {
     stop();
     id = newId;
@@ -50,7 +52,7 @@ export function client(signal, changed) {
     return status === 404;
   }
   function show(one) {
-    const isConnected = one.state !== "away";
+    const isConnected = one.state !== "away", isRemoteSystem = typeof one.remote_connected === "boolean";
     nodeName = one.node;
     const state = isConnected ? [icon("on"), "Connected"] : [icon("away"), "Offline"];
     const status = one.remote_connected === false
@@ -61,7 +63,8 @@ export function client(signal, changed) {
       h("div.tools", h("button", { onclick: toggle }, trace ? "Stop the trace" : "Trace"),
         h("a.button", { href: explainLink(one) }, "Explain"),
         one.when_full && one.queued_messages > 0 && h("button", { onclick: purge }, "Purge queue"),
-        h("button.danger", { onclick: act }, verb)),
+        h("button.danger", { onclick: act }, verb),
+        !isRemoteSystem && banClientButton(one, refresh)),
       lines, clientFacts(one, isConnected), h("a", { href: refusalsLink(id) }, "Refused and dropped messages"),
       lists(one));
   }
@@ -103,12 +106,12 @@ export function client(signal, changed) {
   ], "Purge", async () => {
     const { purged } = await post("client/purge" + query({ id }));
     notify(`${some(purged, "message")} deleted.`);
-    await Promise.all([changed(), update()]);
+    await refresh();
   });
   async function drop(parameters, what) {
     await remove(clientPath(id, parameters));
     notify(`${shortened(id)} ${what}.`);
-    await Promise.all([changed(), update()]);
+    await refresh();
   }
   return { node, open };
 }

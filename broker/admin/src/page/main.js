@@ -6,11 +6,12 @@
 // `state` (the connection state changed).
 
 import { $, fill, h } from "./dom.js";
-import { keepToken, takeToken } from "./api.js";
+import { get, keepToken, takeToken } from "./api.js";
 import { reconnect, live, run } from "./live.js";
 import { blank, icon, notify } from "./parts.js";
 import { RequestError, clock } from "./words.js";
 import { alarms } from "./alarms.js";
+import { bans } from "./bans.js";
 import { bridges } from "./bridges.js";
 import { clients } from "./clients.js";
 import { cluster } from "./cluster.js";
@@ -25,7 +26,7 @@ import { topics } from "./topics.js";
 import { users } from "./users.js";
 
 const pages = {
-  overview, clients, topics, messages, queues, streams, cluster, refused, alarms, explain, bridges, users, settings,
+  overview, clients, topics, messages, queues, streams, cluster, refused, alarms, explain, bridges, users, bans, settings,
 };
 /** Delay in milliseconds before a loading indicator appears. */
 const LOADING_DELAY = 300;
@@ -90,6 +91,7 @@ function handleEvent(what, data) {
   const { state } = live;
   document.body.dataset.link = state;
   status();
+  if (state === "live") get("access").then(({ role }) => { document.body.dataset.role = role; });
   if (state === "login") login();
   else if (state === "starting") showUnavailable("Broker is starting", live.problem.replace(/^starting: (.)/, (_, first) => first.toUpperCase()) + ".");
   else if (state === "lost" && !live.overview) showUnavailable("Broker unreachable", live.problem);

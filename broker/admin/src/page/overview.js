@@ -1,5 +1,6 @@
 // Overview page: state of the nodes, problems, busiest clients, totals and charts.
 
+import { banCauseButton } from "./ban-dialogs.js";
 import { busiest } from "./busiest.js";
 import { fill, h } from "./dom.js";
 import { historyCharts } from "./history.js";
@@ -61,4 +62,4 @@ const problem = ({ kind, subject, title, text, page, action }, outages) =>
   h("li", { "data-id": kind ? kind + "/" + subject : title + text }, icon("warn"),
     h("div", h("h3", withoutMiddle(title, TITLE_LENGTH), kind === "node_unreachable" && outageStart(outages, subject)),
       h("p", withoutMiddle(text, TEXT_LENGTH)),
-      h("a", { href: link(...page), "data-row": "" }, action)));
+      h("a", { href: link(...page), "data-row": "" }, action), banCauseButton(kind, subject)));

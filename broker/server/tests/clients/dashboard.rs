@@ -101,12 +101,9 @@ fn the_dashboard_shows_where_messages_stop() {
 
 #[test]
 fn the_dashboard_manages_queues_and_dead_letters() {
-    let tokens = ["read", "operate", "admin"].map(|role| {
-        format!("{{ name = \"{role}\", token = \"{TOKEN} as {role}\", role = \"{role}\" }}")
-    });
     let settings = format!(
-        "admin.tokens = [{}]\nqueues = [{{ name = \"mail\", topics = [\"mail/#\"] }}]\n",
-        tokens.join(", ")
+        "{}queues = [{{ name = \"mail\", topics = [\"mail/#\"] }}]\n",
+        tokens_for_roles()
     );
     let (broker, url) = Broker::with_dashboard(temp_dir(), &settings);
     let mut command = chromium("queues.cjs");
@@ -126,6 +123,19 @@ fn the_dashboard_shows_and_exports_the_history_of_a_stream() {
 }
 
 #[test]
+fn the_dashboard_bans_and_unbans() {
+    let directory = temp_dir();
+    passwd(&directory.path().join("users"), "ada", "secret");
+    let settings = tokens_for_roles() + "access.password_file = \"users\"\n";
+    let (broker, url) = Broker::with_dashboard(directory, &settings);
+    let mut command = chromium("bans.cjs");
+    let mqtt = format!("mqtt://{}", broker.address());
+    command.args([SCREENSHOTS, &url, &mqtt, TOKEN]);
+    let output = Program::start(&mut command).succeed();
+    assert_eq!(output, ["ok"]);
+}
+
+#[test]
 fn a_login_link_works() {
     let directory = temp_dir();
     passwd(&directory.path().join("users"), "ada", "secret");
@@ -139,6 +149,14 @@ fn a_login_link_works() {
     command.args([&url, &link[0]]);
     let output = Program::start(&mut command).succeed();
     assert_eq!(output, ["ok"]);
+}
+
+/// Returns the setting for one token per role.
+fn tokens_for_roles() -> String {
+    let tokens = ["read", "operate", "admin"].map(|role| {
+        format!("{{ name = \"{role}\", token = \"{TOKEN} as {role}\", role = \"{role}\" }}")
+    });
+    format!("admin.tokens = [{}]\n", tokens.join(", "))
 }
 
 fn chromium(name: &str) -> Command {

@@ -1,0 +1,103 @@
+// Bans and unbans from a client's panel, a problem and the page Bans, with tokens of the roles operate and read.
+//
+// Arguments: directory for screenshots, URL of the dashboard, MQTT URL of the broker, and the start of the tokens.
+"use strict";
+const assert = require("node:assert");
+const mqtt = require("mqtt");
+const { withPage } = require("./chromium.cjs");
+
+const [screenshots, url, broker, token] = process.argv.slice(2);
+const BANNED = { code: 0x8a };
+const connect = (clientId, password = "secret") =>
+  mqtt.connectAsync(broker, { clientId, username: "ada", password, protocolVersion: 5, reconnectPeriod: 0 }, false);
+const choose = (page, name, value) => page.call((name, value) => {
+  const select = document.querySelector(`dialog [name=${name}]`);
+  select.value = value;
+  select.dispatchEvent(new Event("change"));
+}, name, value);
+const buttons = (page) => page.call(() =>
+  [...document.querySelectorAll("main button")].filter((it) => it.offsetParent).map((it) => it.textContent));
+
+async function logIn(page, role) {
+  await page.open(`${url}?${role}#token=${encodeURIComponent(`${token} as ${role}`)}`);
+  await page.until("the role", (role) => document.body.dataset.role === role, role);
+}
+const go = (page, hash) => page.call((hash) => { location.hash = hash; }, hash);
+
+async function submit(page, notice) {
+  await page.click("dialog button.main");
+  await page.shows(notice);
+  await page.until("no dialog", () => !document.querySelector("dialog"));
+}
+
+async function banFromPanel(page) {
+  await connect("pump/7");
+  await go(page, "clients/pump%2F7");
+  await page.shows("Keep alive");
+  assert((await buttons(page)).includes("Ban"));
+  await page.click(".panel button", "Ban");
+  await choose(page, "kind", "device");
+  await page.enter("Reason (optional)", "Floods the broker");
+  await page.capture(screenshots, "ban-dialog");
+  await submit(page, "pump/7@127.0.0.1 was banned.");
+  await assert.rejects(connect("pump/7"), BANNED);
+}
+
+async function banFromList(page) {
+  await go(page, "bans");
+  await page.shows(/Floods the broker\s+operate[^]*In (\d\d\smin|1\sh)/);
+  await page.activate("Add ban");
+  await choose(page, "kind", "address");
+  await page.enter("Value", "..");
+  await page.press("Enter");
+  await page.shows("not an IP address");
+  await choose(page, "kind", "client");
+  await choose(page, "seconds", "");
+  await submit(page, /Never/);
+  await page.capture(screenshots, "bans");
+}
+
+async function onlyRead(page) {
+  await logIn(page, "read");
+  await go(page, "bans");
+  await page.shows(/Your token has the role read[^]*Floods the broker/);
+  assert.deepEqual(await buttons(page), []);
+  const headers = { Authorization: `Bearer ${token} as read`, "Content-Type": "application/json" };
+  const response = await fetch(url + "api/v1/bans", { method: "POST", headers, body: '{"kind":"user","value":"ada"}' });
+  assert.equal(response.status, 403);
+  await logIn(page, "operate");
+}
+
+async function unban(page) {
+  await go(page, "bans");
+  for (const value of ["..", "pump/7@127.0.0.1"]) {
+    await page.click(`button[aria-label="Unban ${value}"]`);
+    await submit(page, value + " was unbanned.");
+  }
+  await page.shows("No bans.");
+  await connect("pump/7");
+}
+
+async function banFromProblem(page) {
+  await go(page, "overview");
+  const timer = setInterval(() => connect("guesser", "wrong").catch(() => {}), 200);
+  await page.shows("Ban address");
+  await page.capture(screenshots, "ban-problem");
+  await page.click(".attention button", "Ban address");
+  clearInterval(timer);
+  await submit(page, "127.0.0.1 was banned.");
+  // The broker closes connections from a banned address without a CONNACK.
+  await assert.rejects(connect("other"));
+}
+
+withPage(async (page) => {
+  await page.look({});
+  await logIn(page, "operate");
+  for (const step of [banFromPanel, banFromList, onlyRead, unban, banFromProblem]) await step(page);
+  // Browsers always log the responses for the invalid address, and for the client whose session the ban has ended.
+  assert.deepEqual(page.output.filter((line) => !/400.*\/bans$|404.*\/clients\/pump/.test(line)), []);
+  console.log("ok");
+}).then(() => process.exit(0), (error) => {
+  console.error(error);
+  process.exit(1);
+});
