@@ -28,6 +28,7 @@ mod body;
 mod bulk;
 mod encoder;
 mod outcome;
+mod preview;
 mod request;
 mod sender;
 pub(crate) mod settings;

@@ -3,6 +3,7 @@
 mod access;
 mod api;
 mod backup;
+mod bans;
 mod cluster;
 mod diagnose;
 mod feeds;
@@ -10,6 +11,7 @@ mod hidden_token;
 mod import;
 mod operator;
 mod serve;
+mod template;
 #[cfg(test)]
 mod tests;
 
@@ -25,6 +27,7 @@ pub use self::access::{
 };
 pub use self::api::ApiOptions;
 pub use self::backup::{BackupOptions, RestoreOptions};
+pub use self::bans::{BanTarget, BansCommand};
 pub use self::cluster::ClusterCommand;
 pub use self::diagnose::{DropFilter, ExplainQuestion};
 pub use self::feeds::{
@@ -34,6 +37,7 @@ pub use self::hidden_token::hide_token;
 pub use self::import::ImportOptions;
 pub use self::operator::{ClientColumn, ClientFilter, OperatorCommand};
 pub use self::serve::{CONFIG_VARIABLE, ServeOptions};
+pub use self::template::{ResultKind, SampleOptions, TemplateCommand, TemplateTest};
 use dunlin_subsystems::version;
 
 /// Command line of `dunlin`.
@@ -98,6 +102,12 @@ pub enum Command {
         #[command(subcommand)]
         command: AclCommand,
     },
+    /// List, add and delete bans of client IDs, users and addresses
+    Bans {
+        /// Ban command
+        #[command(subcommand)]
+        command: BansCommand,
+    },
     /// Declare and inspect work queues, and handle their dead letters
     Queues {
         /// Queue command
@@ -115,6 +125,12 @@ pub enum Command {
         /// Plugin command
         #[command(subcommand)]
         command: PluginCommand,
+    },
+    /// Test the templates of webhooks, connectors and rules with a sample message
+    Template {
+        /// Template command
+        #[command(subcommand)]
+        command: TemplateCommand,
     },
     /// Show information about the configuration file
     Config {

@@ -39,12 +39,16 @@ const GROUPS: &[(&str, &[&str])] = &[
             "retained",
         ],
     ),
-    ("Diagnose", &["explain", "drops", "trace", "bridges"]),
+    (
+        "Diagnose",
+        &["explain", "drops", "trace", "bridges", "template"],
+    ),
     (
         "Manage",
         &[
             "users",
             "acl",
+            "bans",
             "queues",
             "streams",
             "disconnect",

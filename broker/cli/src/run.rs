@@ -5,8 +5,8 @@ use dunlin_config::ConfigRequest;
 
 use crate::arguments::{Command, ConfigCommand, hide_token};
 use crate::commands::{
-    backup, bridges, check, cluster, drops, feeds, history, import, live, operator, passwd, plugin,
-    reference, restore, store, top, topics, users,
+    backup, bans, bridges, check, cluster, drops, feeds, history, import, live, operator, passwd,
+    plugin, reference, restore, store, template, top, topics, users,
 };
 use crate::help;
 
@@ -66,6 +66,8 @@ pub fn run<E: std::error::Error>(
         Command::Cluster { command } => cluster(command),
         Command::Users { command } => users(&command),
         Command::Acl { command } => operator::access::acl(&command),
+        Command::Bans { command } => bans(command),
+        Command::Template { command } => template(&command),
         Command::Queues { command } => feeds::queues(&command),
         Command::Streams { command } => feeds::streams(&command),
         Command::Plugin { command } => plugin(&command),

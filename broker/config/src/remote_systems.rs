@@ -19,6 +19,7 @@ mod registry;
 mod system_config;
 pub(crate) mod webhook;
 
+pub use foreign_placeholders::find as foreign_placeholder_warning;
 pub use registry::RemoteSystems;
 pub use system_config::{
     CommonKeys, ConnectorPlugins, DEFAULT_QUEUED_MESSAGES, SessionLimits, SystemConfig,

@@ -25,8 +25,23 @@ pub const TOPIC_WIDTH: usize = 120;
 /// # Errors
 /// The text cannot be written.
 pub fn print(text: &str) -> Result<(), String> {
+    write(text.as_bytes())
+}
+
+/// Prints any bytes like [`print`], with a line break unless they end with one.
+///
+/// # Errors
+/// The bytes cannot be written.
+pub fn print_line(mut line: Vec<u8>) -> Result<(), String> {
+    if !line.ends_with(b"\n") {
+        line.push(b'\n');
+    }
+    write(&line)
+}
+
+fn write(bytes: &[u8]) -> Result<(), String> {
     let mut out = io::stdout().lock();
-    match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
+    match out.write_all(bytes).and_then(|()| out.flush()) {
         // The reader of the output, such as `head`, has closed the pipe.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(0),
         written => written.map_err(|error| format!("standard output: {error}")),

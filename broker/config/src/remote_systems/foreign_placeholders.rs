@@ -7,9 +7,10 @@ use crate::schema::setting::Setting;
 use crate::schema::tree::Value;
 
 /// Names with which placeholders begin, here or in other products.
-const NAMES: [&str; 13] = [
+const NAMES: [&str; 14] = [
     "topic",
     "payload",
+    "sparkplug",
     "timestamp",
     "message_id",
     "client_id",
@@ -55,7 +56,7 @@ fn check_value(value: &Value, key: &str, checker: &mut Checker<'_>) {
 }
 
 /// Returns the warning for the first foreign placeholder.
-fn find(text: &str) -> Option<String> {
+pub fn find(text: &str) -> Option<String> {
     text.match_indices('{').find_map(|(at, _)| {
         let (before, after) = (&text[..at], &text[at + 1..]);
         let (inside, rest) = after.split_once('}')?;

@@ -1,6 +1,7 @@
 //! Webhooks: HTTP servers that receive messages.
 
 mod config;
+mod preview;
 #[cfg(feature = "webhooks")]
 mod settings;
 

@@ -137,3 +137,38 @@ fn repeated_takeovers_ban_a_client_id_only_from_that_address() {
         ReasonCode::Success
     );
 }
+
+#[test]
+fn commands_add_list_and_delete_bans() {
+    let daemon = Daemon::with("");
+    let run = |arguments: &str, succeeds: bool, expected: &str| {
+        let arguments: Vec<_> = arguments.split(' ').collect();
+        let (succeeded, output) = super::commands::dunlin(&daemon, &arguments);
+        assert!(
+            succeeded == succeeds && output.contains(expected),
+            "{output}"
+        );
+    };
+    let mut client = daemon.client("pump/1");
+    run(
+        "bans add client pump/1 --for 1h30m --reason floods",
+        true,
+        "pump/1 until",
+    );
+    client.expect_end(ReasonCode::AdministrativeAction);
+    assert_eq!(daemon.ask(&connect("pump/1")).1, ReasonCode::Banned);
+    let [since, until] =
+        ["since_at", "until_at"].map(|key| bans(&daemon)[0][key].as_u64().unwrap());
+    assert_eq!(until - since, 5_400_000);
+    run("bans list", true, "floods");
+    run("bans delete client pump/1", true, "Unbanned client pump/1.");
+    assert_eq!(daemon.ask(&connect("pump/1")).1, ReasonCode::Success);
+
+    run("bans add address 2001:db8::/64", true, "permanently");
+    run("bans delete address 2001:db8::/64", true, "Unbanned");
+    run("bans delete user ada", false, "no such ban");
+    run("bans add address pump", false, "not an IP address");
+    run("bans add user ada --for 10", false, "with a unit");
+    run("bans add user ada --for 0s", false, "at least 1s");
+    run("bans list", true, "No bans.");
+}

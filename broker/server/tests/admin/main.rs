@@ -25,6 +25,7 @@ mod revocation;
 mod schema;
 mod sparkplug;
 mod streams;
+mod templates;
 mod tokens;
 mod topics;
 mod user_changes;

@@ -1,0 +1,23 @@
+//! Shows the request of a webhook without sending it.
+
+use super::encoder::Encoder;
+use super::settings::WebhookSettings;
+use crate::system::mapper::TransitMessage;
+
+impl WebhookSettings {
+    /// Returns the method, URL, headers and body of the request for one message.
+    ///
+    /// # Errors
+    /// A setting is invalid, or the message doesn't fit a template.
+    pub fn preview(&self, message: &TransitMessage) -> Result<Vec<u8>, String> {
+        let encoder = Encoder::new(self)?;
+        let target = encoder.target(message)?;
+        let method = format!("{:?}", self.method).to_uppercase();
+        let mut head = format!("{method} {}\n", target.url);
+        for (name, value) in &target.headers {
+            head += &format!("{name}: {}\n", String::from_utf8_lossy(value.as_bytes()));
+        }
+        let body = encoder.body(std::slice::from_ref(message))?;
+        Ok([head.as_bytes(), b"\n", &body].concat())
+    }
+}

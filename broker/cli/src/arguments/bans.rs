@@ -1,0 +1,55 @@
+//! Commands for the bans of a running broker.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use dunlin_config::schema::scalar::Scalar;
+
+use super::api::ApiOptions;
+
+/// Subcommands of `dunlin bans`.
+#[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
+pub enum BansCommand {
+    /// List the manual and automatic bans of all nodes
+    List(ApiOptions),
+    /// Disconnect the matching clients on all nodes, and refuse their logins
+    Add {
+        #[command(flatten)]
+        target: BanTarget,
+        /// Duration of the ban, such as 30m, 12h or 7d [default: until it is deleted]
+        #[arg(long = "for", value_name = "DURATION", value_parser = seconds)]
+        seconds: Option<u32>,
+        /// Reason for the list of bans
+        #[arg(long, value_name = "TEXT")]
+        reason: Option<String>,
+        #[command(flatten)]
+        api: ApiOptions,
+    },
+    /// Lift a manual or automatic ban
+    Delete {
+        #[command(flatten)]
+        target: BanTarget,
+        #[command(flatten)]
+        api: ApiOptions,
+    },
+}
+
+/// Clients to which a ban applies.
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub struct BanTarget {
+    /// Kind of ban; a device is a client ID from one address
+    #[arg(value_parser = ["client", "user", "address", "device"])]
+    pub kind: String,
+    /// Client ID, user name, IP address, or CLIENT@ADDRESS for a device
+    pub value: String,
+}
+
+fn seconds(text: &str) -> Result<u32, &'static str> {
+    let duration =
+        Duration::from_text(text).ok_or("expected a number with a unit, such as 30m, 12h or 7d")?;
+    match u32::try_from(duration.as_secs()) {
+        Ok(0) => Err("must be at least 1s"),
+        Ok(seconds) => Ok(seconds),
+        Err(_) => Err("too long; leave out --for to ban permanently"),
+    }
+}

@@ -1,0 +1,82 @@
+//! `dunlin bans`: lists, sets and lifts bans.
+
+use dunlin_api::bans::{Ban, BanSet, Bans, Request, Told};
+use dunlin_text::percent::encode;
+use dunlin_text::timestamps::format_utc;
+use serde_json::json;
+
+use super::api_client::ApiClient;
+use super::output::{cell, missing_nodes, name_cell, names, show};
+use super::table::{Column, format_items};
+use crate::arguments::{BanTarget, BansCommand};
+
+const COLUMNS: [Column<Ban>; 5] = [
+    ("KIND", |it| cell(&it.kind)),
+    ("VALUE", |it| name_cell(&it.value)),
+    ("UNTIL (UTC)", |it| {
+        it.until_at.map_or("permanent".into(), format_utc)
+    }),
+    ("BY", |it| cell(it.by.as_deref().unwrap_or("automatic"))),
+    ("REASON", |it| cell(&it.reason)),
+];
+
+/// Runs `dunlin bans`.
+///
+/// # Errors
+/// The broker cannot be reached or returned an error.
+pub fn bans(command: BansCommand) -> Result<(), String> {
+    match command {
+        BansCommand::List(api) => show(&api, &ApiClient::new(&api)?.get("bans")?, describe_list),
+        BansCommand::Add {
+            target: BanTarget { kind, value },
+            seconds,
+            reason,
+            api,
+        } => {
+            let request = Request {
+                kind,
+                value,
+                seconds,
+                reason,
+            };
+            let answer = ApiClient::new(&api)?.request("POST", "bans", Some(&json!(request)))?;
+            show(&api, &answer, describe_added)
+        }
+        BansCommand::Delete {
+            target: BanTarget { kind, value },
+            api,
+        } => {
+            let path = format!("bans/{kind}/{}", encode(&value));
+            let answer = ApiClient::new(&api)?.request("DELETE", &path, None)?;
+            show(&api, &answer, |Told { missing }| {
+                format!("Unbanned {kind} {}.\n{}", cell(value), pending(&missing))
+            })
+        }
+    }
+}
+
+fn describe_list(Bans { bans, missing }: Bans) -> String {
+    let list = if bans.is_empty() {
+        "No bans.\n".into()
+    } else {
+        format_items(COLUMNS, &bans)
+    };
+    list + &missing_nodes("response", &missing)
+}
+
+fn describe_added(BanSet { ban, missing }: BanSet) -> String {
+    let end = match ban.until_at {
+        Some(until) => format!("until {} UTC", format_utc(until)),
+        None => "permanently".into(),
+    };
+    let (kind, value) = (cell(ban.kind), cell(ban.value));
+    format!("Banned {kind} {value} {end}.\n{}", pending(&missing))
+}
+
+/// Returns a line about the nodes that fetch a change later, if there are any.
+fn pending(missing: &[String]) -> String {
+    match missing {
+        [] => String::new(),
+        nodes => format!("Not yet in effect on {}.\n", names(nodes)),
+    }
+}

@@ -1,0 +1,87 @@
+//! `dunlin template test`: renders templates for a sample message.
+
+mod configured;
+mod sample;
+
+use dunlin_config::remote_systems::foreign_placeholder_warning;
+use dunlin_config::schema::text_file::read_text;
+use dunlin_sdk::template::{Escape, Input, ParseError, Scope, Template};
+
+use self::sample::Sample;
+use super::output::{at, print_line};
+use crate::arguments::{ResultKind, TemplateCommand, TemplateTest};
+
+/// Runs `dunlin template`.
+///
+/// # Errors
+/// A file or template is invalid, or the message would be rejected.
+pub fn template(TemplateCommand::Test(options): &TemplateCommand) -> Result<(), String> {
+    let (sample, config) = (Sample::new(&options.sample)?, options.config.as_deref());
+    if let Some(name) = &options.webhook {
+        configured::webhook(config, name, &sample)
+    } else if let Some(name) = &options.connector {
+        configured::connector(config, name, &sample)
+    } else if let Some(path) = &options.template_file {
+        let text = read_text(path).map_err(at(path))?;
+        test(text.trim_end_matches('\n'), options, &sample)
+    } else {
+        test(
+            options.template.as_deref().unwrap_or_default(),
+            options,
+            &sample,
+        )
+    }
+}
+
+fn test(text: &str, options: &TemplateTest, sample: &Sample<'_>) -> Result<(), String> {
+    if let Some(warning) = foreign_placeholder_warning(text) {
+        eprintln!("warning: {warning}");
+    }
+    let mut scope = Scope::default();
+    if let Some(filter) = &options.filter {
+        if !sample.matches(filter)? {
+            return Err(format!(
+                "the topic doesn't match {filter}; set another one with --topic"
+            ));
+        }
+        scope = scope.with_filter(filter);
+    }
+    if options.split.is_some() {
+        scope = scope.with_item();
+    }
+    let template = Template::parse_in(text, scope).map_err(invalid("template"))?;
+    let escape = options.kind.map_or(template.implied_escape(), escape_for);
+    template.check(escape).map_err(invalid("template"))?;
+    let show = |input: &Input<'_>| {
+        let mut result = Vec::new();
+        let rendered = template.render(input, escape, &mut result);
+        rendered.map_err(|error| format!("the message would be rejected: {error}"))?;
+        print_line(result)
+    };
+
+    let input = sample.input();
+    let Some(split) = &options.split else {
+        return show(&input);
+    };
+    let array = Template::parse(split).map_err(invalid("--split"))?;
+    let items = array.json_in(&input)?.elements();
+    let items = items.ok_or_else(|| format!("--split: {split} is not an array"))?;
+    items.enumerate().try_for_each(|(index, item)| {
+        show(&input.for_item(index, &item)).map_err(|error| format!("{error} (index {index})"))
+    })
+}
+
+fn escape_for(kind: ResultKind) -> Escape {
+    match kind {
+        ResultKind::Text => Escape::None,
+        ResultKind::Json => Escape::Json,
+        ResultKind::Topic => Escape::Topic,
+        ResultKind::Url => Escape::Url,
+        ResultKind::Header => Escape::Header,
+    }
+}
+
+/// Returns a function that prefixes an error with the name of its argument.
+fn invalid(argument: &str) -> impl Fn(ParseError) -> String {
+    move |error| format!("{argument}: {}", error.to_string().trim_end())
+}

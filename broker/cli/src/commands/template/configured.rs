@@ -1,0 +1,110 @@
+//! Tests the templates of a webhook or connector in the configuration.
+
+use std::path::Path;
+
+use dunlin_config::remote_systems::RemoteSystems;
+use dunlin_config::{ConfigSource, load_without_file_checks};
+use dunlin_sdk::template::Template;
+use serde_json::Value;
+
+use super::sample::Sample;
+use crate::arguments::ServeOptions;
+use crate::commands::api_client::installed_config;
+use crate::commands::output::{names, print_line};
+
+/// Prints the request of a webhook.
+pub fn webhook(config: Option<&Path>, name: &str, sample: &Sample<'_>) -> Result<(), String> {
+    let systems = load(config)?;
+    let webhook = find(&systems.webhooks, "webhook", name, |it| &it.name)?;
+    warn_about_route(&webhook.topics, webhook.map.as_deref(), sample);
+    print_line(webhook.preview(&sample.in_transit(webhook.qos)?)?)
+}
+
+/// Prints the result of each setting of a connector that contains placeholders.
+pub fn connector(config: Option<&Path>, name: &str, sample: &Sample<'_>) -> Result<(), String> {
+    let systems = load(config)?;
+    let connector = find(&systems.connectors, "connector", name, |it| &it.name)?;
+    warn_about_route(&connector.topics, connector.map.as_deref(), sample);
+    let settings = connector.config.resolve("config");
+    let mut templates = Vec::new();
+    collect(
+        "config".into(),
+        &settings.map_err(|error| error.to_string())?,
+        &mut templates,
+    );
+    if templates.is_empty() {
+        return Err(format!("the connector {name} has no templates to test"));
+    }
+    let input = sample.input();
+    for (key, template) in templates {
+        let (escape, mut line) = (template.implied_escape(), format!("{key}: ").into_bytes());
+        let checked = template.check(escape);
+        checked.map_err(|error| format!("{key}: {}", error.summary()))?;
+        let rendered = template.render(&input, escape, &mut line);
+        rendered.map_err(|error| format!("{key}: {error}"))?;
+        print_line(line)?;
+    }
+    Ok(())
+}
+
+fn load(path: Option<&Path>) -> Result<RemoteSystems, String> {
+    let mut request = ServeOptions::default().into_request(std::env::vars_os());
+    if path.is_some() || request.source == ConfigSource::Defaults {
+        let path = path.map(Into::into).or_else(installed_config);
+        request.source =
+            ConfigSource::Toml(path.ok_or("name the configuration file with --config")?);
+    }
+    let loaded = load_without_file_checks(&request).map_err(|invalid| invalid.to_string())?;
+    Ok(loaded.config.remote_systems)
+}
+
+fn find<'a, T>(
+    all: &'a [T],
+    kind: &str,
+    name: &str,
+    name_of: fn(&T) -> &String,
+) -> Result<&'a T, String> {
+    all.iter().find(|it| name_of(it) == name).ok_or_else(|| {
+        let known: Vec<_> = all.iter().map(name_of).cloned().collect();
+        match known.as_slice() {
+            [] => format!("the configuration has no {kind}s"),
+            known => format!("no {kind} is named {name}; choose one of: {}", names(known)),
+        }
+    })
+}
+
+/// Warns if the message wouldn't reach the templates unchanged.
+fn warn_about_route(topics: &[String], map: Option<&str>, sample: &Sample<'_>) {
+    if topics.iter().all(|it| sample.matches(it) == Ok(false)) {
+        eprintln!(
+            "warning: the topic matches no filter in `topics` ({})",
+            names(topics)
+        );
+    }
+    if let Some(map) = map {
+        eprintln!("warning: this test doesn't apply the plugin {map} in `map`");
+    }
+}
+
+/// Adds the texts with placeholders in a setting, with their keys.
+fn collect(key: String, setting: &Value, templates: &mut Vec<(String, Template)>) {
+    match setting {
+        Value::String(text) => match Template::parse(text) {
+            Ok(template) if template.is_constant() => {}
+            Ok(template) => templates.push((key, template)),
+            // Only the plugin knows whether this is a mistake, a placeholder of its own, or a password with a brace.
+            Err(error) => eprintln!("warning: {key} is not tested: {}", error.summary()),
+        },
+        Value::Array(elements) => {
+            for (index, element) in elements.iter().enumerate() {
+                collect(format!("{key}[{index}]"), element, templates);
+            }
+        }
+        Value::Object(members) => {
+            for (name, member) in members {
+                collect(format!("{key}.{name}"), member, templates);
+            }
+        }
+        _ => {}
+    }
+}
