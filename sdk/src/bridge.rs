@@ -124,7 +124,8 @@ pub enum Mapped {
     Pass(u32),
     /// Forward this message instead of the one at this index.
     Replace(u32, Message),
-    /// Publish an additional message. Its delivery isn't acknowledged to any sender.
+    /// Publish an additional message. The last message before it from `Pass` or `Replace` is
+    /// acknowledged to its sender when both are delivered.
     Add(Message),
 }
 

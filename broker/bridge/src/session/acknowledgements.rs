@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 use std::hash::BuildHasher;
+use std::ops::Range;
 
 use dunlin_codec::{AckKind, PacketId, Publish, Qos, ReasonCode, encode_ack};
 use dunlin_session::DeferredAck;
@@ -26,6 +27,10 @@ pub(crate) struct Acknowledgements {
 /// A received message that is not acknowledged yet.
 struct Unacknowledged {
     number: u64,
+    /// Sequence numbers of the messages that a mapper plugin has added after this one.
+    added: Range<u64>,
+    /// Number of messages, out of this one and the added ones, that are neither delivered nor dropped.
+    unfinished: u64,
     fingerprint: u64,
     qos: Qos,
     /// Handle for sending the acknowledgement later. `None` if the connection that delivered the message was lost.
@@ -64,6 +69,8 @@ impl Acknowledgements {
         }
         let unacknowledged = Unacknowledged {
             number,
+            added: 0..0,
+            unfinished: 1,
             fingerprint,
             qos: publish.qos,
             deferred_ack,
@@ -71,6 +78,14 @@ impl Acknowledgements {
         };
         self.unacknowledged.insert(id, unacknowledged);
         true
+    }
+
+    /// Makes the acknowledgement of a message wait for the `added` messages, which share its packet ID.
+    pub fn wait_for_added(&mut self, origin: MessageOrigin, added: Range<u64>) {
+        if let Some(message) = self.find(origin) {
+            message.unfinished += added.end - added.start;
+            message.added = added;
+        }
     }
 
     /// Marks a message as delivered or dropped, so that it can be acknowledged.
@@ -92,10 +107,13 @@ impl Acknowledgements {
             let Some(unacknowledged) = self
                 .unacknowledged
                 .get_mut(&id)
-                .filter(|unacknowledged| unacknowledged.number == number)
+                .filter(|unacknowledged| unacknowledged.includes(number))
             else {
                 continue;
             };
+            if !unacknowledged.finish_one() {
+                continue;
+            }
             match (unacknowledged.deferred_ack, source.as_deref_mut()) {
                 (Some(deferred_ack), Some(source)) => {
                     let output = &mut source.wire.output;
@@ -114,6 +132,9 @@ impl Acknowledgements {
     /// get it again. MQTT forbids this order [MQTT-4.6.0-2], but the local broker accepts it. The connection must be
     /// closed next.
     pub fn send_out_of_order(&mut self, origin: MessageOrigin, local: &mut Connection) {
+        if !self.find(origin).is_some_and(Unacknowledged::finish_one) {
+            return;
+        }
         let (Some(id), Some(message)) = (origin.packet_id, self.forget_message(origin)) else {
             return;
         };
@@ -133,9 +154,13 @@ impl Acknowledgements {
     }
 
     fn forget_message(&mut self, origin: MessageOrigin) -> Option<Unacknowledged> {
-        let id = origin.packet_id?;
-        let is_same = self.unacknowledged.get(&id)?.number == origin.number;
-        is_same.then(|| self.unacknowledged.remove(&id))?
+        self.find(origin)?;
+        self.unacknowledged.remove(&origin.packet_id?)
+    }
+
+    fn find(&mut self, origin: MessageOrigin) -> Option<&mut Unacknowledged> {
+        let message = self.unacknowledged.get_mut(&origin.packet_id?);
+        message.filter(|message| message.includes(origin.number))
     }
 
     /// Discards the acknowledgement handles of a lost connection to the source broker.
@@ -156,5 +181,18 @@ impl Acknowledgements {
     /// Returns the number of messages that are not acknowledged yet.
     pub fn unacknowledged(&self) -> usize {
         self.unacknowledged.len()
+    }
+}
+
+impl Unacknowledged {
+    fn includes(&self, number: u64) -> bool {
+        self.number == number || self.added.contains(&number)
+    }
+
+    /// Counts the message or an added one as finished. Returns whether all are.
+    fn finish_one(&mut self) -> bool {
+        // A finished message is finished again if its source resends it.
+        self.unfinished = self.unfinished.saturating_sub(1);
+        self.unfinished == 0
     }
 }

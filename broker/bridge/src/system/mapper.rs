@@ -10,7 +10,7 @@ use dunlin_time::Monotonic;
 /// The bridge calls the mapper on its own task, so the mapper must return within milliseconds. A batch contains the
 /// messages that a bridge has received since the last call, or those of one webhook request. Messages that the mapper
 /// removes are acknowledged to their source like delivered ones. Messages that it adds with [`TransitMessage::new`]
-/// have no source to acknowledge, and get their timestamp and ID afterwards.
+/// delay the acknowledgement of the message before them, and get their timestamp and ID afterwards.
 ///
 /// After a failure, the mapper gets messages one at a time, and may get a message again whose result is not used. A
 /// message on which it keeps failing while it accepts another one is skipped.
@@ -89,8 +89,8 @@ pub struct TransitMessage {
 /// Identifies a message at its source broker, so that it can be acknowledged there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MessageOrigin {
-    /// Sequence number among the messages of one direction of the bridge. 0 for messages added by the bridge or a
-    /// plugin.
+    /// Sequence number among the messages of one direction of the bridge. 0 for messages added by the bridge, and for
+    /// those of a plugin unless an acknowledgement waits for them.
     pub number: u64,
     /// Packet ID on the connection to the source broker, for messages with QoS 1 or 2.
     pub packet_id: Option<PacketId>,

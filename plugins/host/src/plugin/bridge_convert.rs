@@ -75,7 +75,7 @@ pub enum BridgeOutput {
     Pass(usize),
     /// A new message that replaces the input message at this index.
     Replace(usize, MappedMessage),
-    /// An additional message. Input messages are acknowledged without waiting for its delivery.
+    /// An additional message. The acknowledgement of the input message before it waits for its delivery.
     Add(MappedMessage),
 }
 

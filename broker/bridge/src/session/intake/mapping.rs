@@ -100,7 +100,30 @@ impl Intake {
         anchor.complete_added(batch);
         self.mapper_failures.on_success(now, control);
         self.check_output(now, before, batch);
+        self.attach_added(batch);
         Ok(())
+    }
+
+    /// Makes the acknowledgement of each message wait for those that the plugin has added after it. Otherwise, a crash
+    /// would lose the rest of a message that was split.
+    fn attach_added(&mut self, batch: &mut [TransitMessage]) {
+        for group in batch.chunk_by_mut(|_, next| next.origin.number == 0) {
+            if let [kept, added @ ..] = group
+                && !added.is_empty()
+                && kept.origin.packet_id.is_some()
+            {
+                let first = self.last_number + 1;
+                for message in added {
+                    self.last_number += 1;
+                    message.origin = MessageOrigin {
+                        number: self.last_number,
+                        ..kept.origin
+                    };
+                }
+                self.acknowledgements
+                    .wait_for_added(kept.origin, first..self.last_number + 1);
+            }
+        }
     }
 
     fn call_mapper(
