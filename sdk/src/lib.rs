@@ -64,6 +64,7 @@ pub mod broker;
 mod calls;
 mod client;
 pub mod clock;
+pub mod condition;
 pub mod connector;
 pub mod crypto;
 mod encoding;

@@ -98,11 +98,7 @@ impl Rule {
                 NotJson::Drop => Verdict::Drop("not JSON".into()),
             };
         };
-        if let Some(condition) = self
-            .drop
-            .iter()
-            .find(|condition| condition.holds(&original))
-        {
+        if let Some(condition) = self.drop.iter().find(|it| condition::holds(it, &original)) {
             return Verdict::Drop(condition.to_string());
         }
         let mut changed = match &self.keep {
