@@ -6,7 +6,7 @@ use serde_json::{Map, Number, Value as Json};
 
 use super::secrecy::Secrecy;
 use super::setting::{Reader, Setting};
-use super::text_file::{SecretError, read_secret_file};
+use super::text_file::{SecretError, read_secret_file, read_text};
 use super::tree::{MASK, Node, Value, sorted_by_key};
 
 /// Table with arbitrary keys, such as the settings of a plugin.
@@ -123,6 +123,12 @@ fn table(entries: &[(String, Node)], path: &str) -> Result<Json, SecretError> {
         && let Value::Text(source) = &node.value
     {
         let secret = match key.as_str() {
+            // The encoding of a document may be guessed, unlike that of a password.
+            "from_file" if source.ends_with(".json") => Some(
+                read_text(Path::new(source))
+                    .map(|text| text.trim_end_matches(['\r', '\n']).to_owned())
+                    .map_err(|error| SecretError::File(source.into(), error)),
+            ),
             "from_file" => Some(read_secret_file(Path::new(source))),
             "from_env" => Some(
                 std::env::var(source).map_err(|error| SecretError::Variable(source.clone(), error)),
