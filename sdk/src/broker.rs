@@ -5,6 +5,7 @@
 use crate::{Qos, host};
 
 /// Publishes a message on behalf of the broker after the current call has succeeded.
+/// Filters can [tie it to the filtered message](crate::Manifest::derives_messages) instead.
 ///
 /// # Errors
 /// If the topic is invalid or starts with `$`, the message is too large, or there were too many calls.

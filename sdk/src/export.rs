@@ -73,10 +73,34 @@ macro_rules! filter {
     };
 }
 
+/// Exports a type that implements [`Filter`](crate::Filter) and [`Bridge`](crate::Bridge) as a
+/// `filter-bridge-plugin`. The broker uses it as a filter unless a `map` names it.
+#[macro_export]
+macro_rules! filter_bridge {
+    ($plugin:ty) => {
+        const _: fn() = || {
+            fn implements<P: $crate::Bridge>() {}
+            implements::<$plugin>();
+        };
+
+        $crate::__export!(
+            $plugin,
+            Filter,
+            filter,
+            __export_dunlin_plugin_filter_0_1_0_cabi,
+            FILTER_BRIDGE_PLUGIN,
+            type Mapper = $crate::guest::Bridge<Exported>;
+            $crate::__export_dunlin_plugin_bridge_0_1_0_cabi!(
+                Mapper with_types_in $crate::guest::bindings::exports::dunlin::plugin::bridge
+            );
+        );
+    };
+}
+
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __export {
-    ($plugin:ty, $trait:ident, $interface:ident, $cabi:ident, $world:ident) => {
+    ($plugin:ty, $trait:ident, $interface:ident, $cabi:ident, $world:ident $(, $($more:tt)+)?) => {
         const _: fn() = || {
             fn implements<P: $crate::$trait>() {}
             implements::<$plugin>();
@@ -111,6 +135,7 @@ macro_rules! __export {
             $crate::$cabi!(
                 Guest with_types_in $crate::guest::bindings::exports::dunlin::plugin::$interface
             );
+            $($($more)+)?
         };
     };
 }

@@ -1,5 +1,7 @@
 //! Plugin manifest.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Map, Value, json};
 
 /// Description of a plugin, returned by [`Plugin::describe`](crate::Plugin::describe).
@@ -9,7 +11,8 @@ pub struct Manifest {
     version: String,
     imports: Vec<Import>,
     topics: Vec<String>,
-    checks_payloads: bool,
+    /// Keys of the manifest that are `true`.
+    pub(crate) flags: BTreeSet<&'static str>,
     schema: Option<String>,
 }
 
@@ -38,7 +41,7 @@ impl Manifest {
             version: version.into(),
             imports: Vec::new(),
             topics: Vec::new(),
-            checks_payloads: false,
+            flags: BTreeSet::new(),
             schema: None,
         }
     }
@@ -61,7 +64,32 @@ impl Manifest {
     /// receive "Payload format invalid" instead of "Not authorized". Requires Dunlin 0.3.0.
     #[must_use]
     pub fn checks_payloads(mut self) -> Self {
-        self.checks_payloads = true;
+        self.flags.insert("checks_payloads");
+        self
+    }
+
+    /// Declares that MQTT 5 publishers may receive the reason in [`Verdict::Drop`](crate::Verdict::Drop) as Reason
+    /// String. Requires Dunlin 0.3.0.
+    #[must_use]
+    pub fn explains_drops(mut self) -> Self {
+        self.flags.insert("explains_drops");
+        self
+    }
+
+    /// Declares that a [`Filter`](crate::Filter) plugin sees and sets topics without the publisher's mount point, so
+    /// that one configuration serves all tenants. Requires Dunlin 0.3.0.
+    #[must_use]
+    pub fn uses_client_topics(mut self) -> Self {
+        self.flags.insert("uses_client_topics");
+        self
+    }
+
+    /// Declares that the messages that a [`Filter`](crate::Filter) plugin [publishes](crate::broker::publish) belong to
+    /// the filtered message. They have no rate limit, stay within the publisher's mount point, and are only published if
+    /// that message is accepted. Its acknowledgement waits for them. Requires Dunlin 0.3.0.
+    #[must_use]
+    pub fn derives_messages(mut self) -> Self {
+        self.flags.insert("derives_messages");
         self
     }
 
@@ -92,8 +120,8 @@ impl Manifest {
         if !self.topics.is_empty() {
             json.insert("topics".into(), json!(self.topics));
         }
-        if self.checks_payloads {
-            json.insert("checks_payloads".into(), json!(true));
+        for &flag in &self.flags {
+            json.insert(flag.into(), json!(true));
         }
         if let Some(schema) = &self.schema {
             match serde_json::from_str(schema) {

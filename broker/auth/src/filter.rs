@@ -20,6 +20,21 @@ pub trait PublishFilter: Send + Sync {
         false
     }
 
+    /// Returns whether publishers may learn why the filter has dropped their messages.
+    fn explains_drops(&self) -> bool {
+        false
+    }
+
+    /// Returns whether the filter sees and sets topics without the publisher's mount point.
+    fn uses_client_topics(&self) -> bool {
+        false
+    }
+
+    /// Returns whether the filter may answer with [derived messages](Replacement::derived).
+    fn derives_messages(&self) -> bool {
+        false
+    }
+
     /// Decides whether a message is published unchanged, changed or dropped.
     fn on_publish(&self, principal: &Principal, message: &PublishedMessage<'_>) -> FilterOutcome;
 }
@@ -63,4 +78,19 @@ pub struct Replacement {
     pub user_properties: Option<Vec<(String, String)>>,
     /// New content type of the message.
     pub content_type: Option<String>,
+    /// Messages to publish after this one, if it is accepted. Requires [`PublishFilter::derives_messages`].
+    pub derived: Vec<DerivedMessage>,
+}
+
+/// Message that a filter has created from a published one. Neither access rules nor filters apply to it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DerivedMessage {
+    /// Topic of the message, without the publisher's mount point.
+    pub topic: String,
+    /// Payload of the message.
+    pub payload: Vec<u8>,
+    /// QoS of the message.
+    pub qos: Qos,
+    /// Whether the message has the RETAIN flag.
+    pub retain: bool,
 }

@@ -63,7 +63,7 @@ pub use connect::{Certificate, ConnectRequest, EnhancedAuthentication, PeerIdent
 pub use decision_cache::{CachedDecision, DecisionCache};
 pub use encoding::DecodedText;
 pub use file::FileError;
-pub use filter::{FilterOutcome, PublishFilter, PublishedMessage, Replacement};
+pub use filter::{DerivedMessage, FilterOutcome, PublishFilter, PublishedMessage, Replacement};
 pub use invisible::{describe_invisible, find_invisible, is_invisible};
 pub use login::{Login, LoginStatus, UserGeneration};
 pub use managed::{ManagedAccess, ManagedError};

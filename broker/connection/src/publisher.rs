@@ -3,7 +3,10 @@
 pub(crate) mod back_pressure;
 pub(crate) mod burst;
 mod delayed;
+mod derived;
+mod derived_publish;
 mod large_fan_out;
+mod obstacle_wait;
 mod will;
 
 use dunlin_codec::{PropertiesBuf, Publish, Qos, ReasonCode};
@@ -24,6 +27,8 @@ use crate::worker::samples::TopicSample;
 use crate::worker::turn::Turn;
 use back_pressure::BackPressure;
 use delayed::DelayedPublish;
+use derived::DerivedMessages;
+use derived_publish::DerivedPublish;
 use large_fan_out::UnfinishedPublish;
 
 /// Reason String for a message that no subscriber can take.
@@ -36,6 +41,14 @@ pub(crate) struct Publisher {
     pub will: Option<Box<Will>>,
     /// Number of messages that the client has published on this connection.
     pub messages: u64,
+}
+
+/// Additions that few messages have.
+#[derive(Default)]
+struct Extras<'a> {
+    /// Encoded provenance, if another node has accepted the message.
+    provenance: &'a [u8],
+    derived: Option<DerivedMessages>,
 }
 
 impl Publisher {
@@ -109,22 +122,48 @@ impl Publisher {
             self.dispatch_from_node(client, turn, topic, publish, acknowledgement)?;
             return Ok(is_cacheable);
         }
-        let changed = match client.permissions.access.filters() {
-            [] => Ok(None),
-            _ => client.apply_filters(turn, topic, publish),
-        };
-        let dispatched = match changed {
-            Ok(None) => self.dispatch(client, turn, topic, publish, &[], acknowledgement),
-            Ok(Some(changed)) => {
-                self.dispatch_changed(client, turn, topic, publish, &changed, acknowledgement)
-            }
-            Err(refused) => return refuse(client, turn, refused, topic, publish, acknowledgement),
-        };
+        if !client.permissions.access.filters().is_empty() {
+            let is_accepted =
+                self.publish_filtered(client, turn, topic, publish, acknowledgement)?;
+            return Ok(is_accepted && is_cacheable);
+        }
+        let dispatched = self.dispatch(
+            client,
+            turn,
+            topic,
+            publish,
+            Extras::default(),
+            acknowledgement,
+        );
         if let Err(refusal) = dispatched {
             return refuse(client, turn, refusal, topic, publish, acknowledgement);
         }
         client.check_plugin_time(turn)?;
         Ok(is_cacheable)
+    }
+
+    /// Passes a permitted message to the filter plugins, and publishes the result. Returns `false` if it is refused.
+    #[inline(never)]
+    fn publish_filtered(
+        &mut self,
+        client: &mut Client,
+        turn: &mut Turn<'_, '_>,
+        topic: TopicName<'_>,
+        publish: &Publish<'_>,
+        acknowledgement: Option<Acknowledgement>,
+    ) -> Result<bool, CloseReason> {
+        let filtered = client.apply_filters(turn, topic, publish);
+        let dispatched = filtered.and_then(|changed| {
+            let changed = changed.unwrap_or_default();
+            Ok(self.dispatch_changed(client, turn, topic, publish, changed, acknowledgement)?)
+        });
+        let is_accepted = match dispatched {
+            Ok(()) => true,
+            Err(refused) => refuse(client, turn, refused, topic, publish, acknowledgement)?,
+        };
+        client.check_plugin_time(turn)?;
+        self.back_pressure.wait_for_plugin_time(client);
+        Ok(is_accepted)
     }
 
     /// Publishes a message from another node's queue with the provenance in its properties.
@@ -151,7 +190,11 @@ impl Publisher {
             properties,
             ..*publish
         };
-        match self.dispatch(client, turn, topic, publish, &provenance, acknowledgement) {
+        let extras = Extras {
+            provenance: &provenance,
+            derived: None,
+        };
+        match self.dispatch(client, turn, topic, publish, extras, acknowledgement) {
             Ok(()) => Ok(()),
             Err(refusal) => {
                 refuse(client, turn, refusal, topic, publish, acknowledgement).map(drop)
@@ -159,16 +202,24 @@ impl Publisher {
         }
     }
 
-    #[cold]
     fn dispatch_changed(
         &mut self,
         client: &mut Client,
         turn: &mut Turn<'_, '_>,
         topic: TopicName<'_>,
         publish: &Publish<'_>,
-        changed: &MessageChanges,
+        changed: MessageChanges,
         acknowledgement: Option<Acknowledgement>,
     ) -> Result<(), PublishRefusal> {
+        let extras = Extras {
+            derived: DerivedMessages::new(
+                changed.derived,
+                publish.properties,
+                turn.worker,
+                turn.now.wall,
+            ),
+            provenance: &[],
+        };
         let name = changed.topic.as_deref();
         let name = name.and_then(|name| TopicName::new_bounded(name, usize::MAX).ok());
         let properties = changed.properties.as_ref();
@@ -182,12 +233,12 @@ impl Publisher {
             turn,
             name.unwrap_or(topic),
             &publish,
-            &[],
+            extras,
             acknowledgement,
         )
     }
 
-    /// Passes a permitted message to the router. `provenance` is empty unless another node has accepted the message.
+    /// Passes a permitted message to the router.
     #[inline(always)]
     fn dispatch(
         &mut self,
@@ -195,7 +246,10 @@ impl Publisher {
         turn: &mut Turn<'_, '_>,
         topic: TopicName<'_>,
         publish: &Publish<'_>,
-        provenance: &[u8],
+        Extras {
+            provenance,
+            derived,
+        }: Extras<'_>,
         acknowledgement: Option<Acknowledgement>,
     ) -> Result<(), PublishRefusal> {
         let worker = turn.worker;
@@ -261,6 +315,11 @@ impl Publisher {
         }
         match published {
             Ok(published) if published.is_refused => return Err(PublishRefusal::QueueFull),
+            Ok(published) if let Some(derived) = derived => {
+                let deferred_ack = acknowledgement.map(|one| client.mqtt.defer(one));
+                let messages = DerivedPublish::new(published, publish.qos, deferred_ack, derived);
+                self.back_pressure.publish_derived(client, turn, messages);
+            }
             Ok(published) if !published.is_complete() => {
                 let message = UnfinishedPublish::new(client, turn, published, acknowledgement);
                 self.back_pressure.wait_for_fan_out(message);
@@ -268,7 +327,7 @@ impl Publisher {
             Ok(published) => self.finish_publish(client, turn, published, acknowledgement),
             Err(delayed) => {
                 let deferred_ack = acknowledgement.map(|one| client.mqtt.defer(one));
-                let delayed = DelayedPublish::new(delayed, origin, deferred_ack);
+                let delayed = DelayedPublish::new(delayed, origin, deferred_ack, derived);
                 self.back_pressure
                     .wait_to_publish(&worker.counters, delayed);
             }
@@ -346,7 +405,7 @@ fn refuse(
         } else {
             ReasonCode::Success
         };
-        match refusal.cause() {
+        match refused.reason_string(&client.permissions.access) {
             Some(cause) => client
                 .mqtt
                 .refuse_publish(acknowledgement, reason, cause, turn.out),

@@ -22,6 +22,7 @@ use crate::{
 /// Compiled and linked component that implements one of the WIT worlds for plugins.
 pub(crate) struct LinkedComponent {
     pub(crate) class: PluginClass,
+    pub(crate) can_map: bool,
     pub(crate) imports: Vec<String>,
     pub(crate) instance_pre: InstancePre<InstanceState>,
     pub(crate) sha256: [u8; 32],
@@ -70,6 +71,7 @@ pub(crate) fn link(
         })?;
     Ok(LinkedComponent {
         class: detected.class,
+        can_map: detected.can_map,
         imports: detected.imports,
         instance_pre: linked,
         sha256,

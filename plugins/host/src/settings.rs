@@ -33,6 +33,9 @@ pub struct PluginSettings {
     pub limits: LimitSettings,
     /// Action for messages for which a filter plugin fails.
     pub on_failure: OnFailure,
+    /// Whether a component of the world `filter-bridge-plugin` is loaded as a bridge plugin instead
+    /// of a filter.
+    pub is_mapper: bool,
     /// File of test cases that the plugin must pass to be loaded, at most 16 MiB.
     pub cases: Option<PathBuf>,
 }
@@ -49,6 +52,7 @@ impl PluginSettings {
             tls: TlsFiles::default(),
             limits: LimitSettings::default(),
             on_failure: OnFailure::default(),
+            is_mapper: false,
             cases: None,
         }
     }

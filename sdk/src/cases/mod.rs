@@ -102,6 +102,9 @@ pub fn acl<P: Acl>(config: &str, cases: &str) {
 
 /// Runs test cases for a [`Filter`] plugin with this configuration (a JSON object).
 ///
+/// `"expect": {"derived": [{"topic": "b", "payload": "x", "qos": 1, "retain": false}]}` compares
+/// [derived messages](crate::Manifest::derives_messages).
+///
 /// # Panics
 /// If a test case fails, or if the configuration or a test case is invalid.
 pub fn filter<P: Filter>(config: &str, cases: &str) {
@@ -110,7 +113,13 @@ pub fn filter<P: Filter>(config: &str, cases: &str) {
         let published = &case.json["publish"];
         let client = case.read(read::client(&published["client"]));
         let message = case.read(read::message(&published["message"]));
-        case.compare(&write::verdict(&plugin.on_publish(&client, &message)));
+        let earlier = crate::mock::published().len();
+        let verdict = plugin.on_publish(&client, &message);
+        case.compare(&if P::describe().flags.contains("derives_messages") {
+            write::with_derived(&verdict, &crate::mock::published()[earlier..])
+        } else {
+            write::verdict(&verdict)
+        });
     }
 }
 

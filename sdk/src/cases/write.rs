@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use crate::{
     Answer, Denial, Effect, Grant, Mapped, Outcome, Permission, Rule, Verdict, bridge::Message,
+    mock::Published,
 };
 
 pub(super) fn outcome(outcome: &Outcome) -> Value {
@@ -64,6 +65,23 @@ pub(super) fn verdict(verdict: &Verdict) -> Value {
             "content_type": replacement.content_type,
         }}),
     }
+}
+
+/// Formats a message that a filter plugin has derived.
+pub fn derived(topic: &str, payload: &[u8], qos: u8, retain: bool) -> Value {
+    json!({"topic": topic, "payload": bytes(payload), "qos": qos, "retain": retain})
+}
+
+/// Formats the verdict of a filter plugin with the messages that it has derived.
+pub(super) fn with_derived(answer: &Verdict, messages: &[Published]) -> Value {
+    let mut json = match answer {
+        Verdict::Pass if !messages.is_empty() => verdict(&Verdict::Replace(Default::default())),
+        Verdict::Replace(_) if !messages.is_empty() => verdict(answer),
+        _ => return verdict(answer),
+    };
+    let message = |it: &Published| derived(&it.topic, &it.payload, it.qos as u8, it.retain);
+    json["derived"] = messages.iter().map(message).collect();
+    json
 }
 
 /// Checks that the indexes returned by a bridge plugin are valid.

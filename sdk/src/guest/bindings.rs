@@ -1453,6 +1453,11 @@ pub mod dunlin {
             pub type Qos = super::super::super::dunlin::plugin::types::Qos;
             #[allow(unused_unsafe, clippy::all)]
             /// Publishes a message on behalf of the broker after the current call has succeeded.
+            ///
+            /// If the manifest has `derives_messages`, a message from `on-publish` is only published if the
+            /// filtered message is accepted, within the publisher's mount point, and before the publisher
+            /// gets its acknowledgement. It has no rate limit, and its topic may start with `$sparkplug/`.
+            /// A call can derive 10,000 messages with 4 MiB in total.
             #[allow(async_fn_in_trait)]
             pub fn publish(
                 topic: &str,
@@ -1790,6 +1795,12 @@ pub mod exports {
                     /// - `topics`: topic filters that select the messages for a filter plugin.
                     /// - `checks_payloads`: `true` if a filter plugin drops messages because of their payloads. May be
                     ///   omitted. Requires Dunlin 0.3.0.
+                    /// - `explains_drops`: `true` if MQTT 5 publishers receive a filter's reason for dropping their
+                    ///   message as Reason String. May be omitted. Requires Dunlin 0.3.0.
+                    /// - `uses_client_topics`: `true` if a filter sees and sets topics without the publisher's mount
+                    ///   point. May be omitted. Requires Dunlin 0.3.0.
+                    /// - `derives_messages`: `true` if the messages that a filter publishes belong to the filtered
+                    ///   message, see `broker.publish`. May be omitted. Requires Dunlin 0.3.0.
                     /// - `schema`: JSON Schema of the configuration. Without a schema, only `{}` is accepted.
                     ///
                     /// Unknown keys are rejected. The broker calls this function once in a separate instance, before
@@ -4575,7 +4586,8 @@ pub mod exports {
                     Pass(u32),
                     /// Forward another message instead of the one at an index.
                     Replace(Replacement),
-                    /// Publish an additional message. Its delivery isn't acknowledged to any sender.
+                    /// Publish an additional message. The last message before it from `pass` or `replace` is
+                    /// acknowledged to its sender when both are delivered.
                     Add(Message),
                 }
                 impl ::core::fmt::Debug for Mapped {

@@ -39,3 +39,7 @@ pub const CONNECTOR_PLUGIN: &[u8; include_bytes!("connector-plugin.component-typ
 /// Component type of the world `filter-plugin`, read by the linker.
 pub const FILTER_PLUGIN: &[u8; include_bytes!("filter-plugin.component-type").len()] =
     include_bytes!("filter-plugin.component-type");
+
+/// Component type of the world `filter-bridge-plugin`, read by the linker.
+pub const FILTER_BRIDGE_PLUGIN: &[u8; include_bytes!("filter-bridge-plugin.component-type").len()] =
+    include_bytes!("filter-bridge-plugin.component-type");

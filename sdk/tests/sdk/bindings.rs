@@ -21,11 +21,12 @@ world combined {
 }
 ";
 
-const WORLDS: [&str; 5] = [
+const WORLDS: [&str; 6] = [
     "auth-plugin",
     "acl-plugin",
     "filter-plugin",
     "bridge-plugin",
+    "filter-bridge-plugin",
     "connector-plugin",
 ];
 

@@ -1,12 +1,15 @@
 //! Filter plugins, which change or drop messages before they are published.
 
-use dunlin_auth::{AccessPolicy, FilterOutcome, Principal, PublishedMessage, Replacement};
+use dunlin_auth::{
+    AccessPolicy, DerivedMessage, FilterOutcome, Principal, PublishFilter, PublishedMessage,
+    Replacement,
+};
 use dunlin_codec::{Properties, PropertiesBuf, Property, Publish};
-use dunlin_topic::TopicName;
+use dunlin_topic::{MountPoint, TopicName};
 
 use crate::client::publish_refusal::{PublishRefusal, RefusedMessage};
 
-/// Parts of a published message that filter plugins have replaced.
+/// Parts of a published message that filter plugins have replaced, and the messages that they have derived from it.
 #[derive(Default)]
 pub(crate) struct MessageChanges {
     pub topic: Option<String>,
@@ -16,12 +19,14 @@ pub(crate) struct MessageChanges {
     pub last_filter: usize,
     pub payload: Option<Vec<u8>>,
     pub properties: Option<PropertiesBuf>,
+    pub derived: Vec<DerivedMessage>,
 }
 
 /// Passes a message from a client to the filter plugins, in order. Returns `None` if no plugin has changed the message.
 pub(crate) fn apply(
     access: &AccessPolicy,
     principal: &Principal,
+    mount_point: &MountPoint,
     topic: TopicName<'_>,
     publish: &Publish<'_>,
 ) -> Result<Option<MessageChanges>, RefusedMessage> {
@@ -32,12 +37,13 @@ pub(crate) fn apply(
         let properties = current.and_then(|changed| changed.properties.as_ref());
         let name =
             current.and_then(|changed| Some((changed.topic.as_deref()?, changed.topic_filter)));
+        let topic = match name {
+            Some((name, by)) => TopicName::new_bounded(name, usize::MAX)
+                .map_err(|_| PublishRefusal::FilterFailed(by))?,
+            None => topic,
+        };
         let message = PublishedMessage {
-            topic: match name {
-                Some((name, by)) => TopicName::new_bounded(name, usize::MAX)
-                    .map_err(|_| PublishRefusal::FilterFailed(by))?,
-                None => topic,
-            },
+            topic: visible_topic(&**filter, mount_point, topic),
             payload: payload.unwrap_or(publish.payload),
             qos: publish.qos,
             retain: publish.retain,
@@ -67,7 +73,12 @@ pub(crate) fn apply(
                 });
             }
             FilterOutcome::Unavailable => return Err(PublishRefusal::FilterFailed(position).into()),
-            FilterOutcome::Replace(replacement) => {
+            FilterOutcome::Replace(mut replacement) => {
+                if filter.uses_client_topics()
+                    && let Some(topic) = &mut replacement.topic
+                {
+                    *topic = mount_point.add_prefix(topic).into_owned();
+                }
                 let properties = replace_properties(message.properties, &replacement);
                 let changed = changed.get_or_insert_default();
                 let properties = properties.map_err(|()| PublishRefusal::FilterFailed(position))?;
@@ -78,10 +89,25 @@ pub(crate) fn apply(
                 }
                 changed.topic = replacement.topic.or(changed.topic.take());
                 changed.payload = replacement.payload.or(changed.payload.take());
+                debug_assert!(replacement.derived.is_empty() || filter.derives_messages());
+                changed.derived.append(&mut replacement.derived);
             }
         }
     }
     Ok(changed)
+}
+
+/// Returns a topic, which includes the publisher's mount point, as a filter plugin sees it.
+pub(crate) fn visible_topic<'t>(
+    filter: &dyn PublishFilter,
+    mount_point: &MountPoint,
+    topic: TopicName<'t>,
+) -> TopicName<'t> {
+    if mount_point.is_empty() || !filter.uses_client_topics() {
+        return topic;
+    }
+    // The rest is only invalid if an earlier plugin has set the topic to the bare prefix.
+    TopicName::new_bounded(mount_point.strip_prefix(topic.as_str()), usize::MAX).unwrap_or(topic)
 }
 
 /// Returns a message's properties with the values that a filter plugin has replaced, or `None` if it replaced none.

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use dunlin_auth::{
-    AccessPolicy, AccessRequest, Action, CachedDecision, Decision, DecisionCache, Principal,
-    PrincipalDetails,
+    AccessPolicy, AccessRequest, Action, CachedDecision, Decision, DecisionCache, DerivedMessage,
+    Principal, PrincipalDetails,
 };
 use dunlin_codec::{Packet, PropertiesBuf, Publish, Version, encoded_len};
 use dunlin_feeds::FeedId;
@@ -129,7 +129,14 @@ impl Permissions {
         topic: TopicName<'_>,
         publish: &Publish<'_>,
     ) -> Result<Option<MessageChanges>, RefusedMessage> {
-        let Some(changed) = filters::apply(&self.access, &self.principal, topic, publish)? else {
+        let Some(changed) = filters::apply(
+            &self.access,
+            &self.principal,
+            &terms.options.mount_point,
+            topic,
+            publish,
+        )?
+        else {
             return Ok(None);
         };
         // The changed message is checked again, because a plugin can't extend the permissions of the client.
@@ -168,13 +175,13 @@ impl Permissions {
     }
 
     /// Checks whether the client may publish its will, and applies the changes made by filter plugins. The topic of the
-    /// will includes the listener's mount point.
+    /// will includes the listener's mount point. Returns the messages that the plugins have derived from the will.
     pub fn check_will(
         &mut self,
         terms: PublishTerms<'_>,
         now: Monotonic,
         will: &mut Will,
-    ) -> Result<(), RefusedMessage> {
+    ) -> Result<Vec<DerivedMessage>, RefusedMessage> {
         let topic = TopicName::new_bounded(&will.topic, usize::MAX)
             .map_err(|error| PublishRefusal::Limit(MessageLimit::Topic(error)))?;
         let publish = Publish {
@@ -201,7 +208,7 @@ impl Permissions {
             let source = self.source_properties();
             will.forwarded = [&source[..], &will.forwarded].concat().into();
         }
-        Ok(())
+        Ok(changed.derived)
     }
 
     /// Returns properties with the client ID and user name to store with a retained message. Empty if no present or

@@ -19,6 +19,7 @@ use dunlin_codec::{Publish, Qos};
 use dunlin_session::{MessageLimit, ServerOptions};
 use dunlin_topic::TopicName;
 
+use crate::client::filters::visible_topic;
 use crate::client::publish_refusal::{PublishRefusal, explain_access};
 use crate::control_topic::is_control_topic;
 use crate::listener::{ClientKind, ListenerContext};
@@ -187,7 +188,9 @@ pub fn check_publish(
             filters: access
                 .filters()
                 .iter()
-                .filter(|filter| filter.applies_to(name))
+                .filter(|filter| {
+                    filter.applies_to(visible_topic(filter.as_ref(), &options.mount_point, name))
+                })
                 .cloned()
                 .collect(),
             topic: topic.to_string(),

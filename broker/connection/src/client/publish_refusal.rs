@@ -46,8 +46,8 @@ pub enum PublishRefusal {
     NotRetained(RetainedLimit),
 }
 
-/// Refusal with the reason that a filter plugin has given. The publisher doesn't learn this reason, because it may
-/// contain the plugin's configuration.
+/// Refusal with the reason that a filter plugin has given. The publisher only learns this reason if the plugin allows it,
+/// because it may contain the plugin's configuration.
 pub(crate) struct RefusedMessage {
     pub refusal: PublishRefusal,
     /// Empty unless a filter plugin has dropped the message.
@@ -64,6 +64,20 @@ impl From<PublishRefusal> for RefusedMessage {
 }
 
 impl RefusedMessage {
+    /// Returns the Reason String for the publisher, or `None` if it may not learn the cause.
+    pub fn reason_string(&self, access: &AccessPolicy) -> Option<&str> {
+        if let PublishRefusal::Filtered(position) | PublishRefusal::InvalidPayload(position) =
+            self.refusal
+            && access
+                .filters()
+                .get(position)
+                .is_some_and(|it| it.explains_drops())
+        {
+            return Some(&self.plugin_reason);
+        }
+        self.refusal.cause()
+    }
+
     /// Returns the [explanation](PublishRefusal::explain) of the refusal, followed by the plugin's reason.
     pub fn describe(&self, access: &AccessPolicy, principal: &Principal, topic: &str) -> String {
         let cause = self.refusal.explain(access, principal, topic);

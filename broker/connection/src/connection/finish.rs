@@ -47,7 +47,9 @@ pub(crate) async fn finish(mut connection: Connection, reason: CloseReason) {
         let Connection {
             client, publisher, ..
         } = &mut connection;
-        publisher.back_pressure.poll_closed(client, context)
+        publisher
+            .back_pressure
+            .poll_closed(client, &worker, context)
     })
     .await;
     let recent = connection.admission.recent_rates();

@@ -358,6 +358,7 @@ impl Connection {
             turn.worker.counters.add(Counter::PublishesStorageFull, 1);
             return true;
         }
+        back_pressure.keep_order_for_filters(client);
         let changes_subscriptions = matches!(packet, Packet::Subscribe(_) | Packet::Unsubscribe(_));
         if changes_subscriptions
             && !back_pressure.is_blocked()

@@ -12,8 +12,11 @@ use dunlin_time::Monotonic;
 
 use crate::client::Client;
 use crate::client::filter_changes::FilterChanges;
-use crate::publisher::delayed::DelayedPublish;
+use crate::publisher::delayed::{DelayedPublish, Remainder};
+use crate::publisher::derived_publish::DerivedPublish;
 use crate::publisher::large_fan_out::UnfinishedPublish;
+use crate::publisher::obstacle_wait::ObstacleWait;
+use crate::worker::Worker;
 use crate::worker::turn::Turn;
 
 /// Maximum time for which a publisher pauses until a subscriber's queue has drained. Each timeout halves this time for the
@@ -60,6 +63,8 @@ enum WaitReason {
     Delayed(Box<DelayedPublish>),
     /// The client's last message has very many recipients, and is not in all their queues yet.
     FanOut(Box<UnfinishedPublish>),
+    /// Messages that filter plugins have derived from the client's last one are not in all their queues yet.
+    Derived(Box<DerivedPublish>),
     /// Other connections are polled first, because this one has done much work, for example for messages with many
     /// recipients, or is closing.
     Yield {
@@ -72,6 +77,8 @@ enum WaitReason {
     Filters(Box<FilterChanges>),
     /// The next packet exceeds a rate limit of the client.
     RateLimit,
+    /// Filter plugins have used up their time for this client.
+    PluginTime,
 }
 
 /// Reason of packets that may be handled at once.
@@ -108,11 +115,13 @@ impl BackPressure {
         let blocked = self.blocked.as_ref()?;
         match &blocked.reason {
             WaitReason::SlowConsumer { until, .. } => Some(*until),
-            WaitReason::Delayed(delayed) if blocked.is_full() => {
-                Some(delayed.deadline()?.min(now + FULL_INPUT_CHECK_INTERVAL))
-            }
-            WaitReason::Delayed(delayed) => delayed.deadline(),
-            _ => None,
+            _ if blocked.is_full() => Some(
+                blocked
+                    .obstacle()?
+                    .until?
+                    .min(now + FULL_INPUT_CHECK_INTERVAL),
+            ),
+            _ => blocked.obstacle()?.until,
         }
     }
 
@@ -174,15 +183,11 @@ impl BackPressure {
 
     /// Delays the client's next packets until a message that must wait is published.
     pub fn wait_to_publish(&mut self, counters: &WorkerCounters, delayed: DelayedPublish) {
-        let counter = if !delayed.waits_for_store() {
-            Counter::QueueWaits
-        } else if self.is_disabled {
+        if delayed.waits_for_store() && self.is_disabled {
             self.has_dropped_message |= delayed.is_dropped_at(None);
             return counters.add(Counter::PublishesStorageFull, 1);
-        } else {
-            Counter::StoreWaits
-        };
-        counters.add(counter, 1);
+        }
+        counters.add(delayed.wait.counter(), 1);
         let has_qos_0 = delayed.has_qos_0();
         self.block(WaitReason::Delayed(Box::new(delayed)), has_qos_0);
     }
@@ -210,10 +215,56 @@ impl BackPressure {
         }
     }
 
+    /// Publishes derived messages. If one of them must wait, the client's next packets wait, too.
+    #[cold]
+    pub fn publish_derived(
+        &mut self,
+        client: &mut Client,
+        turn: &mut Turn<'_, '_>,
+        mut messages: DerivedPublish,
+    ) {
+        if !messages.advance(client, turn, self.wait_level(client)) {
+            self.block(WaitReason::Derived(Box::new(messages)), false);
+        } else if let Some(reason) = self.after_derived(client, turn, &mut messages) {
+            self.block(reason, false);
+        }
+    }
+
+    /// Keeps QoS 0 messages from passing the waiting packets if plugins may derive messages from them, because the
+    /// derived messages may have to wait themselves.
+    pub fn keep_order_for_filters(&mut self, client: &Client) {
+        if let Some(blocked) = &mut self.blocked {
+            let mut filters = client.permissions.access.filters().iter();
+            blocked.has_qos_0 |= filters.any(|filter| filter.derives_messages());
+        }
+    }
+
+    /// Delays the client's next packets while plugins have no time left for it. Otherwise, the messages of a single read
+    /// could exceed the limit so far that the connection is closed.
+    pub fn wait_for_plugin_time(&mut self, client: &Client) {
+        if !self.is_blocked() && self.lacks_plugin_time(client) {
+            self.block(WaitReason::PluginTime, false);
+        }
+    }
+
+    fn lacks_plugin_time(&self, client: &Client) -> bool {
+        let has_filters = !client.permissions.access.filters().is_empty();
+        has_filters && !self.is_disabled && client.rates.is_in_debt()
+    }
+
     /// Waits until the last message of a closed connection is in all its queues.
-    pub fn poll_closed(&mut self, client: &mut Client, context: &mut Context<'_>) -> Poll<()> {
+    pub fn poll_closed(
+        &mut self,
+        client: &mut Client,
+        worker: &Worker,
+        context: &mut Context<'_>,
+    ) -> Poll<()> {
         match self.blocked.as_mut().map(|blocked| &mut blocked.reason) {
             Some(WaitReason::FanOut(message)) => message.poll_closed(client, context),
+            Some(WaitReason::Derived(messages)) => {
+                messages.finish_closed(client, worker);
+                Poll::Ready(())
+            }
             _ => Poll::Ready(()),
         }
     }
@@ -246,7 +297,7 @@ impl BackPressure {
             return false;
         };
         match &blocked.reason {
-            WaitReason::RateLimit => {}
+            WaitReason::RateLimit | WaitReason::PluginTime | WaitReason::Derived(_) => {}
             // The packets aren't decoded, so any of them may have QoS 0.
             WaitReason::Delayed(delayed) if !delayed.waits_for_store() => blocked.has_qos_0 = true,
             _ => return false,
@@ -321,7 +372,7 @@ impl BackPressure {
             WaitReason::SlowConsumer { session, until } => {
                 self.has_consumer_caught_up(turn, session, *until)
             }
-            WaitReason::Delayed(_) | WaitReason::FanOut(_) => false,
+            WaitReason::Delayed(_) | WaitReason::Derived(_) | WaitReason::FanOut(_) => false,
             WaitReason::Yield { requested } => {
                 if !*requested {
                     turn.schedule_next();
@@ -331,8 +382,13 @@ impl BackPressure {
             WaitReason::Budget => turn.worker.budget.admit(turn.context.waker()),
             WaitReason::Filters(_) => false,
             WaitReason::RateLimit => !client.rates.is_waiting(),
+            WaitReason::PluginTime => true,
         };
-        if !is_ready {
+        let must_pause = is_ready && self.lacks_plugin_time(client);
+        if must_pause {
+            blocked.reason = WaitReason::PluginTime;
+        }
+        if !is_ready || must_pause {
             self.blocked = Some(blocked);
             return None;
         }
@@ -357,10 +413,18 @@ impl BackPressure {
             WaitReason::Delayed(delayed) => match delayed.poll(client, turn, level) {
                 Poll::Ready(rest) => {
                     self.has_dropped_message |= delayed.is_unanswered;
-                    Some(rest.map_or(READY, |it| WaitReason::FanOut(Box::new(it))))
+                    match rest {
+                        Some(Remainder::FanOut(message)) => Some(WaitReason::FanOut(message)),
+                        Some(Remainder::Derived(messages)) => Some(WaitReason::Derived(messages)),
+                        None => Some(READY),
+                    }
                 }
                 Poll::Pending => None,
             },
+            WaitReason::Derived(messages) => {
+                let is_done = messages.poll(client, turn, level).is_ready();
+                is_done.then(|| self.after_derived(client, turn, messages).unwrap_or(READY))
+            }
             WaitReason::FanOut(message) => {
                 let is_acknowledged = message.is_acknowledged();
                 let Poll::Ready(published) = message.poll_acknowledge(client, turn) else {
@@ -371,6 +435,20 @@ impl BackPressure {
             }
             _ => None,
         }
+    }
+
+    /// Returns what a client waits for after the last derived message.
+    fn after_derived(
+        &mut self,
+        client: &Client,
+        turn: &Turn<'_, '_>,
+        messages: &mut DerivedPublish,
+    ) -> Option<WaitReason> {
+        self.has_dropped_message |= messages.is_unanswered;
+        let slow = messages.slow_consumer.take();
+        let should_yield = turn.worker.dispatch.borrow().should_yield();
+        slow.and_then(|session| self.slow_consumer(&client.session, session, turn))
+            .or(should_yield.then_some(WaitReason::Yield { requested: false }))
     }
 
     /// Returns what a client waits for after a message with very many recipients. Their queues are not checked before
@@ -414,10 +492,13 @@ impl BackPressure {
 
     /// Unregisters the connection's waker from the slow subscriber that its packets wait for.
     pub fn cancel_wait_for_consumer(&self, context: &Context<'_>) {
-        match self.blocked.as_ref().map(|blocked| &blocked.reason) {
-            Some(WaitReason::SlowConsumer { session, .. }) => session.cancel_wait(context.waker()),
-            Some(WaitReason::Delayed(delayed)) => delayed.cancel(context.waker()),
-            _ => {}
+        let Some(blocked) = &self.blocked else {
+            return;
+        };
+        if let WaitReason::SlowConsumer { session, .. } = &blocked.reason {
+            session.cancel_wait(context.waker());
+        } else if let Some(wait) = blocked.obstacle() {
+            wait.cancel(context.waker());
         }
     }
 
@@ -435,6 +516,7 @@ impl BackPressure {
                     | WaitReason::Filters(_)
                     | WaitReason::FanOut(_)
                     | WaitReason::Delayed(_)
+                    | WaitReason::Derived(_)
             )
         {
             blocked.reason = WaitReason::Yield { requested: false };
@@ -443,6 +525,14 @@ impl BackPressure {
 }
 
 impl BlockedInput {
+    fn obstacle(&self) -> Option<&ObstacleWait> {
+        match &self.reason {
+            WaitReason::Delayed(delayed) => Some(&delayed.wait),
+            WaitReason::Derived(messages) => messages.wait(),
+            _ => None,
+        }
+    }
+
     /// Returns whether a new packet may be handled before the packets that are already waiting.
     fn may_pass(&self, packet: &Packet<'_>) -> bool {
         match packet {

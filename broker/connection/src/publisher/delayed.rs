@@ -1,29 +1,32 @@
 //! Message of a client that waits for the store, the full queue of a subscriber, or another node.
 
-use std::task::{Poll, Waker};
+use std::task::Poll;
 
 use dunlin_metrics::Counter;
-use dunlin_router::ports::Commit;
-use dunlin_router::{Delayed, FullQueue, Obstacle, Origin, Published, Router, WaitLevel};
+use dunlin_router::{Delayed, Obstacle, Origin, Published, WaitLevel};
 use dunlin_session::{DeferredAck, Message};
-use dunlin_time::Monotonic;
 
 use crate::client::Client;
 use crate::client::publish_refusal::{PublishRefusal, QUEUE_REFUSAL};
+use crate::publisher::derived::DerivedMessages;
+use crate::publisher::derived_publish::DerivedPublish;
 use crate::publisher::large_fan_out::UnfinishedPublish;
+use crate::publisher::obstacle_wait::ObstacleWait;
 use crate::worker::turn::Turn;
 
 /// Wait for the store or a queue, and the message to publish afterwards.
 pub(crate) struct DelayedPublish {
     /// `None` if only the client's next packets wait.
     message: Option<PendingMessage>,
-    obstacle: Obstacle,
-    /// Commit for which the connection's waker is registered, or the default value if there is none.
-    requested: Commit,
-    /// Time at which the wait for a queue may end without a wake-up.
-    until: Option<Monotonic>,
+    pub wait: ObstacleWait,
     /// Whether the message was refused without an acknowledgement, so that the client will send it again.
     pub is_unanswered: bool,
+}
+
+/// Work that remains after the router has taken a delayed message.
+pub(crate) enum Remainder {
+    FanOut(Box<UnfinishedPublish>),
+    Derived(Box<DerivedPublish>),
 }
 
 struct PendingMessage {
@@ -31,17 +34,24 @@ struct PendingMessage {
     origin: Origin,
     /// PUBACK or PUBREC to send when the message is published; `None` for QoS 0.
     deferred_ack: Option<DeferredAck>,
+    derived: Option<DerivedMessages>,
 }
 
 impl DelayedPublish {
     /// Creates the wait of a message that the router has returned.
-    pub fn new(delayed: Delayed, origin: Origin, deferred_ack: Option<DeferredAck>) -> Self {
+    pub fn new(
+        delayed: Delayed,
+        origin: Origin,
+        deferred_ack: Option<DeferredAck>,
+        derived: Option<DerivedMessages>,
+    ) -> Self {
         let Delayed { message, obstacle } = delayed;
         DelayedPublish {
             message: Some(PendingMessage {
                 message,
                 origin,
                 deferred_ack,
+                derived,
             }),
             ..DelayedPublish::without_message(obstacle)
         }
@@ -51,15 +61,13 @@ impl DelayedPublish {
     pub fn without_message(obstacle: Obstacle) -> Self {
         DelayedPublish {
             message: None,
-            obstacle,
-            requested: Commit::default(),
-            until: None,
+            wait: ObstacleWait::new(obstacle),
             is_unanswered: false,
         }
     }
 
     pub fn waits_for_store(&self) -> bool {
-        matches!(self.obstacle, Obstacle::Store)
+        self.wait.is_for_store()
     }
 
     /// Returns whether [`DelayedPublish::poll`] drops a message that the client will send again.
@@ -73,13 +81,8 @@ impl DelayedPublish {
             .is_some_and(|it| it.deferred_ack.is_none())
     }
 
-    /// Returns when [`DelayedPublish::poll`] must be called at the latest.
-    pub fn deadline(&self) -> Option<Monotonic> {
-        self.until
-    }
-
-    /// Publishes and acknowledges the message once nothing is in its way. Returns the message if it has very many
-    /// recipients and is still being queued.
+    /// Publishes and acknowledges the message once nothing is in its way. If work remains, that is returned
+    /// with the acknowledgement.
     ///
     /// `level` is `None` if the connection is closing. The message then passes full queues, but is dropped if the store is
     /// busy. It wasn't acknowledged, so the client can send it again if it is above QoS 0.
@@ -88,17 +91,17 @@ impl DelayedPublish {
         client: &mut Client,
         turn: &mut Turn<'_, '_>,
         level: Option<WaitLevel>,
-    ) -> Poll<Option<UnfinishedPublish>> {
+    ) -> Poll<Option<Remainder>> {
         let (router, counters) = (&turn.worker.router, &turn.worker.counters);
         loop {
             if level.is_none() && self.waits_for_store() {
                 counters.add(Counter::PublishesStorageFull, self.message.is_some().into());
                 return Poll::Ready(None);
             }
-            if self.must_wait(router, level, turn.context.waker()) {
+            if self.wait.remains(router, level, turn.context.waker()) {
                 return Poll::Pending;
             }
-            let Some(pending) = &self.message else {
+            let Some(pending) = &mut self.message else {
                 return Poll::Ready(None);
             };
             let mut dispatch = turn.worker.dispatch.borrow_mut();
@@ -110,7 +113,7 @@ impl DelayedPublish {
                     return Poll::Ready(None);
                 }
                 Ok(published) => return Poll::Ready(pending.finish(client, turn, published)),
-                Err(obstacle) => self.obstacle = obstacle,
+                Err(obstacle) => self.wait.obstacle = obstacle,
             }
             // The caller must see that the message is dropped.
             if self.is_dropped_at(level) {
@@ -118,33 +121,6 @@ impl DelayedPublish {
                 return Poll::Pending;
             }
         }
-    }
-
-    /// Unregisters the connection's waker from the queue that the message waits for.
-    pub fn cancel(&self, waker: &Waker) {
-        if let Obstacle::Queue(FullQueue::Local(session)) = &self.obstacle {
-            session.cancel_wait(waker);
-        }
-    }
-
-    /// Returns whether the obstacle remains. If so, `waker` is woken when it may be gone.
-    fn must_wait(&mut self, router: &Router, level: Option<WaitLevel>, waker: &Waker) -> bool {
-        if let Obstacle::Queue(queue) = &self.obstacle {
-            self.until = level.and_then(|level| queue.wait_until(router, level, Some(waker)));
-            return self.until.is_some();
-        }
-        self.until = None;
-        if let Obstacle::EarlierMessages(acks) = &self.obstacle {
-            return level.is_some() && acks.wake_on_complete(waker);
-        }
-        while router.is_store_busy() {
-            let next = router.next_commit();
-            if self.requested == next || router.wake_on_commit(next, waker) {
-                self.requested = next;
-                return true;
-            }
-        }
-        false
     }
 }
 
@@ -164,19 +140,21 @@ impl PendingMessage {
         has_reason_codes
     }
 
-    /// Acknowledges the message after it was published, unless it is still being queued.
+    /// Acknowledges the message after it was published, unless it is still being queued or has derived messages.
     fn finish(
-        &self,
+        &mut self,
         client: &mut Client,
         turn: &mut Turn<'_, '_>,
         published: Published,
-    ) -> Option<UnfinishedPublish> {
+    ) -> Option<Remainder> {
+        if let Some(derived) = self.derived.take() {
+            let rest =
+                DerivedPublish::new(published, self.message.qos(), self.deferred_ack, derived);
+            return Some(Remainder::Derived(Box::new(rest)));
+        }
         if !published.is_complete() {
-            return Some(UnfinishedPublish::with_deferred_ack(
-                turn,
-                published,
-                self.deferred_ack,
-            ));
+            let rest = UnfinishedPublish::with_deferred_ack(turn, published, self.deferred_ack);
+            return Some(Remainder::FanOut(Box::new(rest)));
         }
         let deferred_ack = self.deferred_ack?;
         turn.conditions.hold_for_commit(published.commit);

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use dunlin_auth::{Login, LoginStatus};
+use dunlin_auth::{DerivedMessage, Login, LoginStatus};
 use dunlin_journal::Change;
 use dunlin_router::ports::Urgency;
 use dunlin_session::Will;
@@ -11,6 +11,7 @@ use dunlin_time::Monotonic;
 use crate::client::Client;
 use crate::close_reason::CloseReason;
 use crate::publisher::Publisher;
+use crate::publisher::derived::DerivedMessages;
 use crate::read_access::identity;
 use crate::worker::Worker;
 use crate::worker::turn::Turn;
@@ -25,8 +26,9 @@ impl Publisher {
             return;
         }
         let will = self.will.as_deref().cloned();
-        let mut will =
-            will.and_then(|will| permitted(client, turn.worker, turn.now.monotonic, will));
+        let will = will.and_then(|will| permitted(client, turn.worker, turn.now.monotonic, will));
+        // Derived messages are discarded, because the will isn't due.
+        let mut will = will.map(|(will, _)| will);
         if let Some(cluster) = cluster {
             // `client_connected` is called even without a will, because the cluster may still have the will of the
             // client's previous session.
@@ -48,7 +50,8 @@ impl Publisher {
     }
 
     /// Removes the will. Returns it if it must be published: DISCONNECT didn't discard it, the access rules and filter
-    /// plugins permit it, and the user's access wasn't revoked.
+    /// plugins permit it, and the user's access wasn't revoked. Publishes the messages that plugins derive from a will
+    /// without delay, before the client's next connection can overtake them.
     pub fn take_due_will(
         &mut self,
         client: &mut Client,
@@ -69,18 +72,32 @@ impl Publisher {
         if info.revocation.is_some() || status != LoginStatus::Valid {
             return None;
         }
-        permitted(client, worker, worker.now().monotonic, *will)
+        let now = worker.now();
+        let (will, derived) = permitted(client, worker, now.monotonic, *will)?;
+        if let Some(mut derived) =
+            DerivedMessages::new(derived, will.properties(), worker, now.wall)
+            && will.delay.is_zero()
+            && worker.router.may_serve(now.monotonic)
+        {
+            derived.publish_now(client, worker);
+        }
+        Some(will)
     }
 }
 
-/// Returns the will with the changes made by filter plugins, or `None` if the client may not publish it or a plugin has
-/// dropped it.
-fn permitted(client: &mut Client, worker: &Worker, now: Monotonic, mut will: Will) -> Option<Will> {
+/// Returns the will with the changes made by filter plugins and the messages derived from it, or `None` if the client may
+/// not publish it or a plugin has dropped it.
+fn permitted(
+    client: &mut Client,
+    worker: &Worker,
+    now: Monotonic,
+    mut will: Will,
+) -> Option<(Will, Vec<DerivedMessage>)> {
     // The client can't send its will again later, so the will may use disk space that is reserved for the broker.
     let is_storage_low = false;
     let (terms, permissions) = client.publish_terms(is_storage_low);
     match permissions.check_will(terms, now, &mut will) {
-        Ok(()) => Some(will),
+        Ok(derived) => Some((will, derived)),
         Err(refusal) => {
             client.report_refused(&worker.counters, &refusal, &will.topic);
             None

@@ -96,7 +96,7 @@ impl Plugins {
     /// # Errors
     /// A plugin cannot be loaded. The current plugins are not affected.
     pub fn load(&self, config: &Config) -> Result<Self, PluginError> {
-        let plugins = config.plugins.iter().map(|it| self.load_plugin(it));
+        let plugins = config.plugins.iter().map(|it| self.load_plugin(it, config));
         let connectors = config.remote_systems.connectors.iter();
         let connectors = connectors.map(|it| self.load_connector(it));
         let loaded = plugins.chain(connectors).collect::<Result<_, _>>()?;
@@ -116,9 +116,12 @@ impl Plugins {
     fn load_plugin(
         &self,
         wanted: &dunlin_config::PluginConfig,
+        config: &Config,
     ) -> Result<LoadedPlugin, PluginError> {
         let invalid = |error| PluginError::Section("plugin", wanted.name.clone(), Box::new(error));
-        let settings = plugin_settings(wanted).map_err(invalid)?;
+        let mut settings = plugin_settings(wanted).map_err(invalid)?;
+        let mut systems = config.remote_systems.iter();
+        settings.is_mapper = systems.any(|(_, system)| system.map() == Some(&wanted.name));
         let mut loaded = self.reuse_or_load(&wanted.name, settings)?;
         if let Plugin::Connector(_) = loaded.plugin {
             return Err(invalid(PluginError::IsConnector));

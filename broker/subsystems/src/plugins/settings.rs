@@ -42,6 +42,7 @@ pub fn plugin_settings(
             dunlin_config::OnFailure::Refuse => OnFailure::Refuse,
             dunlin_config::OnFailure::Pass => OnFailure::Pass,
         },
+        is_mapper: false,
         cases: wanted.cases.clone(),
     })
 }
@@ -72,6 +73,7 @@ pub fn connector_settings(
             ..LimitSettings::default()
         },
         on_failure: OnFailure::Refuse,
+        is_mapper: false,
         cases: wanted.cases.clone(),
     })
 }

@@ -55,7 +55,7 @@ pub fn check(file: &Path) -> Result<(), PluginError> {
         }
     };
     println!("{} {}", manifest.name, manifest.version);
-    println!("world    {} of dunlin:plugin@0.1.0", found.class.world());
+    println!("world    {} of dunlin:plugin@0.1.0", found.world);
     println!("imports  {}", list(found.imports.clone()));
     let granted = |need: &dunlin_plugins::GrantName| need.as_str().to_owned();
     println!(
@@ -88,11 +88,12 @@ pub fn test(
     config: Option<&Path>,
     settings: Option<&Path>,
 ) -> Result<(), PluginError> {
-    let plugin = load(file, config, settings)?;
     let at = |error| PluginError::File(cases.into(), Box::new(error));
     let text = fs::read_to_string(cases);
     let text = text.map_err(|error| at(PluginError::Read(error.into())))?;
     let cases = parse_cases(&text).map_err(|error| at(error.into()))?;
+    let is_mapper = cases.iter().any(|case| case.is_for_mapper());
+    let plugin = load(file, config, settings, is_mapper)?;
     let mut failed = 0;
     for case in &cases {
         let replayed =
@@ -128,7 +129,12 @@ pub fn test(
 
 /// Loads a plugin with the settings in the file `table`, or with default settings and all kinds of grants if `table` is
 /// `None`.
-fn load(file: &Path, config: Option<&Path>, table: Option<&Path>) -> Result<Plugin, PluginError> {
+fn load(
+    file: &Path,
+    config: Option<&Path>,
+    table: Option<&Path>,
+    is_mapper: bool,
+) -> Result<Plugin, PluginError> {
     let host = host()?;
     let mut wanted = match table {
         Some(table) if is_connector(&host, file) => {
@@ -148,6 +154,7 @@ fn load(file: &Path, config: Option<&Path>, table: Option<&Path>) -> Result<Plug
         },
     };
     wanted.path = file.to_owned();
+    wanted.is_mapper = is_mapper;
     if let Some(config) = config {
         let at = |error| PluginError::File(config.into(), Box::new(error));
         let text = text_file::read_text(config).map_err(|error| at(error.into()))?;

@@ -48,6 +48,13 @@ pub struct Case {
     pub expect: Value,
 }
 
+impl Case {
+    /// Returns whether the test case is for a bridge plugin.
+    pub fn is_for_mapper(&self) -> bool {
+        matches!(self.input, CaseInput::Bridge(..))
+    }
+}
+
 /// Result of a test case.
 #[derive(Clone, Debug)]
 pub struct CaseResult {

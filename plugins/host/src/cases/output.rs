@@ -66,12 +66,21 @@ pub(super) fn verdict_json(verdict: &FilterOutcome) -> Value {
     match verdict {
         FilterOutcome::Pass => json!("pass"),
         FilterOutcome::Drop(reason) => json!({"drop": reason}),
-        FilterOutcome::Replace(parts) => json!({"replace": {
-            "topic": parts.topic,
-            "payload": parts.payload.as_deref().map(write::bytes),
-            "user_properties": parts.user_properties,
-            "content_type": parts.content_type,
-        }}),
+        FilterOutcome::Replace(parts) => {
+            let mut answer = json!({"replace": {
+                "topic": parts.topic,
+                "payload": parts.payload.as_deref().map(write::bytes),
+                "user_properties": parts.user_properties,
+                "content_type": parts.content_type,
+            }});
+            if !parts.derived.is_empty() {
+                let derived = parts.derived.iter();
+                answer["derived"] = derived
+                    .map(|it| write::derived(&it.topic, &it.payload, it.qos as u8, it.retain))
+                    .collect();
+            }
+            answer
+        }
         // Plugins never return this value.
         FilterOutcome::Unavailable => json!({"fault": "unavailable"}),
     }

@@ -19,7 +19,6 @@ use crate::{
     plugin::{
         auth_convert::{CheckedOutcome, RequestView, check_outcome},
         client::ClientView,
-        filter::check_verdict,
         plugin_core::{DryRun, GuestError},
     },
 };
@@ -102,8 +101,9 @@ fn publish(
     let client = ClientView::new(client);
     plugin.core.dry_run(http, |store, guest| {
         with_message(message, |message| {
-            let verdict = guest.call_on_publish(store, client.client(), message)?;
-            Ok(verdict_json(&check_verdict(verdict)?))
+            Ok(verdict_json(
+                &plugin.call_guest(store, guest, &client, message)?,
+            ))
         })
     })
 }

@@ -30,6 +30,15 @@ pub struct Manifest {
     /// Whether a filter plugin drops messages because of their payloads.
     #[serde(default)]
     pub checks_payloads: bool,
+    /// Whether publishers may learn why a filter plugin has dropped their messages.
+    #[serde(default)]
+    pub explains_drops: bool,
+    /// Whether a filter plugin sees and sets topics without the publisher's mount point.
+    #[serde(default)]
+    pub uses_client_topics: bool,
+    /// Whether the messages that a filter plugin publishes belong to the message that it filters.
+    #[serde(default)]
+    pub derives_messages: bool,
     /// JSON Schema of the configuration. `None` if the plugin has no configuration.
     #[serde(default)]
     pub schema: Option<Value>,

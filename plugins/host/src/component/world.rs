@@ -8,6 +8,8 @@ use crate::PluginClass;
 #[derive(Debug)]
 pub(crate) struct DetectedWorld {
     pub(crate) class: PluginClass,
+    /// Whether the component can serve as a bridge plugin, which a filter may do as well.
+    pub(crate) can_map: bool,
     /// Names of the imported interfaces, without package and version.
     pub(crate) imports: Vec<String>,
 }
@@ -31,7 +33,14 @@ pub(crate) fn detect(engine: &Engine, component: &Component) -> Result<DetectedW
     for (name, _) in shape.imports(engine) {
         imports.push(import(class, name)?.to_owned());
     }
-    Ok(DetectedWorld { class, imports })
+    let can_map = exports
+        .iter()
+        .any(|name| interface(name) == Ok(Some("bridge")));
+    Ok(DetectedWorld {
+        class,
+        can_map,
+        imports,
+    })
 }
 
 fn class(exports: &[&str]) -> Result<PluginClass, String> {
@@ -54,7 +63,7 @@ fn class(exports: &[&str]) -> Result<PluginClass, String> {
         .filter(|class| interfaces.contains(&class.as_str()))
         .collect();
     let class = match *classes {
-        [class] => class,
+        [class] | [class @ PluginClass::Filter, PluginClass::Bridge] => class,
         [] => {
             return Err(
                 "not a Dunlin plugin: exports none of the interfaces auth, acl, filter, bridge and \

@@ -14,8 +14,10 @@ use crate::{
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Inspection {
-    /// WIT world that the component implements.
+    /// Class of the plugin, unless it is loaded as a mapper.
     pub class: PluginClass,
+    /// Name of the WIT world that the component implements.
+    pub world: &'static str,
     /// Imported interfaces of the plugin API, in the order of the component.
     pub imports: Vec<String>,
     /// Grants that the imports require. The component can only be loaded if its manifest lists all
@@ -53,6 +55,10 @@ fn inspect_component(runtime: &Runtime, bytes: &[u8]) -> Result<Inspection, Stri
     };
     Ok(Inspection {
         class: linked.class,
+        world: match linked.class {
+            PluginClass::Filter if linked.can_map => "filter-bridge-plugin",
+            class => class.world(),
+        },
         required_grants: required_grants(&linked.imports).collect(),
         imports: linked.imports,
         manifest,

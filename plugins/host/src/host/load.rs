@@ -58,7 +58,12 @@ pub(crate) fn load(
     let linked = link(&runtime.engine, runtime.cache.as_ref(), &bytes)
         .map_err(|error| format!("{path}: {error}"))?;
     drop(bytes);
-    let plugin = match linked.class {
+    let class = if settings.is_mapper && linked.can_map {
+        PluginClass::Bridge
+    } else {
+        linked.class
+    };
+    let plugin = match class {
         PluginClass::Auth => {
             let uses_tcp = linked.imports.iter().any(|name| name == "tcp");
             let network = uses_tcp.then(|| NetworkGrants::new(&settings.grants, &settings.tls));
@@ -96,7 +101,7 @@ fn build<W: World>(
     linked: LinkedComponent,
 ) -> Result<PluginCore<W>, String> {
     let path = settings.path.display();
-    let limits = Limits::from_settings(linked.class, &settings.limits)?;
+    let limits = Limits::from_settings(W::CLASS, &settings.limits)?;
     let (manifest, factory) = describe::<W>(runtime, name, &linked, &limits)
         .map_err(|error| format!("{path}: {error}"))?;
     check_grants(&linked.imports, &manifest, &settings.grants)
@@ -105,7 +110,7 @@ fn build<W: World>(
     let context = new_context(
         runtime,
         name,
-        linked.class,
+        W::CLASS,
         &settings.grants,
         &settings.key_sets,
     )?;
@@ -249,6 +254,9 @@ mod tests {
             grants: grants.into(),
             topics: Vec::new(),
             checks_payloads: false,
+            explains_drops: false,
+            uses_client_topics: false,
+            derives_messages: false,
             schema: None,
         }
     }

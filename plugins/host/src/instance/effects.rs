@@ -1,5 +1,6 @@
 //! Requests of plugins to the broker.
 
+use dunlin_auth::DerivedMessage;
 use dunlin_codec::Qos;
 
 use crate::error::PublishError;
@@ -28,6 +29,8 @@ pub trait Broker: Send + Sync + 'static {
 pub(crate) struct Effects {
     effects: Vec<Effect>,
     bytes: usize,
+    /// Published messages, while a filter that derives messages is called. Otherwise `None`.
+    pub(crate) derived: Option<Vec<DerivedMessage>>,
 }
 
 enum Effect {
@@ -43,11 +46,14 @@ enum Effect {
 /// Maximum total size of the messages that a plugin may publish during one call.
 const MAX_EFFECT_BYTES: usize = 4 << 20;
 
+/// Maximum number of messages that a plugin may derive from one message.
+const MAX_DERIVED_MESSAGES: usize = 10_000;
+
 impl Effects {
     /// Queues a message to be published.
     ///
     /// # Errors
-    /// If the plugin call would publish too many bytes. The plugin receives the error text.
+    /// If the plugin call would publish too much. The plugin receives the error text.
     pub(crate) fn publish(
         &mut self,
         topic: String,
@@ -61,13 +67,26 @@ impl Effects {
                 "limit of {MAX_EFFECT_BYTES} published bytes per call exceeded"
             ));
         }
+        match &mut self.derived {
+            Some(derived) if derived.len() == MAX_DERIVED_MESSAGES => {
+                return Err(format!(
+                    "limit of {MAX_DERIVED_MESSAGES} derived messages per call exceeded"
+                ));
+            }
+            Some(derived) => derived.push(DerivedMessage {
+                topic,
+                payload,
+                qos,
+                retain,
+            }),
+            None => self.effects.push(Effect::Publish {
+                topic,
+                payload,
+                qos,
+                retain,
+            }),
+        }
         self.bytes = bytes;
-        self.effects.push(Effect::Publish {
-            topic,
-            payload,
-            qos,
-            retain,
-        });
         Ok(())
     }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use dunlin_auth::{FilterOutcome, Principal, PublishFilter, PublishedMessage, Replacement};
 use dunlin_topic::TopicName;
+use wasmtime::Store;
 
 use crate::{
     OnFailure,
@@ -11,7 +12,7 @@ use crate::{
         self, Replacement as ContractReplacement, Verdict,
     },
     fault::{Fault, FaultKind, shorten},
-    instance::world,
+    instance::{state::InstanceState, world},
     plugin::client::{ClientView, MAX_USER_PROPERTIES, user_properties},
     plugin::plugin_core::{GuestError, PluginCore, PluginError, TimeLimit},
     qos::contract_qos,
@@ -31,6 +32,29 @@ world!(FilterWorld, Filter, filter);
 impl FilterPlugin {
     pub(crate) fn new(core: PluginCore<FilterWorld>, on_failure: OnFailure) -> Self {
         FilterPlugin { core, on_failure }
+    }
+
+    /// Passes a message to an instance. The outcome includes the messages that it has derived.
+    pub(crate) fn call_guest(
+        &self,
+        store: &mut Store<InstanceState>,
+        guest: &filter::Guest,
+        client: &ClientView<'_>,
+        message: filter::Message<'_>,
+    ) -> Result<FilterOutcome, GuestError> {
+        if self.derives_messages() {
+            // A derived message may contain the whole payload.
+            store.set_hostcall_fuel(self.core.limits.answer_bytes + message.payload.len());
+            store.data_mut().effects.derived = Some(Vec::new());
+        }
+        let verdict = guest.call_on_publish(&mut *store, client.client(), message)?;
+        let derived = store.data_mut().effects.derived.take().unwrap_or_default();
+        let changes = match check_verdict(verdict)? {
+            FilterOutcome::Replace(changes) => changes,
+            FilterOutcome::Pass if !derived.is_empty() => Replacement::default(),
+            outcome => return Ok(outcome),
+        };
+        Ok(FilterOutcome::Replace(Replacement { derived, ..changes }))
     }
 
     fn failure_outcome(&self) -> FilterOutcome {
@@ -54,6 +78,18 @@ impl PublishFilter for FilterPlugin {
         self.core.component.manifest.checks_payloads
     }
 
+    fn explains_drops(&self) -> bool {
+        self.core.component.manifest.explains_drops
+    }
+
+    fn uses_client_topics(&self) -> bool {
+        self.core.component.manifest.uses_client_topics
+    }
+
+    fn derives_messages(&self) -> bool {
+        self.core.component.manifest.derives_messages
+    }
+
     fn on_publish(&self, principal: &Principal, message: &PublishedMessage<'_>) -> FilterOutcome {
         let wit_message = filter::Message {
             topic: message.topic.as_str(),
@@ -72,7 +108,7 @@ impl PublishFilter for FilterPlugin {
         let result = self
             .core
             .call(Some(principal.client_id()), time, |store, guest| {
-                check_verdict(guest.call_on_publish(store, client.client(), wit_message)?)
+                self.call_guest(store, guest, &client, wit_message)
             });
         principal.add_plugin_time(result.elapsed.min(MAX_CHARGED_TIME));
         // Doesn't report the error, because `PluginCore::call` has already recorded the fault, if
@@ -123,12 +159,19 @@ const MAX_STRING_BYTES: usize = 65_535;
 /// Maximum length of the reason for dropping a message. Longer reasons are truncated.
 const MAX_REASON_BYTES: usize = 1_024;
 
-pub(crate) fn check_verdict(verdict: Verdict) -> Result<FilterOutcome, GuestError> {
+/// Returns whether a client may close its connection if a string contains this character (MQTT 5,
+/// 1.5.4).
+fn is_disallowed(character: char) -> bool {
+    let code = u32::from(character);
+    character.is_control() || (0xfdd0..=0xfdef).contains(&code) || code & 0xfffe == 0xfffe
+}
+
+fn check_verdict(verdict: Verdict) -> Result<FilterOutcome, GuestError> {
     match verdict {
         Verdict::Pass => Ok(FilterOutcome::Pass),
         Verdict::Drop(mut reason) => {
             shorten(&mut reason, MAX_REASON_BYTES);
-            Ok(FilterOutcome::Drop(reason))
+            Ok(FilterOutcome::Drop(reason.replace(is_disallowed, " ")))
         }
         Verdict::Replace(replacement) => {
             check(&replacement).map_err(GuestError::InvalidAnswer)?;
@@ -137,6 +180,7 @@ pub(crate) fn check_verdict(verdict: Verdict) -> Result<FilterOutcome, GuestErro
                 payload: replacement.payload,
                 user_properties: replacement.user_properties,
                 content_type: replacement.content_type,
+                derived: Vec::new(),
             }))
         }
     }

@@ -37,11 +37,14 @@ impl Host for BrokerImport<'_> {
         retain: bool,
     ) -> wasmtime::Result<Result<(), String>> {
         self.call.check_serving()?;
-        if !self.is_within_limit() {
+        // Derived messages need no rate limit, because their publisher waits for them.
+        let is_derived = self.effects.derived.is_some();
+        if !is_derived && !self.is_within_limit() {
             return Ok(Err("limit of 100 calls per second exceeded".into()));
         }
         match TopicName::new(&topic) {
             Err(error) => return Ok(Err(error.to_string())),
+            Ok(_) if is_derived && topic.starts_with("$sparkplug/") => {}
             Ok(name) if name.is_system() => {
                 return Ok(Err(
                     "topics that start with $ are reserved for the broker".into()

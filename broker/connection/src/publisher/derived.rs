@@ -1,0 +1,151 @@
+//! Messages that filter plugins have derived from a message of a client.
+
+use std::vec;
+
+use dunlin_auth::{CachedDecision, Decision, DerivedMessage};
+use dunlin_codec::{Properties, PropertiesBuf, Property, Publish, Qos};
+use dunlin_router::{Delayed, Origin, Publication, Published, Sender, WaitLevel};
+use dunlin_session::{BRIDGE_PROPERTY, Message, MessageLimit, MessageParts};
+use dunlin_time::WallTime;
+use dunlin_topic::TopicName;
+
+use crate::client::Client;
+use crate::client::publish_refusal::PublishRefusal;
+use crate::worker::Worker;
+
+/// Derived messages that the router hasn't seen yet. The plugin host limits their number and size.
+pub(crate) struct DerivedMessages {
+    remaining: vec::IntoIter<DerivedMessage>,
+    /// Bridges that the original message has crossed. They don't forward the derived ones, which prevents loops.
+    bridges: PropertiesBuf,
+    expires: Option<WallTime>,
+    /// Arrival of the original message, in microseconds of the process clock.
+    pub arrived_us: u64,
+}
+
+impl DerivedMessages {
+    /// Prepares messages whose `original` has these properties. Returns `None` if there are no messages.
+    pub fn new(
+        messages: Vec<DerivedMessage>,
+        original: Properties<'_>,
+        worker: &Worker,
+        now: WallTime,
+    ) -> Option<Self> {
+        if messages.is_empty() {
+            return None;
+        }
+        let mut bridges = PropertiesBuf::new();
+        for property in original.iter() {
+            if let Property::UserProperty(BRIDGE_PROPERTY, _) = property {
+                // `push` can't fail, because the property comes from a valid packet.
+                let _ = bridges.push(property);
+            }
+        }
+        let interval = original.message_expiry_interval();
+        Some(DerivedMessages {
+            remaining: messages.into_iter(),
+            bridges,
+            arrived_us: worker.counters.turn_start_us(),
+            expires: interval.map(|interval| MessageParts::expires_at(interval, now)),
+        })
+    }
+
+    /// Passes the next message to the router, or returns `None` if there is none. Reports and skips messages that
+    /// exceed a limit.
+    pub fn publish_next(
+        &mut self,
+        client: &mut Client,
+        worker: &Worker,
+        waits_at: Option<WaitLevel>,
+    ) -> Option<Result<Published, Delayed>> {
+        for message in &mut self.remaining {
+            let name = client.mqtt.options().mount_point.add_prefix(&message.topic);
+            let topic = match check_limits(client, worker, &message, &name) {
+                Ok(topic) => topic,
+                Err(refusal) => {
+                    client.report_refused(&worker.counters, &refusal.into(), &name);
+                    continue;
+                }
+            };
+            let publication = Publication {
+                // Order and flow control between nodes depend on the session.
+                publisher: client.session.id,
+                expires: self.expires,
+                forwarded: self.bridges.as_properties().as_bytes(),
+                ..Publication::from_server(topic, message.qos, message.retain, &message.payload)
+            };
+            let principal = &client.permissions.principal;
+            let sender = Sender {
+                client_id: principal.client_id(),
+                user_name: principal.username().unwrap_or_default(),
+                large_packet: None,
+                waits_at,
+            };
+            let result = worker
+                .dispatch
+                .borrow_mut()
+                .publish_for(&publication, &sender);
+            return Some(result.inspect(|it| report_if_refused(client, worker, it, &name)));
+        }
+        None
+    }
+
+    /// Publishes the messages of a connection that has ended, and can't wait any longer.
+    pub fn publish_now(&mut self, client: &mut Client, worker: &Worker) {
+        while let Some(result) = self.publish_next(client, worker, None) {
+            let mut published = result.unwrap_or_else(|it| force(worker, &it.message));
+            worker.dispatch.borrow_mut().complete_now(&mut published);
+        }
+    }
+}
+
+/// Publishes a derived message even if the store is busy, because its original is already accepted.
+pub(super) fn force(worker: &Worker, message: &Message) -> Published {
+    let mut dispatch = worker.dispatch.borrow_mut();
+    dispatch.publish_message(message, Origin::Untracked)
+}
+
+/// Counts and logs a derived message if a full queue has refused it.
+pub(super) fn report_if_refused(
+    client: &Client,
+    worker: &Worker,
+    published: &Published,
+    topic: &str,
+) {
+    if published.is_refused {
+        client.report_refused(&worker.counters, &PublishRefusal::QueueFull.into(), topic);
+    }
+}
+
+/// Checks a message against the client's limits for sizes and storage. `name` is its topic with the mount point.
+fn check_limits<'t>(
+    client: &mut Client,
+    worker: &Worker,
+    message: &DerivedMessage,
+    name: &'t str,
+) -> Result<TopicName<'t>, PublishRefusal> {
+    let (terms, permissions) = client.publish_terms(worker.router.is_storage_low());
+    // The operator has chosen the QoS and the RETAIN flag, so the listener doesn't restrict them.
+    let checked = terms
+        .options
+        .check_message(Qos::AtMostOnce, false, &message.topic);
+    let topic = checked
+        .and_then(|_| TopicName::new_bounded(name, usize::MAX).map_err(MessageLimit::Topic))
+        .map_err(PublishRefusal::Limit)?;
+    if message.payload.len() > terms.options.maximum_packet_size as usize {
+        return Err(PublishRefusal::PayloadTooLarge);
+    }
+    let publish = Publish {
+        qos: message.qos,
+        retain: message.retain,
+        payload: &message.payload,
+        ..Publish::default()
+    };
+    let allowed = CachedDecision {
+        decision: Decision::Allow,
+        is_cacheable: false,
+    };
+    let client_id = permissions.principal.client_id();
+    terms.check(client_id, topic, false, &publish, |_| allowed)?;
+    Ok(topic)
+}

@@ -1,0 +1,217 @@
+//! Message of a client whose acknowledgement waits for the messages that filter plugins have derived from it.
+
+use std::mem;
+use std::sync::Arc;
+use std::task::Poll;
+
+use dunlin_codec::{Qos, ReasonCode};
+use dunlin_router::ports::{Commit, PendingAcks};
+use dunlin_router::{Delayed, Origin, Published, Session, WaitLevel};
+use dunlin_session::{DeferredAck, Message};
+
+use crate::client::Client;
+use crate::client::publish_refusal::QUEUE_REFUSAL;
+use crate::publisher::derived::{DerivedMessages, force, report_if_refused};
+use crate::publisher::obstacle_wait::ObstacleWait;
+use crate::worker::Worker;
+use crate::worker::turn::Turn;
+
+/// Original message that the router has taken, and its derived messages. Each one starts when the one before it is in
+/// all its queues.
+pub(crate) struct DerivedPublish {
+    current: Step,
+    derived: DerivedMessages,
+    /// QoS of the original message.
+    qos: Qos,
+    /// PUBACK or PUBREC to send at the end; `None` for QoS 0.
+    deferred_ack: Option<DeferredAck>,
+    /// Reason code for the messages so far; `None` until the original is in all its queues.
+    reason: Option<ReasonCode>,
+    commit: Commit,
+    /// Acknowledgements that other nodes owe for the messages before a wait.
+    node_acks: Option<Arc<PendingAcks>>,
+    /// Subscriber for which the client should pause afterwards.
+    pub slow_consumer: Option<Arc<Session>>,
+    /// Whether the original was refused without an acknowledgement, so that the client will send it again.
+    pub is_unanswered: bool,
+}
+
+/// State of the last message that was passed to the router.
+enum Step {
+    Routed(Published),
+    Delayed(Message, ObstacleWait),
+}
+
+impl DerivedPublish {
+    pub fn new(
+        original: Published,
+        qos: Qos,
+        deferred_ack: Option<DeferredAck>,
+        derived: DerivedMessages,
+    ) -> Self {
+        DerivedPublish {
+            current: Step::Routed(original),
+            derived,
+            qos,
+            deferred_ack,
+            reason: None,
+            commit: Commit::default(),
+            node_acks: None,
+            slow_consumer: None,
+            is_unanswered: false,
+        }
+    }
+
+    /// Returns the wait of the current message for the store or a queue.
+    pub fn wait(&self) -> Option<&ObstacleWait> {
+        match &self.current {
+            Step::Delayed(_, wait) => Some(wait),
+            Step::Routed(_) => None,
+        }
+    }
+
+    /// Publishes messages until one must wait, without registering a waker. Returns `true` if all are published and
+    /// the original is answered.
+    pub fn advance(
+        &mut self,
+        client: &mut Client,
+        turn: &mut Turn<'_, '_>,
+        level: Option<WaitLevel>,
+    ) -> bool {
+        while let Step::Routed(published) = &mut self.current
+            && published.is_complete()
+        {
+            let published = mem::take(published);
+            let reason = self.add_result(client, published);
+            let next =
+                (!reason.is_error()).then(|| self.derived.publish_next(client, turn.worker, level));
+            self.current = match next.flatten() {
+                Some(Ok(published)) => Step::Routed(published),
+                Some(Err(Delayed { message, obstacle })) => {
+                    let wait = ObstacleWait::new(obstacle);
+                    turn.worker.counters.add(wait.counter(), 1);
+                    Step::Delayed(message, wait)
+                }
+                None => {
+                    self.answer(client, turn, reason);
+                    return true;
+                }
+            };
+        }
+        if self.deferred_ack.is_some() {
+            // The counter also covers the earlier messages of this turn.
+            self.node_acks = turn.worker.dispatch.borrow_mut().take_pending_acks();
+            turn.conditions.hold_for_acks(self.node_acks.clone());
+        }
+        false
+    }
+
+    /// Publishes the remaining messages, and answers the original. `level` is `None` if the connection is closing.
+    pub fn poll(
+        &mut self,
+        client: &mut Client,
+        turn: &mut Turn<'_, '_>,
+        level: Option<WaitLevel>,
+    ) -> Poll<()> {
+        loop {
+            let mut node_acks = self.node_acks.iter();
+            if node_acks.any(|acks| acks.wake_on_complete(turn.context.waker())) {
+                return Poll::Pending;
+            }
+            let is_waiting = self.poll_current(client, turn, level).is_pending();
+            if self.advance(client, turn, level) {
+                return Poll::Ready(());
+            } else if is_waiting && self.node_acks.is_none() {
+                return Poll::Pending;
+            }
+        }
+    }
+
+    /// Publishes the remaining messages after the connection has ended. The client gets no acknowledgement, but its
+    /// session must recognize a retransmission of a QoS 2 message [MQTT-4.3.3-10].
+    pub fn finish_closed(&mut self, client: &mut Client, worker: &Worker) {
+        let mut published = match &mut self.current {
+            Step::Routed(published) => mem::take(published),
+            Step::Delayed(message, _) => force(worker, message),
+        };
+        worker.dispatch.borrow_mut().complete_now(&mut published);
+        let reason = self.add_result(client, published);
+        if !reason.is_error() {
+            self.derived.publish_now(client, worker);
+        }
+        if let Some(deferred_ack) = self.deferred_ack.take() {
+            let discarded = &mut Vec::new();
+            client
+                .mqtt
+                .acknowledge_deferred(deferred_ack, reason, discarded);
+        }
+    }
+
+    /// Waits until the router takes a delayed message, or has queued one with very many recipients.
+    fn poll_current(
+        &mut self,
+        client: &Client,
+        turn: &mut Turn<'_, '_>,
+        level: Option<WaitLevel>,
+    ) -> Poll<()> {
+        let worker = turn.worker;
+        loop {
+            let (message, wait) = match &mut self.current {
+                Step::Routed(published) => return published.poll_complete(turn.context),
+                Step::Delayed(message, wait) => (&*message, wait),
+            };
+            let retried = if level.is_none() && wait.is_for_store() {
+                Ok(force(worker, message))
+            } else if wait.remains(&worker.router, level, turn.context.waker()) {
+                return Poll::Pending;
+            } else {
+                worker
+                    .dispatch
+                    .borrow_mut()
+                    .retry(message, Origin::Untracked, level)
+            };
+            match retried {
+                Ok(published) => {
+                    report_if_refused(client, worker, &published, message.topic());
+                    self.current = Step::Routed(published);
+                    return Poll::Ready(());
+                }
+                Err(obstacle) => wait.obstacle = obstacle,
+            }
+        }
+    }
+
+    /// Adds the complete result of a message, and returns the reason code for the original. After an error, the client
+    /// is expected to send the original again, so no further messages are published.
+    fn add_result(&mut self, client: &Client, published: Published) -> ReasonCode {
+        let learns_reason = self.deferred_ack.is_some() && client.mqtt.version().has_reason_codes();
+        let reason = match self.reason {
+            None if learns_reason => published.reason(),
+            // A QoS 2 original can't be refused any more, because the next attempt would duplicate it.
+            Some(_) if published.is_refused && self.qos == Qos::AtLeastOnce => {
+                ReasonCode::QuotaExceeded
+            }
+            Some(reason) if published.matched == 0 => reason,
+            _ => ReasonCode::Success,
+        };
+        self.commit = self.commit.max(published.commit);
+        self.slow_consumer = published.slow_consumer.or(self.slow_consumer.take());
+        *self.reason.insert(reason)
+    }
+
+    fn answer(&mut self, client: &mut Client, turn: &mut Turn<'_, '_>, reason: ReasonCode) {
+        let Some(deferred_ack) = self.deferred_ack.take() else {
+            return;
+        };
+        if reason.is_error() && !client.mqtt.version().has_reason_codes() {
+            self.is_unanswered = true;
+            client.session.disconnect(reason, QUEUE_REFUSAL);
+            return;
+        }
+        turn.conditions.hold_for_commit(self.commit);
+        turn.conditions.acked.add(self.derived.arrived_us);
+        client
+            .mqtt
+            .acknowledge_deferred(deferred_ack, reason, turn.out);
+    }
+}

@@ -1,0 +1,67 @@
+//! Wait for the store, the full queue of a subscriber, or another node.
+
+use std::task::Waker;
+
+use dunlin_metrics::Counter;
+use dunlin_router::ports::Commit;
+use dunlin_router::{FullQueue, Obstacle, Router, WaitLevel};
+use dunlin_time::Monotonic;
+
+/// Obstacle of a message, and the wake-up that is arranged for its end.
+pub(crate) struct ObstacleWait {
+    pub obstacle: Obstacle,
+    /// Commit for which the connection's waker is registered, or the default value if there is none.
+    requested: Commit,
+    /// Time at which the wait for a queue may end without a wake-up.
+    pub until: Option<Monotonic>,
+}
+
+impl ObstacleWait {
+    pub fn new(obstacle: Obstacle) -> Self {
+        ObstacleWait {
+            obstacle,
+            requested: Commit::default(),
+            until: None,
+        }
+    }
+
+    pub fn is_for_store(&self) -> bool {
+        matches!(self.obstacle, Obstacle::Store)
+    }
+
+    /// Returns the metric that counts waits of this kind.
+    pub fn counter(&self) -> Counter {
+        if self.is_for_store() {
+            Counter::StoreWaits
+        } else {
+            Counter::QueueWaits
+        }
+    }
+
+    /// Unregisters the connection's waker from the queue that the message waits for.
+    pub fn cancel(&self, waker: &Waker) {
+        if let Obstacle::Queue(FullQueue::Local(session)) = &self.obstacle {
+            session.cancel_wait(waker);
+        }
+    }
+
+    /// Returns whether the obstacle remains. If so, `waker` is woken when it may be gone.
+    pub fn remains(&mut self, router: &Router, level: Option<WaitLevel>, waker: &Waker) -> bool {
+        if let Obstacle::Queue(queue) = &self.obstacle {
+            self.until = level.and_then(|level| queue.wait_until(router, level, Some(waker)));
+            return self.until.is_some();
+        }
+        self.until = None;
+        if let Obstacle::EarlierMessages(acks) = &self.obstacle {
+            return level.is_some() && acks.wake_on_complete(waker);
+        }
+        while router.is_store_busy() {
+            let next = router.next_commit();
+            if self.requested == next || router.wake_on_commit(next, waker) {
+                self.requested = next;
+                return true;
+            }
+        }
+        false
+    }
+}
