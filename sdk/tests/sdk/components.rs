@@ -9,7 +9,7 @@ use wit_bindgen_core::wit_parser::{
 
 #[test]
 fn built_plugins_export_their_world() {
-    for (plugin, interface, used) in [
+    for (plugin, interfaces, used) in [
         ("acl-pattern", "acl", &[][..]),
         ("auth-http", "auth", &["http"]),
         ("auth-jwt", "auth", &["crypto"]),
@@ -18,9 +18,12 @@ fn built_plugins_export_their_world() {
         ("auth-scram", "auth", &["random"]),
         ("bridge-map", "bridge", &[]),
         ("filter-json", "filter", &[]),
+        ("filter-schema", "filter", &[]),
         ("influx", "connector", &["http", "metadata"]),
         ("kafka", "connector", &["random", "tcp", "metadata"]),
         ("postgres", "connector", &["tcp", "random", "metadata"]),
+        ("rules", "filter bridge", &["broker"]),
+        ("sparkplug", "filter", &["broker"]),
     ] {
         let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../plugins/dist");
         let component = fs::read(file.join(format!("{plugin}.wasm"))).expect("it is built");
@@ -30,8 +33,11 @@ fn built_plugins_export_their_world() {
         };
         let world = &resolve.worlds[world];
         let exports = names(&resolve, world.exports.iter());
-        let expected = ["plugin", interface].map(|name| format!("dunlin:plugin/{name}@0.1.0"));
-        assert_eq!(exports, BTreeSet::from(expected), "{plugin}");
+        let expected = interfaces
+            .split(' ')
+            .chain(["plugin"])
+            .map(|name| format!("dunlin:plugin/{name}@0.1.0"));
+        assert_eq!(exports, BTreeSet::from_iter(expected), "{plugin}");
 
         let always = ["types", "log", "metrics", "clock"];
         let allowed: BTreeSet<String> = always

@@ -25,7 +25,7 @@ const OTHER_BLOCKS: [&str; 9] = [
 const PORTS: [&str; 7] = ["1883", "1884", "8080", "8443", "8883", "9883", "14567"];
 
 /// Beginnings of lines that the examples of a page must print.
-const OUTPUT: [(&str, &str); 14] = [
+const OUTPUT: [(&str, &str); 17] = [
     ("start/first-steps.md", "hello"),
     (
         "start/first-steps.md",
@@ -36,6 +36,9 @@ const OUTPUT: [(&str, &str); 14] = [
     ("guides/queues.md", "job 1"),
     ("guides/queues.md", "job 2"),
     ("guides/queues.md", "job 3"),
+    ("guides/rules.md", r#"{"room": "hall", "fahrenheit": 88.7}"#),
+    ("guides/schemas.md", "refused"),
+    ("guides/sparkplug.md", "birth"),
     ("guides/streams.md", "sensors/kitchen 21.5"),
     ("operate/storage.md", "dunlin-data: all checksums"),
     ("operate/storage.md", "retained  1,"),

@@ -3,11 +3,12 @@
 use std::fs;
 use std::process::Command;
 
+use dunlin_codec::Qos;
 use dunlin_testkit::{Daemon, LISTENER, Wait, binary, free_port};
 use serde_json::Value;
 
 use crate::database::{BLOCKING_NUMBER, Database, now_ms};
-use crate::{BATCH, connector, publish, state};
+use crate::{BATCH, connector, dist, publish, state};
 
 /// Starts three nodes with the same connector, and waits until each has a replica.
 fn three_nodes(connector: &str) -> [Daemon; 3] {
@@ -93,4 +94,25 @@ fn a_failover_repeats_at_most_one_batch_and_the_return_none() {
     assert_eq!(status, 200, "{body}");
     assert_eq!(database.expect_all(2210), duplicates);
     assert_eq!(state(&third)["out"]["skipped"], 1);
+}
+
+#[test]
+fn messages_that_rules_derive_on_another_node_arrive_once_and_in_order() {
+    let database = Database::start();
+    let rules = format!(
+        "[[plugins]]\nname = \"rules\"\npath = {:?}\ngrants.broker = true\nlimits.deadline = \"5s\"\n\
+         config.rules = [{{ filter = \"batch\", split = \"{{payload}}\", topic = \"t\" }}]\n",
+        dist("rules")
+    );
+    let [first, second, _third] = three_nodes(&(connector(&database) + &rules));
+    // This subscription brings the originals to the first node, too.
+    let mut watcher = first.client("watcher");
+    watcher.subscribe("batch", Qos::AtMostOnce);
+    let mut client = second.client("publisher");
+    for (numbers, qos) in [(0..200, Qos::AtLeastOnce), (200..400, Qos::ExactlyOnce)] {
+        let (count, batch) = (numbers.end, format!("{:?}", Vec::from_iter(numbers)));
+        client.publish("batch", batch.as_bytes(), qos);
+        watcher.expect_message("batch", batch.as_bytes());
+        assert_eq!(database.expect_all(count), 0);
+    }
 }

@@ -4,6 +4,10 @@ mod database_servers;
 mod database_users;
 mod hostile;
 mod refusals;
+mod rules;
+mod rules_map;
+mod schemas;
+mod sparkplug;
 mod tool;
 mod tutorial;
 

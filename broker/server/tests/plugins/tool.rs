@@ -35,9 +35,11 @@ fn included_plugins_pass_their_recorded_cases() {
         "auth-scram",
         "bridge-map",
         "filter-json",
+        "filter-schema",
         "influx",
         "kafka",
         "postgres",
+        "sparkplug",
     ] {
         let component = dist(name);
         let arguments = ["plugin", "test", component.to_str().expect("a path")];
@@ -49,6 +51,23 @@ fn included_plugins_pass_their_recorded_cases() {
             good && text.contains("dunlin:plugin@0.1.0"),
             "{name}: {text}"
         );
+    }
+}
+
+#[test]
+fn the_cases_decide_whether_rules_are_tested_as_filter_or_map() {
+    let component = dist("rules");
+    for cases in ["cases.jsonl", "map-cases.jsonl"] {
+        let arguments = [
+            "plugin",
+            "test",
+            component.to_str().expect("a path"),
+            cases,
+            "--config",
+            "config.json",
+        ];
+        let (good, text) = dunlin(&arguments, &guest("rules"));
+        assert!(good && text.contains("all as expected"), "{cases}: {text}");
     }
 }
 

@@ -1,0 +1,183 @@
+//! Plugin that refuses payloads that don't match a JSON Schema, and tells the publisher the path of the error.
+//!
+//! The plugin never changes messages, and doesn't load the schemas of external references.
+
+use boon::{CompileError, Compiler, SchemaIndex, Schemas, SchemeUrlLoader};
+use dunlin_sdk::{Client, Filter, Manifest, Message, Plugin, Verdict, topic};
+use serde::Deserialize;
+use serde_json::Value;
+
+#[cfg(target_arch = "wasm32")]
+mod hash_seed;
+mod violation;
+
+/// Maximum nesting of a payload. With a recursive schema, deeper ones could overflow the stack.
+const MAX_DEPTH: usize = 32;
+
+/// Plugin with its configuration.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct FilterSchema {
+    schemas: Vec<SchemaConfig>,
+    #[serde(skip)]
+    validators: Vec<Validator>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SchemaConfig {
+    topics: Vec<String>,
+    /// Schema, or its text, such as that of a file.
+    schema: Value,
+}
+
+/// Compiled schema with its topic filters.
+struct Validator {
+    topics: Vec<String>,
+    schemas: Schemas,
+    root: SchemaIndex,
+}
+
+impl Plugin for FilterSchema {
+    fn describe() -> Manifest {
+        // The topics depend on the configuration, so the plugin must see all messages.
+        Manifest::new("filter-schema", env!("CARGO_PKG_VERSION"))
+            .topics(["#"])
+            .checks_payloads()
+            .explains_drops()
+            .uses_client_topics()
+            .schema(include_str!("../schema.json"))
+    }
+
+    fn configure(mut self) -> Result<Self, String> {
+        for (index, config) in self.schemas.drain(..).enumerate() {
+            let validator = config
+                .compile()
+                .map_err(|error| format!("schemas[{index}].{error}"))?;
+            self.validators.push(validator);
+        }
+        Ok(self)
+    }
+}
+
+impl Filter for FilterSchema {
+    fn on_publish(&mut self, _: &Client, message: &Message) -> Verdict {
+        let matches = |filter: &String| topic::matches(filter, &message.topic);
+        let mut validators = self
+            .validators
+            .iter()
+            .filter(|it| it.topics.iter().any(matches))
+            .peekable();
+        // An empty retained message clears the topic.
+        if validators.peek().is_none() || message.retain && message.payload.is_empty() {
+            return Verdict::Pass;
+        }
+        let json = match parse(&message.payload) {
+            Ok(json) => json,
+            Err(cause) => return Verdict::Drop(format!("payload: {cause}")),
+        };
+        match validators.find_map(|it| it.schemas.validate(&json, it.root).err()) {
+            Some(error) => Verdict::Drop(violation::describe(&error)),
+            None => Verdict::Pass,
+        }
+    }
+}
+
+impl SchemaConfig {
+    /// Compiles the schema. An error starts with the key of the invalid value.
+    fn compile(self) -> Result<Validator, String> {
+        const LOCATION: &str = "plugin:///schema.json";
+        let SchemaConfig { topics, schema } = self;
+        if let Some(filter) = topics
+            .iter()
+            .find(|it| !topic::is_filter(it) || it.starts_with('$'))
+        {
+            return Err(format!(
+                "topics: {filter:?} must be a topic filter that doesn't start with $"
+            ));
+        }
+        let schema = match schema {
+            Value::String(text) => serde_json::from_str(&text).map_err(|error| {
+                format!(
+                    "schema: not JSON: {error}; to read a file, write {{ from_file = \"PATH\" }}"
+                )
+            })?,
+            schema => schema,
+        };
+        let (mut compiler, mut schemas) = (Compiler::new(), Schemas::new());
+        compiler.use_loader(Box::new(SchemeUrlLoader::new()));
+        compiler.enable_format_assertions();
+        compiler
+            .add_resource(LOCATION, schema)
+            .map_err(|error| format!("schema: {error:#}"))?;
+        match compiler.compile(LOCATION, &mut schemas) {
+            Ok(root) => Ok(Validator {
+                topics,
+                schemas,
+                root,
+            }),
+            Err(
+                CompileError::LoadUrlError { url, .. } | CompileError::UnsupportedUrlScheme { url },
+            ) => Err(format!(
+                "schema: cannot load {url}; copy other schemas into `$defs`"
+            )),
+            Err(error) => Err(format!("schema: {error:#}")),
+        }
+    }
+}
+
+fn parse(payload: &[u8]) -> Result<Value, String> {
+    // Parsers may ignore a byte order mark (RFC 8259, section 8.1).
+    let payload = payload.strip_prefix(b"\xef\xbb\xbf").unwrap_or(payload);
+    let json = serde_json::from_slice(payload).map_err(|error| format!("not JSON: {error}"))?;
+    if depth(&json) > MAX_DEPTH {
+        return Err(format!("is nested more than {MAX_DEPTH} levels deep"));
+    }
+    Ok(json)
+}
+
+fn depth(json: &Value) -> usize {
+    match json {
+        Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
+        Value::Object(members) => 1 + members.values().map(depth).max().unwrap_or(0),
+        _ => 0,
+    }
+}
+
+dunlin_sdk::filter!(FilterSchema);
+
+#[cfg(test)]
+mod tests {
+    use dunlin_sdk::cases;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn recorded_cases_pass() {
+        cases::filter::<FilterSchema>(
+            include_str!("../config.json"),
+            include_str!("../cases.jsonl"),
+        );
+    }
+
+    #[test]
+    fn invalid_schemas_are_refused_with_their_cause() {
+        for (filter, schema, expected) in [
+            ("a#", json!({}), "topic filter"),
+            ("$a", json!({}), "start with $"),
+            ("a", json!("sensor.json"), "from_file"),
+            ("a", json!({"type": "float"}), "/type"),
+            ("a", json!({"$ref": "other.json"}), "$defs"),
+        ] {
+            let config = json!({"schemas": [{"topics": [filter], "schema": schema}]});
+            let error = cases::configure::<FilterSchema>(&config.to_string())
+                .err()
+                .expect(expected);
+            assert!(
+                error.starts_with("schemas[0].") && error.contains(expected),
+                "{error}"
+            );
+        }
+    }
+}
