@@ -4,15 +4,21 @@ pub(crate) mod authentication;
 mod logins;
 mod plugin_names;
 mod sources;
+mod tenant_view;
 
 use std::{path::PathBuf, sync::Arc};
 
-use dunlin_topic::{TopicFilter, TopicName};
+use dunlin_topic::{TopicFilter, TopicName, tenant};
 
+use crate::tenancy::Tenancy;
 use crate::{
     AccessRequest, AccessResponse, AclFile, Action, Authenticator, Authorizer, Coverage, Decision,
     Explanation, PasswordAuthenticator, Principal, PublishFilter, RequestedSubscription, Validity,
 };
+
+/// Reason for a refusal because of [`AccessPolicy::protects_tenants`].
+const TENANT_TOPIC_REFUSAL: &str =
+    "topics below $tenant/ belong to tenants, so other clients need an access rule for them";
 
 /// Decides who may connect through a listener, and what each client may publish and receive.
 ///
@@ -40,6 +46,7 @@ pub struct AccessPolicy {
     checks_retain_source: bool,
     generation: u32,
     sources: Sources,
+    tenancy: Arc<Tenancy>,
 }
 
 /// Origins of the users and rules of a policy. A change of the managed ones then needs no file to be read again.
@@ -99,6 +106,7 @@ impl AccessPolicy {
             checks_retain_source: true,
             generation: 0,
             sources: Sources::default(),
+            tenancy: Arc::default(),
         }
     }
 
@@ -165,17 +173,43 @@ impl AccessPolicy {
         self
     }
 
+    /// Sets the tenants.
+    #[must_use]
+    pub fn with_tenancy(mut self, tenancy: Tenancy) -> Self {
+        self.tenancy = Arc::new(tenancy);
+        self
+    }
+
+    /// Returns the tenants, and how the clients of the listener are assigned to them.
+    pub fn tenancy(&self) -> &Tenancy {
+        &self.tenancy
+    }
+
+    /// Returns whether a client without a tenant asks for the topics of tenants, although no rule could allow this.
+    fn protects_tenants(&self, principal: &Principal, topic: &str) -> bool {
+        topic.starts_with(tenant::PREFIX)
+            && principal.tenant().is_none()
+            && self.tenancy.is_enabled()
+            && self.authorizers.is_empty()
+            && principal.granted_rules().is_none()
+    }
+
     /// Decides whether `principal` may publish to a topic or receive from it.
     ///
     /// If authorizers disagree, a denial overrides [`Decision::Unavailable`], which overrides [`Decision::Allow`].
     /// Never returns [`Decision::Next`].
     pub fn authorize(&self, principal: &Principal, request: &AccessRequest<'_>) -> AccessResponse {
+        if self.protects_tenants(principal, request.topic.as_str()) {
+            return Decision::Deny.into();
+        }
+        let request = &tenant_view::request(principal, request);
+
         let granted = principal
             .granted_rules()
             .map(|rules| rules.authorize(principal.names(), request));
         let mut total = granted.map(AccessResponse::from);
         for rules in &self.authorizers {
-            let response = rules.authorize(principal, request);
+            let response = tenant_view::response(principal, rules.authorize(principal, request));
             let denied = response.decision == Decision::Deny;
             total = Some(match total {
                 Some(total) => combine(total, response),
@@ -199,6 +233,11 @@ impl AccessPolicy {
     /// deciding rule if it comes from a file. Evaluates the rules again, so that normal decisions don't have to carry
     /// an explanation.
     pub fn explain(&self, principal: &Principal, request: &AccessRequest<'_>) -> Explanation {
+        if self.protects_tenants(principal, request.topic.as_str()) {
+            return TENANT_TOPIC_REFUSAL.into();
+        }
+        let request = &tenant_view::request(principal, request);
+
         let granted = principal
             .granted_rules()
             .map(|rules| rules.authorize(principal.names(), request));
@@ -244,6 +283,10 @@ impl AccessPolicy {
         principal: &Principal,
         subscription: &RequestedSubscription<'_>,
     ) -> (Decision, Option<&str>) {
+        if self.protects_tenants(principal, subscription.filter.as_str()) {
+            return (Decision::Deny, None);
+        }
+        let subscription = &tenant_view::subscription(principal, subscription);
         let authorizers = self.authorizers.iter();
         let decisions = authorizers.map(|rules| {
             (
@@ -263,6 +306,22 @@ impl AccessPolicy {
         }
     }
 
+    /// Explains why a subscription is denied, if no plugin has denied it.
+    pub fn explain_subscription(
+        &self,
+        principal: &Principal,
+        subscription: &RequestedSubscription<'_>,
+    ) -> String {
+        if self.protects_tenants(principal, subscription.filter.as_str()) {
+            return TENANT_TOPIC_REFUSAL.into();
+        }
+        let subscription = &tenant_view::subscription(principal, subscription);
+        let rule = self
+            .acl_file()
+            .and_then(|file| file.explain_refusal(principal, subscription));
+        rule.map_or_else(|| self.no_plugin_allows(), |rule| rule.to_string())
+    }
+
     /// Returns whether a retained message must be withheld when its publisher has lost the permission to publish to the
     /// topic. The publisher may be offline, so only authorizers that need nothing but client ID and user name are
     /// asked.
@@ -278,7 +337,7 @@ impl AccessPolicy {
     /// Returns whether the publisher of a retained message may still publish to its topic, judging by client ID and
     /// user name only.
     pub fn permits_retain_source(&self, principal: &Principal, topic: TopicName<'_>) -> bool {
-        let request = AccessRequest::new(Action::Publish, topic);
+        let request = tenant_view::request(principal, &AccessRequest::new(Action::Publish, topic));
         let mut authorizers = self
             .authorizers
             .iter()
@@ -308,6 +367,7 @@ impl AccessPolicy {
         principal: &Principal,
         request: &AccessRequest<'_>,
     ) -> bool {
+        let request = &tenant_view::request(principal, request);
         let granted = principal.granted_rules();
         let mut files = self.authorizers.iter().filter(|it| it.is_name_based());
         granted.is_some_and(|rules| rules.authorize(principal.names(), request) == Decision::Deny)
@@ -331,6 +391,10 @@ impl AccessPolicy {
 
     /// Returns whether `principal` may receive all, some or none of the topics that match `filter`.
     pub fn coverage(&self, principal: &Principal, filter: TopicFilter<'_>) -> Coverage {
+        if self.protects_tenants(principal, filter.as_str()) {
+            return Coverage::None;
+        }
+        let filter = tenant_view::filter(principal, filter);
         let granted = principal
             .granted_rules()
             .map(|rules| rules.coverage(principal.names(), filter));
@@ -357,10 +421,10 @@ impl AccessPolicy {
         (u64::from(self.generation) << 32).wrapping_add(authorizers + self.sources.revision)
     }
 
-    /// Returns whether the policy has no authorizers. Every action is then allowed, unless authentication has granted
+    /// Returns whether the policy has no authorizers or tenants. Every action is then allowed, unless authentication has granted
     /// the client its own rules.
     pub fn allows_every_topic(&self) -> bool {
-        self.authorizers.is_empty()
+        self.authorizers.is_empty() && !self.tenancy.is_enabled()
     }
 }
 

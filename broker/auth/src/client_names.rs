@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use dunlin_topic::tenant;
+
 /// Client ID and user name of a client. They never change, so `new` checks only once whether they are valid topic
 /// levels.
 #[derive(Clone, Debug)]
@@ -16,28 +18,36 @@ pub(crate) struct ClientNames {
 
 impl ClientNames {
     pub(crate) fn new(client_id: Arc<str>, username: Option<Arc<str>>) -> Self {
-        let contains = |any: &[char]| {
-            username
-                .iter()
-                .chain([&client_id])
-                .any(|it| it.contains(any))
-        };
+        let (id, user) = (
+            tenant::local(&client_id),
+            local_user(&client_id, username.as_deref()),
+        );
+        let contains = |any: &[char]| user.into_iter().chain([id]).any(|it| it.contains(any));
         Self {
             has_separator: contains(&['/']),
             has_wildcard: contains(&['+', '#']),
-            client_id_is_level: is_level(&client_id),
-            username_is_level: username.as_deref().is_some_and(is_level),
+            client_id_is_level: is_level(id),
+            username_is_level: user.is_some_and(is_level),
             client_id,
             username,
         }
     }
 
-    pub(crate) fn client_id(&self) -> &Arc<str> {
+    /// Returns the client ID without its tenant.
+    pub(crate) fn client_id(&self) -> &str {
+        tenant::local(&self.client_id)
+    }
+
+    /// Returns the user name without its tenant, or `None` for an anonymous client.
+    pub(crate) fn username(&self) -> Option<&str> {
+        local_user(&self.client_id, self.username.as_deref())
+    }
+
+    pub(crate) fn full_client_id(&self) -> &Arc<str> {
         &self.client_id
     }
 
-    /// Returns the user name, or `None` for an anonymous client.
-    pub(crate) fn username(&self) -> Option<&Arc<str>> {
+    pub(crate) fn full_username(&self) -> Option<&Arc<str>> {
         self.username.as_ref()
     }
 
@@ -66,6 +76,12 @@ impl ClientNames {
 /// the topics of other clients.
 pub(crate) fn is_level(name: &str) -> bool {
     !name.bytes().any(|byte| matches!(byte, b'/' | b'+' | b'#'))
+}
+
+/// Removes `@TENANT` from a user name if the client ID belongs to that tenant.
+fn local_user<'u>(client_id: &str, user: Option<&'u str>) -> Option<&'u str> {
+    let local = tenant::of(client_id).and_then(|name| user?.strip_suffix(name)?.strip_suffix('@'));
+    local.or(user)
 }
 
 #[cfg(test)]

@@ -53,6 +53,7 @@ mod password;
 mod principal;
 mod request;
 mod rules;
+mod tenancy;
 
 pub use access::authentication::{AuthExchange, AuthOutcome};
 pub use access::{AccessPolicy, AllowAnonymous, CertificateUsername};
@@ -75,3 +76,4 @@ pub use password::{
 pub use principal::{Principal, PrincipalDetails};
 pub use request::{AccessRequest, Action, Coverage, Decision, RequestedSubscription};
 pub use rules::{GrantedRules, InvalidFilter, Permission};
+pub use tenancy::{TENANT_ATTRIBUTE, Tenancy, TenantError};

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use dunlin_topic::tenant;
+
 use crate::GrantedRules;
 use crate::client_names::ClientNames;
 
@@ -95,22 +97,32 @@ impl Principal {
 
     /// Returns the client ID.
     pub fn client_id(&self) -> &str {
-        self.names.client_id()
+        self.names.full_client_id()
     }
 
     /// Returns the client ID as a shared string.
     pub fn shared_client_id(&self) -> &Arc<str> {
-        self.names.client_id()
+        self.names.full_client_id()
     }
 
     /// Returns the user name, or `None` for an anonymous client.
     pub fn username(&self) -> Option<&str> {
-        self.names.username().map(|name| &**name)
+        self.names.full_username().map(|name| &**name)
     }
 
     /// Returns the user name as a shared string.
     pub fn shared_username(&self) -> Option<&Arc<str>> {
-        self.names.username()
+        self.names.full_username()
+    }
+
+    /// Returns the tenant of the client.
+    pub fn tenant(&self) -> Option<&str> {
+        tenant::of(self.client_id())
+    }
+
+    /// Returns client ID and user name without the tenant, as patterns and plugins see them.
+    pub fn local_names(&self) -> (&str, Option<&str>) {
+        (self.names.client_id(), self.names.username())
     }
 
     /// Returns whether the client ID is valid as a single topic level.

@@ -6,6 +6,7 @@ use dunlin_codec::{
     Property, Qos, ReasonCode, Version,
 };
 use dunlin_time::Now;
+use dunlin_topic::{MountPoint, tenant};
 
 use crate::alias::OutgoingAliases;
 use crate::broker_properties::BRIDGE_PROPERTY;
@@ -158,6 +159,17 @@ impl Handshake {
 }
 
 impl Negotiated {
+    /// Moves the client ID and all topics of the client into the namespace of a tenant.
+    pub fn enter_tenant(&mut self, name: &str) {
+        self.client_id = tenant::client_id(name, &self.client_id).into();
+        Arc::make_mut(&mut self.options).mount_point = MountPoint::of_tenant(name);
+    }
+
+    /// Returns the client's Receive Maximum.
+    pub fn receive_maximum(&self) -> u16 {
+        self.receive_maximum
+    }
+
     /// Returns the options of the listener.
     pub fn options(&self) -> &ServerOptions {
         &self.options
@@ -318,7 +330,7 @@ impl Negotiated {
         if self.client_id_assigned {
             push_property(
                 properties,
-                Property::AssignedClientIdentifier(&self.client_id),
+                Property::AssignedClientIdentifier(tenant::local(&self.client_id)),
             );
         }
         if options.topic_alias_maximum > 0 {

@@ -20,6 +20,7 @@ mod name;
 mod name_tree;
 mod subscription;
 mod sync;
+pub mod tenant;
 
 pub use filter::{TopicFilter, TopicFilterBuf};
 pub use index::{

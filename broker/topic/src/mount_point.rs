@@ -1,8 +1,8 @@
-//! Topic prefix for the clients of a listener.
+//! Topic prefix for the clients of a listener or tenant.
 
 use std::borrow::Cow;
 
-use crate::{Subscription, SubscriptionBuf, TopicError};
+use crate::{Subscription, SubscriptionBuf, TopicError, tenant};
 
 /// Prefix that the broker adds to all topics from a client, and removes from topics sent to it. Empty for clients that
 /// can see the whole topic tree.
@@ -13,6 +13,16 @@ impl MountPoint {
     /// Creates a mount point. `prefix` must be empty or end with `/`.
     pub fn new(prefix: &str) -> Self {
         MountPoint(prefix.into())
+    }
+
+    /// Creates the mount point of a [tenant].
+    pub fn of_tenant(name: &str) -> Self {
+        MountPoint(tenant::topic(name, "").into())
+    }
+
+    /// Returns the tenant whose mount point this is.
+    pub fn tenant(&self) -> Option<&str> {
+        tenant::split(&self.0).and_then(|(name, rest)| rest.is_empty().then_some(name))
     }
 
     pub fn is_empty(&self) -> bool {
@@ -28,19 +38,34 @@ impl MountPoint {
     pub fn add_prefix<'t>(&self, topic: &'t str) -> Cow<'t, str> {
         if self.is_empty() {
             Cow::Borrowed(topic)
+        } else if topic.starts_with('$')
+            && let Some(name) = self.tenant()
+        {
+            Cow::Owned(tenant::topic(name, topic))
         } else {
-            Cow::Owned(format!("{}{topic}", self.0))
+            Cow::Owned([&self.0, topic].concat())
         }
     }
 
     /// Returns whether the topic starts with the mount point's prefix.
     pub fn contains(&self, topic: &[u8]) -> bool {
-        self.is_empty() || topic.starts_with(self.0.as_bytes())
+        self.is_empty() || topic.starts_with(self.0.as_bytes()) || self.has_dollar_topic(topic)
+    }
+
+    /// Returns whether this is the mount point of a tenant, whose clients see the topic with a leading `$`.
+    #[cold]
+    fn has_dollar_topic(&self, topic: &[u8]) -> bool {
+        self.tenant()
+            .is_some_and(|name| topic.starts_with(tenant::topic(name, "$").as_bytes()))
     }
 
     /// Removes the mount point's prefix from a topic. Topics without the prefix stay unchanged.
     pub fn strip_prefix<'t>(&self, topic: &'t str) -> &'t str {
-        topic.strip_prefix(&*self.0).unwrap_or(topic)
+        if self.contains(topic.as_bytes()) {
+            &topic[self.len()..]
+        } else {
+            topic
+        }
     }
 
     /// Adds the mount point's prefix to a subscription from a client.
@@ -53,7 +78,7 @@ impl MountPoint {
     ) -> Result<SubscriptionBuf, TopicError> {
         let filter = subscription.filter;
         SubscriptionBuf::new(match subscription.share {
-            Some(share) => format!("$share/{share}/{}{filter}", self.0),
+            Some(share) => format!("$share/{share}/{}", self.add_prefix(filter.as_str())),
             None => self.add_prefix(filter.as_str()).into_owned(),
         })
     }

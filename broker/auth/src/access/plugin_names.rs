@@ -13,6 +13,7 @@ impl AccessPolicy {
             .authorizers
             .iter()
             .filter(|it| it.plugin_name().is_some());
+        let request = &super::tenant_view::request(principal, request);
         let has_several = plugins.clone().count() > 1;
         let mut asked = plugins.filter(|_| has_several);
         let failed =

@@ -108,6 +108,7 @@ impl AccessPolicy {
         self.uses_only_sources()
             && earlier.uses_only_sources()
             && settings(self) == settings(earlier)
+            && self.tenancy == earlier.tenancy
             && passwords.is_none_or(|(new, old)| new.1.file().has_same_text(old.1.file()))
             && rules.is_none_or(|(new, old)| new.has_same_text(old))
     }

@@ -112,7 +112,7 @@ impl RuleIndex {
         let query = Query {
             text: topic.as_str(),
             client_id: Some(client.client_id()),
-            username: client.username().map(|name| &**name),
+            username: client.username(),
             expands_wildcards: false,
             skips_system_names: false,
         };
@@ -144,8 +144,8 @@ impl RuleIndex {
         let username = client.username().filter(|_| client.username_is_level());
         let query = Query {
             text,
-            client_id: client.client_id_is_level().then(|| &**client.client_id()),
-            username: username.map(|name| &**name),
+            client_id: client.client_id_is_level().then(|| client.client_id()),
+            username,
             expands_wildcards,
             skips_system_names: !kind.denies(),
         };

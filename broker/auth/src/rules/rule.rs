@@ -216,9 +216,9 @@ impl Rule {
                 Part::Text(text) => (Cow::Borrowed(&**text), true),
                 Part::SingleLevel => ("+".into(), true),
                 Part::MultiLevel => ("#".into(), true),
-                Part::ClientId => ((&**client.client_id()).into(), client.client_id_is_level()),
+                Part::ClientId => (client.client_id().into(), client.client_id_is_level()),
                 Part::Username => match client.username() {
-                    Some(name) => ((&**name).into(), client.username_is_level()),
+                    Some(name) => (name.into(), client.username_is_level()),
                     None => return false,
                 },
                 Part::Mixed(text) => match expand_level(text, client) {
@@ -287,14 +287,12 @@ impl Rule {
             Part::MultiLevel => Some(Resolved::MultiLevel),
             Part::ClientId => self.insert(
                 index,
-                (&**client.client_id()).into(),
+                client.client_id().into(),
                 client.client_id_is_level(),
             ),
-            Part::Username => self.insert(
-                index,
-                (&**client.username()?).into(),
-                client.username_is_level(),
-            ),
+            Part::Username => {
+                self.insert(index, client.username()?.into(), client.username_is_level())
+            }
             Part::Mixed(text) => {
                 let (level, is_level) = expand_level(text, client)?;
                 self.insert(index, level.into(), is_level)

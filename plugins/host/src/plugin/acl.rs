@@ -192,9 +192,10 @@ fn convert_answer(
 /// user `+` access to everybody's topics.
 fn is_valid_scope(scope: &str, principal: &Principal, topic: TopicName<'_>) -> bool {
     let widens = |is_level: bool, name: &str| !is_level && scope.contains(name);
-    let username = principal.username().unwrap_or_default();
+    let (client_id, username) = principal.local_names();
+    let username = username.unwrap_or_default();
     TopicFilter::new(scope).is_ok_and(|filter| filter.matches(topic))
-        && !widens(principal.client_id_is_level(), principal.client_id())
+        && !widens(principal.client_id_is_level(), client_id)
         && !widens(
             principal.username_is_level() || principal.username().is_none(),
             username,

@@ -5,7 +5,7 @@ use std::{
     net::SocketAddr,
 };
 
-use dunlin_auth::{Principal, PrincipalDetails};
+use dunlin_auth::{Principal, PrincipalDetails, TENANT_ATTRIBUTE};
 use dunlin_codec::Properties;
 
 use crate::bindings::dunlin::plugin::types::Client;
@@ -29,9 +29,15 @@ impl<'a> ClientView<'a> {
             let pairs = details.attributes.iter();
             pairs.map(|(name, value)| (&**name, &**value)).collect()
         };
+        let mut attributes: Vec<_> = details.map(attributes).unwrap_or_default();
+        if let Some(tenant) = principal.tenant()
+            && !attributes.contains(&(TENANT_ATTRIBUTE, tenant))
+        {
+            attributes.push((TENANT_ATTRIBUTE, tenant));
+        }
         ClientView {
             principal,
-            attributes: details.map(attributes).unwrap_or_default(),
+            attributes,
             address: details
                 .and_then(|details| details.address)
                 .map(AddressText::new),
@@ -39,9 +45,10 @@ impl<'a> ClientView<'a> {
     }
 
     pub(crate) fn client(&self) -> Client<'_> {
+        let (client_id, username) = self.principal.local_names();
         Client {
-            client_id: self.principal.client_id(),
-            username: self.principal.username(),
+            client_id,
+            username,
             attributes: &self.attributes,
             address: self.address.as_ref().map(AddressText::as_str),
             listener: self

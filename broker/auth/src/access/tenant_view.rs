@@ -1,0 +1,49 @@
+//! Requests as the rules see them: the topics of a tenant's client lack the prefix, so one set of rules serves all tenants.
+
+use dunlin_topic::{TopicFilter, TopicName, tenant};
+
+use crate::authorize::{AccessResponse, Validity};
+use crate::principal::Principal;
+use crate::request::{AccessRequest, RequestedSubscription};
+
+pub(super) fn request<'a>(client: &Principal, request: &AccessRequest<'a>) -> AccessRequest<'a> {
+    let topic = local(client, request.topic.as_str())
+        .and_then(|it| TopicName::new_bounded(it, usize::MAX).ok());
+    AccessRequest {
+        topic: topic.unwrap_or(request.topic),
+        ..*request
+    }
+}
+
+pub(super) fn filter<'a>(client: &Principal, filter: TopicFilter<'a>) -> TopicFilter<'a> {
+    let local =
+        local(client, filter.as_str()).and_then(|it| TopicFilter::new_bounded(it, usize::MAX).ok());
+    local.unwrap_or(filter)
+}
+
+pub(super) fn subscription<'a>(
+    client: &Principal,
+    requested: &RequestedSubscription<'a>,
+) -> RequestedSubscription<'a> {
+    RequestedSubscription {
+        filter: filter(client, requested.filter),
+        ..*requested
+    }
+}
+
+/// Adds the prefix to the filter for which a response may be cached.
+pub(super) fn response(client: &Principal, mut response: AccessResponse) -> AccessResponse {
+    if let Validity::For {
+        scope: Some(scope), ..
+    } = &mut response.validity
+        && let Some(name) = client.tenant()
+    {
+        *scope = tenant::topic(name, scope).into();
+    }
+    response
+}
+
+fn local<'t>(client: &Principal, topic: &'t str) -> Option<&'t str> {
+    let (owner, local) = tenant::split(topic)?;
+    (client.tenant() == Some(owner)).then_some(local)
+}

@@ -1,0 +1,175 @@
+//! Choice of a client's tenant, by listener, user or plugin attribute.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dunlin_topic::tenant;
+
+use crate::authenticate::Grant;
+use crate::login::Login;
+
+/// Attribute with which an authentication plugin chooses the tenant of a client.
+pub const TENANT_ATTRIBUTE: &str = "tenant";
+
+/// Tenants as seen from one listener. Without tenants, user names and attributes have no special meaning.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Tenancy {
+    /// Names of all tenants.
+    pub tenants: BTreeSet<String>,
+    /// Tenants of users whose names don't end in `@TENANT`.
+    pub users: BTreeMap<String, String>,
+    /// Tenant of all clients of the listener.
+    pub listener: Option<String>,
+    /// Whether the listener has its own password file, whose users then belong to its tenant.
+    pub has_own_users: bool,
+}
+
+/// Reason why an authenticated client fits no tenant.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TenantError {
+    /// The user name or a plugin names a tenant that doesn't exist.
+    #[error("the tenant {0:?} is not in [[tenants]]")]
+    Unknown(String),
+    /// Listener, user and plugin disagree.
+    #[error("listener, user and plugin name different tenants: {0:?} and {1:?}")]
+    Conflict(String, String),
+    /// A user without a tenant has connected to the listener of one.
+    #[error(
+        "the listener belongs to the tenant {0:?}, but the user does not: name it USER@{0}, or add it to the tenant's `users`"
+    )]
+    ForeignUser(String),
+}
+
+impl Tenancy {
+    /// Returns whether there are tenants.
+    pub fn is_enabled(&self) -> bool {
+        !self.tenants.is_empty()
+    }
+
+    /// Returns the tenant of an authenticated client. `attribute` is the value of [`TENANT_ATTRIBUTE`].
+    ///
+    /// # Errors
+    /// The client must be refused.
+    pub fn choose(
+        &self,
+        login: Login,
+        user: Option<&str>,
+        attribute: Option<&str>,
+    ) -> Result<Option<&str>, TenantError> {
+        if !self.is_enabled() {
+            return Ok(None);
+        }
+        let of_user = user.and_then(|user| {
+            let listed = self.users.get(user).map(String::as_str);
+            listed.or_else(|| Some(tenant::split_user(user)?.0))
+        });
+        let mut named = [self.listener.as_deref(), of_user, attribute]
+            .into_iter()
+            .flatten();
+        let Some(first) = named.next() else {
+            return Ok(None);
+        };
+        if let Some(other) = named.find(|other| *other != first) {
+            return Err(TenantError::Conflict(first.into(), other.into()));
+        }
+        let is_shared_user =
+            matches!(login, Login::PasswordFile(_) | Login::Managed(_)) && !self.has_own_users;
+        if is_shared_user && of_user.is_none() {
+            return Err(TenantError::ForeignUser(first.into()));
+        }
+        let known = self.tenants.get(first).map(|name| Some(name.as_str()));
+        known.ok_or_else(|| TenantError::Unknown(first.into()))
+    }
+
+    /// Returns the tenant for the result of an authentication, like [`Tenancy::choose`].
+    ///
+    /// # Errors
+    /// The client must be refused.
+    pub fn of_grant(&self, grant: &Grant) -> Result<Option<&str>, TenantError> {
+        let attribute = grant
+            .attributes
+            .iter()
+            .find(|(name, _)| name == TENANT_ATTRIBUTE);
+        self.choose(
+            grant.login,
+            grant.username.as_deref(),
+            attribute.map(|(_, value)| &**value),
+        )
+    }
+
+    /// Returns whether an earlier login would still lead to the tenant that `client_id` belongs to.
+    pub fn still_admits(&self, client_id: &str, login: Login, user: Option<&str>) -> bool {
+        let current = tenant::of(client_id);
+        // A plugin can't be asked again without the client's credentials.
+        let is_by_plugin = matches!(login, Login::ExternalPassword | Login::ExternalToken);
+        self.choose(login, user, current.filter(|_| is_by_plugin)) == Ok(current)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::login::UserGeneration;
+
+    fn tenancy(listener: Option<&str>) -> Tenancy {
+        Tenancy {
+            tenants: ["a", "b"].map(String::from).into(),
+            users: [("pump".into(), "b".into())].into(),
+            listener: listener.map(Into::into),
+            has_own_users: false,
+        }
+    }
+
+    #[test]
+    fn listener_user_and_plugin_must_agree() {
+        let (password, token) = (
+            Login::Managed(UserGeneration::default()),
+            Login::ExternalToken,
+        );
+        let conflict = Err(TenantError::Conflict("a".into(), "b".into()));
+        for (listener, login, user, attribute, expected) in [
+            (None, password, "ada", None, Ok(None)),
+            (None, password, "ada@a", None, Ok(Some("a"))),
+            (None, password, "pump", None, Ok(Some("b"))),
+            (None, token, "ada", Some("b"), Ok(Some("b"))),
+            (Some("a"), token, "ada", None, Ok(Some("a"))),
+            (Some("a"), token, "ada", Some("b"), conflict.clone()),
+            (Some("a"), password, "ada@b", None, conflict.clone()),
+            (None, token, "ada@a", Some("b"), conflict),
+            (
+                Some("a"),
+                password,
+                "ada",
+                None,
+                Err(TenantError::ForeignUser("a".into())),
+            ),
+            (
+                None,
+                password,
+                "ada@c",
+                None,
+                Err(TenantError::Unknown("c".into())),
+            ),
+            (
+                None,
+                token,
+                "ada",
+                Some(""),
+                Err(TenantError::Unknown("".into())),
+            ),
+        ] {
+            assert_eq!(
+                tenancy(listener).choose(login, Some(user), attribute),
+                expected,
+                "{listener:?} {user}"
+            );
+        }
+    }
+
+    #[test]
+    fn names_and_attributes_mean_nothing_without_tenants() {
+        let (none, login) = (Tenancy::default(), Login::ExternalToken);
+        assert_eq!(none.choose(login, Some("pi@home"), Some("a")), Ok(None));
+        assert!(!none.still_admits("$tenant/a/pump", login, None));
+        assert!(tenancy(None).still_admits("$tenant/a/pump", login, None));
+    }
+}
