@@ -17,6 +17,9 @@ use crate::sections::listener::{Durability, ListenerConfig};
 use crate::sections::logging::LoggingConfig;
 use crate::sections::opentelemetry::OpenTelemetryConfig;
 use crate::sections::plugin::PluginConfig;
+use crate::sections::presence::PresenceConfig;
+use crate::sections::rate_limits::RateLimitConfig;
+use crate::sections::tenants::TenantConfig;
 
 section! {
     /// Configuration of the broker. Without a configuration file, Dunlin listens for MQTT on port
@@ -60,6 +63,12 @@ section! {
         pub bans: BansConfig = BansConfig::default(),
         /// Resource limits.
         pub limits: LimitsConfig = LimitsConfig::default(),
+        /// Rate limits for users and listeners.
+        pub rate_limits: Vec<RateLimitConfig> = Vec::new(),
+        /// Tenants, each with its own topics, client IDs, users and quotas.
+        pub tenants: Vec<TenantConfig> = Vec::new(),
+        /// Events about clients that connect and disconnect.
+        pub presence: PresenceConfig = PresenceConfig::default(),
         /// Session settings.
         pub sessions: SessionsConfig = SessionsConfig::default(),
         /// Log settings.

@@ -4,6 +4,8 @@ mod feeds;
 mod listeners;
 mod plugins;
 mod process;
+mod rate_limits;
+mod tenants;
 
 use crate::broker::Config;
 use crate::remote_systems::foreign_placeholders;
@@ -18,6 +20,8 @@ pub fn check(config: &Config, checker: &mut Checker<'_>) {
     checker.check_file("access.acl_file", access.acl_file.as_deref());
     listeners::check(config, checker);
     feeds::check(config, checker);
+    tenants::check(config, checker);
+    rate_limits::check(config, checker);
     plugins::check(config, checker);
     config.remote_systems.check(checker);
     // Only the plugins that map messages have templates.

@@ -62,6 +62,9 @@ pub use sections::logging::{LogDestination, LogFormat, LogLevel, LoggingConfig};
 pub use sections::opentelemetry::{OpenTelemetryConfig, OtlpProtocol};
 pub use sections::plugin::{KeySetConfig, OnFailure, PluginConfig, PluginGrants, PluginLimits};
 pub use sections::plugin_tls::PluginTls;
+pub use sections::presence::PresenceConfig;
+pub use sections::rate_limits::{RateLimitConfig, RateScope};
+pub use sections::tenants::TenantConfig;
 pub use snapshot::{ConfigSnapshot, FileCopies};
 
 pub use crate::remote_systems::connector::ConnectorConfig;

@@ -11,3 +11,6 @@ pub mod logging;
 pub mod opentelemetry;
 pub mod plugin;
 pub mod plugin_tls;
+pub mod presence;
+pub mod rate_limits;
+pub mod tenants;

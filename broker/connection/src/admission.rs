@@ -16,6 +16,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::admission::bans::BanList;
 use crate::rate::recent::RecentRates;
+use crate::rate::shared::SharedRates;
 
 /// Maximum number of accepted sockets that don't count towards the connection limits, because they wait for a free slot
 /// or are about to be refused.
@@ -41,6 +42,7 @@ pub struct Admissions {
     slot_freed: Notify,
     bans: BanList,
     recent_rates: RecentRates,
+    shared_rates: SharedRates,
 }
 
 /// Connection limits for all listeners together. `None` means no limit.
@@ -113,6 +115,7 @@ impl Admissions {
             slot_freed: Notify::new(),
             bans: BanList::default(),
             recent_rates: RecentRates::default(),
+            shared_rates: SharedRates::default(),
         };
         admissions.set_limits(limits);
         Arc::new(admissions)
@@ -258,6 +261,11 @@ impl Admission {
     /// Returns the rate limits of clients that have just disconnected from any listener.
     pub(crate) fn recent_rates(&self) -> &RecentRates {
         &self.listener.all.recent_rates
+    }
+
+    /// Returns the rate limits that clients share.
+    pub(crate) fn shared_rates(&self) -> &SharedRates {
+        &self.listener.all.shared_rates
     }
 
     /// Waits up to two seconds until the connection limits permit this connection, unless it counts already.

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_auth::PrincipalDetails;
-use dunlin_codec::{Publish, ReasonCode};
+use dunlin_codec::{Publish, Qos, ReasonCode};
 use dunlin_metrics::Counter;
 use dunlin_net::Protocol;
 use dunlin_router::{CheckScope, Session};
@@ -26,6 +26,7 @@ use dunlin_session::{Failure, Server};
 use dunlin_time::Monotonic;
 use dunlin_topic::TopicName;
 
+use crate::admission::Admission;
 use crate::listener::{ClientKind, ListenerContext};
 use crate::rate::recent::{RateKey, RecentRates};
 use crate::read_access::ReadPermissions;
@@ -66,7 +67,7 @@ impl Client {
     }
 
     /// Applies the current access rules, and rate limits that a configuration reload may have changed.
-    pub fn refresh(&mut self, now: Monotonic) {
+    pub fn refresh(&mut self, admission: &Admission, now: Monotonic) {
         self.rates.refill(now);
         let current = self.listener.access.load();
         if Arc::ptr_eq(&current, &self.permissions.access) {
@@ -75,7 +76,12 @@ impl Client {
         self.permissions.access = current.clone();
         self.permissions.recheck_deliveries();
         let limits = self.listener.limits.load();
-        self.rates.update(limits.messages, limits.bytes, now);
+        self.rates.configure(
+            &limits,
+            &self.permissions.principal,
+            admission.shared_rates(),
+            now,
+        );
         if self.permissions.access.wants_details() && self.permissions.principal.details().is_none()
         {
             let details = PrincipalDetails {
@@ -121,6 +127,13 @@ impl Client {
         is_known: bool,
         publish: &Publish<'_>,
     ) -> Result<bool, PublishRefusal> {
+        if let Some(tenant) = self.rates.tenant()
+            && may_take_space(publish)
+            && tenant.is_storage_full()
+        {
+            tenant.account.refused_messages.add(1);
+            return Err(PublishRefusal::TenantFull);
+        }
         let (terms, permissions) = self.publish_terms(turn.is_storage_low);
         permissions.check_publish(terms, turn.now.monotonic, topic, is_known, publish)
     }
@@ -206,6 +219,15 @@ impl Client {
     }
 }
 
+/// Returns whether a message may have to be stored. One that clears a retained message frees space instead.
+fn may_take_space(publish: &Publish<'_>) -> bool {
+    if publish.retain {
+        !publish.payload.is_empty()
+    } else {
+        publish.qos != Qos::AtMostOnce
+    }
+}
+
 fn rate_key<'a>(
     session: &'a Session,
     permissions: &'a Permissions,
@@ -213,6 +235,7 @@ fn rate_key<'a>(
 ) -> RateKey<'a> {
     if has_assigned_id {
         RateKey::Assigned {
+            tenant: permissions.principal.tenant(),
             user: permissions.principal.username(),
             address: session.client_info().address().map(|it| it.ip()),
         }

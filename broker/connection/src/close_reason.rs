@@ -53,6 +53,22 @@ impl CloseReason {
         }
     }
 
+    /// Returns the `reason` of the disconnect event, which is EMQX's where it has one.
+    pub fn event_name(&self) -> &'static str {
+        match self.kind() {
+            DisconnectReason::Left => "normal",
+            DisconnectReason::Closed | DisconnectReason::Network => "tcp_closed",
+            DisconnectReason::TakenOver => "takenover",
+            DisconnectReason::KeepAlive => "keepalive_timeout",
+            DisconnectReason::Operator => "kicked",
+            DisconnectReason::Stopping => "server_shutting_down",
+            DisconnectReason::Access => "not_authorized",
+            DisconnectReason::Limit => "quota_exceeded",
+            DisconnectReason::Protocol => "protocol_error",
+            DisconnectReason::Other => "internal_error",
+        }
+    }
+
     /// Returns the human-readable cause for the log and the list of recent disconnects.
     pub fn cause(&self) -> Cow<'static, str> {
         match self {

@@ -5,7 +5,9 @@ mod attach;
 mod authenticate;
 mod connecting;
 mod deadline;
+mod presence;
 mod relay;
+mod tenants;
 mod verification;
 
 use std::pin::{Pin, pin};

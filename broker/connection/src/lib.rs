@@ -26,6 +26,7 @@
 //!  address_change               limits, bans and the loopback rule for a client whose QUIC connection moves
 //!  session_locator · worker     what all connections of a thread share, and the context of a turn
 //!  rate · listener · admission  rate limits · settings of a listener · connection limits and bans
+//!  quotas                       limits for all clients of a tenant
 //!  relays                       relayed connections, which pause while their session moves
 //!  close_reason · spans         reasons for the end of a connection · spans for OpenTelemetry
 //!  control_topic                topics of Mosquitto's plugins, which are refused
@@ -44,6 +45,7 @@ mod control_topic;
 mod listener;
 mod output;
 mod publisher;
+mod quotas;
 mod rate;
 mod read_access;
 mod reauthentication;
@@ -63,9 +65,12 @@ pub use connect::{NewConnection, serve};
 pub use control_topic::{CONTROL_TOPIC_REFUSAL, is_control_topic};
 pub use dunlin_feeds::Feeds;
 pub use listener::{
-    BRIDGE_CLIENT_ID_PREFIX, ConnectionLimits, ListenerContext, is_reserved_client_id,
+    BRIDGE_CLIENT_ID_PREFIX, ConnectionLimits, ListenerContext, PresenceSource,
+    is_reserved_client_id,
 };
+pub use quotas::TenantQuotas;
 pub use rate::RateLimit;
+pub use rate::rules::{RateRule, RateScope};
 pub use read_access::listeners::apply_read_permissions;
 pub use read_access::session_principal;
 pub use relays::{ConnectionState, OpenRelay, ParkedConnection, PausedRelay, Relays};

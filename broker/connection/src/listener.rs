@@ -1,3 +1,4 @@
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,8 +9,11 @@ pub use dunlin_router::BRIDGE_CLIENT_ID_PREFIX;
 use dunlin_router::ports::Durability;
 use dunlin_router::{MountPoints, NODE_CLIENT_ID_PREFIX};
 use dunlin_session::ServerOptions;
+use dunlin_topic::{MountPoint, tenant};
 
 use crate::RateLimit;
+use crate::quotas::TenantQuotas;
+use crate::rate::rules::RateRule;
 
 /// Settings shared by all connections of a listener. A configuration reload replaces the contents of the `ArcSwap`s.
 /// Existing connections use the new access rules as soon as they are polled, but keep their MQTT options.
@@ -28,6 +32,16 @@ pub struct ListenerContext {
     pub limits: ArcSwap<ConnectionLimits>,
 }
 
+impl ListenerContext {
+    /// Returns the mount point of a client: that of its tenant, or else the listener's.
+    pub fn mount_point_of(&self, client_id: &str) -> MountPoint {
+        tenant::of(client_id).map_or_else(
+            || self.options.load().mount_point.clone(),
+            MountPoint::of_tenant,
+        )
+    }
+}
+
 /// Limits and settings of a single connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectionLimits {
@@ -42,6 +56,12 @@ pub struct ConnectionLimits {
     pub messages: Option<RateLimit>,
     /// Maximum rate of bytes from the client.
     pub bytes: Option<RateLimit>,
+    /// Rate limits for some clients, which take precedence over `messages` and `bytes` or add to them.
+    pub rate_rules: Vec<RateRule>,
+    /// Quotas of each tenant.
+    pub quotas: BTreeMap<String, TenantQuotas>,
+    /// Set if connects and disconnects are published as events.
+    pub presence: Option<PresenceSource>,
     /// Durability that a message must have before it is acknowledged with PUBACK or PUBREC. Other packets that confirm
     /// stored changes wait for full durability.
     pub durability: Durability,
@@ -61,6 +81,13 @@ pub struct ConnectionLimits {
     pub is_bridge: bool,
     /// Whether the client is another cluster node. Its messages were queued there for sessions on this node.
     pub is_node: bool,
+}
+
+/// Node and port that the events of a listener's clients name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PresenceSource {
+    pub node: String,
+    pub port: Option<u16>,
 }
 
 /// Kind of a client. Bridges and other nodes transmit messages of many clients, so some limits don't apply to them.
@@ -102,6 +129,9 @@ impl Default for ConnectionLimits {
             slow_consumer_timeout: Duration::from_secs(30),
             messages: None,
             bytes: None,
+            rate_rules: Vec::new(),
+            quotas: BTreeMap::new(),
+            presence: None,
             durability: Durability::Full,
             log_connections: true,
             client_id_prefix: "dunlin-".into(),

@@ -1,6 +1,8 @@
 //! Rate limits.
 
 pub(crate) mod recent;
+pub(crate) mod rules;
+pub(crate) mod shared;
 
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -63,6 +65,19 @@ impl TokenBucket {
     pub fn take(&mut self, units: u64, now: Monotonic) {
         self.refill(now);
         self.tokens = self.tokens.saturating_sub(thousandths(units));
+    }
+
+    /// Returns the number of whole tokens as of the last refill.
+    pub fn available(&self) -> u64 {
+        u64::try_from(self.tokens / 1000).unwrap_or(0)
+    }
+
+    /// Returns tokens that were taken but not used.
+    pub fn refund(&mut self, units: u64) {
+        self.tokens = self
+            .tokens
+            .saturating_add(thousandths(units))
+            .min(capacity(self.limit));
     }
 
     /// Returns whether tokens are missing for the last refused request.

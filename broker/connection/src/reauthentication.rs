@@ -71,7 +71,7 @@ impl Reauthentication {
         let data = Bytes::copy_from_slice(data);
         let state = self.0.get_or_insert_default();
         let request = ConnectRequest {
-            client_id: principal.client_id().to_owned(),
+            client_id: principal.local_names().0.to_owned(),
             username: principal.username().map(str::to_owned),
             password: None,
             peer: PeerIdentity {
@@ -130,6 +130,15 @@ impl State {
                 Err(Failure::new(
                     ReasonCode::NotAuthorized,
                     "re-authentication failed: the user name has changed",
+                ))
+            }
+            AuthOutcome::Granted(grant)
+                if client.permissions.access.tenancy().of_grant(&grant)
+                    != Ok(client.permissions.principal.tenant()) =>
+            {
+                Err(Failure::new(
+                    ReasonCode::NotAuthorized,
+                    "re-authentication failed: the tenant has changed",
                 ))
             }
             AuthOutcome::Granted(grant) => {

@@ -45,6 +45,8 @@ pub struct PreAuthenticated {
     pub certificate: Option<Certificate>,
     /// Number that identifies the relay in the cluster, if the relaying node can take over the connection.
     pub relay_id: Option<u64>,
+    /// Tenant that the other node has chosen for the client.
+    pub tenant: Option<String>,
 }
 
 /// Value of [`PreAuthenticated::address`] for a remote client without a known address. `None` means a unix socket, for
@@ -70,6 +72,7 @@ impl PreAuthenticated {
             listener,
             certificate: None,
             relay_id: None,
+            tenant: None,
         }
     }
 
@@ -133,6 +136,10 @@ pub enum LocateError {
     Moved,
     #[error("the client's session was not available within limits.connect_timeout")]
     TimedOut,
+    #[error(
+        "the session of a tenant's client is on another node, and not all nodes run release 0.3.0 yet"
+    )]
+    TenantsUnsupported,
 }
 
 #[cfg(test)]

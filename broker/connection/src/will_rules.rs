@@ -120,7 +120,11 @@ impl Owner {
     /// Returns why the client's listener no longer permits a will.
     fn denial(&self, will: &Will, plugin_time: &mut PluginTime) -> Option<String> {
         let (policy, client) = (self.listener.as_ref()?.access.load(), &self.principal);
-        if policy.login_status(self.login, client.username(), self.is_local) != LoginStatus::Valid {
+        if policy.login_status(self.login, client.username(), self.is_local) != LoginStatus::Valid
+            || !policy
+                .tenancy()
+                .still_admits(client.client_id(), self.login, client.username())
+        {
             return Some("the user has lost access".into());
         }
         let request = AccessRequest {

@@ -37,6 +37,7 @@
 //! | `subscriptions` | Topic index, shared subscriptions, observers, and announcements to other nodes |
 //! | `queues` | Space in the queues, and deliveries from any thread |
 //! | `sessions` | Sessions with their queues, and the table of all sessions |
+//! | `presence`, `tenants` | Format and state of client events; usage of each tenant |
 //! | `ports`, `settings` | Interfaces to storage, access rules and other nodes; limits |
 //!
 //! Start reading at [`Dispatch::publish`], then `publish/plan.rs` and `publish/execution.rs`.
@@ -54,6 +55,7 @@ mod loans;
 mod memory;
 mod paging;
 pub mod ports;
+mod presence;
 mod publication;
 mod publish;
 mod queues;
@@ -65,6 +67,7 @@ mod sessions;
 mod settings;
 mod store_log;
 mod subscriptions;
+mod tenants;
 mod unconfirmed_wills;
 mod will_access;
 
@@ -77,6 +80,7 @@ pub use lifecycle::attach::Attached;
 pub use lifecycle::departure::{DepartingSession, MovedEntry};
 pub use lifecycle::detach::DetachRequest;
 pub use lifecycle::feed_copy::{FeedExport, FeedImport, FeedPart};
+pub use lifecycle::presence::{OnlineScan, Presence};
 pub use lifecycle::purge::purge;
 pub use lifecycle::revocation::{revoke, revoke_if};
 pub use listing::Listing;
@@ -84,6 +88,7 @@ pub use loans::LOAN_QUEUE;
 pub use memory::{MemoryBudget, MemoryPressure};
 pub use paging::Paging;
 pub use ports::recipients::Recipients;
+pub use presence::record::PresenceRecord;
 pub use publication::{Origin, Publication, Published, Sender};
 pub use publish::burst::PublishedBurst;
 pub use publish::delay::{Delayed, Obstacle};
@@ -129,4 +134,5 @@ pub use subscriptions::strategy::{ShareKey, ShareStrategy};
 pub use subscriptions::subscribe::{SubscribeOutcome, SubscribeRequest};
 pub use subscriptions::subscriber::{Niche, SessionTarget};
 pub use subscriptions::target::Target;
+pub use tenants::{Figure, TenantAccount, TenantUsage, Tenants};
 pub use will_access::{WillAccess, WillOwner};

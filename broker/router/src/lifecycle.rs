@@ -6,5 +6,6 @@ pub mod departure;
 pub mod detach;
 pub mod ending;
 pub mod feed_copy;
+pub(crate) mod presence;
 pub mod purge;
 pub mod revocation;

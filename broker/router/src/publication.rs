@@ -98,6 +98,8 @@ pub enum Origin {
     },
     /// Will of this stored session. The record also deletes the will from the store.
     Will(SessionId),
+    /// Event that the subscribers on this node already have. Other nodes and shared subscriptions get it.
+    Repeated,
     /// Another node, which has sent the message without queueing it.
     Forwarded {
         /// Sessions on this node that get the message: all, or none if the node only replaces a retained message.
@@ -118,7 +120,10 @@ impl Origin {
     /// Returns whether a packet ID or the end of a will may have to be recorded together with the message.
     #[inline]
     pub(crate) fn is_tracked(self) -> bool {
-        !matches!(self, Origin::Untracked | Origin::Forwarded { .. })
+        !matches!(
+            self,
+            Origin::Untracked | Origin::Repeated | Origin::Forwarded { .. }
+        )
     }
 
     /// Returns whether another node has sent the message.
@@ -133,6 +138,7 @@ impl Origin {
         match self {
             Origin::Node { recipients, .. } | Origin::Forwarded { recipients, .. } => recipients,
             Origin::Untracked | Origin::Received { .. } | Origin::Will(_) => Recipients::All,
+            Origin::Repeated => Recipients::Shared,
         }
     }
 
@@ -160,6 +166,7 @@ impl Origin {
             Origin::Received { .. }
             | Origin::Node { .. }
             | Origin::Forwarded { .. }
+            | Origin::Repeated
             | Origin::Untracked => None,
         }
     }

@@ -55,6 +55,7 @@ impl RestoredSession {
         counters: &WorkerCounters,
     ) {
         let session = Arc::new(Session::new(self.id, self.client_id, worker, true));
+        session.charge_to(&sessions.tenants);
         if let Some(identity) = self.identity {
             session.set_client_info(ClientInfo {
                 user: identity.user.as_deref().map(Into::into),

@@ -23,6 +23,7 @@ use crate::large_fan_outs::LargeFanOuts;
 use crate::loans::Loans;
 use crate::memory::MemoryPressure;
 use crate::ports::{Barrier, Cluster, Store};
+use crate::presence::PresenceState;
 use crate::queues::capacity::Capacity;
 use crate::queues::dropped;
 use crate::queues::limits::QueueLimits;
@@ -41,6 +42,7 @@ use crate::store_log::StoreLog;
 use crate::subscriptions::observe::ObserverHandle;
 use crate::subscriptions::replaced::QueueFilters;
 use crate::subscriptions::subscribe::{SubscribeOutcome, SubscribeRequest, Subscriptions};
+use crate::tenants::Tenants;
 use crate::unconfirmed_wills::UnconfirmedWills;
 use crate::will_access::WillAccess;
 
@@ -61,6 +63,7 @@ pub struct Router {
     pub(crate) large_fan_outs: LargeFanOuts,
     pub(crate) bequests: Bequests,
     pub(crate) loans: Loans,
+    pub(crate) presence: PresenceState,
     pub(crate) retentions: Retentions,
     pub(crate) serials: SerialRanges,
     pub(crate) unconfirmed_wills: Arc<UnconfirmedWills>,
@@ -79,11 +82,18 @@ impl Router {
         let store = StoreLog::new(store);
         let memory = Arc::new(SessionMemory::new(settings.session_bytes));
         let capacity = Capacity::new(&settings, clock, store.clone());
+        let sessions = SessionTable::new(&settings, clock, store.clone(), memory.clone());
         Arc::new(Router {
-            sessions: SessionTable::new(&settings, clock, store.clone(), memory.clone()),
             subscriptions: Subscriptions::new(&settings, store.clone(), memory).into(),
             queues: Queues::new(settings.workers, capacity),
-            retained: Retained::new(settings.retained, clock, store.clone()),
+            retained: Retained::new(
+                settings.retained,
+                clock,
+                store.clone(),
+                sessions.tenants.clone(),
+            ),
+            sessions,
+            presence: PresenceState::default(),
             large_fan_outs: LargeFanOuts::default(),
             bequests: Bequests::default(),
             loans: Loans::default(),
@@ -196,6 +206,11 @@ impl Router {
     /// Returns the configuration of the router.
     pub fn settings(&self) -> &Settings {
         &self.settings
+    }
+
+    /// Returns the usage of tenants.
+    pub fn tenants(&self) -> &Tenants {
+        &self.sessions.tenants
     }
 
     /// Returns the metrics of all threads.

@@ -154,6 +154,7 @@ fn spawn_housekeeping(broker: &Broker) {
     ));
     spawn_local(exchange_conditions(broker.admin.clone()));
     spawn_local(housekeeping::expire_retained(router.clone()));
+    spawn_local(housekeeping::end_orphans(router.clone(), dispatch.clone()));
     let for_groups = dispatch.clone();
     spawn_local(async move { dunlin_router::balance_groups(&for_groups).await });
     spawn_local(housekeeping::summarize_incidents(dispatch.clone()));

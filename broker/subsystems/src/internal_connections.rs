@@ -179,6 +179,7 @@ fn limits(config: &Config) -> ConnectionLimits {
     ConnectionLimits {
         messages: None,
         bytes: None,
+        rate_rules: Vec::new(),
         mount_points: MountPoints::default(),
         is_bridge: true,
         ..wiring::connection_limits(config, &ListenerConfig::default())

@@ -5,7 +5,7 @@ use std::num::NonZeroU16;
 use dunlin_codec::{Packet, Publish, Qos, Version, encoded_len};
 use dunlin_config::Config;
 use dunlin_connection::{CONTROL_TOPIC_REFUSAL, PublishRefusal, is_control_topic};
-use dunlin_topic::{TopicError, TopicName};
+use dunlin_topic::{TopicError, TopicName, tenant};
 
 /// Reason why a message may not be published.
 #[derive(Debug, thiserror::Error)]
@@ -73,7 +73,7 @@ impl MessageLimits {
         exceeds("topic:", topic_bytes, "topic_length", limit)?;
         let name = match TopicName::new_bounded(topic, self.topic_levels) {
             Ok(_) if is_control_topic(topic) => Err(LimitError::ControlTopic),
-            Ok(name) if name.is_system() => Err(LimitError::SystemTopic),
+            Ok(_) if tenant::local(topic).starts_with('$') => Err(LimitError::SystemTopic),
             Err(TopicError::TooDeep) => Err(LimitError::TopicLevels),
             other => other.map_err(LimitError::Topic),
         }?;

@@ -6,6 +6,7 @@ mod admin_tls;
 mod error;
 mod limits;
 mod options;
+mod quotas;
 mod sockets;
 
 pub use access::has_logins;

@@ -3,9 +3,11 @@
 pub(crate) mod evictions;
 pub(crate) mod exchange;
 pub(crate) mod holding;
+mod orphans;
 pub(crate) mod queued_clients;
 pub(crate) mod queues;
 mod refusals;
 pub(crate) mod relay;
 pub(crate) mod tasks;
+mod tenants;
 mod wills;

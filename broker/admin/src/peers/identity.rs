@@ -24,6 +24,7 @@ pub fn describe(caller: &Caller) -> PreAuthenticated {
         listener: API_LISTENER.into(),
         certificate: None,
         relay_id: None,
+        tenant: None,
     }
 }
 

@@ -258,6 +258,7 @@ fn group_of(transit: &InTransit) -> Option<NonZeroU32> {
         Recipients::All
         | Recipients::Persistent
         | Recipients::Unshared
+        | Recipients::Shared
         | Recipients::RetainedOnly => None,
     }
 }

@@ -42,9 +42,12 @@ section! {
         /// with `certificate`, anybody who can bypass the proxy can impersonate any user.
         pub proxy_tls: ProxyTls = ProxyTls::Any,
         /// Prefix added to all topics of this listener's clients, and removed from the topics they
-        /// receive. It should end with `/`. Use it to separate tenants. Client IDs are shared:
-        /// while a session exists, clients behind other mount points are refused its ID.
+        /// receive. It should end with `/`. Client IDs are shared: while a session exists, clients
+        /// behind other mount points are refused its ID. To separate customers, use `tenant`.
         pub mount_point: String = String::new(),
+        /// Name of the tenant in `[[tenants]]` that all clients of this listener belong to. If it
+        /// is empty, the user or a plugin chooses the tenant.
+        pub tenant: String = String::new(),
         /// Maximum QoS at which clients may publish and subscribe.
         pub max_qos: u8 = 2; 0..=2,
         /// Whether clients may publish retained messages.

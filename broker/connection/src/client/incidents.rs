@@ -129,10 +129,7 @@ impl Client {
         let cause = || match plugin {
             Some(name) if decision == Decision::Unavailable => format!("plugin {name} failed"),
             Some(name) => format!("plugin {name} denies it"),
-            None => access
-                .acl_file()
-                .and_then(|file| file.explain_refusal(principal, subscription))
-                .map_or_else(|| access.no_plugin_allows(), |rule| rule.to_string()),
+            None => access.explain_subscription(principal, subscription),
         };
         let counters = &turn.worker.counters;
         self.report(counters, "subscribe denied", filter, filter, cause);

@@ -17,7 +17,7 @@ use dunlin_auth::{
 };
 use dunlin_codec::{Publish, Qos};
 use dunlin_session::{MessageLimit, ServerOptions};
-use dunlin_topic::TopicName;
+use dunlin_topic::{TopicName, tenant};
 
 use crate::client::filters::visible_topic;
 use crate::client::publish_refusal::{PublishRefusal, explain_access};
@@ -80,6 +80,8 @@ impl PublishTerms<'_> {
         }
         match may_publish_sys(name, client_id, || self.kind != ClientKind::Ordinary) {
             Some(true) => return Ok(true),
+            // The queue of another node can contain client events.
+            Some(false) if self.kind == ClientKind::Node => return Ok(true),
             Some(false) => return Err(PublishRefusal::SysTopic),
             None => {}
         }
@@ -108,6 +110,7 @@ fn may_publish_sys(
     client_id: &str,
     is_own_bridge: impl FnOnce() -> bool,
 ) -> Option<bool> {
+    let (topic, client_id) = (tenant::local(topic), tenant::local(client_id));
     // Clients and services use other topics that begin with `$`.
     if !topic.starts_with("$SYS/") {
         return None;
@@ -154,7 +157,8 @@ pub fn check_publish(
     publish: &Publish<'_>,
     is_storage_low: bool,
 ) -> Result<PermittedPublish, RefusedPublish> {
-    let options = listener.options.load();
+    let mut options = listener.options.load_full();
+    Arc::make_mut(&mut options).mount_point = listener.mount_point_of(principal.client_id());
     let access = listener.access.load();
     let principal = &without_plugin_time(principal);
     let topic = options.mount_point.add_prefix(publish.topic);

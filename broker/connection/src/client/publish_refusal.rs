@@ -24,6 +24,8 @@ pub enum PublishRefusal {
     StorageFull,
     /// The queue of a subscriber is full, and is configured to refuse messages.
     QueueFull,
+    /// The queued and retained messages of the client's tenant have reached its quota.
+    TenantFull,
     /// The topic begins with `$SYS/`, which is reserved for the broker.
     SysTopic,
     /// The topic begins with `$CONTROL/`, so the message is a command for a plugin of Mosquitto.
@@ -94,7 +96,7 @@ impl PublishRefusal {
         match self {
             PublishRefusal::PayloadTooLarge => Counter::PublishesTooLarge,
             PublishRefusal::StorageFull => Counter::PublishesStorageFull,
-            PublishRefusal::QueueFull => Counter::PublishesQueueFull,
+            PublishRefusal::TenantFull | PublishRefusal::QueueFull => Counter::PublishesQueueFull,
             PublishRefusal::PluginFailed | PublishRefusal::FilterFailed(_) => {
                 Counter::PublishesUndecided
             }
@@ -117,6 +119,7 @@ impl PublishRefusal {
             PublishRefusal::PayloadTooLarge
             | PublishRefusal::StorageFull
             | PublishRefusal::QueueFull
+            | PublishRefusal::TenantFull
             | PublishRefusal::OverRateLimit
             | PublishRefusal::NotRetained(_) => ReasonCode::QuotaExceeded,
             PublishRefusal::PluginFailed | PublishRefusal::FilterFailed(_) => {
@@ -142,9 +145,12 @@ impl PublishRefusal {
             ),
             PublishRefusal::SysTopic => Some("topics below $SYS/ are reserved for the broker"),
             PublishRefusal::QueueFull => Some(QUEUE_REFUSAL),
+            PublishRefusal::TenantFull => Some(
+                "the tenant has reached its max_stored_bytes: messages above QoS 0 and retained messages are refused",
+            ),
             PublishRefusal::ControlTopic => Some(CONTROL_TOPIC_REFUSAL),
             PublishRefusal::OverRateLimit => Some(
-                "the connection ended while messages waited for limits.messages_per_second or limits.bytes_per_second",
+                "the connection ended while messages waited for limits.messages_per_second or limits.bytes_per_second, or for these keys in [[rate_limits]] or [[tenants]]",
             ),
             PublishRefusal::PluginFailed | PublishRefusal::FilterFailed(_) => {
                 Some("a plugin failed")
@@ -165,6 +171,7 @@ impl PublishRefusal {
             self,
             PublishRefusal::StorageFull
                 | PublishRefusal::QueueFull
+                | PublishRefusal::TenantFull
                 | PublishRefusal::PluginFailed
                 | PublishRefusal::FilterFailed(_)
         )

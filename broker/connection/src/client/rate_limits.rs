@@ -3,9 +3,14 @@
 use std::num::NonZeroU32;
 use std::time::Duration;
 
+use dunlin_auth::Principal;
 use dunlin_time::Monotonic;
 
+use crate::listener::ConnectionLimits;
+use crate::quotas::TenantSlot;
 use crate::rate::recent::{InputBuckets, RateKey, RecentRates};
+use crate::rate::rules::{RateScope, Unit, first_match};
+use crate::rate::shared::{Share, SharedRates, Sharers};
 use crate::rate::{RateLimit, TokenBucket};
 
 /// Microseconds per second that plugins may run for a client before it is throttled. Above twice that time, the
@@ -14,7 +19,7 @@ const PLUGIN_TIME_LIMIT: RateLimit = RateLimit {
     per_second: NonZeroU32::new(10_000).expect("it is not zero"),
 };
 
-/// Rate limits of one client. Boxed, because most clients have none.
+/// Rate limits of one client, and its part in the quotas of a tenant. Boxed, because most clients have none.
 #[derive(Default)]
 pub(crate) struct RateLimits(Option<Box<Buckets>>);
 
@@ -24,6 +29,9 @@ struct Buckets {
     bytes: Option<TokenBucket>,
     /// Limits the time that plugins run for this client. The unit is microseconds.
     plugin_time: Option<TokenBucket>,
+    /// Limits that the client shares with others.
+    shares: Vec<Share>,
+    tenant: Option<TenantSlot>,
     /// Whether the broker has assigned the client ID, so that the client's next connection has another one.
     has_assigned_id: bool,
     /// Whether the client's DISCONNECT has arrived.
@@ -33,6 +41,20 @@ struct Buckets {
 }
 
 impl RateLimits {
+    pub fn new(tenant: Option<TenantSlot>) -> Self {
+        RateLimits(tenant.is_some().then(|| {
+            Box::new(Buckets {
+                tenant,
+                ..Buckets::default()
+            })
+        }))
+    }
+
+    #[inline]
+    pub fn tenant(&self) -> Option<&TenantSlot> {
+        self.0.as_ref()?.tenant.as_ref()
+    }
+
     /// Returns whether no rate limit applies to the client.
     #[inline]
     pub fn is_unlimited(&self) -> bool {
@@ -40,12 +62,49 @@ impl RateLimits {
     }
 
     /// Applies the configured rate limits, which a configuration reload may have changed.
-    pub fn update(
+    pub fn configure(
         &mut self,
-        messages: Option<RateLimit>,
-        bytes: Option<RateLimit>,
+        limits: &ConnectionLimits,
+        client: &Principal,
+        shared: &SharedRates,
         now: Monotonic,
     ) {
+        let (tenant, name) = (client.tenant(), client.username());
+        let find = |scope, unit| first_match(&limits.rate_rules, name, scope, unit);
+        let own = |unit, default| find(RateScope::Client, unit).map_or(default, |(_, limit)| limit);
+        self.update(
+            own(Unit::Messages, limits.messages),
+            own(Unit::Bytes, limits.bytes),
+            now,
+        );
+
+        let quotas = tenant
+            .and_then(|it| limits.quotas.get(it))
+            .copied()
+            .unwrap_or_default();
+        let mut shares = Vec::new();
+        for unit in [Unit::Messages, Unit::Bytes] {
+            let all = [
+                find(RateScope::User, unit)
+                    .map(|(rule, limit)| (Sharers::User { rule, tenant, name }, limit)),
+                find(RateScope::Total, unit).map(|(rule, limit)| (Sharers::Rule(rule), limit)),
+                tenant.map(|it| (Sharers::Tenant(it), quotas.rates[unit as usize])),
+            ];
+            let join =
+                |(sharers, limit): (_, Option<_>)| Some(shared.join(sharers, unit, limit?, now));
+            shares.extend(all.into_iter().flatten().filter_map(join));
+        }
+        if self.0.is_some() || !shares.is_empty() {
+            let buckets = self.0.get_or_insert_default();
+            buckets.shares = shares;
+            if let Some(slot) = &mut buckets.tenant {
+                slot.max_stored_bytes = quotas.stored_bytes;
+            }
+        }
+    }
+
+    /// Sets the limits for the client alone.
+    fn update(&mut self, messages: Option<RateLimit>, bytes: Option<RateLimit>, now: Monotonic) {
         if self.0.is_none() && messages.is_none() && bytes.is_none() {
             return;
         }
@@ -90,9 +149,11 @@ impl RateLimits {
             &mut buckets.plugin_time,
         ];
         all.into_iter().flatten().for_each(|it| it.refill(now));
+        buckets.shares.iter_mut().for_each(|it| it.advance(now));
     }
 
-    /// Returns whether packets with this number of messages and bytes may be handled now. Doesn't charge them.
+    /// Returns whether packets with this number of messages and bytes may be handled now. If so, charges them to the
+    /// shared limits, but not to the client's own.
     #[inline]
     pub fn allow(&mut self, messages: usize, bytes: usize, now: Monotonic) -> bool {
         let buckets = self.0.as_mut();
@@ -129,7 +190,7 @@ impl RateLimits {
     /// Returns whether tokens are still missing for the packet that [`RateLimits::allow`] has refused.
     pub fn is_waiting(&self) -> bool {
         let input = self.0.iter().flat_map(|it| [&it.messages, &it.bytes]);
-        input.flatten().any(TokenBucket::is_waiting)
+        input.flatten().any(TokenBucket::is_waiting) || self.shares_blocked_until().is_some()
     }
 
     /// Returns whether the client must not be read, because it has exceeded a limit with work that can't wait, such as
@@ -142,13 +203,25 @@ impl RateLimits {
     /// Returns the next time at which a limit stops blocking the client.
     #[inline]
     pub fn blocked_until(&self) -> Option<Monotonic> {
-        self.buckets().filter_map(TokenBucket::blocked_until).min()
+        self.0.as_ref()?;
+        let own = self.buckets().filter_map(TokenBucket::blocked_until);
+        own.chain(self.shares_blocked_until()).min()
+    }
+
+    fn shares_blocked_until(&self) -> Option<Monotonic> {
+        self.0
+            .as_ref()?
+            .shares
+            .iter()
+            .filter_map(Share::blocked_until)
+            .max()
     }
 
     /// Records that the client's DISCONNECT has arrived, if a limit for messages or bytes applies to it.
     pub fn note_disconnect(&mut self) {
         if let Some(buckets) = &mut self.0 {
-            buckets.has_disconnect = buckets.messages.is_some() || buckets.bytes.is_some();
+            buckets.has_disconnect =
+                buckets.messages.is_some() || buckets.bytes.is_some() || !buckets.shares.is_empty();
         }
     }
 
@@ -182,7 +255,26 @@ impl Buckets {
         // Both buckets are asked, so that they fill at the same time.
         let has_messages = request(&mut self.messages, messages);
         let has_bytes = request(&mut self.bytes, bytes);
-        has_messages && has_bytes && !self.is_dropping
+        has_messages && has_bytes && !self.is_dropping && self.charge_shares(messages, bytes, now)
+    }
+
+    /// Charges a packet to all shared limits, or to none if it must wait for one.
+    fn charge_shares(&mut self, messages: usize, bytes: usize, now: Monotonic) -> bool {
+        if messages > 1 {
+            // The first message of a burst would wait for the tokens of all.
+            return self.shares.is_empty();
+        }
+        let units = |share: &Share| [messages, bytes][share.unit as usize] as u64;
+        let is_allowed = self
+            .shares
+            .iter_mut()
+            .all(|share| share.request(units(share), now));
+        if is_allowed {
+            self.shares
+                .iter_mut()
+                .for_each(|share| share.spend(units(share)));
+        }
+        is_allowed
     }
 }
 

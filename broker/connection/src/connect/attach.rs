@@ -5,6 +5,8 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
+use crate::connect::{presence, tenants};
+use crate::quotas::TenantSlot;
 use crate::subscriber::feeds;
 use dunlin_auth::{Decision, Login, LoginStatus, Principal};
 use dunlin_codec::ReasonCode;
@@ -12,8 +14,8 @@ use dunlin_feeds::Start;
 use dunlin_metrics::{Counter, Incident};
 use dunlin_net::Peer;
 use dunlin_router::{
-    AttachError, AttachRequest, Attached, CheckScope, ClientInfo, NODE_ISOLATED, Revocation,
-    Router, Session,
+    AttachError, AttachRequest, Attached, CheckScope, ClientInfo, NODE_ISOLATED, Presence,
+    Revocation, Router, Session,
 };
 use dunlin_session::{AcceptOptions, Failure, Negotiated};
 
@@ -65,6 +67,24 @@ impl ConnectingClient {
             will.topic = options.mount_point.add_prefix(&will.topic).into();
         }
         let worker = self.worker.clone();
+        let mut slot = None;
+        if let Some(name) = principal.tenant() {
+            match Box::pin(tenants::admit(
+                &worker.router,
+                limits,
+                name,
+                negotiated,
+                continuation.is_some(),
+            ))
+            .await
+            {
+                Ok(admitted) => slot = Some(admitted),
+                Err(failure) => {
+                    Box::pin(self.refuse(refusal(negotiated, failure))).await;
+                    return None;
+                }
+            }
+        }
         // Without a lease, the claim of the client ID may be outdated. Bridges and other nodes have no claim.
         if !limits.is_bridge && !worker.router.may_serve(worker.router.now().monotonic) {
             let failure = Failure::new(ReasonCode::ServerUnavailable, NODE_ISOLATED);
@@ -79,14 +99,15 @@ impl ConnectingClient {
             will: negotiated.will.as_ref(),
             worker: worker.number,
             connection_number: number,
-            mount_points: Some(&limits.mount_points),
+            // The client IDs of a tenant are its own on all listeners.
+            mount_points: slot.is_none().then_some(&limits.mount_points),
         };
         let previous = worker.router.session(&negotiated.client_id);
         // With several mount points, the same names may belong to another tenant.
         let is_same_listener =
             |it: &Session| it.client_info().listener.as_ref() == Some(&self.listener.name);
         if let Some(session) = &previous
-            && (!limits.mount_points.has_others() || is_same_listener(session))
+            && (slot.is_some() || !limits.mount_points.has_others() || is_same_listener(session))
         {
             end_session_of_predecessor(&worker.router, session, principal, grant.login);
         }
@@ -140,12 +161,34 @@ impl ConnectingClient {
         // A configuration reload may have revoked the user's access during authentication. A relayed client was
         // authenticated by another node, which may have had an older configuration.
         let access = self.listener.access.load();
-        if access.login_status(grant.login, user, self.peer.is_loopback) != LoginStatus::Valid {
+        if access.login_status(grant.login, user, self.peer.is_loopback) != LoginStatus::Valid
+            || !access
+                .tenancy()
+                .still_admits(principal.client_id(), grant.login, user)
+        {
             let message = "the user has lost access";
             dunlin_router::revoke(&worker.router, session, ReasonCode::NotAuthorized, message);
         }
+        let is_reported = continuation.is_some() && Presence(&worker.router).resume(session);
+        let presence = limits.presence.as_ref().filter(|_| !is_reported);
+        if presence.is_some() {
+            worker
+                .dispatch
+                .borrow_mut()
+                .end_orphan(&session.client_id, true);
+        }
         wait_for_earlier_connections(&worker.router, session).await;
-        Some(self.connection(authenticated, attached, limits))
+        if let Some(source) = presence {
+            Box::pin(presence::report_connect(
+                &self,
+                source,
+                negotiated,
+                principal,
+                &mut attached,
+            ))
+            .await;
+        }
+        Some(self.connection(authenticated, attached, limits, slot))
     }
 
     /// Logs a session takeover if the previous client with this client ID had another user name.
@@ -204,6 +247,7 @@ impl ConnectingClient {
         authenticated: Authenticated,
         attached: Attached,
         limits: &ConnectionLimits,
+        slot: Option<TenantSlot>,
     ) -> Connection {
         let Authenticated {
             mut negotiated,
@@ -230,8 +274,8 @@ impl ConnectingClient {
             authentication_data: grant.data.map(Into::into),
         };
         turn.conditions.hold_for_commit(attached.commit);
-        let mut rates = RateLimits::default();
-        rates.update(limits.messages, limits.bytes, now);
+        let mut rates = RateLimits::new(slot);
+        rates.configure(limits, &principal, self.admission.shared_rates(), now);
         let has_assigned_id = negotiated.has_assigned_client_id();
         let mut client = Client {
             kind: limits.client_kind(),

@@ -22,6 +22,7 @@ use crate::close_reason::name_setting;
 use crate::connect::connecting::{ConnectingClient, Login, Refusal};
 use crate::connect::deadline::Deadline;
 use crate::connect::relay::{Continuation, ReachedSession, Relay};
+use crate::connect::tenants;
 use crate::connect::verification::verify;
 use crate::listener::{BRIDGE_CLIENT_ID_PREFIX, is_reserved_client_id};
 
@@ -107,12 +108,13 @@ impl ConnectingClient {
             request.client_id = client_id;
         }
         self.check_address(&negotiated)?;
-        let claimed_user = request.username.as_deref();
-        self.check_bans(&negotiated, claimed_user)?;
+        let access = self.listener.access.load_full();
+        tenants::complete_user_name(&access, &mut request);
+        self.check_bans_before_login(&access, &negotiated, request.username.as_deref())?;
         if !limits.is_bridge {
             self.check_memory_pressure(&negotiated)?;
         }
-        let access = self.listener.access.load_full();
+        let relayed_tenant = self.pre_authenticated.as_ref().map(|it| it.tenant.clone());
         let mut verdict = match self.pre_authenticated.take() {
             Some(relayed) => {
                 let mut grant = relayed.grant;
@@ -132,6 +134,16 @@ impl ConnectingClient {
                     let username = grant.username.as_deref();
                     if limits.client_id_from_username {
                         use_username_as_client_id(&mut negotiated, username)?;
+                    }
+                    tenants::assign(&access, &grant, &mut negotiated)?;
+                    if relayed_tenant.is_some_and(|it| {
+                        it.as_deref() != negotiated.options().mount_point.tenant()
+                    }) {
+                        let cause = "the nodes of the cluster have different [[tenants]]";
+                        return Err(Refusal::new(
+                            &negotiated,
+                            Failure::new(ReasonCode::ServerUnavailable, cause),
+                        ));
                     }
                     if is_reserved_client_id(&negotiated.client_id) && !limits.is_bridge {
                         return Err(Refusal::new(&negotiated, reserved_client_id()));
@@ -172,7 +184,11 @@ impl ConnectingClient {
                 }
                 AuthOutcome::Denied(denial, details) => {
                     // After a ban, wrong passwords must get the same answer as the right one.
-                    self.check_bans(&negotiated, request.username.as_deref())?;
+                    self.check_bans_before_login(
+                        &access,
+                        &negotiated,
+                        request.username.as_deref(),
+                    )?;
                     self.worker.counters.add(Counter::AuthenticationsDenied, 1);
                     if denial == Denial::BadCredentials
                         && let Some(from) = self.peer.address
@@ -248,9 +264,33 @@ impl ConnectingClient {
     /// clients can't test passwords, and again afterwards, because the user name may differ and bans may have been
     /// added.
     pub fn check_bans(&self, negotiated: &Negotiated, user: Option<&str>) -> Result<(), Refusal> {
+        self.check_bans_of(negotiated, &negotiated.client_id, user)
+    }
+
+    /// Like [`Self::check_bans`], but skips the client ID if the login may put it into a tenant.
+    fn check_bans_before_login(
+        &self,
+        access: &AccessPolicy,
+        negotiated: &Negotiated,
+        user: Option<&str>,
+    ) -> Result<(), Refusal> {
+        let client_id = if access.tenancy().is_enabled() {
+            ""
+        } else {
+            &negotiated.client_id
+        };
+        self.check_bans_of(negotiated, client_id, user)
+    }
+
+    fn check_bans_of(
+        &self,
+        negotiated: &Negotiated,
+        client_id: &str,
+        user: Option<&str>,
+    ) -> Result<(), Refusal> {
         let (bans, now) = (self.admission.bans(), self.worker.now().wall);
         let address = self.peer.address.map(|address| address.ip());
-        let id = || (&*negotiated.client_id).into();
+        let id = || client_id.into();
         let reason = address
             .and_then(|address| {
                 let device = || BanTarget::Device(id(), network_of(address));

@@ -78,6 +78,7 @@ impl ConnectingClient {
         let pre_authenticated = PreAuthenticated {
             relay_id,
             certificate: certificate.cloned(),
+            tenant: negotiated.options().mount_point.tenant().map(Into::into),
             ..PreAuthenticated::new(&self.peer, grant.clone(), self.listener.key.clone())
         };
         let request = SessionRequest {
@@ -85,11 +86,19 @@ impl ConnectingClient {
             clean_start: negotiated.clean_start,
             is_persistent: negotiated.session_expiry > 0,
             is_relayed: self.is_relayed,
-            may_be_foreign: self.listener.limits.load().mount_points.has_others(),
+            may_be_foreign: pre_authenticated.tenant.is_none()
+                && self.listener.limits.load().mount_points.has_others(),
             client: &pre_authenticated,
         };
         let connect_packet = std::mem::take(&mut self.connect_packet);
-        let to_relay = (!self.is_relayed).then_some(&connect_packet[..]);
+        let to_relay = if self.is_relayed {
+            Err(LocateError::Moved)
+        } else if pre_authenticated.tenant.is_some() && !self.worker.router.keeps_provenance() {
+            // An older node would serve the client outside its tenant.
+            Err(LocateError::TenantsUnsupported)
+        } else {
+            Ok(&connect_packet[..])
+        };
         let margin = REFUSAL_MARGIN.min(deadline.saturating_duration_since(connect_at) / 4);
         let reached = timeout_at(deadline - margin, reach(&*sessions, request, to_relay));
         let reached = Box::pin(self.unless_abandoned(connect_at, reached)).await?;
@@ -167,11 +176,11 @@ async fn until_shutdown<T>(
 }
 
 /// Finds a client's session. If another node has it, forwards `connect_packet` and waits for the first response, which
-/// shows that the other node works. `connect_packet` is `None` if the client is already relayed.
+/// shows that the other node works. `connect_packet` is an error if the client can't be relayed.
 async fn reach(
     sessions: &dyn SessionLocator,
     request: SessionRequest<'_>,
-    connect_packet: Option<&[u8]>,
+    connect_packet: Result<&[u8], LocateError>,
 ) -> Result<ReachedSession, LocateError> {
     let mut pause = MIN_RETRY_INTERVAL;
     loop {
@@ -179,7 +188,10 @@ async fn reach(
             SessionLocation::Local(claim) => return Ok(ReachedSession::Local(claim)),
             SessionLocation::Remote(remote) => remote,
         };
-        let connect_packet = connect_packet.ok_or(LocateError::Moved)?;
+        let connect_packet = match connect_packet {
+            Ok(packet) => packet,
+            Err(error) => return Err(error),
+        };
         let mut response = Vec::new();
         let exchange = async {
             remote.write_all(connect_packet).await?;

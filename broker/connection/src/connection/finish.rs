@@ -77,9 +77,13 @@ pub(crate) async fn finish(mut connection: Connection, reason: CloseReason) {
         state: client.mqtt.into_state(),
         will,
     };
+    worker
+        .dispatch
+        .borrow_mut()
+        .report_disconnect(&client.session, reason.event_name());
     detach(&worker, &client.session, request);
     worker.count_connection(-1);
-    drop(client.session);
+    drop((client.session, client.rates));
     // The client reconnects as soon as it is disconnected, so its session must have moved by then.
     if is_moving {
         worker.router.wait_until_moved().await;

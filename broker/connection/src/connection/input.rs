@@ -102,6 +102,13 @@ impl Connection {
         };
         let session = &self.client.session;
         session.count_traffic(turn.now.monotonic, traffic);
+        if let Some(tenant) = self.client.rates.tenant() {
+            let account = &tenant.account;
+            account.received.add(messages.received);
+            account.received_bytes.add(messages.received_bytes);
+            account.sent.add(messages.sent);
+            account.sent_bytes.add(messages.sent_bytes);
+        }
     }
 
     /// Returns whether the broker doesn't read from the client at the moment, because of limits or back-pressure.

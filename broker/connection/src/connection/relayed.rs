@@ -8,6 +8,7 @@ use std::task::{Context, Poll, ready};
 
 use dunlin_metrics::Counter;
 use dunlin_net::{ByteStream, Stream};
+use dunlin_router::Presence;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::oneshot;
 
@@ -91,7 +92,10 @@ impl RelayEnd {
                 Phase::Parked(mut has_moved) => match Pin::new(&mut has_moved).poll(context) {
                     Poll::Ready(Ok(())) => return Poll::Ready(None),
                     Poll::Ready(Err(_)) => {
-                        running.with(|it| it.client.mqtt.reset_keep_alive(it.worker.now()));
+                        running.with(|it| {
+                            it.client.mqtt.reset_keep_alive(it.worker.now());
+                            Presence(&it.worker.router).resume(&it.client.session);
+                        });
                         Phase::Idle
                     }
                     Poll::Pending => {
@@ -104,6 +108,8 @@ impl RelayEnd {
     }
 
     fn park(&self, connection: &Connection, request: ParkRequest) -> Phase {
+        // A failure of this node after the move must not report the client as offline.
+        Presence(&connection.worker.router).withdraw(&connection.client.session);
         let (has_moved, outcome) = oneshot::channel();
         let mqtt = &connection.client.mqtt;
         // If the request was withdrawn, `has_moved` is dropped and the connection continues.

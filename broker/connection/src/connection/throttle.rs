@@ -38,6 +38,10 @@ impl Connection {
         let counters = &turn.worker.counters;
         if !self.draining.is_active() {
             counters.add(Counter::ThrottledPublishers, 1);
+            client
+                .rates
+                .tenant()
+                .inspect(|it| it.account.throttled.add(1));
             back_pressure.wait_for_rate_limit();
             return false;
         }

@@ -101,7 +101,7 @@ impl Connection {
 
     /// Reads and handles packets, then sends queued messages. Returns the number of bytes read from the client.
     fn run_steps(&mut self, turn: &mut Turn<'_, '_>) -> Result<usize, CloseReason> {
-        self.client.refresh(turn.now.monotonic);
+        self.client.refresh(&self.admission, turn.now.monotonic);
         follow_address(self, turn.context)?;
         self.check_deadlines(turn)?;
         self.unblock(turn)?;
@@ -293,7 +293,7 @@ impl Connection {
     /// Handles some of the packets that the client sent before the connection ended, then yields to other connections.
     #[cold]
     fn drain(&mut self, turn: &mut Turn<'_, '_>) -> Result<usize, CloseReason> {
-        self.client.refresh(turn.now.monotonic);
+        self.client.refresh(&self.admission, turn.now.monotonic);
         follow_address(self, turn.context)?;
         self.unblock(turn)?;
         if self.publisher.back_pressure.is_blocked() {

@@ -24,6 +24,7 @@ pub(crate) enum RateKey<'a> {
     ClientId(&'a str),
     /// Client that gets a new client ID from the broker for each connection.
     Assigned {
+        tenant: Option<&'a str>,
         user: Option<&'a str>,
         address: Option<IpAddr>,
     },

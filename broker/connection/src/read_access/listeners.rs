@@ -70,7 +70,7 @@ impl Listeners<'_> {
                 session.update_client_info(|info| info.listener = Some(listener.name.clone()));
             }
             let mount_point = listener.as_ref().map(|listener| {
-                restricting_mount_point(&listener.options.load().mount_point, filters)
+                restricting_mount_point(&listener.mount_point_of(&session.client_id), filters)
             });
             if let Some(details) = restored.details {
                 principal = identity::with_details(principal, details, name);

@@ -215,6 +215,7 @@ impl Router {
     pub fn run_due_timers(&self, now: Now, dispatch: &mut Dispatch) -> bool {
         self.queues.paused.sweep(now.monotonic);
         self.queues.refused.sweep(now.monotonic);
+        self.tenants().sweep(now.monotonic);
         // Outside a cluster, nothing else forgets queues that have room again.
         self.queues.capacity.refused_filters();
         let has_leftovers = clean_up_step(self, now);

@@ -69,6 +69,28 @@ pub trait Cluster: Send + Sync + 'static {
     /// Withdraws a will that was announced with [`Cluster::client_connected`].
     fn discard_will(&self, client_id: &Arc<str>);
 
+    /// Leaves the encoded record of a connection with another node, which reports the disconnect if this node fails. Returns
+    /// confirmations that are complete once that node has it, and earlier disconnects of the client are published.
+    fn save_presence(&self, client_id: &Arc<str>, record: &[u8]) -> Option<Arc<PendingAcks>>;
+
+    /// Withdraws the record of [`Cluster::save_presence`].
+    fn withdraw_presence(&self, client_id: &Arc<str>);
+
+    /// Publishes a disconnect like a [will](Cluster::publish_will).
+    fn publish_disconnect(
+        &self,
+        client_id: &Arc<str>,
+        publisher: SessionId,
+        record: &[u8],
+        earlier_messages: Option<Arc<PendingAcks>>,
+    );
+
+    /// Returns whether this node is about to publish a disconnect of the client.
+    fn has_due_disconnect(&self, client_id: &str) -> bool;
+
+    /// Returns whether this node accepts clients, and so has the retained messages of the cluster.
+    fn is_ready(&self) -> bool;
+
     /// Returns confirmations that are complete once the wills of a client's earlier connections are published, and other
     /// nodes have the messages of these connections. `None` if nothing is waiting.
     fn wait_for_earlier_connections(&self, client_id: &str) -> Option<Arc<PendingAcks>>;

@@ -14,6 +14,8 @@ pub enum Recipients {
     /// All sessions with a matching non-shared subscription. For shared subscriptions, the publisher's node has already
     /// chosen the members that get the message.
     Unshared,
+    /// Members of shared subscriptions. Never sent to another node.
+    Shared,
     /// No session: only the retained message of the topic changes.
     RetainedOnly,
     /// One member of the shared subscription with this [identifier](crate::group_identifier).
@@ -28,9 +30,10 @@ impl Recipients {
         match self {
             Recipients::Unshared => Identifiers::One(Self::UNSHARED),
             Recipients::GroupMember(group) => Identifiers::One(group),
-            Recipients::All | Recipients::Persistent | Recipients::RetainedOnly => {
-                Identifiers::None
-            }
+            Recipients::All
+            | Recipients::Persistent
+            | Recipients::Shared
+            | Recipients::RetainedOnly => Identifiers::None,
         }
     }
 

@@ -306,7 +306,7 @@ impl<'m> Plan<'m> {
         let is_included = match self.recipients {
             Recipients::All | Recipients::Unshared => true,
             Recipients::Persistent => session.is_stored(),
-            Recipients::RetainedOnly | Recipients::GroupMember(_) => false,
+            Recipients::Shared | Recipients::RetainedOnly | Recipients::GroupMember(_) => false,
         };
         if !is_included {
             return None;
@@ -327,7 +327,7 @@ impl<'m> Plan<'m> {
     /// message.
     fn group(&self, group: &'m Arc<Group>) -> Option<LocalDelivery<'m>> {
         let is_local = match self.recipients {
-            Recipients::All => {
+            Recipients::All | Recipients::Shared => {
                 let mut remote = self.remote.iter().flat_map(|remote| &remote.groups);
                 !self.is_from_node
                     && !remote.any(|it| *it.subscription == *group.subscription())

@@ -67,7 +67,7 @@ impl Retained {
             let Some(topic) = topic_name(message.topic()) else {
                 continue;
             };
-            let change = retained.set(topic, message);
+            let change = retained.set_copy(topic, message);
             if change != RetainedChange::Untouched {
                 newer.push(message.clone());
             }

@@ -1,5 +1,7 @@
 //! Retained messages in memory, together with their records in the store.
 
+use std::sync::Arc;
+
 use dunlin_journal::Change;
 use dunlin_session::{Message, MessageParts};
 use dunlin_time::{Clock, Now};
@@ -12,6 +14,7 @@ use crate::memory::MemoryPressure;
 use crate::ports::Urgency;
 use crate::settings::RetainedLimits;
 use crate::store_log::StoreLog;
+use crate::tenants::Tenants;
 
 /// Retained messages of this node.
 pub(crate) struct Retained {
@@ -21,9 +24,14 @@ pub(crate) struct Retained {
 }
 
 impl Retained {
-    pub fn new(limits: RetainedLimits, clock: Clock, store: StoreLog) -> Self {
+    pub fn new(
+        limits: RetainedLimits,
+        clock: Clock,
+        store: StoreLog,
+        tenants: Arc<Tenants>,
+    ) -> Self {
         Retained {
-            messages: Mutex::new(RetainedMessages::new(limits, clock)),
+            messages: Mutex::new(RetainedMessages::new(limits, clock, tenants)),
             store,
         }
     }

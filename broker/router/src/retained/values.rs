@@ -9,6 +9,7 @@
 mod tests;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use dunlin_journal::RetainedChange;
 use dunlin_session::{Message, MessageParts, SessionId};
@@ -17,7 +18,9 @@ use dunlin_topic::{Cursor, NameTree, ScanPage, TopicFilter, TopicName};
 
 use super::limits::RetainedLimit;
 use super::withholding::{RetainedEntry, WithholdCheck, Withholding};
+use crate::presence::topics;
 use crate::settings::RetainedLimits;
+use crate::tenants::Tenants;
 
 /// Maximum number of retained topics that are visited before the lock is released.
 pub(crate) const NAMES_PER_STEP: usize = 1000;
@@ -43,10 +46,15 @@ pub(crate) struct RetainedMessages {
     /// All nodes have the same retained messages up to this stamp. `None` outside a cluster.
     synchronized_until: Option<u64>,
     withholding: Withholding,
+    /// Number and bytes of the states of clients. The limits apply to them separately, so that they displace no messages.
+    states: (usize, usize),
+    /// Topics of the clients that this node knows to be offline only from a [copy](Self::set_copy). A subset of `values`.
+    unannounced: BTreeSet<Box<str>>,
+    tenants: Arc<Tenants>,
 }
 
 impl RetainedMessages {
-    pub fn new(limits: RetainedLimits, clock: Clock) -> Self {
+    pub fn new(limits: RetainedLimits, clock: Clock, tenants: Arc<Tenants>) -> Self {
         RetainedMessages {
             limits,
             clock,
@@ -58,6 +66,9 @@ impl RetainedMessages {
             newest: 0,
             synchronized_until: None,
             withholding: Withholding::default(),
+            states: (0, 0),
+            unannounced: BTreeSet::new(),
+            tenants,
         }
     }
 
@@ -107,15 +118,25 @@ impl RetainedMessages {
         if message.payload.is_empty() || is_own(message) {
             return Ok(());
         }
+        let (count, used_bytes) = self.states;
+        if topics::is_state(message.topic) {
+            // The states of online clients don't expire, and are bounded by the connections.
+            return match message.expires {
+                Some(_) if count > self.limits.messages => Err(RetainedLimit::Messages),
+                Some(_) if used_bytes > self.limits.bytes => Err(RetainedLimit::Bytes),
+                _ => Ok(()),
+            };
+        }
+        let (count, used_bytes) = (self.len() - self.own_count - count, self.bytes - used_bytes);
         let topic = TopicName::new_bounded(message.topic, usize::MAX).ok();
         let earlier = topic.and_then(|topic| self.find(topic));
         let is_new = earlier.is_none_or(|earlier| earlier.payload().is_empty());
-        if is_new && self.len() - self.own_count >= self.limits.messages {
+        if is_new && count >= self.limits.messages {
             return Err(RetainedLimit::Messages);
         }
         let replaced_bytes = earlier.map_or(0, Message::memory_bytes);
-        let bytes = self.bytes - replaced_bytes + message.memory_bytes();
-        if bytes > self.limits.bytes && bytes > self.bytes {
+        let bytes = used_bytes - replaced_bytes + message.memory_bytes();
+        if bytes > self.limits.bytes && bytes > used_bytes {
             return Err(RetainedLimit::Bytes);
         }
         if is_new && !accepts_new_topics {
@@ -148,11 +169,37 @@ impl RetainedMessages {
         } else if topic.as_str().starts_with('$') {
             self.system_count += 1;
             self.own_count += usize::from(is_own(&message.parts()));
+            if topics::is_state(topic.as_str()) {
+                self.states = (self.states.0 + 1, self.states.1 + message.memory_bytes());
+            } else if let Some(account) = self.tenants.owner_of(topic.as_str()) {
+                account.retained_messages.add(1);
+                account.retained_bytes.add(message.memory_bytes() as u64);
+            }
         }
         self.bytes += message.memory_bytes();
         let entry = self.withholding.entry(message.clone());
         self.values.insert(topic, entry);
         RetainedChange::Set
+    }
+
+    /// Like [`set`](Self::set), for a message that the subscribers on this node don't get.
+    pub fn set_copy(&mut self, topic: TopicName<'_>, message: &Message) -> RetainedChange {
+        let was_online = topics::is_state(topic.as_str()) && self.is_announced_online(topic);
+        let change = self.set(topic, message);
+        if was_online
+            && change == RetainedChange::Set
+            && message.expires().is_some()
+            && !message.payload().is_empty()
+        {
+            self.unannounced.insert(topic.as_str().into());
+        }
+        change
+    }
+
+    /// Returns whether the subscribers on this node last heard that the client with this state topic is online.
+    pub fn is_announced_online(&self, topic: TopicName<'_>) -> bool {
+        self.get(topic).is_some_and(|it| it.expires().is_none())
+            || self.unannounced.contains(topic.as_str())
     }
 
     fn remove(&mut self, topic: TopicName<'_>) -> bool {
@@ -169,6 +216,15 @@ impl RetainedMessages {
         } else if topic.as_str().starts_with('$') {
             self.system_count -= 1;
             self.own_count -= usize::from(is_own(&message.parts()));
+            if topics::is_state(topic.as_str()) {
+                self.states = (self.states.0 - 1, self.states.1 - message.memory_bytes());
+                self.unannounced.remove(topic.as_str());
+            } else if let Some(account) = self.tenants.owner_of(topic.as_str()) {
+                account.retained_messages.subtract(1);
+                account
+                    .retained_bytes
+                    .subtract(message.memory_bytes() as u64);
+            }
         }
         true
     }
@@ -272,7 +328,9 @@ impl RetainedMessages {
 /// Returns whether the message is one of the server's own `$SYS` messages. These describe the running process, so they
 /// stay on this node and aren't retained after a restart.
 pub(crate) fn is_own(message: &MessageParts<'_>) -> bool {
-    message.publisher == SessionId::SERVER && message.topic.starts_with("$SYS/")
+    message.publisher == SessionId::SERVER
+        && message.topic.starts_with("$SYS/")
+        && !topics::is_presence(message.topic)
 }
 
 /// Returns whether a message has the RETAIN flag and stays retained after a restart.

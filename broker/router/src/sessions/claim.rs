@@ -195,6 +195,9 @@ impl SessionTable {
             self.store.is_durable() && request.session_expiry > 0,
         );
         request.mount_points.inspect(|it| it.assign(&session));
+        if request.session_expiry > 0 {
+            session.charge_to(&self.tenants);
+        }
         Arc::new(session)
     }
 }

@@ -54,7 +54,7 @@ impl Inbox {
             })
         });
         deferred.amount = deferred.amount + amount;
-        self.bytes = self.bytes.saturating_add(amount.bytes);
+        self.add(amount.bytes.min(usize::MAX - self.bytes));
         self.reserved += amount.messages as u32;
     }
 

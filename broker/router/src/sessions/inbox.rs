@@ -1,6 +1,7 @@
 //! Data behind the lock of a session: its message queue and the tasks to wake.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::task::Waker;
 
 use dunlin_codec::Qos;
@@ -11,6 +12,7 @@ use dunlin_time::Monotonic;
 use super::control::Control;
 use super::traffic::TrafficMeter;
 use crate::queues::limits::QueueLimits;
+use crate::tenants::TenantAccount;
 
 #[derive(Default)]
 pub(super) struct Inbox {
@@ -86,6 +88,15 @@ pub(super) struct ColdState {
     pub(super) is_draining: bool,
     /// Recent messages of the current connection.
     pub(super) traffic: TrafficMeter,
+    /// Account of the tenant, to which a persistent session charges its queue.
+    pub(super) account: Option<Arc<TenantAccount>>,
+}
+
+impl Drop for Inbox {
+    /// Frees the space of a session that is dropped without having ended, such as an incomplete copy.
+    fn drop(&mut self) {
+        self.release_all();
+    }
 }
 
 impl Inbox {
@@ -161,10 +172,10 @@ impl Inbox {
             *batch = std::mem::take(&mut self.queue);
             debug_assert_eq!(
                 self.bytes,
-                batch.iter().map(Delivery::memory_bytes).sum(),
+                batch.iter().map(Delivery::memory_bytes).sum::<usize>(),
                 "the queue counts the bytes of its deliveries"
             );
-            self.bytes = 0;
+            self.subtract(self.bytes);
             if let Some(cold_state) = &mut self.cold_state {
                 cold_state.in_bursts = 0;
             }
@@ -189,6 +200,31 @@ impl Inbox {
     pub(super) fn subtract(&mut self, bytes: usize) {
         debug_assert!(self.bytes >= bytes, "the bytes of a queue never underflow");
         self.bytes -= bytes;
+        if let Some(account) = self.account() {
+            account.queued_bytes.subtract(bytes as u64);
+        }
+    }
+
+    /// Adds the bytes of deliveries that enter the queue or reserve space in it.
+    #[inline]
+    pub(super) fn add(&mut self, bytes: usize) {
+        self.bytes += bytes;
+        if let Some(account) = self.account() {
+            account.queued_bytes.add(bytes as u64);
+        }
+    }
+
+    #[inline]
+    fn account(&self) -> Option<&TenantAccount> {
+        self.cold_state.as_ref()?.account.as_deref()
+    }
+
+    /// Frees all space of an ended session, also in the account of its tenant.
+    pub(super) fn release_all(&mut self) {
+        self.subtract(self.bytes);
+        if let Some(account) = self.cold_state.as_mut().and_then(|it| it.account.take()) {
+            account.sessions.subtract(1);
+        }
     }
 
     pub(super) fn cold_state(&mut self) -> &mut ColdState {
@@ -228,6 +264,7 @@ impl Inbox {
                 && !state.is_awaiting_client
                 && state.refused_qos_0.is_none()
                 && state.traffic.is_empty()
+                && state.account.is_none()
         });
     }
 

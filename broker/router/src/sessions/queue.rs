@@ -74,7 +74,7 @@ impl QueueSpace<'_> {
             limits,
             bytes,
         } = self;
-        inbox.bytes += bytes;
+        inbox.add(bytes);
         inbox.queue.extend(deliveries);
         let waker = inbox.take_delivery_waker();
         let pushed = session.pushed(&inbox, limits);
@@ -129,7 +129,7 @@ impl Session {
             Some(PushOutcome::Full) => return Err(delivery),
             Some(refused) => return Ok(refused),
         }
-        inbox.bytes += delivery.memory_bytes();
+        inbox.add(delivery.memory_bytes());
         self.note_expiry(&delivery);
         let waker = inbox.push(delivery);
         let pushed = self.pushed(&inbox, limits);
@@ -180,7 +180,7 @@ impl Session {
                 self.activate_back_pressure();
             }
         } else {
-            inbox.bytes += delivery.memory_bytes();
+            inbox.add(delivery.memory_bytes());
             inbox.reserved += delivery.message.count() as u32;
         }
         (self.pushed(&inbox, limits), is_deferred)
@@ -283,7 +283,7 @@ impl Session {
         let bytes_before = inbox.bytes;
         inbox.queue.reserve_exact(deliveries.size_hint().0);
         for delivery in deliveries.rev() {
-            inbox.bytes += delivery.memory_bytes();
+            inbox.add(delivery.memory_bytes());
             self.note_expiry(&delivery);
             inbox.may_have_qos_0 |= delivery.message.qos() == Qos::AtMostOnce;
             inbox.count_burst(&delivery);
@@ -389,7 +389,7 @@ impl Session {
         let has_loaded = !deliveries.is_empty();
         let mut wakers = Vec::new();
         for delivery in deliveries {
-            inbox.bytes += delivery.memory_bytes();
+            inbox.add(delivery.memory_bytes());
             self.note_expiry(&delivery);
             wakers.extend(inbox.push(delivery));
         }

@@ -14,6 +14,8 @@ use super::inbox::{Inbox, Phase};
 use super::subscriptions::SessionSubscriptions;
 use super::traffic::{Traffic, TrafficRates};
 use crate::queues::limits::QueueUsage;
+use crate::sessions::control::{ANY_CONNECTION, Control};
+use crate::tenants::Tenants;
 
 /// Prefix of the client IDs of other cluster nodes, for which this node queues messages. The ID of the node's session
 /// store follows.
@@ -154,6 +156,30 @@ impl Session {
             client_info: Mutex::default(),
             subscriptions: Mutex::default(),
         }
+    }
+
+    /// Charges a new persistent session to its tenant, if it has one.
+    pub(crate) fn charge_to(&self, tenants: &Tenants) {
+        if let Some(account) = tenants.owner_of(&self.client_id) {
+            account.sessions.add(1);
+            self.inbox.lock().cold_state().account = Some(account);
+        }
+    }
+
+    /// Returns whether a control message waits that ends the connection with this number.
+    pub fn must_close(&self, number: u64) -> bool {
+        let inbox = self.inbox.lock();
+        let mut controls = inbox.cold_state.iter().flat_map(|it| &it.control);
+        controls.any(|control| match control {
+            Control::TakeOver(_) => true,
+            Control::Close { connection, .. } => [number, ANY_CONNECTION].contains(connection),
+            Control::Describe(_) | Control::FeedsChanged => false,
+        })
+    }
+
+    /// Returns whether a client is connected to the session, or is about to follow it from another node.
+    pub(crate) fn has_client(&self) -> bool {
+        self.inbox.lock().is_connected
     }
 
     /// Returns the worker that receives deliveries for this session.

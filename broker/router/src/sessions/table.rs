@@ -18,9 +18,11 @@ use super::session::{NODE_CLIENT_ID_PREFIX, Session};
 use crate::ports::Urgency;
 use crate::settings::Settings;
 use crate::store_log::StoreLog;
+use crate::tenants::Tenants;
 
 pub(crate) struct SessionTable {
     pub directory: Directory,
+    pub tenants: Arc<Tenants>,
     pub memory: Arc<SessionMemory>,
     /// Messages from the long queues of ended sessions, whose memory isn't freed yet.
     pub discarded: Leftovers<Delivery>,
@@ -42,6 +44,7 @@ impl SessionTable {
             directory: Directory::new(clock.now().monotonic, memory.clone()),
             memory,
             discarded: Leftovers::new(),
+            tenants: Arc::default(),
             store,
             maximum_sessions: settings.maximum_sessions,
             clock,

@@ -145,7 +145,7 @@ impl Session {
         inbox.phase = Phase::Ended;
         let deferred = inbox.deferred();
         inbox.release_deferred(deferred);
-        inbox.bytes = 0;
+        inbox.release_all();
         inbox.split_bursts();
         (std::mem::take(&mut inbox.queue), deferred.messages)
     }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_router::{Dispatch, Router};
+use dunlin_router::{Dispatch, OnlineScan, Router};
 use tokio::task::yield_now;
 use tokio::time::{Interval, MissedTickBehavior, interval, sleep};
 
@@ -34,6 +34,22 @@ fn process_due(router: &Router, dispatch: &mut Dispatch) -> bool {
     let more = router.run_due_timers(router.now(), dispatch);
     dispatch.flush();
     more
+}
+
+/// Reports the clients as offline that were connected when a single broker crashed. A cluster has its own task for this.
+pub async fn end_orphans(router: Arc<Router>, dispatch: Rc<RefCell<Dispatch>>) {
+    if router.cluster().is_some() {
+        return;
+    }
+    let mut scan = OnlineScan::default();
+    while let Some(clients) = scan.next_page(&router) {
+        clients
+            .iter()
+            .for_each(|it| dispatch.borrow_mut().end_orphan(it, false));
+        dispatch.borrow_mut().flush();
+        router.wait_for_commit(router.last_recorded()).await;
+        yield_now().await;
+    }
 }
 
 /// Removes expired retained messages, some at a time. Never returns.

@@ -9,8 +9,9 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use dunlin_auth::AccessPolicy;
 use dunlin_config::{Config, ListenerConfig};
-use dunlin_connection::{ListenerContext, WillRules};
+use dunlin_connection::{ConnectionLimits, ListenerContext, PresenceSource, WillRules};
 use dunlin_net::{ListenAddress, ListenerSettings};
+use dunlin_router::Presence;
 use tokio::task::JoinHandle;
 
 use super::Listeners;
@@ -19,6 +20,7 @@ use super::open_listener::OpenListener;
 use super::running::{BoundListener, RunningListener, SocketPlan};
 use super::session_terms::SessionTerms;
 use super::staged::{StagedListener, StagedListeners, match_listeners};
+use crate::cluster::node_name;
 use crate::plugins::Plugins;
 use crate::wiring::{self, AccessFiles, AccessPaths, ListenerError};
 
@@ -73,6 +75,7 @@ impl Listeners {
             limits: AcceptLimits::from_config(config),
         };
         if self.generation == 0 {
+            Presence(&self.shared.router).set_lifetime(config.presence.lifetime);
             self.review.request(SessionTerms {
                 listeners: Some(staged.contexts()),
                 ..SessionTerms::default()
@@ -110,6 +113,7 @@ impl Listeners {
         let opened = self.replace_running(staged)?;
         (self.plugins, self.files) = (plugins, files);
         self.update_closed(config);
+        Presence(&self.shared.router).set_lifetime(config.presence.lifetime);
         self.shared.router.set_will_access(Arc::new(WillRules {
             listeners: contexts.clone(),
             is_clustered: self.shared.router.cluster().is_some(),
@@ -277,7 +281,13 @@ impl Listeners {
             transport,
             options: ArcSwap::from_pointee(wiring::server_options(config, listener)),
             access: ArcSwap::from_pointee(access),
-            limits: ArcSwap::from_pointee(wiring::connection_limits(config, listener)),
+            limits: ArcSwap::from_pointee(ConnectionLimits {
+                presence: config.presence.enabled.then(|| PresenceSource {
+                    node: node_name(config),
+                    port: listener.address.port(),
+                }),
+                ..wiring::connection_limits(config, listener)
+            }),
         });
         self.managed.register(&context);
         Ok(context)

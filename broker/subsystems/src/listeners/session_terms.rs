@@ -50,7 +50,7 @@ impl SessionTerms {
             session,
             ReasonCode::NotAuthorized,
             message,
-            |client| match self.login_status(client, is_connected)? {
+            |client| match self.login_status(&session.client_id, client, is_connected)? {
                 LoginStatus::Valid => None,
                 LoginStatus::Refused => Some(Revocation::Connection),
                 LoginStatus::Deleted => Some(Revocation::Session),
@@ -60,7 +60,12 @@ impl SessionTerms {
 
     /// Returns `None` if no policy is responsible for the client. Completes the login of a session that an older release
     /// has stored, so that a later deletion of its user is recognized.
-    fn login_status(&self, client: &mut ClientInfo, is_connected: bool) -> Option<LoginStatus> {
+    fn login_status(
+        &self,
+        client_id: &str,
+        client: &mut ClientInfo,
+        is_connected: bool,
+    ) -> Option<LoginStatus> {
         let (used, user) = (client.listener.as_ref()?, client.user.as_deref());
         let (all, login) = (self.policies.iter(), Login::decode(client.login));
         let best = |is_responsible: &dyn Fn(&Arc<str>, &AccessPolicy) -> bool| {
@@ -70,7 +75,11 @@ impl SessionTerms {
                     Login::Unknown if !is_connected => policy.infer_login(user),
                     known => known,
                 };
-                (policy.login_status(login, user, client.is_local), login)
+                let mut status = policy.login_status(login, user, client.is_local);
+                if !policy.tenancy().still_admits(client_id, login, user) {
+                    status = status.max(LoginStatus::Refused);
+                }
+                (status, login)
             });
             judged.min_by_key(|(status, _)| *status)
         };

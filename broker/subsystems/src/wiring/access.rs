@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use dunlin_auth::{
-    AccessPolicy, AllowAnonymous, CertificateUsername, HashingPool, PasswordAuthenticator,
+    AccessPolicy, AllowAnonymous, CertificateUsername, HashingPool, PasswordAuthenticator, Tenancy,
 };
 use dunlin_config::{Config, ListenerConfig};
 
@@ -78,7 +78,9 @@ pub fn load_access_policy(
 ) -> Result<AccessPolicy, ListenerError> {
     let settings = config.access.for_listener(&listener.access);
     // The rule for anonymous clients is replaced below, because its default depends on whether clients can log in.
-    let mut access = AccessPolicy::new(AllowAnonymous::No).with_generation(generation);
+    let mut access = AccessPolicy::new(AllowAnonymous::No)
+        .with_generation(generation)
+        .with_tenancy(tenancy(config, listener));
     if listener.access.use_subject_as_username {
         access = access.with_certificate_username(CertificateUsername::Subject);
     } else if listener.access.use_identity_as_username {
@@ -154,4 +156,21 @@ pub fn load_access_policy(
         dunlin_config::AnonymousAccess::Yes => AllowAnonymous::Yes,
     };
     Ok(access.with_anonymous(anonymous))
+}
+
+fn tenancy(config: &Config, listener: &ListenerConfig) -> Tenancy {
+    let tenants = config.tenants.iter();
+    let users = tenants.clone().flat_map(|tenant| {
+        tenant
+            .users
+            .iter()
+            .map(|user| (user.clone(), tenant.name.clone()))
+    });
+    Tenancy {
+        users: users.collect(),
+        tenants: tenants.map(|it| it.name.clone()).collect(),
+        listener: Some(listener.tenant.clone()).filter(|it| !it.is_empty()),
+        has_own_users: config.access.for_listener(&listener.access).password_file
+            != config.access.password_file,
+    }
 }

@@ -1,16 +1,15 @@
 //! Options and limits for the clients of a listener.
 
-use std::num::NonZeroU32;
-
 use dunlin_codec::{Qos, Version};
 use dunlin_config::{Config, ListenerConfig};
-use dunlin_connection::{ConnectionLimits, RateLimit};
+use dunlin_connection::ConnectionLimits;
 use dunlin_router::MountPoints;
 use dunlin_router::ports::Durability;
 use dunlin_session::ServerOptions;
 use dunlin_topic::MountPoint;
 
 use super::limits::bytes;
+use super::quotas::{byte_rate, message_rate, rate_rules, tenant_quotas};
 
 /// Maximum Keep Alive of MQTT in seconds. If it is configured as the limit, there is no limit.
 const KEEP_ALIVE_MAX: u64 = 65_535;
@@ -70,15 +69,16 @@ fn packet_size(config: &Config, listener: &ListenerConfig) -> u32 {
 /// Returns the limits for each connection of a listener.
 pub fn connection_limits(config: &Config, listener: &ListenerConfig) -> ConnectionLimits {
     let limits = &config.limits;
-    let rate = |per_second| NonZeroU32::new(per_second).map(|per_second| RateLimit { per_second });
+
     ConnectionLimits {
         connect_timeout: limits.connect_timeout,
         authentication_timeout: limits.authentication_timeout,
         slow_consumer_timeout: limits.slow_consumer_timeout,
-        messages: limits.messages_per_second.and_then(rate),
-        bytes: limits
-            .bytes_per_second
-            .and_then(|size| rate(u32::try_from(size.0).unwrap_or(u32::MAX))),
+        messages: message_rate(limits.messages_per_second),
+        bytes: byte_rate(limits.bytes_per_second),
+        rate_rules: rate_rules(config, listener),
+        quotas: tenant_quotas(config),
+        presence: None,
         durability: match listener.durability.0 {
             None => Durability::Full,
             Some(dunlin_config::Durability::Fsync) => Durability::Fsync,

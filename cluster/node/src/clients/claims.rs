@@ -110,6 +110,11 @@ impl Claims {
         }
     }
 
+    /// Returns whether this node coordinates a client ID, and knows no owner.
+    pub fn is_vacant_here(&self, client_id: &str) -> bool {
+        self.coordinator_of(client_id) == self.me && !self.coordinator.lock().has_holder(client_id)
+    }
+
     fn coordinator_of(&self, client_id: &str) -> NodeId {
         self.members
             .load()

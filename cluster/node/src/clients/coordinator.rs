@@ -142,6 +142,11 @@ impl ClaimCoordinator {
         replies
     }
 
+    /// Returns whether a node is known to own a client ID.
+    pub fn has_holder(&self, client_id: &str) -> bool {
+        self.holders.contains_key(client_id)
+    }
+
     /// Returns whether the latest report of a node refers to this list of live nodes.
     pub fn has_reported(&self, node: NodeId, members: u64) -> bool {
         let report = self.reports.get(&node);

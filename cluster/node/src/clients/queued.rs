@@ -36,6 +36,15 @@ struct QueuePositions {
     clients: HashMap<Arc<str>, u64, RandomState>,
 }
 
+impl QueuePositions {
+    fn keep(&mut self, client_id: &Arc<str>, publisher: SessionId) {
+        if let Some(&position) = self.sessions.get(&publisher.number()) {
+            let last = self.clients.entry(client_id.clone()).or_default();
+            *last = position.max(*last);
+        }
+    }
+}
+
 impl QueuedClients {
     /// Records that a message was added to the queue for a session store.
     pub fn message_queued(&self, store: u16, publisher: SessionId) {
@@ -52,10 +61,14 @@ impl QueuedClients {
     /// Keeps a client on this node until the messages that a session has published so far are delivered.
     pub fn keep(&self, client_id: &Arc<str>, publisher: SessionId) {
         for queue in self.queues.lock().values_mut() {
-            if let Some(&position) = queue.sessions.get(&publisher.number()) {
-                let last = queue.clients.entry(client_id.clone()).or_default();
-                *last = position.max(*last);
-            }
+            queue.keep(client_id, publisher);
+        }
+    }
+
+    /// Like [`QueuedClients::keep`], but only until one session store has the messages.
+    pub fn keep_for(&self, store: u16, client_id: &Arc<str>, publisher: SessionId) {
+        if let Some(queue) = self.queues.lock().get_mut(&store) {
+            queue.keep(client_id, publisher);
         }
     }
 

@@ -7,9 +7,11 @@
 //! ```
 //!
 //! Wills of persistent sessions are in the session store, whose owner publishes them. Decision 028 explains the design.
+//! The disconnect event of a connection is a second will, also for persistent sessions (decision 075).
 
 mod backup_nodes;
 mod backups;
+mod content;
 mod own;
 #[cfg(test)]
 mod tests;
@@ -27,6 +29,7 @@ use tokio::sync::mpsc;
 use crate::clients::attaching::AttachingClients;
 use crate::clients::wills::backup_nodes::BackupNodes;
 use crate::clients::wills::backups::Backups;
+pub(crate) use crate::clients::wills::content::{Content, Kind};
 pub(crate) use crate::clients::wills::own::{DueWill, WillEvent};
 use crate::clients::wills::own::{Milestone, OwnWills};
 use crate::clients::wills::version_1::UnconfirmedBackups;
@@ -81,7 +84,7 @@ impl Wills {
         }
         own.discard(client_id);
         if let Some(will) = will {
-            own.add(client_id, will, identity);
+            own.add(client_id, Content::Will(will), identity);
         }
         own.wait_for(client_id, Milestone::Accepted)
     }
@@ -96,7 +99,12 @@ impl Wills {
         earlier_messages: Option<Arc<PendingAcks>>,
     ) {
         let own = &mut self.state.lock().own;
-        own.set_due(client_id, publisher, will, earlier_messages);
+        own.set_due(
+            client_id,
+            publisher,
+            Content::Will(will.clone()),
+            earlier_messages,
+        );
     }
 
     /// Removes the will of a client without publishing it. Does nothing if the will is already due.
@@ -112,6 +120,46 @@ impl Wills {
     pub fn wait_until_removed(&self, client_id: &str) -> Option<Arc<PendingAcks>> {
         let own = &mut self.state.lock().own;
         own.wait_for(client_id, Milestone::Removed)
+    }
+}
+
+/// Disconnect events of this node's clients.
+impl Wills {
+    /// Sets the record of a connection. Returns the confirmations that its connect event waits for.
+    pub fn save_presence(&self, client_id: &Arc<str>, record: &[u8]) -> Option<Arc<PendingAcks>> {
+        let own = &mut self.state.lock().own;
+        own.withdraw_presence(client_id, true);
+        own.add(client_id, Content::Presence(record.into()), None);
+        own.wait_for(client_id, Milestone::Accepted)
+    }
+
+    /// Removes the record of a connection without an event.
+    pub fn withdraw_presence(&self, client_id: &Arc<str>, is_moving: bool) {
+        self.state
+            .lock()
+            .own
+            .withdraw_presence(client_id, !is_moving);
+    }
+
+    /// Starts the publication of a disconnect, like [`Wills::due`].
+    pub fn disconnect_due(
+        &self,
+        client_id: &Arc<str>,
+        publisher: SessionId,
+        record: &[u8],
+        earlier_messages: Option<Arc<PendingAcks>>,
+    ) {
+        let own = &mut self.state.lock().own;
+        own.set_due(
+            client_id,
+            publisher,
+            Content::Presence(record.into()),
+            earlier_messages,
+        );
+    }
+
+    pub fn has_due_disconnect(&self, client_id: &str) -> bool {
+        self.state.lock().own.has_due(client_id, Kind::Presence)
     }
 }
 
@@ -188,7 +236,13 @@ impl Wills {
         let own = &mut self.state.lock().own;
         for (client_id, will) in self.version_1.node_down(node.node, node.epoch, members) {
             if let Some(id) = own.next_id() {
-                own.adopt(id, client_id.into(), will, None, Some(Vec::new()));
+                own.adopt(
+                    id,
+                    client_id.into(),
+                    Content::Will(will),
+                    None,
+                    Some(Vec::new()),
+                );
             }
         }
     }
@@ -219,6 +273,7 @@ impl Wills {
         let own = &mut self.state.lock().own;
         if version >= COMPLETE_BACKUPS_SINCE_VERSION && !own.nodes.are_version_4 {
             own.nodes.are_version_4 = true;
+            own.update_backups();
             own.renew_backups();
         }
         if version >= CONFIRMED_SINCE_VERSION && !own.nodes.are_confirming {
@@ -246,7 +301,13 @@ impl Wills {
         let response = match frame {
             WillFrame::Store { request } => {
                 let sender = request.id.owner;
-                backups.store(request, sender, None, None, &own.nodes)
+                backups.store(
+                    request.map(|it| Content::Will(it.into())),
+                    sender,
+                    None,
+                    None,
+                    &own.nodes,
+                )
             }
             WillFrame::StoreForAdoption {
                 request,
@@ -255,8 +316,20 @@ impl Wills {
                 later_backups,
             } => {
                 let identity = (!identity.is_empty()).then(|| identity.into());
+                let request = request.map(|it| Content::Will(it.into()));
                 backups.store(request, sender, identity, Some(later_backups), &own.nodes)
             }
+            WillFrame::StorePresence {
+                request,
+                sender,
+                later_backups,
+            } => backups.store(
+                request.map(Content::Presence),
+                sender,
+                None,
+                Some(later_backups),
+                &own.nodes,
+            ),
             WillFrame::Remove { id } => backups.remove(from, id, &own.nodes),
             WillFrame::Stored { id, epoch } => {
                 return own.stored(id, NodeEpoch { node: from, epoch });

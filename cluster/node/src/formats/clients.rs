@@ -33,6 +33,7 @@ async fn client_descriptions_match_version_1() {
         listener: "[::]:1883".into(),
         certificate: None,
         relay_id: None,
+        tenant: None,
     };
     let nothing = PreAuthenticated {
         listener: "$node".into(),

@@ -253,6 +253,14 @@ fn frames_about_wills_have_the_bytes_of_their_versions() {
         (WillFrame::Remove { id }, "1d 02 ac 02 07"),
         (WillFrame::Forgotten { id }, "1e 02 ac 02 07"),
         (
+            WillFrame::StorePresence {
+                request: request.clone().map(|_| b"{}".into()),
+                sender: node(5),
+                later_backups: vec![node(6)],
+            },
+            "25 02 ac 02 07 04 01 03 ac 02 'c' '{}' 05 ac 02 01 06 ac 02",
+        ),
+        (
             WillFrame::StoreForAdoption {
                 request,
                 identity: "u".into(),

@@ -260,3 +260,19 @@ async fn nodes_connect_to_each_other_with_fixed_bytes() {
         }
     }
 }
+
+#[test]
+fn the_usage_of_tenants_has_the_bytes_of_version_4() {
+    let usage = [(
+        "a",
+        dunlin_router::TenantUsage {
+            connections: 1,
+            sessions: 2,
+            queued_bytes: 300,
+        },
+    )];
+    let frame = crate::frames::messages::encode_usage(9, &usage);
+    assert_eq!(frame, golden("07 09 01 61 01 02 ac 02"));
+    let read = read_message_frame(&frame);
+    assert!(matches!(read, Ok(MessageFrame::Usage { store: 9, tenants }) if tenants == usage));
+}

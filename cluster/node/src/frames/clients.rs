@@ -108,6 +108,12 @@ pub(crate) enum WillFrame {
         /// Nodes that get a backup after the receiver.
         later_backups: Vec<NodeEpoch>,
     },
+    /// Like `StoreForAdoption`, for the record from which a disconnect event is made.
+    StorePresence {
+        request: StoreRecord,
+        sender: NodeEpoch,
+        later_backups: Vec<NodeEpoch>,
+    },
     /// Response to `Store`, with the epoch of the node that has the backup.
     Stored { id: WillId, epoch: Epoch },
     /// Requests that the receiver delete its backup of a will, if it has one.
@@ -133,14 +139,28 @@ pub(crate) struct WillId {
 
 /// Backup of a will for another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct StoreWill {
+pub(crate) struct StoreWill<T = WillContent> {
     pub id: WillId,
     /// Epoch of the receiver, as far as the sender knows.
     pub receiver_epoch: Epoch,
     /// Nodes that already have a backup. The receiver publishes the will only if they and the sender are down.
     pub earlier_backups: Vec<NodeEpoch>,
     pub client_id: String,
-    pub will: WillContent,
+    pub will: T,
+}
+
+type StoreRecord = StoreWill<Vec<u8>>;
+
+impl<T> StoreWill<T> {
+    pub fn map<U>(self, convert: impl FnOnce(T) -> U) -> StoreWill<U> {
+        StoreWill {
+            id: self.id,
+            receiver_epoch: self.receiver_epoch,
+            earlier_backups: self.earlier_backups,
+            client_id: self.client_id,
+            will: convert(self.will),
+        }
+    }
 }
 
 /// Will without its delay, which ends when the client's node fails.
@@ -194,6 +214,7 @@ wire_enum! {
         29 Remove { id } since 2
         30 Forgotten { id } since 2
         31 StoreForAdoption { request identity sender later_backups } since 4
+        37 StorePresence { request sender later_backups } since 4
     }
 }
 
@@ -201,8 +222,9 @@ wire_struct! {
     NodeEpoch { node epoch }
     WillId { owner number }
     StoreWill { id receiver_epoch earlier_backups client_id will }
+    StoreRecord { id receiver_epoch earlier_backups client_id will }
     WillContent { flags expiry topic forwarded payload }
 }
 
 /// Variant numbers in the encoding of [`WillFrame`].
-pub(crate) const WILL_KINDS: std::ops::RangeInclusive<u8> = 24..=31;
+pub(crate) const WILL_KINDS: [u8; 9] = [24, 25, 26, 27, 28, 29, 30, 31, 37];

@@ -4,7 +4,7 @@ use dunlin_codec::Qos;
 use dunlin_meta::Epoch;
 use dunlin_meta::wire::{DecodeError, Reader, Wire, put_bytes};
 use dunlin_router::ports::MemberCounts;
-use dunlin_router::{Recipients, WaitLevel};
+use dunlin_router::{Recipients, TenantUsage, WaitLevel};
 use dunlin_session::{MessageParts, Provenance, SessionId};
 use dunlin_time::WallTime;
 
@@ -34,6 +34,8 @@ const PAUSE: u8 = 4;
 const REFUSE: u8 = 5;
 /// Since cluster version 4.
 const MEMBERS: u8 = 6;
+/// Since cluster version 4.
+const USAGE: u8 = 7;
 const HAS_EXPIRY: u8 = 8;
 const RETAIN: u8 = 4;
 const SHARED: u8 = 16;
@@ -77,6 +79,11 @@ pub(crate) enum MessageFrame<'f> {
     Claim(ClaimFrame),
     /// Frame about the wills of clients.
     Will(WillFrame),
+    /// Usage of tenants in the sender's session store.
+    Usage {
+        store: u16,
+        tenants: Vec<(&'f str, TenantUsage)>,
+    },
     /// Confirms that the sender has stored all batches up to this number in a lane (an ordered
     /// sequence of batches). `epoch` is the epoch of the receiver, which sent the batches.
     Confirmed {
@@ -128,6 +135,18 @@ pub(crate) fn encode_members(groups: &[(&str, MemberCounts)]) -> Vec<u8> {
     out
 }
 
+pub(crate) fn encode_usage(store: u16, tenants: &[(&str, TenantUsage)]) -> Vec<u8> {
+    let mut out = vec![USAGE];
+    store.put(&mut out);
+    for (name, usage) in tenants {
+        put_bytes(name.as_bytes(), &mut out);
+        usage.connections.put(&mut out);
+        usage.sessions.put(&mut out);
+        usage.queued_bytes.put(&mut out);
+    }
+    out
+}
+
 pub(crate) fn read_message_frame(frame: &[u8]) -> Result<MessageFrame<'_>, DecodeError> {
     let mut input = Reader(frame);
     match input.byte()? {
@@ -168,6 +187,19 @@ pub(crate) fn read_message_frame(frame: &[u8]) -> Result<MessageFrame<'_>, Decod
                 groups.push((subscription, MemberCounts { connected, ready }));
             }
             Ok(MessageFrame::Members(groups))
+        }
+        USAGE => {
+            let (store, mut tenants) = (input.read()?, Vec::new());
+            while !input.is_empty() {
+                let name = input.text()?;
+                let usage = TenantUsage {
+                    connections: input.read()?,
+                    sessions: input.read()?,
+                    queued_bytes: input.read()?,
+                };
+                tenants.push((name, usage));
+            }
+            Ok(MessageFrame::Usage { store, tenants })
         }
         CONFIRMED => Ok(MessageFrame::Confirmed {
             epoch: input.read()?,

@@ -10,7 +10,7 @@ use dunlin_meta::{Epoch, NodeId};
 use dunlin_peer::{Channel, ReturnPath, Transport};
 use dunlin_router::ports::{Commit, Forwarder as _, ShareOutcome};
 use dunlin_router::{
-    Dispatch, FullQueue, Origin, Publication, Published, Router, Session, WaitLevel,
+    Dispatch, FullQueue, Origin, Presence, Publication, Published, Router, Session, WaitLevel,
 };
 use dunlin_session::{Message, MessageParts};
 use dunlin_time::Monotonic;
@@ -167,6 +167,7 @@ impl Incoming {
                     && envelope.shared.is_none()
                     && lane.publishers.add_message(message.publisher);
                 let mut published = match envelope.shared {
+                    None if Presence(&self.router).is_redundant_disconnect(&message) => continue,
                     None => {
                         let origin = Origin::Forwarded {
                             recipients: envelope.recipients,

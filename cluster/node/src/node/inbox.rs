@@ -129,6 +129,13 @@ impl MessageHandler {
                     (self.incoming.router()).refuse_remotely(filter, PAUSE_DURATION);
                 }
             }
+            MessageFrame::Usage { store, tenants } => {
+                let router = self.incoming.router();
+                let now = router.now().monotonic;
+                for (name, usage) in tenants {
+                    router.tenants().account(name).report(store, usage, now);
+                }
+            }
             MessageFrame::Claim(frame) => self.claims.receive(from, frame),
             MessageFrame::Will(frame) => self.wills.receive(from, frame),
         }

@@ -113,6 +113,34 @@ impl ports::Cluster for Node {
         self.wills.discard(client_id);
     }
 
+    fn save_presence(&self, client_id: &Arc<str>, record: &[u8]) -> Option<Arc<PendingAcks>> {
+        self.wills.save_presence(client_id, record)
+    }
+
+    fn withdraw_presence(&self, client_id: &Arc<str>) {
+        self.wills
+            .withdraw_presence(client_id, self.moves().is_moving(client_id));
+    }
+
+    fn publish_disconnect(
+        &self,
+        client_id: &Arc<str>,
+        publisher: SessionId,
+        record: &[u8],
+        earlier_messages: Option<Arc<PendingAcks>>,
+    ) {
+        self.wills
+            .disconnect_due(client_id, publisher, record, earlier_messages);
+    }
+
+    fn has_due_disconnect(&self, client_id: &str) -> bool {
+        self.wills.has_due_disconnect(client_id)
+    }
+
+    fn is_ready(&self) -> bool {
+        self.not_ready_reason().is_none()
+    }
+
     fn wait_for_earlier_connections(&self, client_id: &str) -> Option<Arc<PendingAcks>> {
         // A will is only published after the earlier messages of its client.
         let wills = self.wills.wait_until_removed(client_id);

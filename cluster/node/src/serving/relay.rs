@@ -147,6 +147,9 @@ struct ClientDescription {
     /// See [`PreAuthenticated::relay_id`]. Releases before 0.3.0 ignore it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     relay: Option<u64>,
+    /// See [`PreAuthenticated::tenant`]. Since cluster version 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    tenant: Option<String>,
 }
 
 /// Permissions, indexed by their number in the [`ClientDescription`] that is sent to the node with the client's session.
@@ -184,6 +187,7 @@ impl ClientDescription {
                 .map(|it| (it.common_name, it.subject)),
             confirm: false,
             relay: client.relay_id,
+            tenant: client.tenant.clone(),
         }
     }
 
@@ -217,6 +221,7 @@ impl ClientDescription {
             address: self.address,
             listener: self.listener.into(),
             relay_id: self.relay,
+            tenant: self.tenant,
             certificate: self.certificate.map(|(common_name, subject)| Certificate {
                 common_name,
                 subject,

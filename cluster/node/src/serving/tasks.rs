@@ -13,9 +13,11 @@ use tokio::task::spawn_local;
 
 use crate::node::Node;
 use crate::serving::evictions::run_evictions;
+use crate::serving::orphans::end_orphans;
 use crate::serving::queued_clients::release_delivered_clients;
 use crate::serving::refusals::announce_refusals;
 use crate::serving::relay::read_description;
+use crate::serving::tenants::report_usage;
 use crate::serving::wills::publish_wills;
 
 /// Starts tasks on this thread that serve other nodes while the node is running. `accept` receives
@@ -35,6 +37,8 @@ pub fn serve_peers<E: Display + 'static>(
     ));
     spawn_local(release_delivered_clients(node.clone(), router.clone()));
     spawn_local(announce_refusals(node.clone(), router.clone()));
+    spawn_local(report_usage(node.clone(), router.clone()));
+    spawn_local(end_orphans(node.clone(), router.clone(), dispatch.clone()));
     spawn_local(run_evictions(
         node.clone(),
         router.clone(),

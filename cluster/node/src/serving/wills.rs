@@ -10,7 +10,7 @@ use dunlin_router::{Dispatch, Router, WillOwner};
 use tokio::task::{spawn_local, yield_now};
 use tokio::time::{sleep, timeout};
 
-use crate::clients::wills::{DueWill, WillEvent};
+use crate::clients::wills::{Content, DueWill, Kind, WillEvent};
 use crate::node::Node;
 
 /// Maximum number of wills that are published together.
@@ -113,11 +113,17 @@ impl WillPublisher {
         }
         let mut dispatch = self.dispatch.borrow_mut();
         let publish = |it: &DueWill| {
+            let will = match &it.will {
+                Content::Will(will) => will,
+                Content::Presence(record) => {
+                    return Some(dispatch.publish_disconnect(record, it.publisher));
+                }
+            };
             let (client_id, identity) = (&it.client_id, it.identity.as_deref());
             let owner = identity.map(|identity| WillOwner::Identity(client_id, identity));
-            let is_permitted = owner.is_none_or(|owner| dispatch.permits_will(&it.will, owner));
+            let is_permitted = owner.is_none_or(|owner| dispatch.permits_will(will, owner));
             is_permitted
-                .then(|| dispatch.publish_cluster_will(&it.will, it.publisher, client_id, identity))
+                .then(|| dispatch.publish_cluster_will(will, it.publisher, client_id, identity))
         };
         let commit = wills.iter().filter_map(publish).max().unwrap_or_default();
         let acks = [dispatch.take_pending_acks(), dispatch.request_all_acks()];
@@ -144,7 +150,22 @@ impl WillPublisher {
         self.router.wait_for_commit(commit).await;
         for will in wills.iter().filter(|it| self.node.wills().is_due(it.id)) {
             let claims = self.node.claims();
-            claims.keep_while_queued(&will.client_id, will.publisher);
+            let sessions = self.node.directory();
+            match sessions
+                .client_hash(&will.client_id)
+                .and_then(|it| sessions.session(it))
+            {
+                // The client can't be relayed here, so it must not wait for other stores that are down.
+                Some(session) if will.will.kind() == Kind::Presence => {
+                    let live = self.node.live_peers().into_iter().map(|(_, store)| store);
+                    for store in live.chain([session.store]) {
+                        claims
+                            .queued
+                            .keep_for(store.get(), &will.client_id, will.publisher);
+                    }
+                }
+                _ => claims.keep_while_queued(&will.client_id, will.publisher),
+            }
             self.node.wills().published(will.id, &will.client_id);
         }
     }

@@ -13,7 +13,7 @@ static CLOCK: LazyLock<ManualClock> = LazyLock::new(ManualClock::default);
 fn retained() -> RetainedMessages {
     let (messages, bytes) = (10, 10_000);
     let limits = RetainedLimits { messages, bytes };
-    let mut retained = RetainedMessages::new(limits, Clock::manual(&CLOCK));
+    let mut retained = RetainedMessages::new(limits, Clock::manual(&CLOCK), Arc::default());
     retained.join_cluster();
     retained
 }

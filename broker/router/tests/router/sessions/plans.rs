@@ -85,6 +85,29 @@ impl OtherNodes {
 }
 
 impl Cluster for OtherNodes {
+    fn save_presence(&self, _: &Arc<str>, _: &[u8]) -> Option<Arc<PendingAcks>> {
+        None
+    }
+
+    fn withdraw_presence(&self, _: &Arc<str>) {}
+
+    fn publish_disconnect(
+        &self,
+        _: &Arc<str>,
+        _: SessionId,
+        _: &[u8],
+        _: Option<Arc<PendingAcks>>,
+    ) {
+    }
+
+    fn has_due_disconnect(&self, _: &str) -> bool {
+        false
+    }
+
+    fn is_ready(&self) -> bool {
+        true
+    }
+
     fn forwarder(&self, _: Option<u16>) -> Box<dyn Forwarder> {
         Box::new(self.clone())
     }

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dunlin_meta::NodeId;
-use dunlin_session::Will;
 
 use crate::clients::wills::backup_nodes::BackupNodes;
+use crate::clients::wills::content::Content;
 use crate::frames::clients::{NodeEpoch, StoreWill, WillFrame, WillId};
 
 /// Wills of other nodes. Each of these nodes limits the number and size of its clients' wills.
@@ -15,7 +15,7 @@ pub(super) struct Backups(BTreeMap<WillId, Backup>);
 
 pub(super) struct Backup {
     pub client_id: Arc<str>,
-    pub will: Will,
+    pub will: Content,
     /// Encoded identity of the client.
     pub identity: Option<Arc<str>>,
     /// Nodes that get a backup after this one. `None` before cluster version 4, where they are unknown.
@@ -29,7 +29,7 @@ impl Backups {
     /// members than this node: the sender repeats it, and one of the two will have caught up by then.
     pub fn store(
         &mut self,
-        request: StoreWill,
+        request: StoreWill<Content>,
         sender: NodeEpoch,
         identity: Option<Arc<str>>,
         successors: Option<Vec<NodeEpoch>>,
@@ -46,7 +46,7 @@ impl Backups {
         }
         let backup = Backup {
             client_id: request.client_id.into(),
-            will: request.will.into(),
+            will: request.will,
             identity,
             successors,
             predecessors: predecessors.map(|it| it.node).collect(),

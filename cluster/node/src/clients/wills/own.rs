@@ -10,11 +10,12 @@ use std::sync::Arc;
 
 use dunlin_meta::NodeId;
 use dunlin_router::ports::PendingAcks;
-use dunlin_session::{SessionId, Will};
+use dunlin_session::SessionId;
 use tokio::sync::mpsc;
 
 use crate::clients::attaching::AttachingClients;
 use crate::clients::wills::backup_nodes::BackupNodes;
+use crate::clients::wills::content::{Content, Kind};
 pub(super) use crate::clients::wills::own::entry::Milestone;
 use crate::clients::wills::own::entry::{OwnWill, Stage};
 use crate::frames::clients::{NodeEpoch, WillId};
@@ -37,7 +38,7 @@ pub(crate) struct DueWill {
     pub id: WillId,
     pub client_id: Arc<str>,
     pub publisher: SessionId,
-    pub will: Will,
+    pub will: Content,
     /// Encoded identity of the client. `None` if its node couldn't send it.
     pub identity: Option<Arc<str>>,
     /// Confirmations of all other nodes, requested when the connection ended. `None` for an adopted will.
@@ -49,8 +50,8 @@ pub(super) struct OwnWills {
     attaching: Arc<AttachingClients>,
     events: mpsc::UnboundedSender<WillEvent>,
     wills: BTreeMap<WillId, OwnWill>,
-    /// Wills that are not due yet, by client ID. `None` if this node was marked as down since the client connected.
-    connected: HashMap<Arc<str>, Option<WillId>>,
+    /// Wills that are not due yet, by [`Kind`] and client ID. `None` if this node was marked as down since the client connected.
+    connected: [HashMap<Arc<str>, Option<WillId>>; 2],
     /// Wills that are being published or removed, by client ID. A client usually has at most one.
     unfinished: HashMap<Arc<str>, Vec<WillId>>,
     /// Wills with a request that a backup node has not confirmed, and the tick at which it is sent again.
@@ -70,7 +71,7 @@ impl OwnWills {
             attaching,
             events,
             wills: BTreeMap::new(),
-            connected: HashMap::new(),
+            connected: Default::default(),
             unfinished: HashMap::new(),
             unconfirmed: BTreeMap::new(),
             last_number: 0,
@@ -79,9 +80,9 @@ impl OwnWills {
     }
 
     /// Adds the will of a client that has connected, and sends it to its first backup node.
-    pub fn add(&mut self, client_id: &Arc<str>, will: Will, identity: Option<Arc<str>>) {
+    pub fn add(&mut self, client_id: &Arc<str>, will: Content, identity: Option<Arc<str>>) {
         let id = self.next_id();
-        let earlier = self.connected.insert(client_id.clone(), id);
+        let earlier = self.connected[will.kind() as usize].insert(client_id.clone(), id);
         debug_assert!(earlier.is_none(), "a client has one will at a time");
         if let Some(id) = id {
             let mut will = OwnWill::new(client_id.clone(), will, identity, Stage::Connected);
@@ -100,12 +101,29 @@ impl OwnWills {
 
     /// Returns whether a client has a will that is not due yet.
     pub fn has_connected(&self, client_id: &str) -> bool {
-        self.connected.contains_key(client_id)
+        self.connected[Kind::Will as usize].contains_key(client_id)
+    }
+
+    /// Returns whether a client has a will of this kind that is due.
+    pub fn has_due(&self, client_id: &str, kind: Kind) -> bool {
+        let ids = self.unfinished.get(client_id).into_iter().flatten();
+        ids.filter_map(|id| self.wills.get(id))
+            .any(|it| it.kind() == kind && it.is_due())
+    }
+
+    /// Starts to remove the record of a connection. If the connection moves, its client ID must not be kept here.
+    pub fn withdraw_presence(&mut self, client_id: &str, keeps_client_id: bool) {
+        if let Some(Some(id)) = self.connected[Kind::Presence as usize].remove(client_id) {
+            if keeps_client_id {
+                self.hold_client_id(id);
+            }
+            self.start_removal(id);
+        }
     }
 
     /// Starts to remove a client's will that is not due yet. Returns whether the client had one.
     pub fn discard(&mut self, client_id: &Arc<str>) -> bool {
-        let removed = self.connected.remove(client_id);
+        let removed = self.connected[Kind::Will as usize].remove(client_id);
         if let Some(Some(id)) = removed {
             self.hold_client_id(id);
             self.start_removal(id);
@@ -118,14 +136,15 @@ impl OwnWills {
         &mut self,
         client_id: &Arc<str>,
         publisher: SessionId,
-        will: &Will,
+        will: Content,
         earlier_messages: Option<Arc<PendingAcks>>,
     ) {
-        if !self.has_connected(client_id) {
-            // The access rules denied the will at CONNECT, but allow it now.
+        let kind = will.kind() as usize;
+        if !self.connected[kind].contains_key(client_id) {
+            // The access rules denied the will at CONNECT but allow it now, or the connection is an orphan.
             self.add(client_id, will.clone(), None);
         }
-        let Some(Some(id)) = self.connected.remove(client_id) else {
+        let Some(Some(id)) = self.connected[kind].remove(client_id) else {
             return;
         };
         self.hold_client_id(id);
@@ -136,7 +155,7 @@ impl OwnWills {
             id,
             client_id: client_id.clone(),
             publisher,
-            will: will.clone(),
+            will,
             identity: self.wills.get(&id).and_then(|it| it.identity.clone()),
             earlier_messages,
         }));
@@ -148,7 +167,7 @@ impl OwnWills {
         &mut self,
         id: WillId,
         client_id: Arc<str>,
-        will: Will,
+        will: Content,
         identity: Option<Arc<str>>,
         successors: Option<Vec<NodeEpoch>>,
     ) {
@@ -190,8 +209,11 @@ impl OwnWills {
     /// Returns confirmations that are complete once all wills of a client have reached a milestone, or `None` if they
     /// have reached it.
     pub fn wait_for(&mut self, client_id: &str, milestone: Milestone) -> Option<Arc<PendingAcks>> {
-        let connected = self.connected.get(client_id).copied();
-        if connected == Some(None) && milestone == Milestone::Accepted {
+        let connected = self
+            .connected
+            .each_ref()
+            .map(|it| it.get(client_id).copied());
+        if connected.contains(&Some(None)) && milestone == Milestone::Accepted {
             // This node is down, so no node would publish the will. The connection is closed without CONNACK.
             let never = Arc::<PendingAcks>::default();
             never.add();
@@ -199,7 +221,10 @@ impl OwnWills {
         }
         let unfinished = self.unfinished.get(client_id).into_iter().flatten();
         let mut acks = None;
-        for id in unfinished.copied().chain(connected.flatten()) {
+        for id in unfinished
+            .copied()
+            .chain(connected.into_iter().flatten().flatten())
+        {
             let will = self.wills.get_mut(&id);
             if let Some(will) = will.filter(|will| !will.has_reached(milestone)) {
                 will.add_waiter(milestone, acks.get_or_insert_default());
@@ -219,7 +244,10 @@ impl OwnWills {
     /// Forgets all wills, because this node was marked as down.
     pub fn clear(&mut self) {
         self.nodes.set_own_epoch(None);
-        self.connected.values_mut().for_each(|id| *id = None);
+        self.connected
+            .iter_mut()
+            .flat_map(HashMap::values_mut)
+            .for_each(|id| *id = None);
         self.unfinished.clear();
         self.unconfirmed.clear();
         let wills = std::mem::take(&mut self.wills);

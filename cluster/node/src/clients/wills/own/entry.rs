@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use dunlin_meta::NodeId;
 use dunlin_router::ports::PendingAcks;
-use dunlin_session::Will;
 
 use crate::clients::attaching::ClaimGuard;
 use crate::clients::wills::backup_nodes::BackupNodes;
+use crate::clients::wills::content::{Content, Kind};
 use crate::frames::clients::{NodeEpoch, StoreWill, WillFrame, WillId};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub(in crate::clients::wills) enum Milestone {
 
 pub(super) struct OwnWill {
     pub client_id: Arc<str>,
-    will: Will,
+    will: Content,
     /// Encoded identity of the client.
     pub identity: Option<Arc<str>>,
     pub stage: Stage,
@@ -49,7 +49,12 @@ pub(super) struct OwnWill {
 }
 
 impl OwnWill {
-    pub fn new(client_id: Arc<str>, will: Will, identity: Option<Arc<str>>, stage: Stage) -> Self {
+    pub fn new(
+        client_id: Arc<str>,
+        will: Content,
+        identity: Option<Arc<str>>,
+        stage: Stage,
+    ) -> Self {
         OwnWill {
             client_id,
             will,
@@ -60,6 +65,10 @@ impl OwnWill {
             claim: None,
             waiters: Vec::new(),
         }
+    }
+
+    pub fn kind(&self) -> Kind {
+        self.will.kind()
     }
 
     pub fn is_due(&self) -> bool {
@@ -80,6 +89,7 @@ impl OwnWill {
         self.backups.retain(|node| nodes.is_up(*node));
         let mut has_changed = self.backups.len() < before;
         while matches!(self.stage, Stage::Connected | Stage::Due)
+            && (self.kind() == Kind::Will || nodes.are_version_4)
             && let Some(node) = nodes.choose(&self.client_id, &self.backups)
         {
             self.backups.reserve_exact(1);
@@ -103,16 +113,24 @@ impl OwnWill {
                     receiver_epoch: receiver.epoch,
                     earlier_backups: self.backups[..self.confirmed].to_vec(),
                     client_id: self.client_id.to_string(),
-                    will: (&self.will).into(),
+                    will: (),
                 };
-                let frame = match nodes.me().filter(|_| nodes.are_version_4) {
-                    Some(sender) => WillFrame::StoreForAdoption {
-                        request,
+                let later_backups = self.backups[self.confirmed + 1..].to_vec();
+                let frame = match (&self.will, nodes.me().filter(|_| nodes.are_version_4)) {
+                    (Content::Will(will), Some(sender)) => WillFrame::StoreForAdoption {
+                        request: request.map(|()| will.into()),
                         identity: self.identity.as_deref().unwrap_or_default().into(),
                         sender,
-                        later_backups: self.backups[self.confirmed + 1..].to_vec(),
+                        later_backups,
                     },
-                    None => WillFrame::Store { request },
+                    (Content::Will(will), None) => WillFrame::Store {
+                        request: request.map(|()| will.into()),
+                    },
+                    (Content::Presence(record), sender) => WillFrame::StorePresence {
+                        request: request.map(|()| record.clone()),
+                        sender: sender?,
+                        later_backups,
+                    },
                 };
                 Some((receiver.node, frame))
             }

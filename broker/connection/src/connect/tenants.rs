@@ -1,0 +1,103 @@
+//! Assignment of a connecting client to its tenant, and the tenant's quotas for connections and sessions.
+
+use std::time::Duration;
+
+use dunlin_auth::{AccessPolicy, ConnectRequest, Grant};
+use dunlin_codec::ReasonCode;
+use dunlin_router::Router;
+use dunlin_session::{Failure, Negotiated};
+use dunlin_topic::tenant;
+use tokio::time::sleep;
+
+use crate::connect::connecting::Refusal;
+use crate::listener::ConnectionLimits;
+use crate::quotas::TenantSlot;
+
+/// Number of times that a client checks for a free slot. Its previous connection may still count, here or on another node.
+const SLOT_ATTEMPTS: u32 = 10;
+const SLOT_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Lets the user `NAME@TENANT` log in as `NAME` on the listener of its tenant.
+pub(super) fn complete_user_name(access: &AccessPolicy, request: &mut ConnectRequest) {
+    if let (Some(tenant), Some(name)) = (&access.tenancy().listener, &mut request.username) {
+        let full_name = format!("{name}@{tenant}");
+        if access.has_user(&full_name) {
+            *name = full_name;
+        }
+    }
+}
+
+/// Moves an authenticated client into its tenant, if it has one.
+pub(super) fn assign(
+    access: &AccessPolicy,
+    grant: &Grant,
+    negotiated: &mut Negotiated,
+) -> Result<(), Refusal> {
+    let invalid_id = |cause| {
+        Refusal::new(
+            negotiated,
+            Failure::new(ReasonCode::ClientIdentifierNotValid, cause),
+        )
+    };
+    match access.tenancy().of_grant(grant) {
+        Ok(None) if negotiated.client_id.starts_with(tenant::PREFIX) => Err(invalid_id(
+            "client IDs that begin with $tenant/ are reserved for tenants",
+        )),
+        Ok(None) => Ok(()),
+        Ok(Some(name))
+            if tenant::client_id(name, &negotiated.client_id).len() > usize::from(u16::MAX) =>
+        {
+            Err(invalid_id(
+                "the client ID exceeds 65,535 bytes together with the name of its tenant",
+            ))
+        }
+        Ok(Some(name)) => {
+            negotiated.enter_tenant(name);
+            Ok(())
+        }
+        Err(error) => {
+            let failure = Failure::new(ReasonCode::NotAuthorized, "the client fits no tenant");
+            Err(Refusal {
+                details: Some(error.to_string()),
+                ..Refusal::new(negotiated, failure)
+            })
+        }
+    }
+}
+
+/// Counts a connection towards the quotas of the tenant `name`. A connection that `is_moving` here is never refused.
+pub(super) async fn admit(
+    router: &Router,
+    limits: &ConnectionLimits,
+    name: &str,
+    client: &Negotiated,
+    is_moving: bool,
+) -> Result<TenantSlot, Failure> {
+    let quotas = limits
+        .quotas
+        .get(name)
+        .filter(|_| !is_moving)
+        .copied()
+        .unwrap_or_default();
+    let account = router.tenants().account(name);
+    let mut cause = "";
+    for _ in 0..SLOT_ATTEMPTS {
+        let session = router.session(&client.client_id);
+        let adds_session =
+            client.session_expiry > 0 && !session.as_ref().is_some_and(|it| it.is_persistent());
+        let sessions = account.sessions.get() + account.remote().sessions;
+        let is_takeover = session.is_some_and(|it| it.is_connected());
+        if adds_session && quotas.sessions.is_some_and(|limit| sessions >= limit) {
+            cause = "the tenant has reached its max_sessions";
+        } else if let Some(slot) =
+            TenantSlot::take(&account, quotas.connections.filter(|_| !is_takeover))
+        {
+            return Ok(slot);
+        } else {
+            cause = "the tenant has reached its max_connections";
+        }
+        sleep(SLOT_INTERVAL).await;
+    }
+    account.refused_connections.add(1);
+    Err(Failure::new(ReasonCode::QuotaExceeded, cause))
+}

@@ -1,0 +1,49 @@
+//! Quotas of tenants.
+
+use std::sync::Arc;
+
+use dunlin_router::TenantAccount;
+
+use crate::rate::RateLimit;
+
+/// Limits for all clients of a tenant together. Rates apply to each node, and the others to the cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TenantQuotas {
+    pub connections: Option<u64>,
+    /// Maximum number of persistent sessions.
+    pub sessions: Option<u64>,
+    /// Size of queued and retained messages from which further ones are refused.
+    pub stored_bytes: Option<u64>,
+    /// Limits for messages and for bytes.
+    pub rates: [Option<RateLimit>; 2],
+}
+
+/// Connection that counts towards the quota of its tenant until this is dropped.
+pub(crate) struct TenantSlot {
+    pub account: Arc<TenantAccount>,
+    pub max_stored_bytes: Option<u64>,
+}
+
+impl TenantSlot {
+    /// Returns a slot, unless the cluster has `limit` connections of the tenant.
+    pub fn take(account: &Arc<TenantAccount>, limit: Option<u64>) -> Option<Self> {
+        let limit = limit
+            .unwrap_or(u64::MAX)
+            .saturating_sub(account.remote().connections);
+        (account.connections.increment_up_to(limit)).then(|| TenantSlot {
+            account: account.clone(),
+            max_stored_bytes: None,
+        })
+    }
+
+    pub fn is_storage_full(&self) -> bool {
+        self.max_stored_bytes
+            .is_some_and(|limit| self.account.stored_bytes() >= limit)
+    }
+}
+
+impl Drop for TenantSlot {
+    fn drop(&mut self) {
+        self.account.connections.subtract(1);
+    }
+}

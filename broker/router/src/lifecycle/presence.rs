@@ -1,0 +1,274 @@
+//! Publication of the events and the retained state of a connection. Decision 075 explains the design.
+//!
+//! ```text
+//!  end_orphan ─▶ prepare ──────────▶ report_connect ─▶ ... ─▶ report_disconnect ─▶ publish_disconnect
+//!                backup on another   state, event             due like a will      event, state
+//!                node
+//! ```
+//!
+//! The state says "online" from before the first event until after the second. A crash between two messages can therefore
+//! repeat a disconnect, but not lose it.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use dunlin_codec::Qos;
+use dunlin_session::{Message, MessageParts, SessionId};
+use dunlin_topic::{Cursor, TopicFilter, TopicName};
+
+use crate::ports::{Commit, PendingAcks};
+use crate::presence::record::{NODE_DOWN, PresenceRecord};
+use crate::presence::topics;
+use crate::publication::Origin;
+use crate::publish::dispatch::Dispatch;
+use crate::router::Router;
+use crate::sessions::session::Session;
+
+/// Steps that publish nothing, and so need no [`Dispatch`].
+pub struct Presence<'r>(pub &'r Router);
+
+impl Presence<'_> {
+    /// Sets the time for which the state of an offline client is retained.
+    pub fn set_lifetime(&self, lifetime: Duration) {
+        let seconds = u32::try_from(lifetime.as_secs()).unwrap_or(u32::MAX);
+        self.0
+            .presence
+            .lifetime_seconds
+            .store(seconds, Ordering::Relaxed);
+    }
+
+    /// Gives the record of a new connection its time and number, and leaves it with another node. Returns the confirmations
+    /// that [`Dispatch::report_connect`] must wait for.
+    pub fn prepare(
+        &self,
+        session: &Session,
+        record: &mut PresenceRecord,
+    ) -> Option<Arc<PendingAcks>> {
+        let previous = self
+            .state_of(&session.client_id)
+            .and_then(|it| PresenceRecord::decode(it.payload()));
+        record.connected_at = self
+            .0
+            .system_ms()
+            .max(previous.as_ref().map_or(0, |it| it.ts));
+        (record.ts, record.connected) = (record.connected_at, true);
+        // The time keeps numbers growing after a state has expired. One number is left for a pending disconnect.
+        record.seq = previous
+            .map_or(0, |it| it.seq.saturating_add(2))
+            .max(record.ts.saturating_mul(1000));
+        self.0
+            .cluster()?
+            .save_presence(&session.client_id, &record.encode())
+    }
+
+    /// Gives up the responsibility for a connection without an event: it moves to another node, or was never reported.
+    pub fn withdraw(&self, session: &Session) {
+        self.0.presence.online.lock().remove(&session.client_id);
+        if let Some(cluster) = self.0.cluster() {
+            cluster.withdraw_presence(&session.client_id);
+        }
+    }
+
+    /// Takes the responsibility for a connection after [`Presence::withdraw`] on any node. Returns `false` if the
+    /// client isn't reported as online.
+    pub fn resume(&self, session: &Session) -> bool {
+        let Some(state) = self.state_of(&session.client_id).filter(is_online) else {
+            return false;
+        };
+        if let Some(cluster) = self.0.cluster() {
+            cluster.save_presence(&session.client_id, state.payload());
+        }
+        self.set_online(session, state);
+        true
+    }
+
+    /// Returns whether a message is the disconnect of a failed node's client that this node's subscribers don't need: they
+    /// have got it from that node, or never got the connect.
+    #[inline]
+    pub fn is_redundant_disconnect(&self, message: &MessageParts<'_>) -> bool {
+        topics::is_disconnect(message.topic)
+            && PresenceRecord::decode(message.payload).is_some_and(|it| self.is_redundant(&it))
+    }
+
+    fn is_redundant(&self, record: &PresenceRecord) -> bool {
+        // A node that isn't ready may lack states.
+        record.reason.as_deref() == Some(NODE_DOWN)
+            && self.0.cluster().is_some_and(|it| it.is_ready())
+            && TopicName::new(&topics::state(&record.client_id()))
+                .is_ok_and(|topic| !self.0.retained.lock().is_announced_online(topic))
+    }
+
+    fn state_of(&self, client_id: &str) -> Option<Message> {
+        self.0
+            .retained_message(TopicName::new(&topics::state(client_id)).ok()?)
+    }
+
+    fn set_online(&self, session: &Session, state: Message) {
+        self.0.presence.is_used.store(true, Ordering::Relaxed);
+        self.0
+            .presence
+            .online
+            .lock()
+            .insert(session.client_id.clone(), state);
+    }
+}
+
+impl Dispatch {
+    /// Reports a client as online. Returns the position in the store's log that CONNACK must wait for.
+    pub fn report_connect(&mut self, session: &Session, record: &PresenceRecord) -> Commit {
+        let [event, state] = self.presence_messages(record, session.id);
+        let commit =
+            self.publish_in_order([(&state, Origin::Untracked), (&event, Origin::Untracked)]);
+        Presence(self.router()).set_online(session, state);
+        commit
+    }
+
+    /// Reports the end of a connection if its start was reported. Call it before [`Router::detach`].
+    pub fn report_disconnect(&mut self, session: &Session, reason: &str) {
+        if !self.router().presence.is_used.load(Ordering::Relaxed) {
+            return;
+        }
+        let router = self.router().clone();
+        let mut online = router.presence.online.lock();
+        if let Some(state) = online.remove(&session.client_id) {
+            self.end_presence(&session.client_id, session.id, &state, reason);
+        }
+    }
+
+    /// Reports a client as offline if it has remained online, because all nodes that knew its connection have failed. This
+    /// node must own the client ID. `is_connecting` is set if the client's next connection calls this.
+    pub fn end_orphan(&mut self, client_id: &Arc<str>, is_connecting: bool) {
+        let router = self.router().clone();
+        let online = router.presence.online.lock();
+        if !online.contains_key(client_id)
+            && (is_connecting || !router.session(client_id).is_some_and(|it| it.has_client()))
+            && !router
+                .cluster()
+                .is_some_and(|it| it.has_due_disconnect(client_id))
+            && let Some(state) = Presence(&router).state_of(client_id).filter(is_online)
+        {
+            self.end_presence(client_id, SessionId::SERVER, &state, NODE_DOWN);
+        }
+    }
+
+    /// Publishes a disconnect that was left to the cluster. `record` is that of the connect if its node has failed. Returns
+    /// the position in the store's log that must be committed before the event is safe.
+    pub fn publish_disconnect(&mut self, record: &[u8], publisher: SessionId) -> Commit {
+        let Some(mut record) = PresenceRecord::decode(record) else {
+            tracing::warn!(
+                "cannot decode another node's record of a connection, publishing no disconnect"
+            );
+            return Commit::default();
+        };
+        if record.connected {
+            record = record.ended(NODE_DOWN, self.router().system_ms());
+        }
+        let origin = if Presence(self.router()).is_redundant(&record) {
+            Origin::Repeated
+        } else {
+            Origin::Untracked
+        };
+        let [event, state] = self.presence_messages(&record, publisher);
+        self.publish_in_order([(&event, origin), (&state, Origin::Untracked)])
+    }
+
+    fn end_presence(
+        &mut self,
+        client_id: &Arc<str>,
+        publisher: SessionId,
+        state: &Message,
+        reason: &str,
+    ) {
+        let router = self.router().clone();
+        let Some(record) = PresenceRecord::decode(state.payload()) else {
+            return;
+        };
+        let record = record.ended(reason, router.system_ms()).encode();
+        if let Some(cluster) = router.cluster() {
+            // Another thread publishes the event, and must not overtake the client's messages.
+            self.flush_mailboxes();
+            cluster.publish_disconnect(client_id, publisher, &record, self.request_all_acks());
+        } else {
+            self.publish_disconnect(&record, publisher);
+        }
+    }
+
+    /// Returns the event and the state for a record.
+    fn presence_messages(&mut self, record: &PresenceRecord, publisher: SessionId) -> [Message; 2] {
+        let (client_id, router) = (record.client_id(), self.router());
+        let lifetime = router.presence.lifetime_seconds.load(Ordering::Relaxed);
+        let event = MessageParts {
+            publisher,
+            qos: Qos::AtLeastOnce,
+            retain: false,
+            expires: None,
+            topic: &topics::event(&record.node, &client_id, record.connected),
+            forwarded: &[],
+            provenance: &[],
+            payload: &record.encode(),
+        };
+        let state = MessageParts {
+            retain: true,
+            expires: (!record.connected)
+                .then(|| MessageParts::expires_at(lifetime, router.now().wall)),
+            topic: &topics::state(&client_id),
+            ..event
+        };
+        // With the client as publisher, queues and shared subscriptions can keep its events in order.
+        [event, state].map(|parts| {
+            self.accept(
+                parts,
+                &client_id,
+                record.username.as_deref().unwrap_or_default(),
+            )
+        })
+    }
+
+    fn publish_in_order(&mut self, messages: [(&Message, Origin); 2]) -> Commit {
+        let mut commit = Commit::default();
+        for (message, origin) in messages {
+            let mut published = self.publish_message(message, origin);
+            self.complete_now(&mut published);
+            commit = commit.max(published.commit);
+        }
+        // Another thread may publish the client's next event.
+        self.flush_mailboxes();
+        commit
+    }
+}
+
+/// Pass over the clients that are reported as online, but have no connection to this node.
+#[derive(Default)]
+pub struct OnlineScan {
+    filter: usize,
+    from: Option<Cursor>,
+}
+
+impl OnlineScan {
+    /// Returns the next client IDs, possibly none, or `None` at the end of the pass.
+    pub fn next_page(&mut self, router: &Router) -> Option<Vec<Arc<str>>> {
+        let filter = TopicFilter::new(topics::STATE_FILTERS.get(self.filter)?).ok()?;
+        let page = router.scan_retained(filter, self.from.as_ref());
+        self.from = page.next;
+        self.filter += usize::from(self.from.is_none());
+        let states = page
+            .matches
+            .iter()
+            .filter(|(topic, state)| topics::is_state(topic) && is_online(state));
+        let clients = states.filter_map(|(_, state)| {
+            Some(Arc::from(
+                PresenceRecord::decode(state.payload())?.client_id(),
+            ))
+        });
+        Some(
+            clients
+                .filter(|id: &Arc<str>| !router.session(id).is_some_and(|it| it.has_client()))
+                .collect(),
+        )
+    }
+}
+
+fn is_online(state: &Message) -> bool {
+    state.expires().is_none()
+}

@@ -1,0 +1,97 @@
+//! JSON payload of client events and states.
+
+use dunlin_topic::tenant;
+use serde::{Deserialize, Serialize};
+
+/// Reason of a disconnect that the connection's own process could not report.
+pub(crate) const NODE_DOWN: &str = "node_down";
+
+/// Description of one connection. The fields up to `ts` are those of EMQX. Times are milliseconds since 1970.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PresenceRecord {
+    /// Client ID without the tenant.
+    pub clientid: String,
+    pub username: Option<String>,
+    pub ipaddress: Option<String>,
+    /// Port of the listener.
+    pub sockport: Option<u16>,
+    pub protocol: String,
+    pub proto_name: String,
+    pub proto_ver: u8,
+    pub keepalive: u16,
+    pub clean_start: bool,
+    /// Session Expiry Interval in seconds.
+    pub expiry_interval: u32,
+    pub receive_maximum: u16,
+    pub connected_at: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disconnected_at: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    pub ts: u64,
+    pub connected: bool,
+    /// Number that grows with each event of the client ID. A disconnect has that of its connect plus one.
+    pub seq: u64,
+    pub node: String,
+    pub listener: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
+}
+
+impl PresenceRecord {
+    pub(crate) fn decode(payload: &[u8]) -> Option<Self> {
+        serde_json::from_slice(payload).ok()
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("texts and numbers are valid JSON")
+    }
+
+    /// Returns the client ID under which the broker knows the client.
+    pub(crate) fn client_id(&self) -> String {
+        match &self.tenant {
+            Some(name) => tenant::client_id(name, &self.clientid),
+            None => self.clientid.clone(),
+        }
+    }
+
+    /// Returns the record for the end of the connection.
+    pub(crate) fn ended(self, reason: &str, now_ms: u64) -> Self {
+        // The connection may have begun on a node whose clock is ahead.
+        let ts = now_ms.max(self.ts);
+        PresenceRecord {
+            disconnected_at: Some(ts),
+            reason: Some(reason.into()),
+            ts,
+            connected: false,
+            seq: self.seq.saturating_add(1),
+            ..self
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Stores and other nodes keep records, so later releases must read these bytes.
+    #[test]
+    fn the_format_matches_release_0_3_0() {
+        let fields = concat!(
+            r#""clientid":"pump","username":null,"ipaddress":"::1","sockport":1883,"protocol":"mqtt","proto_name":"MQTT","#,
+            r#""proto_ver":5,"keepalive":60,"clean_start":true,"expiry_interval":0,"receive_maximum":9,"connected_at":7"#
+        );
+        let json = |state: &str| {
+            format!(r#"{{{fields},{state},"node":"n","listener":"l","tenant":"a"}}"#).into_bytes()
+        };
+        let online = json(r#""ts":7,"connected":true,"seq":7000"#);
+        let record = PresenceRecord::decode(&online).expect("a record");
+        assert_eq!(
+            (record.encode(), &*record.client_id()),
+            (online, "$tenant/a/pump")
+        );
+        let offline =
+            json(r#""disconnected_at":8,"reason":"normal","ts":8,"connected":false,"seq":7001"#);
+        assert_eq!(record.ended("normal", 8).encode(), offline);
+    }
+}

@@ -1,0 +1,91 @@
+//! Topics of client events and states. Those of a tenant's client belong to the tenant.
+
+use std::fmt::Write;
+
+use dunlin_topic::tenant;
+
+/// Filters that match all states. Clients of tenants can publish on topics that match the second one, too.
+pub const STATE_FILTERS: [&str; 2] = ["$SYS/clients/+/state", "$tenant/+/clients/+/state"];
+const EVENTS: &str = "$SYS/brokers/";
+const STATES: &str = "$SYS/clients/";
+/// Maximum bytes of a client ID in a topic. A checksum stands for the rest of a longer one.
+const MAX_ID_BYTES: usize = 1024;
+
+pub fn event(node: &str, client_id: &str, is_connected: bool) -> String {
+    let kind = if is_connected {
+        "connected"
+    } else {
+        "disconnected"
+    };
+    of_client(client_id, |id| {
+        format!("{EVENTS}{}/clients/{id}/{kind}", level(node))
+    })
+}
+
+pub fn state(client_id: &str) -> String {
+    of_client(client_id, |id| format!("{STATES}{id}/state"))
+}
+
+pub fn is_state(topic: &str) -> bool {
+    tenant::local(topic).starts_with(STATES)
+}
+
+#[inline]
+pub fn is_disconnect(topic: &str) -> bool {
+    topic.starts_with('$')
+        && topic.ends_with("/disconnected")
+        && tenant::local(topic).starts_with(EVENTS)
+}
+
+/// Returns whether a topic is that of an event or a state.
+pub fn is_presence(topic: &str) -> bool {
+    is_state(topic) || tenant::local(topic).starts_with(EVENTS)
+}
+
+fn of_client(client_id: &str, topic: impl FnOnce(String) -> String) -> String {
+    match tenant::split(client_id) {
+        Some((name, id)) => tenant::topic(name, &topic(level(id))),
+        None => topic(level(client_id)),
+    }
+}
+
+/// Percent-encodes what would end a topic level, or make a subscriber close its connection (MQTT 5, section 1.5.4).
+fn level(name: &str) -> String {
+    let (kept, rest) = name.split_at(name.floor_char_boundary(MAX_ID_BYTES));
+    let mut level = String::with_capacity(kept.len());
+    for character in kept.chars() {
+        let code = u32::from(character);
+        let is_noncharacter = code & 0xFFFE == 0xFFFE || (0xFDD0..=0xFDEF).contains(&code);
+        if matches!(character, '/' | '+' | '#' | '%') || character.is_control() || is_noncharacter {
+            for byte in character.encode_utf8(&mut [0; 4]).bytes() {
+                // Writing to a string can't fail.
+                let _ = write!(level, "%{byte:02X}");
+            }
+        } else {
+            level.push(character);
+        }
+    }
+    if !rest.is_empty() {
+        let _ = write!(level, "%%{:08x}", crc32fast::hash(rest.as_bytes()));
+    }
+    level
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_client_id_is_one_level() {
+        assert_eq!(
+            state("a/+#%\n\u{ffff}é"),
+            "$SYS/clients/a%2F%2B%23%25%0A%EF%BF%BFé/state"
+        );
+        assert_eq!(
+            event("n", "$tenant/a/b", true),
+            "$tenant/a:$SYS/brokers/n/clients/b/connected"
+        );
+        let [one, other] = ["1", "2"].map(|end| state(&("/".repeat(65_534) + end)));
+        assert!(one != other && one.len() < 4096);
+    }
+}

@@ -1,0 +1,193 @@
+//! Usage of each tenant, from which connections enforce its quotas.
+//!
+//! A node counts its own usage exactly. Other nodes report theirs periodically.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use dunlin_time::Monotonic;
+use dunlin_topic::tenant;
+use parking_lot::Mutex;
+
+/// Time after which the usage of another node no longer counts, unless the node repeats its report.
+const REPORT_LIFETIME: Duration = Duration::from_secs(3);
+
+/// Accounts of all tenants that use this node.
+#[derive(Debug, Default)]
+pub struct Tenants {
+    // Bounded by the configured tenants, and by the sessions and retained messages of others.
+    accounts: Mutex<BTreeMap<Box<str>, Arc<TenantAccount>>>,
+}
+
+/// Figures of one tenant on this node.
+#[derive(Debug, Default)]
+pub struct TenantAccount {
+    pub connections: Figure,
+    /// Sessions that were created as persistent ones.
+    pub sessions: Figure,
+    /// Size of the queues of `sessions`, in memory and on disk.
+    pub queued_bytes: Figure,
+    pub retained_messages: Figure,
+    pub retained_bytes: Figure,
+    pub received: Figure,
+    pub received_bytes: Figure,
+    pub sent: Figure,
+    pub sent_bytes: Figure,
+    /// Number of times that a client had to wait for a rate limit.
+    pub throttled: Figure,
+    pub refused_connections: Figure,
+    pub refused_messages: Figure,
+    /// Latest report of each other session store, with its expiry.
+    reports: Mutex<BTreeMap<u16, (Monotonic, TenantUsage)>>,
+    /// Sums of `reports`, in the order of the fields of [`TenantUsage`].
+    remote: [Figure; 3],
+}
+
+/// Resources of a tenant that add up over the nodes of a cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TenantUsage {
+    pub connections: u64,
+    pub sessions: u64,
+    pub queued_bytes: u64,
+}
+
+/// Number that all threads can change.
+#[derive(Debug, Default)]
+pub struct Figure(AtomicU64);
+
+impl Tenants {
+    /// Returns the account of a tenant, and creates it if necessary.
+    pub fn account(&self, name: &str) -> Arc<TenantAccount> {
+        let mut accounts = self.accounts.lock();
+        match accounts.get(name) {
+            Some(account) => account.clone(),
+            None => accounts.entry(name.into()).or_default().clone(),
+        }
+    }
+
+    /// Returns the account of the tenant that a client ID or topic belongs to.
+    pub fn owner_of(&self, name: &str) -> Option<Arc<TenantAccount>> {
+        tenant::of(name).map(|name| self.account(name))
+    }
+
+    /// Returns all accounts, sorted by name.
+    pub fn all(&self) -> Vec<(Box<str>, Arc<TenantAccount>)> {
+        self.accounts.lock().clone().into_iter().collect()
+    }
+
+    /// Forgets expired reports, and accounts that have nothing to show.
+    pub(crate) fn sweep(&self, now: Monotonic) {
+        self.accounts.lock().retain(|_, account| {
+            account.change_reports(|reports| reports.retain(|_, (expiry, _)| *expiry > now));
+            Arc::strong_count(account) > 1 || !account.is_empty()
+        });
+    }
+}
+
+impl TenantAccount {
+    /// Returns the usage on this node.
+    pub fn local(&self) -> TenantUsage {
+        TenantUsage {
+            connections: self.connections.get(),
+            sessions: self.sessions.get(),
+            queued_bytes: self.queued_bytes.get(),
+        }
+    }
+
+    /// Returns the usage on all other nodes.
+    pub fn remote(&self) -> TenantUsage {
+        let [connections, sessions, queued_bytes] = self.remote.each_ref().map(Figure::get);
+        TenantUsage {
+            connections,
+            sessions,
+            queued_bytes,
+        }
+    }
+
+    /// Returns the size of the tenant's queues in the cluster, and of its retained messages, which every node has.
+    pub fn stored_bytes(&self) -> u64 {
+        self.queued_bytes.get() + self.remote().queued_bytes + self.retained_bytes.get()
+    }
+
+    /// Records the usage of another session store. After a failover, the new owner's report thus replaces the old one.
+    pub fn report(&self, store: u16, usage: TenantUsage, now: Monotonic) {
+        self.change_reports(|reports| {
+            reports.insert(store, (now + REPORT_LIFETIME, usage));
+        });
+    }
+
+    fn change_reports(&self, change: impl FnOnce(&mut BTreeMap<u16, (Monotonic, TenantUsage)>)) {
+        let mut reports = self.reports.lock();
+        change(&mut reports);
+        for (field, total) in self.remote.iter().enumerate() {
+            let values = reports
+                .values()
+                .map(|(_, it)| [it.connections, it.sessions, it.queued_bytes][field]);
+            total.0.store(values.sum(), Ordering::Relaxed);
+        }
+    }
+
+    /// Returns whether the figures are zero that remain without connections and sessions.
+    fn is_empty(&self) -> bool {
+        let figures = [
+            &self.retained_messages,
+            &self.received,
+            &self.sent,
+            &self.throttled,
+            &self.refused_connections,
+        ];
+        figures
+            .into_iter()
+            .chain(&self.remote)
+            .all(|it| it.get() == 0)
+    }
+}
+
+impl Figure {
+    pub fn get(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    pub fn add(&self, amount: u64) {
+        if amount > 0 {
+            self.0.fetch_add(amount, Ordering::Relaxed);
+        }
+    }
+
+    pub fn subtract(&self, amount: u64) {
+        let before = self.0.fetch_sub(amount, Ordering::Relaxed);
+        debug_assert!(before >= amount, "the figures of a tenant never underflow");
+    }
+
+    /// Adds one unless that would exceed `limit`. Returns whether it has.
+    pub fn increment_up_to(&self, limit: u64) -> bool {
+        let next = |value| (value < limit).then_some(value + 1);
+        self.0
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next)
+            .is_ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_latest_report_of_each_store_counts_until_it_expires() {
+        let tenants = Tenants::default();
+        for (store, queued_bytes, at) in [(1, 500, 0), (1, 100, 0), (2, 20, 2000)] {
+            let usage = TenantUsage {
+                queued_bytes,
+                ..TenantUsage::default()
+            };
+            tenants.account("a").report(store, usage, Monotonic(at));
+        }
+        assert_eq!(tenants.account("a").stored_bytes(), 120);
+        tenants.sweep(Monotonic(3000));
+        assert_eq!(tenants.account("a").stored_bytes(), 20);
+        tenants.sweep(Monotonic(5000));
+        assert!(tenants.all().is_empty());
+    }
+}

@@ -1,0 +1,55 @@
+//! Disconnect events for clients whose node has failed together with its backup nodes, as in a power failure.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dunlin_router::{Dispatch, OnlineScan, Router};
+use tokio::time::{sleep, timeout};
+
+use crate::clients::requests::{ClaimOutcome, Contest};
+use crate::node::Node;
+
+/// Pause after each page of states. It keeps the cost independent of the number of clients.
+const PAGE_INTERVAL: Duration = Duration::from_millis(250);
+/// Time for the claim of a client ID. Afterwards, the client is left to the next pass.
+const CLAIM_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Searches for clients that are reported as online although no node owns their ID. Never returns.
+pub(super) async fn end_orphans(
+    node: Arc<Node>,
+    router: Arc<Router>,
+    dispatch: Rc<RefCell<Dispatch>>,
+) {
+    loop {
+        let mut scan = OnlineScan::default();
+        while let Some(mut clients) = scan.next_page(&router) {
+            clients.retain(|it| is_responsible(&node, it));
+            sleep(PAGE_INTERVAL).await;
+            for client_id in clients.iter().filter(|it| is_responsible(&node, it)) {
+                // The claim fails if the client is connected, or if another node has adopted its disconnect.
+                let claim = timeout(
+                    CLAIM_TIMEOUT,
+                    node.claims().claim(client_id, Contest::GiveUp),
+                );
+                if let Ok(Ok(ClaimOutcome::Granted(_guard))) = claim.await
+                    && !node.moves().is_moving(client_id)
+                {
+                    dispatch.borrow_mut().end_orphan(client_id, false);
+                }
+                node.release_if_unused(client_id);
+            }
+        }
+    }
+}
+
+/// Returns whether this node checks a client: it has the persistent session, or else coordinates the ID.
+fn is_responsible(node: &Node, client_id: &str) -> bool {
+    node.not_ready_reason().is_none()
+        && !node.moves().is_moving(client_id)
+        && match node.directory().owner_of_client(client_id) {
+            Some(owner) => owner == node.id(),
+            None => node.claims().is_vacant_here(client_id),
+        }
+}
