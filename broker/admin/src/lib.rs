@@ -50,6 +50,7 @@ mod peers;
 mod queue_state;
 mod route;
 mod server;
+mod tenant_state;
 mod topics;
 
 pub use api::table::openapi;

@@ -10,6 +10,7 @@ mod process;
 mod queues;
 pub mod stats;
 mod store;
+mod tenants;
 mod traffic;
 
 /// Name, description and current value of a metric.

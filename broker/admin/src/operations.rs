@@ -5,3 +5,4 @@ pub mod bridges;
 pub mod listeners;
 pub mod plugins;
 pub mod settings;
+pub mod tenants;

@@ -16,3 +16,4 @@ mod problems;
 mod refusals;
 pub mod sampling;
 pub mod summary;
+mod tenants;

@@ -12,7 +12,7 @@ use crate::cluster::{nodes, status};
 use crate::http::reply::Answer;
 use crate::messages::{drops, publish, retained, topics, trace};
 use crate::metrics::stats;
-use crate::operations::{backup, bridges, listeners, plugins, settings};
+use crate::operations::{backup, bridges, listeners, plugins, settings, tenants};
 use crate::overview::{alarms, events, exchange, history, summary};
 use crate::route::Route;
 use crate::topics::{list as topic_list, values};
@@ -46,6 +46,7 @@ pub static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         access::transfer::routes(),
         access::rules::routes(),
         listeners::routes(),
+        tenants::routes(),
         bridges::routes(),
         plugins::routes(),
         status::routes(),

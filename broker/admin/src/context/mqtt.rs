@@ -181,13 +181,16 @@ impl Authenticator for TokenAuthenticator {
 
 /// Returns the topics that an admin role may read and write over MQTT; `None` if the role may not connect.
 fn rules(role: AdminRole) -> Option<GrantedRules> {
-    let rules = match role {
+    let permission = match role {
         AdminRole::Metrics => return None,
-        AdminRole::Read => [(Permission::Read, "#"), (Permission::Read, "$SYS/#")],
-        AdminRole::Operate | AdminRole::Admin => {
-            [(Permission::ReadWrite, "#"), (Permission::Read, "$SYS/#")]
-        }
+        AdminRole::Read => Permission::Read,
+        AdminRole::Operate | AdminRole::Admin => Permission::ReadWrite,
     };
+    let rules = [
+        (permission, "#"),
+        (permission, "$tenant/#"),
+        (Permission::Read, "$SYS/#"),
+    ];
     // Every role needs explicit rules, because a client without any may access all topics.
-    Some(GrantedRules::new(rules).expect("both are topic filters"))
+    Some(GrantedRules::new(rules).expect("all are topic filters"))
 }

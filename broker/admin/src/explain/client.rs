@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_api::explain::Step;
-use dunlin_auth::{Principal, PrincipalDetails};
+use dunlin_auth::{Login, Principal, PrincipalDetails};
 use dunlin_connection::{ListenerContext, session_principal};
 use dunlin_metrics::Incident;
 use dunlin_router::Session;
+use dunlin_topic::tenant;
 use tokio::time::timeout;
 
 use crate::context::Admin;
@@ -31,7 +32,10 @@ impl Client {
     /// Adds the mount point of the client's listener to a topic. The result is the topic by which messages are routed.
     pub fn mounted(&self, topic: &str) -> String {
         match &self.listener {
-            Some(listener) => listener.options.load().mount_point.add_prefix(topic).into(),
+            Some(listener) => listener
+                .mount_point_of(self.principal.client_id())
+                .add_prefix(topic)
+                .into(),
             None => topic.to_owned(),
         }
     }
@@ -101,8 +105,22 @@ pub fn assume(
         "Assuming that {client_id} connects to listener {wanted} {}.",
         as_whom(user)
     );
-    let mut principal = Principal::new(client_id, user.map(Into::into));
     let access = listener.access.load_full();
+    let client_id = match access
+        .tenancy()
+        .choose(Login::Unknown, user, tenant::of(client_id))
+    {
+        Ok(Some(name)) => tenant::client_id(name, tenant::local(client_id)),
+        Ok(None) => client_id.into(),
+        Err(error) => {
+            return Err(Step::new(
+                TITLE,
+                false,
+                format!("{text} It is refused: {error}."),
+            ));
+        }
+    };
+    let mut principal = Principal::new(client_id, user.map(Into::into));
     if access.wants_details() {
         principal = principal.with_details(PrincipalDetails {
             listener: listener.name.clone(),

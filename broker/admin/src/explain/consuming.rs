@@ -90,7 +90,7 @@ fn subscriptions(
     let listener = client.listener.as_ref();
     let mount_point = listener.map_or_else(
         || MountPoint::new(""),
-        |it| it.options.load().mount_point.clone(),
+        |it| it.mount_point_of(client.principal.client_id()),
     );
     let all = (client.session.iter()).flat_map(|session| admin.router.subscriptions_of(session));
     let with_address = |subscription| {

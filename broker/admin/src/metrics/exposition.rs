@@ -8,7 +8,7 @@ use prometheus::proto::{MetricFamily, MetricType};
 use prometheus::{Encoder, TextEncoder};
 
 use super::MetricSample;
-use super::{bridges, broker, feeds, limits, plugins, process, queues, traffic};
+use super::{bridges, broker, feeds, limits, plugins, process, queues, tenants, traffic};
 use crate::context::Admin;
 use crate::feed_state;
 use crate::http::reply::{self, Reply};
@@ -51,6 +51,7 @@ fn families(admin: &Admin) -> Vec<MetricFamily> {
         .chain(plugins)
         .chain(bridges)
         .chain(queues::families(admin))
+        .chain(tenants::families(admin))
         .collect()
 }
 

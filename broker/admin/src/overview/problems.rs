@@ -33,6 +33,7 @@ const MIN_PASSWORD_WAIT: Duration = Duration::from_secs(3);
 pub async fn current(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
     let mut problems = resources(admin);
     problems.extend(backlogs::find(admin));
+    problems.extend(super::tenants::find(admin));
     problems.extend(password_queue(admin));
     if let Some(status) = admin.cluster.brief_status().await {
         // The overview merges the problems of all nodes, so it must say which node has them.

@@ -22,11 +22,12 @@ import { queues } from "./queues.js";
 import { refused } from "./refused.js";
 import { settings } from "./settings.js";
 import { streams } from "./streams.js";
+import { tenants } from "./tenants.js";
 import { topics } from "./topics.js";
 import { users } from "./users.js";
 
 const pages = {
-  overview, clients, topics, messages, queues, streams, cluster, refused, alarms, explain, bridges, users, bans, settings,
+  overview, clients, topics, messages, queues, streams, cluster, refused, alarms, explain, bridges, users, bans, tenants, settings,
 };
 /** Delay in milliseconds before a loading indicator appears. */
 const LOADING_DELAY = 300;

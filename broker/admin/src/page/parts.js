@@ -13,8 +13,9 @@ export const facts = (pairs) => h("dl.facts", pairs.filter(([, value]) => value 
   .map(([name, value]) => h("div", h("dt", name), h("dd", value))));
 export const heading = (title, text, ...tools) =>
   h("header.heading", h("div", h("h1", title), h("p", text)), tools.length > 0 && h("div.tools", tools));
-export const search = (hint, oninput) =>
-  h("input", { type: "search", placeholder: hint, "aria-label": hint, "aria-keyshortcuts": "/", oninput });
+/** Creates a search field. A link to the page can fill it with `?search=TEXT`. */
+export const search = (hint, oninput) => h("input", { type: "search", placeholder: hint, "aria-label": hint, "aria-keyshortcuts": "/", oninput,
+  value: new URLSearchParams(location.hash.split("?")[1]).get("search") ?? "" });
 /** Creates radio buttons for choosing one of a few options. */
 export const choice = (label, name, options, onchange) =>
   h("fieldset.choice", { onchange, "aria-label": label }, options.map((value, i) =>

@@ -1,0 +1,110 @@
+//! Metrics of each tenant on this node.
+
+use dunlin_api::tenants::Tenant;
+use dunlin_text::prometheus::{labelled_metric, metric_family};
+use prometheus::proto::{MetricFamily, MetricType};
+
+use crate::context::Admin;
+use crate::tenant_state;
+
+/// Name, description and value of a metric. Quotas that aren't set have no value.
+type Definition = (&'static str, &'static str, fn(&Tenant) -> Option<u64>);
+
+const METRICS: &[Definition] = &[
+    (
+        "tenant_connections",
+        "Connected clients, by tenant.",
+        |it| Some(it.connections),
+    ),
+    (
+        "tenant_sessions",
+        "Persistent sessions, connected or offline, by tenant.",
+        |it| Some(it.sessions),
+    ),
+    (
+        "tenant_queued_bytes",
+        "Size of the queues of persistent sessions, by tenant.",
+        |it| Some(it.queued_bytes),
+    ),
+    (
+        "tenant_retained_messages",
+        "Retained messages, by tenant.",
+        |it| Some(it.retained_messages),
+    ),
+    (
+        "tenant_retained_bytes",
+        "Size of the retained messages, by tenant.",
+        |it| Some(it.retained_bytes),
+    ),
+    (
+        "tenant_messages_received_total",
+        "Messages from clients, by tenant.",
+        |it| Some(it.received),
+    ),
+    (
+        "tenant_received_bytes_total",
+        "Payload bytes from clients, by tenant.",
+        |it| Some(it.received_bytes),
+    ),
+    (
+        "tenant_messages_sent_total",
+        "Messages to clients, by tenant.",
+        |it| Some(it.sent),
+    ),
+    (
+        "tenant_sent_bytes_total",
+        "Payload bytes to clients, by tenant.",
+        |it| Some(it.sent_bytes),
+    ),
+    (
+        "tenant_throttled_total",
+        "Times that a client waited for a rate limit, by tenant.",
+        |it| Some(it.throttled),
+    ),
+    (
+        "tenant_connections_refused_total",
+        "Clients refused because of max_connections or max_sessions, by tenant.",
+        |it| Some(it.refused_connections),
+    ),
+    (
+        "tenant_messages_refused_total",
+        "Messages refused because of max_stored_bytes, by tenant.",
+        |it| Some(it.refused_messages),
+    ),
+    (
+        "tenant_max_connections",
+        "Quota of a tenant for connections in the cluster.",
+        |it| it.max_connections,
+    ),
+    (
+        "tenant_max_sessions",
+        "Quota of a tenant for persistent sessions in the cluster.",
+        |it| it.max_sessions,
+    ),
+    (
+        "tenant_max_stored_bytes",
+        "Quota of a tenant for queued and retained bytes in the cluster.",
+        |it| it.max_stored_bytes,
+    ),
+];
+
+pub fn families(admin: &Admin) -> Vec<MetricFamily> {
+    let tenants = tenant_state::all(admin);
+    let family = |(name, help, value): &Definition| {
+        let kind = if name.ends_with("_total") {
+            MetricType::COUNTER
+        } else {
+            MetricType::GAUGE
+        };
+        let metric = |it: &Tenant| {
+            Some(labelled_metric(
+                kind,
+                value(it)? as f64,
+                &[("tenant", &it.name)],
+            ))
+        };
+        let metrics = Vec::from_iter(tenants.iter().filter_map(metric));
+        (!metrics.is_empty()).then(|| metric_family(kind, name, help, metrics))
+    };
+    METRICS.iter().filter_map(family).collect()
+}

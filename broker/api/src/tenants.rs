@@ -1,0 +1,53 @@
+//! Tenants with their quotas and usage.
+
+responses! {
+    /// Tenants, with the sums of all nodes.
+    pub struct Tenants {
+        /// Tenants, sorted by name.
+        pub tenants: Vec<Tenant>,
+        /// Nodes that didn't reply.
+        pub missing: Vec<String>,
+    }
+
+    /// Quotas and usage of a tenant. Counts of events begin at the start of each node.
+    pub struct Tenant {
+        /// Name of the tenant.
+        pub name: String,
+        /// Whether the configuration has the tenant. If not, only its sessions or retained messages remain.
+        pub configured: bool,
+        /// Connected clients.
+        pub connections: u64,
+        /// Persistent sessions, connected or offline.
+        pub sessions: u64,
+        /// Size of the queues of persistent sessions.
+        pub queued_bytes: u64,
+        /// Retained messages.
+        pub retained_messages: u64,
+        /// Size of the retained messages.
+        pub retained_bytes: u64,
+        /// Messages from clients.
+        pub received: u64,
+        /// Payload bytes from clients.
+        pub received_bytes: u64,
+        /// Messages to clients.
+        pub sent: u64,
+        /// Payload bytes to clients.
+        pub sent_bytes: u64,
+        /// Times that a client waited for a rate limit.
+        pub throttled: u64,
+        /// Clients refused because of `max_connections` or `max_sessions`.
+        pub refused_connections: u64,
+        /// Messages refused because of `max_stored_bytes`.
+        pub refused_messages: u64,
+        /// Quota for `connections`, if there is one.
+        pub max_connections: Option<u64>,
+        /// Quota for `sessions`, if there is one.
+        pub max_sessions: Option<u64>,
+        /// Quota for `queued_bytes` and `retained_bytes` together, if there is one.
+        pub max_stored_bytes: Option<u64>,
+        /// Quota for the rate of messages on each node, if there is one.
+        pub messages_per_second: Option<u64>,
+        /// Quota for the rate of bytes on each node, if there is one.
+        pub bytes_per_second: Option<u64>,
+    }
+}
