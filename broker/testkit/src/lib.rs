@@ -11,6 +11,7 @@ mod client;
 mod daemon;
 pub mod durable;
 pub mod families;
+pub mod fleet;
 pub mod flow;
 mod frame;
 pub mod http;

@@ -136,6 +136,15 @@ fn the_dashboard_bans_and_unbans() {
 }
 
 #[test]
+fn the_dashboard_shows_the_usage_of_tenants() {
+    let tenants = "tenants = [{ name = 'acme', max_connections = 5, max_stored_bytes = 1024 }, { name = 'zenith' }]\n";
+    let (broker, url) = Broker::with_dashboard(temp_dir(), tenants);
+    let mut command = chromium("tenants.cjs");
+    command.args([SCREENSHOTS, &url, &format!("mqtt://{}", broker.address())]);
+    assert_eq!(Program::start(&mut command).succeed(), ["ok"]);
+}
+
+#[test]
 fn a_login_link_works() {
     let directory = temp_dir();
     passwd(&directory.path().join("users"), "ada", "secret");

@@ -1,0 +1,48 @@
+//! Tenants and their quotas span the nodes of a cluster.
+
+use dunlin_codec::{Qos, ReasonCode};
+use dunlin_testkit::Wait;
+use dunlin_testkit::fleet::{Device, offer};
+use dunlin_testkit::managed::get;
+
+use crate::nodes::three_nodes_with;
+
+#[test]
+fn quotas_count_all_nodes_and_sessions_stay_separate_in_a_failover() {
+    let tenants = "tenants = [{ name = 'a', max_connections = 2, max_stored_bytes = 5000 }, { name = 'b' }]\n";
+    let mut nodes = three_nodes_with(&format!("cluster.min_copies = 2\n{tenants}"));
+    let users = ["ada@a", "ada@b"];
+    for user in users {
+        let mut sink = Device::new("sink", user).persistent().connect(&nodes[0]);
+        sink.subscribe("t", Qos::AtLeastOnce);
+        sink.disconnect();
+    }
+    let mut publishers = users.map(|user| Device::new("p", user).connect(&nodes[1]));
+    for (publisher, user) in publishers.iter_mut().zip(users) {
+        assert_eq!(
+            offer(publisher, "t", user.repeat(1000).as_bytes()),
+            ReasonCode::Success
+        );
+    }
+    let is_refused = |reason: &ReasonCode| *reason == ReasonCode::QuotaExceeded;
+    Wait::seconds(30).matching(|| offer(&mut publishers[0], "other", b""), is_refused);
+    assert!(!is_refused(&offer(&mut publishers[1], "other", b"")));
+
+    let second = Device::new("second", users[0]).connect(&nodes[1]);
+    Wait::seconds(30).matching(
+        || Device::new("third", users[0]).ask(&nodes[2]).1,
+        is_refused,
+    );
+    assert_eq!(get(&nodes[2], "tenants")["tenants"][0]["connections"], 2);
+    second.disconnect();
+
+    nodes[0].crash();
+    for user in users {
+        let mut sink = Wait::seconds(60).some("a failover", || {
+            let (client, reason) = Device::new("sink", user).persistent().ask(&nodes[2]);
+            (reason == ReasonCode::Success).then_some(client)
+        });
+        sink.expect_message("t", user.repeat(1000).as_bytes());
+        sink.ping();
+    }
+}
