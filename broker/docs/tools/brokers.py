@@ -112,6 +112,11 @@ def single_settings(directory: Path, mqtt_port: int, remote_port: int) -> str:
         [[queues]]
         name = "queue"
         topics = ["unused"]
+        [[tenants]]
+        name = "tenant"
+        max_connections = 1
+        max_sessions = 1
+        max_stored_bytes = 1024
         [[streams]]
         name = "stream"
         topics = ["unused"]

@@ -11,7 +11,7 @@ from .pages import Chapter, Reference
 INTRODUCTION = """\
 Dunlin exports metrics for Prometheus at `/metrics` on `admin.address`. In a cluster, each node reports only its own metrics.
 
-- Metric labels name listeners, nodes, bridges, plugins, queues and streams, but never clients, users or topics.
+- Metric labels name listeners, nodes, bridges, plugins, queues, streams and tenants, but never clients, users or topics.
 - Histogram buckets are 50 µs, 100 µs, 200 µs and so on, up to 26 s.
 
 ## A token for Prometheus
@@ -46,6 +46,7 @@ GROUPS = {
         "Bridges and webhooks",
         "Connectors have these metrics and those of [plugins](#plugins), with their name in the labels `bridge` and `plugin`.",
     ),
+    "dunlin_tenant_": ("Tenants", "Add up the values of all nodes, except for retained messages and quotas, which every node has."),
     "dunlin_queue_": (
         "Queues and streams",
         "Only the node with the messages of a queue or stream has its metrics. The counters restart when it moves to another node.",
