@@ -1,10 +1,12 @@
 //! Quotas of tenants.
 
+use std::rc::Rc;
 use std::sync::Arc;
 
 use dunlin_router::TenantAccount;
 
 use crate::rate::RateLimit;
+use crate::worker::budget::WorkBudget;
 
 /// Limits for all clients of a tenant together. Rates apply to each node, and the others to the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -21,17 +23,24 @@ pub struct TenantQuotas {
 /// Connection that counts towards the quota of its tenant until this is dropped.
 pub(crate) struct TenantSlot {
     pub account: Arc<TenantAccount>,
+    /// The tenant's share of the worker's time.
+    pub budget: Rc<WorkBudget>,
     pub max_stored_bytes: Option<u64>,
 }
 
 impl TenantSlot {
     /// Returns a slot, unless the cluster has `limit` connections of the tenant.
-    pub fn take(account: &Arc<TenantAccount>, limit: Option<u64>) -> Option<Self> {
+    pub fn take(
+        account: &Arc<TenantAccount>,
+        budget: Rc<WorkBudget>,
+        limit: Option<u64>,
+    ) -> Option<Self> {
         let limit = limit
             .unwrap_or(u64::MAX)
             .saturating_sub(account.remote().connections);
         (account.connections.increment_up_to(limit)).then(|| TenantSlot {
             account: account.clone(),
+            budget,
             max_stored_bytes: None,
         })
     }

@@ -11,7 +11,7 @@ pub(crate) mod turn;
 pub(crate) mod write_batch;
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -73,6 +73,8 @@ pub struct Worker {
     pub(crate) budget: WorkBudget,
     /// Budget for closing sockets. It is separate, so that closing doesn't wait behind large SUBSCRIBE packets.
     pub(crate) close_budget: WorkBudget,
+    /// Budget of each tenant that has had a client on this worker.
+    tenant_budgets: RefCell<HashMap<Box<str>, Rc<WorkBudget>>>,
     pub(crate) write_batch: WriteBatch,
     /// Buffer for reading from sockets.
     pub(crate) input: RefCell<Box<[u8]>>,
@@ -116,6 +118,7 @@ impl Worker {
             timers: Timers::new(clock),
             budget: WorkBudget::default(),
             close_budget: WorkBudget::default(),
+            tenant_budgets: RefCell::default(),
             write_batch: WriteBatch::default(),
             input: RefCell::new(vec![0; READ_BUFFER_BYTES].into()),
             output: RefCell::default(),
@@ -166,6 +169,21 @@ impl Worker {
     /// Returns the number of connections with a session on this worker.
     pub fn connections(&self) -> usize {
         self.connections.get()
+    }
+
+    /// Returns the budget for the turns of a tenant's connections.
+    pub(crate) fn budget_of(&self, tenant: &str) -> Rc<WorkBudget> {
+        let start = || {
+            let budget = Rc::<WorkBudget>::default();
+            let renewed = budget.clone();
+            tokio::task::spawn_local(async move { renewed.run().await });
+            budget
+        };
+        self.tenant_budgets
+            .borrow_mut()
+            .entry(tenant.into())
+            .or_insert_with(start)
+            .clone()
     }
 
     pub(crate) fn count_connection(&self, change: isize) {

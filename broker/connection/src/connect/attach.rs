@@ -70,7 +70,7 @@ impl ConnectingClient {
         let mut slot = None;
         if let Some(name) = principal.tenant() {
             match Box::pin(tenants::admit(
-                &worker.router,
+                &worker,
                 limits,
                 name,
                 negotiated,

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use dunlin_auth::{AccessPolicy, ConnectRequest, Grant};
 use dunlin_codec::ReasonCode;
-use dunlin_router::Router;
 use dunlin_session::{Failure, Negotiated};
 use dunlin_topic::tenant;
 use tokio::time::sleep;
@@ -12,6 +11,7 @@ use tokio::time::sleep;
 use crate::connect::connecting::Refusal;
 use crate::listener::ConnectionLimits;
 use crate::quotas::TenantSlot;
+use crate::worker::Worker;
 
 /// Number of times that a client checks for a free slot. Its previous connection may still count, here or on another node.
 const SLOT_ATTEMPTS: u32 = 10;
@@ -67,7 +67,7 @@ pub(super) fn assign(
 
 /// Counts a connection towards the quotas of the tenant `name`. A connection that `is_moving` here is never refused.
 pub(super) async fn admit(
-    router: &Router,
+    worker: &Worker,
     limits: &ConnectionLimits,
     name: &str,
     client: &Negotiated,
@@ -79,19 +79,21 @@ pub(super) async fn admit(
         .filter(|_| !is_moving)
         .copied()
         .unwrap_or_default();
-    let account = router.tenants().account(name);
+    let account = worker.router.tenants().account(name);
     let mut cause = "";
     for _ in 0..SLOT_ATTEMPTS {
-        let session = router.session(&client.client_id);
+        let session = worker.router.session(&client.client_id);
         let adds_session =
             client.session_expiry > 0 && !session.as_ref().is_some_and(|it| it.is_persistent());
         let sessions = account.sessions.get() + account.remote().sessions;
         let is_takeover = session.is_some_and(|it| it.is_connected());
         if adds_session && quotas.sessions.is_some_and(|limit| sessions >= limit) {
             cause = "the tenant has reached its max_sessions";
-        } else if let Some(slot) =
-            TenantSlot::take(&account, quotas.connections.filter(|_| !is_takeover))
-        {
+        } else if let Some(slot) = TenantSlot::take(
+            &account,
+            worker.budget_of(name),
+            quotas.connections.filter(|_| !is_takeover),
+        ) {
             return Ok(slot);
         } else {
             cause = "the tenant has reached its max_connections";

@@ -39,6 +39,24 @@ impl Connection {
         context: &mut Context<'_>,
         writer: Option<Weak<dyn BatchWriter>>,
     ) -> Poll<CloseReason> {
+        let Some(tenant) = self.client.rates.tenant() else {
+            return self.run_turn(context, writer);
+        };
+        let (budget, waker) = (tenant.budget.clone(), context.waker());
+        if !self.worker.budget.is_granted(waker) && !budget.admit(waker) {
+            return Poll::Pending;
+        }
+        let outcome = self.run_turn(context, writer);
+        let started_us = self.worker.counters.turn_start_us();
+        budget.spend(self.worker.clock.now_us().1.saturating_sub(started_us) as usize);
+        outcome
+    }
+
+    fn run_turn(
+        &mut self,
+        context: &mut Context<'_>,
+        writer: Option<Weak<dyn BatchWriter>>,
+    ) -> Poll<CloseReason> {
         let worker = self.worker.clone();
         let mut out = worker.output.borrow_mut();
         out.clear();

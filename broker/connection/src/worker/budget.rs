@@ -4,9 +4,10 @@
 //! A limit per connection isn't enough: 500 connections that each work for 2 ms would keep the worker from its sockets
 //! for a second. All connections of a worker therefore share one budget. When it is spent, connections with more such
 //! work wait, first in, first out, until the next poll of the sockets renews it. Ordinary messages don't use the budget
-//! and never wait for it. A second budget limits how many sockets are closed between two polls.
+//! and never wait for it. A second budget limits how many sockets are closed between two polls. Each tenant has one more,
+//! for all turns of its connections, so that a tenant gains no time by opening more of them.
 //!
-//! One unit of work takes about a microsecond. Only permission checks are measured; other work is estimated.
+//! One unit of work takes about a microsecond. Only permission checks and turns are measured; other work is estimated.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{HashSet, VecDeque};
@@ -76,6 +77,11 @@ impl WorkBudget {
     /// Returns whether a task is in the queue for the budget.
     pub fn is_waiting(&self, waker: &Waker) -> bool {
         self.waiting.borrow().contains(&task_id(waker))
+    }
+
+    /// Returns whether a task has just left the queue, and loses its place unless it runs now.
+    pub fn is_granted(&self, waker: &Waker) -> bool {
+        self.granted.get() == Some(task_id(waker))
     }
 
     /// Charges work to the budget. The last step before a poll of the sockets may exceed it.
