@@ -161,6 +161,15 @@ impl AuthOutcome {
                 };
                 Self::Granted(grant)
             }
+            AuthenticatorOutcome::Denied(Denial::Unavailable(cause))
+                if authenticator.plugin_name().is_some() =>
+            {
+                // The client learns the denial, and a plugin's cause may name internal servers.
+                Self::Denied(
+                    Denial::Unavailable("try again later".into()),
+                    plugin().map(|it| format!("{it}: {cause}")),
+                )
+            }
             AuthenticatorOutcome::Denied(denial) => Self::Denied(denial, plugin()),
             AuthenticatorOutcome::Continue { data, state } => Self::Continue(AuthExchange {
                 data,
