@@ -127,15 +127,33 @@ impl Client {
         is_known: bool,
         publish: &Publish<'_>,
     ) -> Result<bool, PublishRefusal> {
-        if let Some(tenant) = self.rates.tenant()
-            && may_take_space(publish)
-            && tenant.is_storage_full()
-        {
+        self.check_quota(publish.qos, publish.retain, publish.payload)?;
+        let (terms, permissions) = self.publish_terms(turn.is_storage_low);
+        permissions.check_publish(terms, turn.now.monotonic, topic, is_known, publish)
+    }
+
+    /// Refuses a message that may have to be stored if the client's tenant is full.
+    #[inline]
+    pub fn check_quota(
+        &self,
+        qos: Qos,
+        retain: bool,
+        payload: &[u8],
+    ) -> Result<(), PublishRefusal> {
+        let Some(tenant) = self.rates.tenant() else {
+            return Ok(());
+        };
+        // Clearing a retained message frees space.
+        let may_take_space = if retain {
+            !payload.is_empty()
+        } else {
+            qos != Qos::AtMostOnce
+        };
+        if may_take_space && tenant.is_storage_full() {
             tenant.account.refused_messages.add(1);
             return Err(PublishRefusal::TenantFull);
         }
-        let (terms, permissions) = self.publish_terms(turn.is_storage_low);
-        permissions.check_publish(terms, turn.now.monotonic, topic, is_known, publish)
+        Ok(())
     }
 
     /// Passes a message that the client may publish to the filter plugins. Returns `None` if no plugin has changed it.
@@ -216,15 +234,6 @@ impl Client {
                 self.permissions.access.inline_plugins()
             ),
         ))
-    }
-}
-
-/// Returns whether a message may have to be stored. One that clears a retained message frees space instead.
-fn may_take_space(publish: &Publish<'_>) -> bool {
-    if publish.retain {
-        !publish.payload.is_empty()
-    } else {
-        publish.qos != Qos::AtMostOnce
     }
 }
 

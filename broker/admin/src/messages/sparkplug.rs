@@ -8,7 +8,7 @@ use dunlin_api::messages::{Payload, Sparkplug, SparkplugMetric};
 use dunlin_router::Router;
 use dunlin_sdk::sparkplug::{self, Birth};
 use dunlin_sdk::template::Value;
-use dunlin_topic::TopicName;
+use dunlin_topic::{TopicName, tenant};
 use serde_json::json;
 
 const NAMESPACE: &str = "spBv1.0/";
@@ -109,7 +109,8 @@ impl<'r> Decoder<'r> {
 /// Returns the topic of the birth certificate for a message of an edge node or device. Returns `None` for other topics,
 /// including `STATE`, whose payload is JSON.
 fn certificate_topic(topic: &str) -> Option<String> {
-    let (prefix, rest) = topic.split_once(NAMESPACE)?;
+    let owner = tenant::of(topic);
+    let (prefix, rest) = tenant::local(topic).split_once(NAMESPACE)?;
     let mount_point = prefix.strip_suffix(CERTIFICATES).unwrap_or(prefix);
     let (group, rest) = rest.split_once('/')?;
     let (kind, publisher) = rest.split_once('/')?;
@@ -118,9 +119,12 @@ fn certificate_topic(topic: &str) -> Option<String> {
         "DBIRTH" | "DDATA" | "DCMD" | "DDEATH" => "DBIRTH",
         _ => return None,
     };
-    Some(format!(
-        "{mount_point}{CERTIFICATES}{NAMESPACE}{group}/{birth}/{publisher}"
-    ))
+    let local = format!("{mount_point}{CERTIFICATES}{NAMESPACE}{group}/{birth}/{publisher}");
+    Some(
+        owner
+            .map(|name| tenant::topic(name, &local))
+            .unwrap_or(local),
+    )
 }
 
 /// Returns the metrics of a decoded payload or template, and `None` for other values.

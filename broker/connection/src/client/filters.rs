@@ -74,7 +74,7 @@ pub(crate) fn apply(
             }
             FilterOutcome::Unavailable => return Err(PublishRefusal::FilterFailed(position).into()),
             FilterOutcome::Replace(mut replacement) => {
-                if filter.uses_client_topics()
+                if sees_client_topics(&**filter, mount_point)
                     && let Some(topic) = &mut replacement.topic
                 {
                     *topic = mount_point.add_prefix(topic).into_owned();
@@ -103,11 +103,16 @@ pub(crate) fn visible_topic<'t>(
     mount_point: &MountPoint,
     topic: TopicName<'t>,
 ) -> TopicName<'t> {
-    if mount_point.is_empty() || !filter.uses_client_topics() {
+    if mount_point.is_empty() || !sees_client_topics(filter, mount_point) {
         return topic;
     }
     // The rest is only invalid if an earlier plugin has set the topic to the bare prefix.
     TopicName::new_bounded(mount_point.strip_prefix(topic.as_str()), usize::MAX).unwrap_or(topic)
+}
+
+/// Returns whether a plugin sees and sets topics without the mount point. No plugin can move a message out of a tenant.
+fn sees_client_topics(filter: &dyn PublishFilter, mount_point: &MountPoint) -> bool {
+    filter.uses_client_topics() || mount_point.tenant().is_some()
 }
 
 /// Returns a message's properties with the values that a filter plugin has replaced, or `None` if it replaced none.

@@ -13,6 +13,7 @@ use dunlin_metrics::{Counter, Timing};
 use dunlin_net::{ExpectedProtocol, Peer, detect_wrong_protocol};
 use dunlin_router::{MemoryPressure, NODE_CLIENT_ID_PREFIX};
 use dunlin_session::{Failure, Handshake, Negotiated};
+use dunlin_topic::tenant;
 use tokio::time::{Instant, timeout_at};
 
 use crate::ConnectionLimits;
@@ -108,6 +109,10 @@ impl ConnectingClient {
             request.client_id = client_id;
         }
         self.check_address(&negotiated)?;
+        // Plugins must not mistake the client for that of a tenant.
+        if negotiated.client_id.starts_with(tenant::PREFIX) {
+            return Err(Refusal::new(&negotiated, reserved_client_id()));
+        }
         let access = self.listener.access.load_full();
         tenants::complete_user_name(&access, &mut request);
         self.check_bans_before_login(&access, &negotiated, request.username.as_deref())?;
@@ -425,8 +430,8 @@ fn reserved_client_id() -> Failure {
     Failure::new(
         ReasonCode::ClientIdentifierNotValid,
         format!(
-            "client IDs that begin with {BRIDGE_CLIENT_ID_PREFIX}, {NODE_CLIENT_ID_PREFIX}, $queue., $dead. or $stream. are \
-             reserved for bridges, nodes, queues and streams of this broker"
+            "client IDs that begin with {BRIDGE_CLIENT_ID_PREFIX}, {NODE_CLIENT_ID_PREFIX}, $queue., $dead., $stream. or $tenant/ are \
+             reserved for bridges, nodes, queues, streams and tenants of this broker"
         ),
     )
 }

@@ -21,6 +21,8 @@ pub(crate) struct DerivedMessages {
     expires: Option<WallTime>,
     /// Arrival of the original message, in microseconds of the process clock.
     pub arrived_us: u64,
+    /// Whether the original has passed the quota of its tenant and is acknowledged, so that the quota doesn't apply again.
+    pub is_promised: bool,
 }
 
 impl DerivedMessages {
@@ -44,6 +46,7 @@ impl DerivedMessages {
         let interval = original.message_expiry_interval();
         Some(DerivedMessages {
             remaining: messages.into_iter(),
+            is_promised: false,
             bridges,
             arrived_us: worker.counters.turn_start_us(),
             expires: interval.map(|interval| MessageParts::expires_at(interval, now)),
@@ -60,7 +63,7 @@ impl DerivedMessages {
     ) -> Option<Result<Published, Delayed>> {
         for message in &mut self.remaining {
             let name = client.mqtt.options().mount_point.add_prefix(&message.topic);
-            let topic = match check_limits(client, worker, &message, &name) {
+            let topic = match check_limits(client, worker, &message, &name, self.is_promised) {
                 Ok(topic) => topic,
                 Err(refusal) => {
                     client.report_refused(&worker.counters, &refusal.into(), &name);
@@ -123,7 +126,11 @@ fn check_limits<'t>(
     worker: &Worker,
     message: &DerivedMessage,
     name: &'t str,
+    is_promised: bool,
 ) -> Result<TopicName<'t>, PublishRefusal> {
+    if !is_promised {
+        client.check_quota(message.qos, message.retain, &message.payload)?;
+    }
     let (terms, permissions) = client.publish_terms(worker.router.is_storage_low());
     // The operator has chosen the QoS and the RETAIN flag, so the listener doesn't restrict them.
     let checked = terms

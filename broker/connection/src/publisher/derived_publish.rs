@@ -47,8 +47,9 @@ impl DerivedPublish {
         original: Published,
         qos: Qos,
         deferred_ack: Option<DeferredAck>,
-        derived: DerivedMessages,
+        mut derived: DerivedMessages,
     ) -> Self {
+        derived.is_promised = qos != Qos::AtMostOnce;
         DerivedPublish {
             current: Step::Routed(original),
             derived,

@@ -7,6 +7,7 @@ use dunlin_journal::Change;
 use dunlin_router::ports::Urgency;
 use dunlin_session::Will;
 use dunlin_time::Monotonic;
+use dunlin_topic::TopicName;
 
 use crate::client::Client;
 use crate::close_reason::CloseReason;
@@ -96,7 +97,20 @@ fn permitted(
     // The client can't send its will again later, so the will may use disk space that is reserved for the broker.
     let is_storage_low = false;
     let (terms, permissions) = client.publish_terms(is_storage_low);
-    match permissions.check_will(terms, now, &mut will) {
+    let checked = permissions
+        .check_will(terms, now, &mut will)
+        .and_then(|derived| {
+            // Otherwise, a full tenant could add retained topics by reconnecting.
+            let is_new = |topic| worker.router.retained_message(topic).is_none();
+            if will.retain
+                && client.rates.tenant().is_some()
+                && TopicName::new_bounded(&will.topic, usize::MAX).is_ok_and(is_new)
+            {
+                client.check_quota(will.qos, true, &will.payload)?;
+            }
+            Ok(derived)
+        });
+    match checked {
         Ok(derived) => Some((will, derived)),
         Err(refusal) => {
             client.report_refused(&worker.counters, &refusal, &will.topic);

@@ -67,7 +67,10 @@ fn the_brokers_names_lead_into_no_tenant() {
         impostor.on(2).ask(&broker).1,
         ReasonCode::ClientIdentifierNotValid
     );
-    impostor.on(1).connect(&broker);
+    assert_eq!(
+        impostor.on(1).ask(&broker).1,
+        ReasonCode::ClientIdentifierNotValid
+    );
     own.ping();
 }
 

@@ -8,6 +8,7 @@ mod rules;
 mod rules_map;
 mod schemas;
 mod sparkplug;
+mod tenants;
 mod tool;
 mod tutorial;
 

@@ -36,7 +36,7 @@ fn a_long_queue_leaves_memory_and_is_not_read_at_the_start() {
     assert_eq!(broker.receive("a", usize::MAX), Vec::from_iter(0..5000));
     assert_eq!(broker.session("a").queue_usage(), (0, 0));
     broker.settle();
-    assert_eq!(broker.store.log.attachments(), []);
+    assert_eq!(broker.store.log.attachments(), [0; 0]);
     assert!(disk_bytes(&disk) < 20_000, "{}", disk_bytes(&disk));
 }
 
@@ -120,7 +120,7 @@ fn the_end_of_a_session_frees_its_files() {
     broker.end("a");
     broker.settle();
     assert_eq!(broker.total(Counter::DroppedSessionEnded), 1000);
-    assert_eq!(broker.store.log.attachments(), []);
+    assert_eq!(broker.store.log.attachments(), [0; 0]);
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use dunlin_auth::DerivedMessage;
 use dunlin_codec::Qos;
+use dunlin_topic::tenant;
 
 use crate::error::PublishError;
 
@@ -94,13 +95,22 @@ impl Effects {
         self.effects.push(Effect::Disconnect(client_id));
     }
 
-    /// Passes the requests of a plugin to the broker. Most plugin calls make no requests.
-    pub(crate) fn execute(&mut self, plugin: &str, broker: &dyn Broker) {
+    /// Passes the requests of a plugin to the broker. Most plugin calls make no requests. If the call was about
+    /// the client of a tenant, topics and client IDs are those of that tenant.
+    pub(crate) fn execute(&mut self, plugin: &str, client_id: Option<&str>, broker: &dyn Broker) {
         if self.effects.is_empty() {
             return;
         }
         self.bytes = 0;
-        for effect in self.effects.drain(..) {
+        for mut effect in self.effects.drain(..) {
+            if let Some(name) = client_id.and_then(tenant::of) {
+                match &mut effect {
+                    Effect::Publish { topic, .. } => *topic = tenant::topic(name, topic),
+                    Effect::Disconnect(client_id) => {
+                        *client_id = tenant::client_id(name, client_id)
+                    }
+                }
+            }
             match effect {
                 Effect::Publish {
                     topic,

@@ -186,7 +186,7 @@ impl<W: World> PluginCore<W> {
                 elapsed: Duration::ZERO,
             };
         };
-        let (answer, elapsed) = self.call_instance(called_at, time, ask);
+        let (answer, elapsed) = self.call_instance(client_id, called_at, time, ask);
         let answer = answer.map_err(|fault| time.reclassify(fault));
         match &answer {
             Ok(_) => {
@@ -256,6 +256,7 @@ impl<W: World> PluginCore<W> {
 
     fn call_instance<T>(
         &self,
+        client_id: Option<&str>,
         called_at: Instant,
         time: TimeLimit,
         ask: impl FnOnce(&mut Store<InstanceState>, &W::Guest) -> Result<T, GuestError>,
@@ -308,7 +309,7 @@ impl<W: World> PluginCore<W> {
         checkout.call_duration = Some(ended - call_start);
         drop(checkout);
         if answer.is_ok() {
-            effects.execute(&self.context.name, &*self.context.broker);
+            effects.execute(&self.context.name, client_id, &*self.context.broker);
         }
         (answer, ended.min(end) - call_start)
     }

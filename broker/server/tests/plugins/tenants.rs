@@ -1,0 +1,52 @@
+//! Plugins choose the tenant of a client, and work within it.
+
+use dunlin_codec::{Qos, ReasonCode};
+use dunlin_testkit::fleet::{Device, offer};
+use dunlin_testkit::{Daemon, LISTENER};
+
+use crate::rules::rules;
+use crate::{KEY, plugin, token};
+
+#[test]
+fn a_claim_chooses_the_tenant_whose_names_the_other_plugins_see() {
+    let jwt = format!(
+        "grants.crypto = true\nkey_sets = [{{ name = 'main', secret = '{KEY}' }}]\n\
+         config = {{ key_set = 'main', attributes = {{ tenant = 'org' }} }}"
+    );
+    let plugins = [
+        plugin("auth-jwt", &jwt),
+        plugin(
+            "acl-pattern",
+            "limits.deadline = '5s'\nconfig.rules = [{ topic = '%u/%c/#' }]",
+        ),
+        rules("{ filter = '+/+/in', topic = '{username}/{client_id}/out' }"),
+    ];
+    let broker = Daemon::start(&format!(
+        "tenants = [{{ name = 'a' }}, {{ name = 'b' }}]{LISTENER}{}",
+        plugins.concat()
+    ));
+    let ask = |tenant| {
+        let password = &token(&format!(
+            r#"{{"sub":"ada","org":"{tenant}","exp":4000000000}}"#
+        ));
+        Device {
+            password,
+            ..Device::new("pump", "ada")
+        }
+        .ask(&broker)
+    };
+    assert_eq!(ask("c").1, ReasonCode::NotAuthorized);
+    let mut clients = ["a", "b"].map(|it| ask(it).0);
+    clients
+        .iter_mut()
+        .for_each(|it| it.subscribe("ada/pump/out", Qos::AtLeastOnce));
+    for (client, payload) in clients.iter_mut().zip([b"1", b"2"]) {
+        client.publish("ada/pump/in", payload, Qos::AtLeastOnce);
+        client.expect_message("ada/pump/out", payload);
+        assert_eq!(
+            offer(client, "ada/valve/in", payload),
+            ReasonCode::NotAuthorized
+        );
+    }
+    clients[0].ping();
+}
