@@ -36,7 +36,7 @@ def measure(binary: str, seconds: float, flood: str, quota: str, quiet: str) -> 
             broker.wait_until_ready()
 
             def start(tenant: str, arguments: str, niceness: int) -> subprocess.Popen[bytes]:
-                load = ["traffic", *arguments.split(), f"--username=ada@{tenant}", f"--seconds={seconds}"]
+                load = ["traffic", *arguments.split(), f"--username=ada@{tenant}", "--password=unused", f"--seconds={seconds}"]
                 prefix = ["taskset", "-c", "1", "nice", "-n", str(niceness)]
                 return subprocess.Popen([*prefix, *broker.load_command(binary, load)], stdout=subprocess.PIPE)
 
