@@ -30,6 +30,8 @@ pub(crate) struct Connection {
     maximum_packet_size: u32,
     /// Messages that an earlier connection published and the broker may not have received.
     pub discarded: Vec<Delivery>,
+    /// Reason String of the last PUBACK or PUBREC that has refused a message.
+    pub refusal: Option<String>,
 }
 
 impl Connection {
@@ -117,6 +119,7 @@ impl Connection {
             clock,
             maximum_packet_size: broker.options.maximum_packet_size.get(),
             discarded,
+            refusal: None,
         })
     }
 
@@ -166,6 +169,11 @@ impl Connection {
                 break;
             };
             at += length;
+            if let Packet::Puback(ack) | Packet::Pubrec(ack) = &packet
+                && ack.reason.is_error()
+            {
+                self.refusal = ack.properties.reason_string().map(Into::into);
+            }
             let output = &mut self.wire.output;
             let event = self.client.receive(now, packet, output);
             match event.map_err(|failure| protocol_error(&failure.to_string()))? {

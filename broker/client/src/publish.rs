@@ -190,18 +190,27 @@ async fn publish(
             }
             turned = connection.turn() => turned,
         };
+        let mut refusal = None;
         let handled = turned.and_then(|()| {
             connection.handle_packets(|event, _, _| {
                 if let Event::Published { reason, .. } = event {
                     consecutive_losses = 0;
                     if reason.is_error() {
-                        let message = format!("the broker refused the message: {}", reason.name());
-                        refused = Some(Failure::refused(message, reason));
+                        refusal = Some(reason);
                     }
                 }
                 true
             })
         });
+        if let Some(reason) = refusal {
+            let cause = connection
+                .refusal
+                .take()
+                .map(|it| format!(": {it}"))
+                .unwrap_or_default();
+            let message = format!("the broker refused the message: {}{cause}", reason.name());
+            refused = Some(Failure::refused(message, reason));
+        }
         if let Err(failure) = handled {
             consecutive_losses += 1;
             if consecutive_losses == MAX_CONSECUTIVE_LOSSES {
