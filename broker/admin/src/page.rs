@@ -26,7 +26,7 @@ const FILES: &[(&str, &str)] = &files! {
     "forms.js" "user-dialogs.js" "users.css" "users.js"
     "json.js" "sorting.js" "topics.css"
     "busiest.js" "clients.css" "rates.js"
-    "ban-dialogs.js" "bans.css" "bans.js"
+    "ban-dialogs.js" "bans.css" "bans.js" "tenants.js"
     "refused.css" "refused.js"
     "dead-letters.js" "feed-dialogs.js" "feeds.css" "feeds.js" "queues.js"
     "replay.js" "stored.js" "streams.js"
