@@ -146,7 +146,9 @@ fn refused_connections_are_explained() {
     assert_eq!(
         (
             at,
-            text.contains("are reserved for bridges, nodes, queues and streams of this broker")
+            text.contains(
+                "are reserved for bridges, nodes, queues, streams and tenants of this broker"
+            )
         ),
         (Some(0), true),
         "{text}"
