@@ -48,10 +48,13 @@ pub(super) enum Hindrance {
     Refusal,
 }
 
-impl FanOut {
+/// Checks of a plan, with the forwarder, counters and plugin budget of the publishing thread.
+pub(super) struct Hindrances<'f>(pub &'f mut FanOut);
+
+impl Hindrances<'_> {
     /// Returns why the message of a plan can't be published now. Without a `level`, it only waits for the store.
     #[inline(always)]
-    pub(super) fn find_hindrance(
+    pub(super) fn find(
         &mut self,
         router: &Router,
         plan: &Plan<'_>,
@@ -63,7 +66,7 @@ impl FanOut {
         }
         if plan.message.qos == Qos::ExactlyOnce
             && level.is_some()
-            && let (Some(remote), Some(forwarder)) = (&plan.remote, &mut self.forwarder)
+            && let (Some(remote), Some(forwarder)) = (&plan.remote, &mut self.0.forwarder)
             && let Some(acks) = forwarder.wait_for_sent_qos_2(plan.message.publisher, remote)
         {
             return Some(Hindrance::Wait(Obstacle::EarlierMessages(acks)));
@@ -212,7 +215,7 @@ impl FanOut {
             retain: options.retain,
         };
         !access::needs_check(session, options.unchecked)
-            || access::decide(session, request, &mut self.plugin_time) != ReadDecision::Denied
+            || access::decide(session, request, &mut self.0.plugin_time) != ReadDecision::Denied
     }
 
     /// Returns until when messages wait for a queue at most, or `None` if they needn't. Drops less important messages
@@ -263,7 +266,7 @@ impl FanOut {
         limits: &QueueLimits,
     ) -> bool {
         let (qos, bytes) = (plan.message.qos, plan.message.memory_bytes());
-        (router.queues.capacity).make_room(session, limits, qos, bytes, &self.outbox.counters)
+        (router.queues.capacity).make_room(session, limits, qos, bytes, &self.0.outbox.counters)
     }
 }
 

@@ -11,7 +11,7 @@ use dunlin_time::WallTime;
 use dunlin_topic::{CacheLimits, ListLimit, MatchCache, TopicName};
 
 use super::burst::{self, PublishedBurst};
-use super::delay::{Delayed, Hindrance, Obstacle};
+use super::delay::{Delayed, Hindrance, Hindrances, Obstacle};
 use super::fan_out::FanOut;
 use super::plan::Plan;
 use super::routing_plan::RoutingPlan;
@@ -176,7 +176,7 @@ impl Dispatch {
         );
         fan_out.plan_remote(&mut plan, publication.origin, false);
         let obstacle =
-            match fan_out.find_hindrance(router, &plan, publication.origin, sender.waits_at) {
+            match Hindrances(fan_out).find(router, &plan, publication.origin, sender.waits_at) {
                 None => None,
                 Some(Hindrance::Wait(obstacle)) => Some(obstacle),
                 Some(Hindrance::Refusal) => return Ok(Published::refused()),
@@ -224,7 +224,7 @@ impl Dispatch {
         let mut plan = Plan::new(router, cache, first.topic, &parts, first.origin, false);
         fan_out.plan_remote(&mut plan, first.origin, true);
         let is_possible = burst::is_possible(router, &plan)
-            && fan_out
+            && Hindrances(fan_out)
                 .find_full_queue(router, &plan, burst.count, Some(WaitLevel::Full))
                 .is_none();
         is_possible.then(|| burst::queue(fan_out, router, &plan, burst, scratch))
@@ -308,7 +308,7 @@ impl Dispatch {
         waits_at: Option<WaitLevel>,
     ) -> Result<Published, Obstacle> {
         self.publish_existing(message, origin, |fan_out, router, plan| {
-            fan_out.find_hindrance(router, plan, origin, waits_at)
+            Hindrances(fan_out).find(router, plan, origin, waits_at)
         })
     }
 

@@ -2,14 +2,15 @@
 
 use super::*;
 
-/// Returns a configuration file that sets the global keys, and the keys of a listener without TLS, to their default
-/// values.
+/// Returns a configuration file that sets the global keys and those of a listener to their default values. The optional
+/// TLS tables are left out, because any of their keys turns TLS on.
 fn every_key() -> String {
     let rows = reference::rows();
     let mut text = String::new();
     for row in rows
         .iter()
         .filter(|row| !row.key.contains("[]") && !row.default.is_empty())
+        .filter(|row| !row.key.starts_with("admin.tls."))
     {
         text.push_str(&format!("{} = {}\n", row.key, row.default));
     }
