@@ -29,7 +29,7 @@ impl FormatVersion {
     /// The record format that every release can read.
     pub const OLDEST: FormatVersion = FormatVersion(1);
     /// The newest record format that this release can read and write.
-    pub const NEWEST: FormatVersion = FormatVersion(4);
+    pub const NEWEST: FormatVersion = FormatVersion(5);
 
     /// Returns the newest record format that all nodes can read. `version` is the cluster version, which every node
     /// supports.
