@@ -24,7 +24,7 @@ jobs:
       # Tests create namespaces with full disks and failing networks, kill processes that have children, and listen on ::1.
       options: --privileged --init --sysctl net.ipv6.conf.all.disable_ipv6=0
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           # .ci/setup builds the previous release from the history.
           fetch-depth: 0
@@ -33,7 +33,7 @@ jobs:
       - run: .ci/run
         env:
           DUNLIN_SOURCE_URL: ${{ github.server_url }}/${{ github.repository }}/blob/${{ github.sha }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: manual
           path: target/book

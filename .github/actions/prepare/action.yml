@@ -10,7 +10,7 @@ runs:
     - run: rustup component add clippy rustfmt
       shell: bash
     # Installs tools from conda-forge that would take minutes to compile.
-    - uses: mamba-org/setup-micromamba@v2
+    - uses: mamba-org/setup-micromamba@v3
       with:
         micromamba-binary-path: /usr/local/bin/micromamba
         init-shell: none
