@@ -1,7 +1,7 @@
 //! Messages published while the broker starts: bridges must not miss any.
 
 use std::collections::HashSet;
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
@@ -31,8 +31,7 @@ fn first_client(address: SocketAddr) -> Client {
 }
 
 fn free_address() -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    listener.local_addr().expect("an address")
+    SocketAddr::from(([127, 0, 0, 1], dunlin_testkit::free_port()))
 }
 
 #[test]
