@@ -6,47 +6,19 @@
 //!                              └───── port2 ══ eth0, 10.0.0.3
 //! ```
 //!
-//! The whole network is inside the network namespace of a test, and disappears with it. Tests are skipped if the kernel
-//! doesn't support namespaces, bridges or their filters.
+//! The whole network is inside the network namespace of a test, and disappears with it.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 
+pub use dunlin_testkit::run_isolated;
 use dunlin_testkit::{Daemon, binary};
 use tempfile::TempDir;
 
 use crate::nodes::{expect_voters, init_cluster};
 
-/// Environment variable that is set if a test already runs inside its own network namespace.
-const INSIDE: &str = "DUNLIN_TEST_NETWORK";
 /// Admin token, required for nodes that listen on other addresses than localhost.
 pub const TOKEN: &str = "0123456789abcdef";
-
-/// Starts the test with this name again in its own network namespace, where it calls `run`.
-pub fn run_isolated(test: &str, run: impl FnOnce()) {
-    if std::env::var_os(INSIDE).is_some() {
-        return run();
-    }
-    const NEEDS: &str = "ip link add bridge type bridge && nft add table bridge cut";
-    let new = || {
-        let mut new = Command::new("unshare");
-        new.args(["--user", "--map-root-user", "--net"]);
-        new
-    };
-    let needs = new().args(["sh", "-c", NEEDS]).status();
-    if !needs.is_ok_and(|status| status.success()) {
-        println!("{test}: this machine gives no network of its own");
-        return;
-    }
-    let tests = std::env::current_exe().expect("this program");
-    let status = new()
-        .arg(tests)
-        .args(["--exact", "--nocapture", test])
-        .env(INSIDE, "yes")
-        .status()
-        .expect("unshare, of util-linux");
-    assert!(status.success(), "see above");
-}
 
 /// Network namespaces of three nodes.
 pub struct Networks([Child; 3]);

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::process::Command;
 
 use dunlin_codec::{Packet, Publish, Qos, ReasonCode, Version, encode};
-use dunlin_testkit::{Client, LISTENER};
+use dunlin_testkit::{Client, LISTENER, Program, run_isolated};
 
 use crate::connections::with_will;
 use crate::fixture::{QUIC, QuicBroker, connect, wait};
@@ -115,37 +115,15 @@ fn the_limit_per_address_counts_the_new_address() {
     first.ping();
 }
 
-/// Runs the test with this name again in a new network namespace, in which 192.0.2.7 is an address of this machine.
-/// Returns whether the caller already runs in that namespace.
-fn enter_namespace(test: &str) -> bool {
-    const MARKER: &str = "DUNLIN_TEST_IN_NAMESPACE";
-    if std::env::var_os(MARKER).is_some() {
-        return true;
-    }
-    let script = "ip link set lo up && ip address add 192.0.2.7/32 dev lo && exec \"$@\"";
-    let namespace = || {
-        let mut command = Command::new("unshare");
-        command.args(["--map-root-user", "--net", "sh", "-c", script, "sh"]);
-        command
-    };
-    let probe = namespace().arg("true").output();
-    if !probe.is_ok_and(|probe| probe.status.success()) {
-        eprintln!("skipped: cannot create a network namespace");
-        return false;
-    }
-    let mut command = namespace();
-    command.arg(std::env::current_exe().unwrap());
-    let output = command.args(["--exact", test]).env(MARKER, "1").output();
-    let report = String::from_utf8(output.unwrap().stdout).unwrap();
-    assert!(report.contains("ok. 1 passed"), "{report}");
-    false
-}
-
 #[test]
 fn a_local_anonymous_client_may_not_move_to_a_remote_address() {
-    if !enter_namespace("moves::a_local_anonymous_client_may_not_move_to_a_remote_address") {
-        return;
-    }
+    let test = "moves::a_local_anonymous_client_may_not_move_to_a_remote_address";
+    run_isolated(test, move_to_a_remote_address);
+}
+
+fn move_to_a_remote_address() {
+    let script = "ip link set lo up && ip address add 192.0.2.7/32 dev lo";
+    Program::start(Command::new("sh").args(["-c", script])).succeed();
     let broker = QuicBroker::start(&format!("{QUIC}{LISTENER}"));
     let mut watcher = broker.tcp_client("watcher");
     watcher.subscribe("#", Qos::AtMostOnce);
