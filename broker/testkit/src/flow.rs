@@ -123,7 +123,7 @@ impl Subscriber {
     }
 
     /// Receives messages until none is `missing`, and passes the topic and number of each to `check`. The members of a shared
-    /// subscription use the same counter.
+    /// subscription use the same counter. Fails if a further message has arrived.
     pub fn run_with(
         &self,
         mut client: Client,
@@ -140,10 +140,6 @@ impl Subscriber {
                 );
                 continue;
             };
-            // Another member has finished meanwhile. The end of its session passes its unacknowledged messages on.
-            if missing.load(Ordering::Relaxed) == 0 {
-                return;
-            }
             let frame = frame.expect("a packet, not the end");
             if let Packet::Pubrel(ack) = frame.packet() {
                 client.pubcomp(ack.packet_id);
@@ -152,7 +148,8 @@ impl Subscriber {
             let publish = frame.publish();
             let number = u32::from_be_bytes(*publish.payload.first_chunk().expect("a number"));
             check(publish.topic, number);
-            missing.fetch_sub(1, Ordering::Relaxed);
+            let was_missing = missing.fetch_sub(1, Ordering::Relaxed);
+            assert!(was_missing > 0, "{number} is one message too many");
             if let Some(pause) = self.pauses.get(&received) {
                 thread::sleep(*pause);
             }
@@ -162,6 +159,23 @@ impl Subscriber {
                 (_, None) => {}
             }
             (received, last_at) = (received + 1, Instant::now());
+        }
+        expect_no_message(client);
+    }
+}
+
+/// Waits until the broker has read all acknowledgements, and checks that no message arrives until then.
+///
+/// Closing a socket with unread data resets the connection. The broker could then miss acknowledgements, and pass their
+/// messages on to other members of a shared subscription.
+fn expect_no_message(mut client: Client) {
+    client.set_timeout(TIMEOUT);
+    client.send(&Packet::Pingreq);
+    loop {
+        match client.receive().packet() {
+            Packet::Pingresp => return,
+            Packet::Pubrel(ack) => client.pubcomp(ack.packet_id),
+            other => panic!("after the last message: {other:?}"),
         }
     }
 }
