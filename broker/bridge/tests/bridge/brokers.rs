@@ -4,7 +4,7 @@ use std::io::{self, BufRead, BufReader};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::thread;
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use dunlin_bridge::{
     BridgeSettings, Direction, GaveUp, IdentityMapper, LocalBroker, Mapper, Qos, RestartDelay,
     StatusSnapshot, SystemSettings, SystemStatus, TopicRule,
 };
-use dunlin_testkit::Wait;
+use dunlin_testkit::{Wait, binary};
 use tempfile::TempDir;
 use tokio::sync::oneshot;
 
@@ -56,7 +56,7 @@ impl Dunlin {
     }
 
     fn launch(directory: &Path) -> Child {
-        let mut process = Command::new(dunlin())
+        let mut process = Command::new(binary())
             .args(["serve", "--config", "dunlin.toml"])
             .current_dir(directory)
             .stderr(Stdio::piped())
@@ -84,26 +84,6 @@ impl Drop for Dunlin {
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
-}
-
-/// Builds the broker without plugins, in the Cargo profile of this test, and returns the path of the binary. A separate
-/// target directory keeps it from replacing the binary that other tests use.
-fn dunlin() -> &'static Path {
-    static BUILT: OnceLock<PathBuf> = OnceLock::new();
-    BUILT.get_or_init(|| {
-        let test = std::env::current_exe().expect("this test");
-        let profile = test.ancestors().nth(2).expect("target/profile/deps/test");
-        let target = profile.with_file_name("without-plugins");
-        let mut build = Command::new(env!("CARGO"));
-        build.args(["build", "--quiet", "-p", "dunlin", "--no-default-features"]);
-        build.arg("--target-dir").arg(&target);
-        if !cfg!(debug_assertions) {
-            build.arg("--release");
-        }
-        assert!(build.status().expect("cargo").success());
-        let profile = profile.file_name().expect("debug or release");
-        target.join(profile).join("dunlin")
-    })
 }
 
 /// Local broker that listens on a unix socket.

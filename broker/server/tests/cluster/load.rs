@@ -33,6 +33,8 @@ const CONNACK: Duration = Duration::from_secs(15);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Prevents several tests from loading clusters at the same time, for machines with few cores.
+///
+/// Nextest gives each test its own process, so callers must also be in the group `load` of `.config/nextest.toml`.
 pub fn lock_load() -> MutexGuard<'static, ()> {
     static LOADS: Mutex<()> = Mutex::new(());
     LOADS.lock().unwrap_or_else(PoisonError::into_inner)
