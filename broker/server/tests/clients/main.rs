@@ -18,5 +18,6 @@ mod migration;
 mod mosquitto;
 mod node;
 mod python;
+mod queue_workers;
 mod quic;
 mod tls;
