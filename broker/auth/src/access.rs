@@ -1,24 +1,23 @@
 //! Access policy of one listener.
 
 pub(crate) mod authentication;
+mod combination;
 mod logins;
 mod plugin_names;
 mod sources;
+mod tenant_boundary;
 mod tenant_view;
 
 use std::{path::PathBuf, sync::Arc};
 
-use dunlin_topic::{TopicFilter, TopicName, tenant};
+use dunlin_topic::{TopicFilter, TopicName};
 
 use crate::tenancy::Tenancy;
 use crate::{
     AccessRequest, AccessResponse, AclFile, Action, Authenticator, Authorizer, Coverage, Decision,
-    Explanation, PasswordAuthenticator, Principal, PublishFilter, RequestedSubscription, Validity,
+    Explanation, PasswordAuthenticator, Principal, PublishFilter, RequestedSubscription,
 };
-
-/// Reason for a refusal because of [`AccessPolicy::protects_tenants`].
-const TENANT_TOPIC_REFUSAL: &str =
-    "topics below $tenant/ belong to tenants, so other clients need an access rule for them";
+use combination::{combine, precedence};
 
 /// Decides who may connect through a listener, and what each client may publish and receive.
 ///
@@ -34,6 +33,8 @@ const TENANT_TOPIC_REFUSAL: &str =
 /// Rules granted by the client's authentication count as one authorizer. If there is neither an authorizer nor such
 /// rules, every action is allowed.
 ///
+/// **Tenants:** a client outside the tenants also needs a rule that names `$tenant/` to use their topics.
+///
 /// **Filtering:** messages that a client may publish pass through the publish filters in order.
 #[derive(Clone)]
 pub struct AccessPolicy {
@@ -47,6 +48,8 @@ pub struct AccessPolicy {
     generation: u32,
     sources: Sources,
     tenancy: Arc<Tenancy>,
+    /// Whether the topics of tenants are reserved. They aren't for bridges, other nodes and the admin API.
+    guards_tenants: bool,
 }
 
 /// Origins of the users and rules of a policy. A change of the managed ones then needs no file to be read again.
@@ -107,6 +110,7 @@ impl AccessPolicy {
             generation: 0,
             sources: Sources::default(),
             tenancy: Arc::default(),
+            guards_tenants: false,
         }
     }
 
@@ -173,10 +177,11 @@ impl AccessPolicy {
         self
     }
 
-    /// Sets the tenants.
+    /// Sets the tenants, and reserves `$tenant/` even if there are none, because the store or another node may have some.
     #[must_use]
     pub fn with_tenancy(mut self, tenancy: Tenancy) -> Self {
         self.tenancy = Arc::new(tenancy);
+        self.guards_tenants = true;
         self
     }
 
@@ -185,13 +190,10 @@ impl AccessPolicy {
         &self.tenancy
     }
 
-    /// Returns whether a client without a tenant asks for the topics of tenants, although no rule could allow this.
-    fn protects_tenants(&self, principal: &Principal, topic: &str) -> bool {
-        topic.starts_with(tenant::PREFIX)
-            && principal.tenant().is_none()
-            && self.tenancy.is_enabled()
-            && self.authorizers.is_empty()
-            && principal.granted_rules().is_none()
+    /// Returns whether a client outside the tenants asks for a topic or topic filter of tenants, which needs a deliberate grant.
+    #[inline]
+    pub fn needs_tenant_grant(&self, principal: &Principal, topic: &[u8]) -> bool {
+        tenant_boundary::contains(topic) && self.guards_tenants && principal.tenant().is_none()
     }
 
     /// Decides whether `principal` may publish to a topic or receive from it.
@@ -199,9 +201,15 @@ impl AccessPolicy {
     /// If authorizers disagree, a denial overrides [`Decision::Unavailable`], which overrides [`Decision::Allow`].
     /// Never returns [`Decision::Next`].
     pub fn authorize(&self, principal: &Principal, request: &AccessRequest<'_>) -> AccessResponse {
-        if self.protects_tenants(principal, request.topic.as_str()) {
-            return Decision::Deny.into();
+        let response = self.ask_rules(principal, request);
+        let topic = request.topic.as_str().as_bytes();
+        if response.decision == Decision::Allow && self.needs_tenant_grant(principal, topic) {
+            return tenant_boundary::restrict(&self.authorizers, principal, request, response);
         }
+        response
+    }
+
+    fn ask_rules(&self, principal: &Principal, request: &AccessRequest<'_>) -> AccessResponse {
         let request = &tenant_view::request(principal, request);
 
         let granted = principal
@@ -233,8 +241,11 @@ impl AccessPolicy {
     /// deciding rule if it comes from a file. Evaluates the rules again, so that normal decisions don't have to carry
     /// an explanation.
     pub fn explain(&self, principal: &Principal, request: &AccessRequest<'_>) -> Explanation {
-        if self.protects_tenants(principal, request.topic.as_str()) {
-            return TENANT_TOPIC_REFUSAL.into();
+        if self.needs_tenant_grant(principal, request.topic.as_str().as_bytes())
+            && self.ask_rules(principal, request).decision == Decision::Allow
+            && self.authorize(principal, request).decision == Decision::Deny
+        {
+            return tenant_boundary::REFUSAL.into();
         }
         let request = &tenant_view::request(principal, request);
 
@@ -283,8 +294,11 @@ impl AccessPolicy {
         principal: &Principal,
         subscription: &RequestedSubscription<'_>,
     ) -> (Decision, Option<&str>) {
-        if self.protects_tenants(principal, subscription.filter.as_str()) {
-            return (Decision::Deny, None);
+        if self.needs_tenant_grant(principal, subscription.filter.as_str().as_bytes()) {
+            let decision = tenant_boundary::subscribe(&self.authorizers, principal, subscription);
+            if decision != Decision::Allow {
+                return (decision, None);
+            }
         }
         let subscription = &tenant_view::subscription(principal, subscription);
         let authorizers = self.authorizers.iter();
@@ -312,8 +326,11 @@ impl AccessPolicy {
         principal: &Principal,
         subscription: &RequestedSubscription<'_>,
     ) -> String {
-        if self.protects_tenants(principal, subscription.filter.as_str()) {
-            return TENANT_TOPIC_REFUSAL.into();
+        if self.needs_tenant_grant(principal, subscription.filter.as_str().as_bytes())
+            && tenant_boundary::subscribe(&self.authorizers, principal, subscription)
+                == Decision::Deny
+        {
+            return tenant_boundary::REFUSAL.into();
         }
         let subscription = &tenant_view::subscription(principal, subscription);
         let rule = self
@@ -391,8 +408,14 @@ impl AccessPolicy {
 
     /// Returns whether `principal` may receive all, some or none of the topics that match `filter`.
     pub fn coverage(&self, principal: &Principal, filter: TopicFilter<'_>) -> Coverage {
-        if self.protects_tenants(principal, filter.as_str()) {
-            return Coverage::None;
+        if self.needs_tenant_grant(principal, filter.as_str().as_bytes())
+            && !tenant_boundary::has_literal_rules(&self.authorizers, principal)
+        {
+            return if self.has_plugins() {
+                Coverage::Mixed
+            } else {
+                Coverage::None
+            };
         }
         let filter = tenant_view::filter(principal, filter);
         let granted = principal
@@ -422,50 +445,10 @@ impl AccessPolicy {
     }
 
     /// Returns whether the policy has no authorizers or tenants. Every action is then allowed, unless authentication has granted
-    /// the client its own rules.
+    /// the client its own rules, or the action [needs a grant](Self::needs_tenant_grant).
     pub fn allows_every_topic(&self) -> bool {
         self.authorizers.is_empty() && !self.tenancy.is_enabled()
     }
-}
-
-/// Returns the precedence of a decision. If several authorizers decide, the decision with the highest precedence
-/// applies.
-fn precedence(decision: Decision) -> u8 {
-    match decision {
-        Decision::Next => 0,
-        Decision::Allow => 1,
-        Decision::Unavailable => 2,
-        Decision::Deny => 3,
-    }
-}
-
-/// Combines the responses of two authorizers. The result is valid for the shorter of their durations, and only for the
-/// requested topic, because the topic filter for which one response is valid says nothing about the other response.
-fn combine(one: AccessResponse, other: AccessResponse) -> AccessResponse {
-    let validity = match (one.validity, other.validity) {
-        (Validity::Once, _) | (_, Validity::Once) => Validity::Once,
-        (Validity::UntilEpoch, Validity::UntilEpoch) => Validity::UntilEpoch,
-        (Validity::For { duration, .. }, Validity::UntilEpoch)
-        | (Validity::UntilEpoch, Validity::For { duration, .. }) => Validity::For {
-            duration,
-            scope: None,
-        },
-        (
-            Validity::For { duration: one, .. },
-            Validity::For {
-                duration: other, ..
-            },
-        ) => Validity::For {
-            duration: one.min(other),
-            scope: None,
-        },
-    };
-    let decision = if precedence(other.decision) > precedence(one.decision) {
-        other.decision
-    } else {
-        one.decision
-    };
-    AccessResponse { decision, validity }
 }
 
 #[cfg(test)]

@@ -63,7 +63,10 @@ impl DecisionCache {
         request: &AccessRequest<'_>,
         now: Monotonic,
     ) -> CachedDecision {
-        if access.allows_every_topic() && principal.granted_rules().is_none() {
+        if access.allows_every_topic()
+            && principal.granted_rules().is_none()
+            && !access.needs_tenant_grant(principal, request.topic.as_str().as_bytes())
+        {
             return CachedDecision {
                 decision: Decision::Allow,
                 is_cacheable: true,

@@ -88,7 +88,7 @@ impl ReadPermissions {
             access.restored = None;
             let mount_point = restricting_mount_point(mount_point, filters);
             let permissions = Self::new(principal.clone(), Some(listener.clone()), mount_point);
-            permissions.store(access, scope)
+            permissions.store(access, filters, scope)
         });
     }
 
@@ -111,9 +111,23 @@ impl ReadPermissions {
 
     /// Stores the permissions in a session, unless they contain nothing that is needed. Returns `scope`, or
     /// [`CheckScope::Nothing`] if the client may read all topics.
-    fn store(self, access: &mut SessionAccess, scope: CheckScope) -> CheckScope {
+    fn store(
+        self,
+        access: &mut SessionAccess,
+        filters: &[SubscriptionBuf],
+        scope: CheckScope,
+    ) -> CheckScope {
         let has_rules = |listener: &Arc<ListenerContext>| {
-            !listener.access.load().allows_every_topic() || self.principal.granted_rules().is_some()
+            let policy = listener.access.load();
+            // A subscription to the topics of tenants can outlast all rules and tenants.
+            let mut filters = filters
+                .iter()
+                .map(|subscription| subscription.as_subscription().filter);
+            !policy.allows_every_topic()
+                || self.principal.granted_rules().is_some()
+                || filters.any(|filter| {
+                    policy.needs_tenant_grant(&self.principal, filter.as_str().as_bytes())
+                })
         };
         let is_restricted =
             !self.mount_point.is_empty() || self.listener.as_ref().is_some_and(has_rules);

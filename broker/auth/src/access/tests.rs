@@ -1,4 +1,5 @@
 mod authorizers;
+mod tenant_boundary;
 
 use std::{
     any::Any,

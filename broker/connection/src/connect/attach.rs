@@ -32,7 +32,7 @@ use crate::listener::{ListenerContext, is_reserved_client_id};
 use crate::output::Output;
 use crate::output::socket::Socket;
 use crate::publisher::Publisher;
-use crate::read_access::record_identity;
+use crate::read_access::{record_identity, session_listener};
 use crate::reauthentication::Reauthentication;
 use crate::subscriber::{Subscriber, releases};
 use crate::worker::timer::ConnectionTimer;
@@ -398,11 +398,12 @@ async fn wait_for_earlier_connections(router: &Router, session: &Session) {
 fn resume(client: &mut Client, turn: &mut Turn<'_, '_>) {
     releases::check_connections(client, turn.worker);
     let now = turn.now;
+    let has_read_checks = session_listener(&client.session).is_some();
     let Client {
         mqtt, permissions, ..
     } = client;
     let mount_point = mqtt.options().mount_point.clone();
-    if permissions.is_restricted() {
+    if permissions.is_restricted() || has_read_checks {
         // The session's subscriptions may have been made by another user or under older access rules.
         permissions.recheck_deliveries();
     }

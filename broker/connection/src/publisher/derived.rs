@@ -148,11 +148,21 @@ fn check_limits<'t>(
         payload: &message.payload,
         ..Publish::default()
     };
-    let allowed = CachedDecision {
-        decision: Decision::Allow,
-        is_cacheable: false,
-    };
-    let client_id = permissions.principal.client_id();
-    terms.check(client_id, topic, false, &publish, |_| allowed)?;
+    let principal = &permissions.principal;
+    terms.check(principal.client_id(), topic, false, &publish, |request| {
+        // The client may have supplied the start of the topic, so only its own rights lead into a tenant.
+        let decision = if permissions
+            .access
+            .needs_tenant_grant(principal, name.as_bytes())
+        {
+            permissions.access.authorize(principal, request).decision
+        } else {
+            Decision::Allow
+        };
+        CachedDecision {
+            decision,
+            is_cacheable: false,
+        }
+    })?;
     Ok(topic)
 }

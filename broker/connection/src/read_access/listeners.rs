@@ -86,7 +86,7 @@ impl Listeners<'_> {
         } else {
             ReadPermissions::new(principal, self.find(&name, None), MountPoint::default())
         };
-        permissions.store(access, CheckScope::All)
+        permissions.store(access, filters, CheckScope::All)
     }
 
     /// Returns the listener with this name. A listener without a configured name is named after its address, which may

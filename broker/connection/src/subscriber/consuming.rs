@@ -107,7 +107,7 @@ fn send_pending(
             .options()
             .mount_point
             .contains(delivery.message.topic_bytes());
-        let decision = if is_restricted {
+        let decision = if is_restricted || delivery.message.topic_bytes().starts_with(b"$") {
             client.permissions.may_receive(&delivery, now)
         } else {
             Decision::Allow

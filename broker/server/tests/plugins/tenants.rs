@@ -5,7 +5,7 @@ use dunlin_testkit::fleet::{Device, offer};
 use dunlin_testkit::{Daemon, LISTENER};
 
 use crate::rules::rules;
-use crate::{KEY, plugin, token};
+use crate::{KEY, plugin, subscribed, token};
 
 #[test]
 fn a_claim_chooses_the_tenant_whose_names_the_other_plugins_see() {
@@ -66,4 +66,42 @@ fn a_full_tenant_only_stores_what_is_derived_from_acknowledged_messages() {
         client.subscribe(topic, Qos::AtMostOnce);
     }
     client.expect_message("out/1", &payload);
+}
+
+#[test]
+fn only_a_literal_rule_of_a_plugin_leads_into_a_tenant() {
+    let acl = plugin(
+        "acl-pattern",
+        "limits.deadline = '5s'\nconfig.rules = [{ topic = '%c/#' }, { topic = '$tenant/a/pump/public' }]",
+    );
+    let broker = Daemon::start(&format!("tenants = [{{ name = 'a' }}]{LISTENER}{acl}"));
+    let mut pump = Device::new("pump", "ada@a").connect(&broker);
+    pump.publish_retained("pump/secret", b"1", Qos::AtLeastOnce);
+    let mut guest = broker.client("$tenant");
+    assert_eq!(
+        offer(&mut guest, "$tenant/a/pump/stop", b""),
+        ReasonCode::NotAuthorized
+    );
+    assert_eq!(
+        subscribed(&mut guest, "$share/g/$tenant/a/pump/secret"),
+        ReasonCode::NotAuthorized
+    );
+    guest.subscribe("$tenant/#", Qos::AtLeastOnce);
+    for payload in [b"2", b"3"] {
+        pump.publish("pump/secret", payload, Qos::AtLeastOnce);
+        pump.publish("pump/public", payload, Qos::AtLeastOnce);
+        guest.expect_message("$tenant/a/pump/public", payload);
+    }
+}
+
+#[test]
+fn derived_messages_of_an_outside_client_reach_no_tenant() {
+    let rule = rules("{ filter = 'in/#', topic = '{#}' }");
+    let broker = Daemon::start(&format!("tenants = [{{ name = 'a' }}]{LISTENER}{rule}"));
+    let mut pump = Device::new("pump", "ada@a").connect(&broker);
+    pump.subscribe("stop", Qos::AtLeastOnce);
+    offer(&mut broker.client("guest"), "in/$tenant/a/stop", b"outside");
+    let mut panel = Device::new("panel", "ada@a").connect(&broker);
+    offer(&mut panel, "in/stop", b"inside");
+    pump.expect_message("stop", b"inside");
 }

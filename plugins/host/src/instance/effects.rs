@@ -50,6 +50,16 @@ enum Effect {
     Disconnect(String),
 }
 
+impl Effect {
+    /// Returns the topic or client ID.
+    fn target(&self) -> &str {
+        match self {
+            Effect::Publish { topic, .. } => topic,
+            Effect::Disconnect(client_id) => client_id,
+        }
+    }
+}
+
 /// Maximum total size of the messages that a plugin may publish during one call.
 const MAX_EFFECT_BYTES: usize = 4 << 20;
 
@@ -116,6 +126,16 @@ impl Effects {
                         *client_id = tenant::client_id(name, client_id)
                     }
                 }
+            } else if client_id.is_some() && effect.target().starts_with(tenant::PREFIX) {
+                // The client may have supplied the name.
+                tracing::warn!(
+                    plugin,
+                    client_id,
+                    name = effect.target(),
+                    "a plugin cannot reach a tenant on behalf of a client outside it, ignoring the request; use a derived \
+                     message, and give the client an access rule for its topic"
+                );
+                continue;
             }
             match effect {
                 Effect::Publish {
@@ -135,6 +155,44 @@ impl Effects {
                 }
                 Effect::Disconnect(client_id) => broker.disconnect(&client_id),
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::{Sender, channel};
+
+    use super::*;
+
+    struct Targets(Sender<String>);
+
+    impl Broker for Targets {
+        fn publish(&self, topic: &str, _: &[u8], _: Qos, _: bool) -> Result<(), PublishError> {
+            self.0.send(topic.into()).expect("a receiver");
+            Ok(())
+        }
+
+        fn disconnect(&self, client_id: &str) {
+            self.0.send(client_id.into()).expect("a receiver");
+        }
+    }
+
+    #[test]
+    fn a_call_about_an_outside_client_reaches_no_tenant() {
+        for (client_id, target, expected) in [
+            (Some("c"), "$tenant/a/x", 0),
+            (Some("c"), "x", 2),
+            (None, "$tenant/a/x", 2),
+        ] {
+            let mut effects = Effects::default();
+            effects
+                .publish(target.into(), Vec::new(), Qos::AtMostOnce, false)
+                .expect("it fits");
+            effects.disconnect(target.into());
+            let (sender, targets) = channel();
+            effects.execute("plugin", client_id, &Targets(sender));
+            assert_eq!(Vec::from_iter(targets), vec![target; expected]);
         }
     }
 }

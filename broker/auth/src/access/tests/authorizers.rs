@@ -1,6 +1,7 @@
 //! Combination of several authorizers.
 
 use super::*;
+use crate::Validity;
 
 fn topic() -> TopicName<'static> {
     TopicName::new("a/b").expect("a valid name")

@@ -1,0 +1,192 @@
+//! Keeps clients outside the tenants away from `$tenant/`, unless a rule names this prefix.
+//!
+//! The broker's own rules never match `$` with a wildcard or placeholder. The rules of a plugin are unknown, so the plugin gets two
+//! more questions. Its grant is deliberate if it
+//!
+//! 1. still allows the topic when the client has no name that contains the prefix, and
+//! 2. doesn't allow the same topic below a meaningless root.
+
+use std::sync::Arc;
+
+use dunlin_topic::{TopicFilter, TopicName};
+
+use super::combination::combine;
+use crate::{
+    AccessRequest, AccessResponse, Action, Authorizer, Decision, Principal, PrincipalDetails,
+    RequestedSubscription,
+};
+
+/// Reason for a refusal at the boundary.
+pub(super) const REFUSAL: &str = "topics below $tenant/ belong to tenants, so other clients need an access rule that names $tenant/; \
+    wildcards, placeholders and plugins that allow everything do not count";
+
+/// First level of the topics of tenants.
+const ROOT: &str = "$tenant";
+/// Meaningless first level. Only its last character differs, so a plugin that takes the client ID `$t` as a prefix matches it too.
+const DECOY_ROOT: &str = "$tenan_";
+/// Common start of both roots.
+const STEM: &str = "$tenan";
+/// Replacement for a name that contains [`STEM`].
+const MASK: &str = "(masked)";
+
+/// Returns whether a topic or topic filter is reserved for tenants. The bare root is, because an answer about it may be cached for
+/// `$tenant/#`.
+#[inline]
+pub(super) fn contains(topic: &[u8]) -> bool {
+    matches!(topic.strip_prefix(ROOT.as_bytes()), Some([] | [b'/', ..]))
+}
+
+/// Returns whether the client is subject to rules that deny the topics of tenants unless they name them.
+pub(super) fn has_literal_rules(authorizers: &[Arc<dyn Authorizer>], client: &Principal) -> bool {
+    // A plugin may have inserted the client's names into the rules before it granted them.
+    let has_granted_rules = client.granted_rules().is_some() && !supplies_root(client);
+    has_granted_rules || authorizers.iter().any(|rules| rules.is_name_based())
+}
+
+/// Turns the response with which the rules have `allowed` a request into a refusal, unless the grant is deliberate.
+pub(super) fn restrict(
+    authorizers: &[Arc<dyn Authorizer>],
+    client: &Principal,
+    request: &AccessRequest<'_>,
+    allowed: AccessResponse,
+) -> AccessResponse {
+    if has_literal_rules(authorizers, client) {
+        return allowed;
+    }
+    let decision = ask_plugins(authorizers, client, |plugin, client| {
+        probe_message(plugin, client, request)
+    });
+    if decision == Decision::Allow && !supplies_root(client) {
+        return allowed;
+    }
+    // This also removes the filter for which the plugin wants its answer cached.
+    combine(allowed, decision.into())
+}
+
+/// Decides whether a subscription may pass the boundary. Each of its messages is checked again.
+pub(super) fn subscribe(
+    authorizers: &[Arc<dyn Authorizer>],
+    client: &Principal,
+    subscription: &RequestedSubscription<'_>,
+) -> Decision {
+    if has_literal_rules(authorizers, client) {
+        return Decision::Allow;
+    }
+    ask_plugins(authorizers, client, |plugin, client| {
+        match subscription.share {
+            None => plugin.subscribe(client, subscription),
+            // A member that may read nothing would still attract the messages of a tenant's group from other nodes.
+            Some(_) => probe_membership(plugin, client, subscription),
+        }
+    })
+}
+
+/// Allows a request if any plugin does so for the client with masked names.
+fn ask_plugins(
+    plugins: &[Arc<dyn Authorizer>],
+    client: &Principal,
+    ask: impl Fn(&dyn Authorizer, &Principal) -> Decision,
+) -> Decision {
+    let masked = supplies_root(client).then(|| with_masked_names(client));
+    let mut total = Decision::Deny;
+    for plugin in plugins {
+        match ask(&**plugin, masked.as_ref().unwrap_or(client)) {
+            Decision::Allow => {
+                total = Decision::Allow;
+                break;
+            }
+            Decision::Unavailable => total = Decision::Unavailable,
+            Decision::Deny | Decision::Next => {}
+        }
+    }
+    if let Some(masked) = masked {
+        client.add_plugin_time(masked.take_plugin_time());
+    }
+    total
+}
+
+fn probe_message(
+    plugin: &dyn Authorizer,
+    client: &Principal,
+    request: &AccessRequest<'_>,
+) -> Decision {
+    probe(request.topic.as_str(), |text| {
+        let topic = TopicName::new_bounded(text, usize::MAX).ok()?;
+        let request = AccessRequest { topic, ..*request };
+        Some(plugin.authorize(client, &request).decision)
+    })
+}
+
+fn probe_membership(
+    plugin: &dyn Authorizer,
+    client: &Principal,
+    subscription: &RequestedSubscription<'_>,
+) -> Decision {
+    let decision = probe(subscription.filter.as_str(), |text| {
+        let filter = TopicFilter::new_bounded(text, usize::MAX).ok()?;
+        let subscription = RequestedSubscription {
+            filter,
+            ..*subscription
+        };
+        Some(plugin.subscribe(client, &subscription))
+    });
+    if decision != Decision::Deny {
+        return decision;
+    }
+    // Some plugins accept all subscriptions, and only have rules for messages.
+    let example = subscription.filter.as_str().replace(['+', '#'], "_");
+    match TopicName::new_bounded(&example, usize::MAX) {
+        Ok(topic) => probe_message(plugin, client, &AccessRequest::new(Action::Receive, topic)),
+        Err(_) => Decision::Deny,
+    }
+}
+
+/// Allows a topic or topic filter if `ask` allows it, but not its counterpart below [`DECOY_ROOT`].
+fn probe(topic: &str, ask: impl Fn(&str) -> Option<Decision>) -> Decision {
+    let decision = ask(topic).unwrap_or(Decision::Deny);
+    if decision != Decision::Allow {
+        return decision;
+    }
+    match ask(&topic.replacen(ROOT, DECOY_ROOT, 1)) {
+        Some(Decision::Deny | Decision::Next) => Decision::Allow,
+        Some(Decision::Unavailable) => Decision::Unavailable,
+        Some(Decision::Allow) | None => Decision::Deny,
+    }
+}
+
+/// Returns whether a placeholder could turn the client ID, the user name or an attribute into a root.
+fn supplies_root(client: &Principal) -> bool {
+    let mut attributes = client
+        .details()
+        .into_iter()
+        .flat_map(|details| &details.attributes);
+    has_stem(client.client_id())
+        || client.username().is_some_and(has_stem)
+        || attributes.any(|(_, value)| has_stem(value))
+}
+
+/// Searches the whole name in any case, because plugins may split, trim or convert names.
+fn has_stem(name: &str) -> bool {
+    let mut parts = name.as_bytes().windows(STEM.len());
+    parts.any(|part| part.eq_ignore_ascii_case(STEM.as_bytes()))
+}
+
+fn mask(name: &str) -> &str {
+    if has_stem(name) { MASK } else { name }
+}
+
+fn with_masked_names(client: &Principal) -> Principal {
+    let user = client.username().map(mask).map(Arc::from);
+    let masked = Principal::new(mask(client.client_id()), user);
+    let Some(details) = client.details() else {
+        return masked;
+    };
+    let attributes = details.attributes.iter();
+    let attributes = attributes.map(|(name, value)| (name.clone(), mask(value).to_owned()));
+    masked.with_details(PrincipalDetails {
+        attributes: attributes.collect(),
+        rules: None,
+        address: details.address,
+        listener: details.listener.clone(),
+    })
+}
