@@ -210,6 +210,7 @@ impl AccessPolicy {
     }
 
     fn ask_rules(&self, principal: &Principal, request: &AccessRequest<'_>) -> AccessResponse {
+        let principal = &*tenant_view::client(&self.tenancy, principal);
         let request = &tenant_view::request(principal, request);
 
         let granted = principal
@@ -247,6 +248,7 @@ impl AccessPolicy {
         {
             return tenant_boundary::REFUSAL.into();
         }
+        let principal = &*tenant_view::client(&self.tenancy, principal);
         let request = &tenant_view::request(principal, request);
 
         let granted = principal
@@ -300,6 +302,7 @@ impl AccessPolicy {
                 return (decision, None);
             }
         }
+        let principal = &*tenant_view::client(&self.tenancy, principal);
         let subscription = &tenant_view::subscription(principal, subscription);
         let authorizers = self.authorizers.iter();
         let decisions = authorizers.map(|rules| {
@@ -332,6 +335,7 @@ impl AccessPolicy {
         {
             return tenant_boundary::REFUSAL.into();
         }
+        let principal = &*tenant_view::client(&self.tenancy, principal);
         let subscription = &tenant_view::subscription(principal, subscription);
         let rule = self
             .acl_file()
@@ -354,6 +358,7 @@ impl AccessPolicy {
     /// Returns whether the publisher of a retained message may still publish to its topic, judging by client ID and
     /// user name only.
     pub fn permits_retain_source(&self, principal: &Principal, topic: TopicName<'_>) -> bool {
+        let principal = &*tenant_view::client(&self.tenancy, principal);
         let request = tenant_view::request(principal, &AccessRequest::new(Action::Publish, topic));
         let mut authorizers = self
             .authorizers
@@ -369,6 +374,7 @@ impl AccessPolicy {
         let rules = self.authorizers.iter().filter(|it| it.is_name_based());
         AccessPolicy {
             authorizers: rules.cloned().collect(),
+            tenancy: self.tenancy.clone(),
             ..AccessPolicy::new(AllowAnonymous::No)
         }
     }
@@ -384,6 +390,7 @@ impl AccessPolicy {
         principal: &Principal,
         request: &AccessRequest<'_>,
     ) -> bool {
+        let principal = &*tenant_view::client(&self.tenancy, principal);
         let request = &tenant_view::request(principal, request);
         let granted = principal.granted_rules();
         let mut files = self.authorizers.iter().filter(|it| it.is_name_based());
@@ -417,6 +424,7 @@ impl AccessPolicy {
                 Coverage::None
             };
         }
+        let principal = &*tenant_view::client(&self.tenancy, principal);
         let filter = tenant_view::filter(principal, filter);
         let granted = principal
             .granted_rules()

@@ -58,6 +58,14 @@ impl Principal {
         }
     }
 
+    /// Returns the same client under another user name.
+    pub(crate) fn with_username(&self, username: Arc<str>) -> Self {
+        Principal {
+            names: ClientNames::new(self.shared_client_id().clone(), Some(username)),
+            shared: self.shared.clone(),
+        }
+    }
+
     /// Returns additional information about the client, or `None` if [`with_details`](Self::with_details) has added
     /// none.
     pub fn details(&self) -> Option<&PrincipalDetails> {
@@ -105,7 +113,7 @@ impl Principal {
         self.names.full_client_id()
     }
 
-    /// Returns the user name, or `None` for an anonymous client.
+    /// Returns the user name of the login, which may lack the tenant, or `None` for an anonymous client.
     pub fn username(&self) -> Option<&str> {
         self.names.full_username().map(|name| &**name)
     }

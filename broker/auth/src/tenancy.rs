@@ -1,11 +1,13 @@
 //! Choice of a client's tenant, by listener, user or plugin attribute.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_topic::tenant;
 
 use crate::authenticate::Grant;
 use crate::login::Login;
+use crate::principal::Principal;
 
 /// Attribute with which an authentication plugin chooses the tenant of a client.
 pub const TENANT_ATTRIBUTE: &str = "tenant";
@@ -45,6 +47,34 @@ impl Tenancy {
         !self.tenants.is_empty()
     }
 
+    /// Returns the name by which rules, bans and rate limits know a user of `tenant`: `USER@TENANT`, unless the name of the login
+    /// determines the tenant by itself. Sessions keep the name of the login, because its source knows no other.
+    #[inline]
+    pub fn full_name<'u>(&self, tenant: Option<&str>, user: &'u str) -> Cow<'u, str> {
+        match tenant {
+            Some(tenant) if self.of_user(user).is_none() => format!("{user}@{tenant}").into(),
+            _ => user.into(),
+        }
+    }
+
+    /// Returns the [full name](Self::full_name) of a client's user.
+    #[inline]
+    pub fn user_of<'c>(&self, client: &'c Principal) -> Option<Cow<'c, str>> {
+        Some(self.full_name(client.tenant(), client.username()?))
+    }
+
+    /// Returns the [full name](Self::full_name) of a user in the listener's password file.
+    pub fn name_of_file_user<'u>(&self, user: &'u str) -> Cow<'u, str> {
+        let tenant = self.listener.as_deref().filter(|_| self.has_own_users);
+        self.full_name(tenant, user)
+    }
+
+    /// Returns the tenant that a user name determines by itself.
+    pub fn of_user<'a>(&'a self, user: &'a str) -> Option<&'a str> {
+        let listed = self.users.get(user).map(String::as_str);
+        listed.or_else(|| Some(tenant::split_user(user)?.0))
+    }
+
     /// Returns the tenant of an authenticated client. `attribute` is the value of [`TENANT_ATTRIBUTE`].
     ///
     /// # Errors
@@ -58,10 +88,7 @@ impl Tenancy {
         if !self.is_enabled() {
             return Ok(None);
         }
-        let of_user = user.and_then(|user| {
-            let listed = self.users.get(user).map(String::as_str);
-            listed.or_else(|| Some(tenant::split_user(user)?.0))
-        });
+        let of_user = user.and_then(|user| self.of_user(user));
         let mut named = [self.listener.as_deref(), of_user, attribute]
             .into_iter()
             .flatten();
@@ -116,6 +143,19 @@ mod tests {
             users: [("pump".into(), "b".into())].into(),
             listener: listener.map(Into::into),
             has_own_users: false,
+        }
+    }
+
+    #[test]
+    fn a_full_name_determines_its_tenant() {
+        for (user, expected) in [
+            ("ada", "ada@b"),
+            ("ada@b", "ada@b"),
+            ("ada@x.org", "ada@x.org@b"),
+            ("pump", "pump"),
+        ] {
+            assert_eq!(tenancy(None).full_name(Some("b"), user), expected);
+            assert_eq!(tenancy(None).full_name(None, user), user);
         }
     }
 

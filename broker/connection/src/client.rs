@@ -78,6 +78,7 @@ impl Client {
         let limits = self.listener.limits.load();
         self.rates.configure(
             &limits,
+            current.tenancy(),
             &self.permissions.principal,
             admission.shared_rates(),
             now,

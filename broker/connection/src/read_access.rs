@@ -254,7 +254,12 @@ impl ReadAccess for ReadPermissions {
                 Incident {
                     event,
                     client_id: Some(client_id.into()),
-                    user: self.principal.username().map(Into::into),
+                    user: listener
+                        .access
+                        .load()
+                        .tenancy()
+                        .user_of(&self.principal)
+                        .map(Into::into),
                     address: address(),
                     listener: Some(listener.name.to_string()),
                     topic: Some(topic.into()),

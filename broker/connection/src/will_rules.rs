@@ -112,7 +112,12 @@ impl WillRules {
         let bans = self.admissions.bans();
         let of_user = |user: &str| bans.reason(|| BanTarget::User(user.into()), now);
         let of_client = bans.reason(|| BanTarget::Client(client.client_id().into()), now);
-        of_client.or_else(|| client.username().and_then(of_user))
+        // All listeners give a user the same full name.
+        let user = match self.listeners.first() {
+            Some(listener) => listener.access.load().tenancy().user_of(client),
+            None => client.username().map(Into::into),
+        };
+        of_client.or_else(|| user.as_deref().and_then(of_user))
     }
 }
 

@@ -22,6 +22,7 @@ use dunlin_auth::{AccessPolicy, HashingPool, ManagedAccess};
 use dunlin_config::Config;
 use dunlin_connection::{ListenerContext, PreAuthenticated};
 use dunlin_net::{AcceptedConnection, QuicPort};
+use dunlin_topic::tenant;
 
 use crate::plugins::Plugins;
 use crate::wiring::{self, AccessFiles, LoginState};
@@ -172,9 +173,30 @@ impl Listeners {
         });
     }
 
-    /// Returns the users that `files` no longer have, compared to the password files in effect.
+    /// Returns the full names of the users that `files` no longer have, compared to the password files in effect.
     pub fn deleted_users(&self, files: &AccessFiles) -> BTreeSet<String> {
-        files.deleted_users(&self.files)
+        let mut deleted = BTreeSet::new();
+        let listeners = self.running.iter().chain(&self.closed);
+        for policy in listeners.filter_map(RunningListener::access) {
+            let Some((path, _)) = policy.password_file() else {
+                continue;
+            };
+            for user in files.deleted_users(&self.files, path) {
+                deleted.insert(policy.tenancy().name_of_file_user(&user).into_owned());
+            }
+        }
+        deleted
+    }
+
+    /// Returns the [full name](dunlin_auth::Tenancy::full_name) of a session's user, which is the same on all listeners.
+    pub fn user_of(&self, session: &dunlin_router::Session) -> Option<Arc<str>> {
+        let user = session.client_info().user?;
+        if let Some(tenant) = tenant::of(&session.client_id)
+            && let Some(policy) = self.running.iter().find_map(RunningListener::access)
+        {
+            return Some(policy.tenancy().full_name(Some(tenant), &user).into());
+        }
+        Some(user)
     }
 
     /// Returns a value that tells when all changes of users and access rules so far have reached all sessions.

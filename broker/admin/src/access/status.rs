@@ -90,7 +90,10 @@ impl Scope {
     pub fn lacks_user(&self, name: &str) -> bool {
         let is_external = self.listeners(AccessPolicy::has_passwords).is_empty()
             && !self.listeners(AccessPolicy::supports_login).is_empty();
-        !is_external && self.listeners(|policy| policy.has_user(name)).is_empty()
+        !is_external
+            && self
+                .listeners(|policy| policy.has_user(name) || policy.has_file_user(name))
+                .is_empty()
     }
 
     /// Describes what the next user would change for other clients and for operators.

@@ -11,7 +11,7 @@ use dunlin_api::bans::{self as api, BanSet, Bans, Request, Told};
 use dunlin_auth::network_of;
 use dunlin_codec::ReasonCode;
 use dunlin_connection::{Ban, BanTarget, MAX_BANS};
-use dunlin_router::{Router, Session, is_feed_client_id};
+use dunlin_router::{Session, is_feed_client_id};
 use dunlin_subsystems::clients::bans::{from_record, to_record};
 use dunlin_subsystems::clients::sessions;
 use serde::de::DeserializeOwned;
@@ -89,7 +89,7 @@ pub async fn sync_from_nodes(admin: Rc<Admin>) {
             for (who, ban) in known.filter(|(_, ban)| ban.operator.is_some()) {
                 let (bans, now) = (admin.admissions.bans(), admin.router.now().wall);
                 if bans.merge(&who, &ban, now) {
-                    disconnect(&admin.router, &who).await;
+                    disconnect(&admin, &who).await;
                 }
             }
         }
@@ -118,13 +118,14 @@ async fn add(call: &Call, request: Request) -> Answer<api::Ban> {
         return Err(reply::conflict(&what));
     }
     // A task of its own continues if the caller closes its connection. It only fails if the runtime stops.
-    let router = admin.router.clone();
-    let _ = spawn_local(async move { disconnect(&router, &who).await }).await;
+    let admin = Rc::clone(admin);
+    let _ = spawn_local(async move { disconnect(&admin, &who).await }).await;
     Ok(answer)
 }
 
 /// Disconnects all clients that a ban applies to, and discards their wills.
-async fn disconnect(router: &Router, who: &BanTarget) {
+async fn disconnect(admin: &Admin, who: &BanTarget) {
+    let router = &admin.router;
     let is_banned = |session: &Arc<Session>| {
         let info = session.client_info();
         let comes_from = |address: &IpAddr| {
@@ -133,7 +134,9 @@ async fn disconnect(router: &Router, who: &BanTarget) {
         };
         match who {
             BanTarget::Client(id) => *session.client_id == **id,
-            BanTarget::User(name) => info.user.as_deref() == Some(&**name),
+            BanTarget::User(name) => {
+                admin.listeners.borrow().user_of(session).as_deref() == Some(&**name)
+            }
             BanTarget::Address(address) => comes_from(address),
             BanTarget::Device(id, address) => *session.client_id == **id && comes_from(address),
         }

@@ -102,11 +102,12 @@ impl<'c> Search<'c> {
             Some(_) => queued_messages(admin, session) > 0,
         };
         let asks_who = self.search.is_some() || self.user.is_some() || self.address.is_some();
-        in_state && (!asks_who || self.matches_client(session, &session.client_info()))
+        in_state && (!asks_who || self.matches_client(admin, session, &session.client_info()))
     }
 
-    fn matches_client(&self, session: &Session, info: &ClientInfo) -> bool {
-        let user = info.user.as_deref();
+    fn matches_client(&self, admin: &Admin, session: &Session, info: &ClientInfo) -> bool {
+        let user = admin.listeners.borrow().user_of(session);
+        let user = user.as_deref();
         let found = |search: &String| {
             let has = |text: &str| text.to_lowercase().contains(search.as_str());
             has(&session.client_id) || user.is_some_and(has)

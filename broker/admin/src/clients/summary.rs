@@ -14,13 +14,14 @@ use crate::context::Admin;
 pub fn summary(admin: &Admin, session: &Session, now: Monotonic) -> Client {
     let (info, rates) = (session.client_info(), session.traffic_rates(now));
     let connected = session.is_connected();
+    let user = admin.listeners.borrow().user_of(session);
     Client {
         client_id: session.client_id.to_string(),
         node: admin.name.clone(),
         state: state(connected).into(),
         connected,
         since_at: info.since.0,
-        user: info.user.as_deref().map(Into::into),
+        user: user.as_deref().map(Into::into),
         address: info.address().map(|address| address.to_string()),
         listener: info.listener.as_deref().map(Into::into),
         version: info.version.map(|version| version_name(version).into()),
@@ -39,7 +40,7 @@ pub fn summary(admin: &Admin, session: &Session, now: Monotonic) -> Client {
 /// Returns one of the sortable fields of [`summary`], without the cost of the others.
 pub fn field(admin: &Admin, session: &Session, now: Monotonic, name: &str) -> Value {
     match name {
-        "user" => session.client_info().user.as_deref().into(),
+        "user" => admin.listeners.borrow().user_of(session).as_deref().into(),
         "node" => admin.name.as_str().into(),
         "version" => session.client_info().version.map(version_name).into(),
         "since_at" => session.client_info().since.0.into(),

@@ -1,5 +1,7 @@
 //! Validity of earlier logins under the current users.
 
+use dunlin_topic::tenant;
+
 use super::{AccessPolicy, AllowAnonymous};
 use crate::{Login, LoginStatus, PasswordFile, UserGeneration};
 
@@ -67,6 +69,29 @@ impl AccessPolicy {
     /// Returns whether the password file or the managed users contain this name.
     pub fn has_user(&self, user: &str) -> bool {
         self.password_login(user).is_some()
+    }
+
+    /// Returns whether the password file has a user with this [full name](crate::Tenancy::full_name).
+    pub fn has_file_user(&self, full_name: &str) -> bool {
+        let Some(users) = self.file_users() else {
+            return false;
+        };
+        let is_match = |name: &str| {
+            users.contains_user(name) && self.tenancy.name_of_file_user(name) == full_name
+        };
+        is_match(full_name) || tenant::split_user(full_name).is_some_and(|(_, name)| is_match(name))
+    }
+
+    /// Returns whether a plugin may put a client with this user name into a tenant, which changes the user's full name.
+    pub fn plugin_may_choose_tenant(&self, user: &str) -> bool {
+        self.tenancy.is_enabled()
+            && self.tenancy.listener.is_none()
+            && self.tenancy.of_user(user).is_none()
+            && !self.has_user(user)
+            && self
+                .authenticators
+                .iter()
+                .any(|source| source.plugin_name().is_some())
     }
 
     /// Returns the login that the password of a user would give, or `None` if there is no such user.

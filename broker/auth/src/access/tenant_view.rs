@@ -1,10 +1,22 @@
 //! Requests as the rules see them: the topics of a tenant's client lack the prefix, so one set of rules serves all tenants.
 
+use std::borrow::Cow;
+
 use dunlin_topic::{TopicFilter, TopicName, tenant};
 
 use crate::authorize::{AccessResponse, Validity};
 use crate::principal::Principal;
 use crate::request::{AccessRequest, RequestedSubscription};
+use crate::tenancy::Tenancy;
+
+/// Returns the client with the [full name](Tenancy::full_name) of its user, which selects the user's rules.
+#[inline]
+pub(super) fn client<'a>(tenancy: &Tenancy, client: &'a Principal) -> Cow<'a, Principal> {
+    match tenancy.user_of(client) {
+        Some(Cow::Owned(name)) => Cow::Owned(client.with_username(name.into())),
+        _ => Cow::Borrowed(client),
+    }
+}
 
 pub(super) fn request<'a>(client: &Principal, request: &AccessRequest<'a>) -> AccessRequest<'a> {
     let topic = local(client, request.topic.as_str())

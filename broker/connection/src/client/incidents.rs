@@ -192,7 +192,12 @@ impl Client {
         Incident {
             event,
             client_id: Some(principal.client_id().into()),
-            user: principal.username().map(Into::into),
+            user: self
+                .permissions
+                .access
+                .tenancy()
+                .user_of(principal)
+                .map(Into::into),
             address: self.address().map(|address| address.ip()),
             listener: Some(self.listener.name.to_string()),
             topic: (!topic.is_empty()).then(|| topic.into()),

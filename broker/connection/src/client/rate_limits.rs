@@ -3,7 +3,7 @@
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use dunlin_auth::Principal;
+use dunlin_auth::{Principal, Tenancy};
 use dunlin_time::Monotonic;
 
 use crate::listener::ConnectionLimits;
@@ -65,11 +65,14 @@ impl RateLimits {
     pub fn configure(
         &mut self,
         limits: &ConnectionLimits,
+        tenancy: &Tenancy,
         client: &Principal,
         shared: &SharedRates,
         now: Monotonic,
     ) {
-        let (tenant, name) = (client.tenant(), client.username());
+        let tenant = client.tenant();
+        let user = tenancy.user_of(client);
+        let name = user.as_deref();
         let find = |scope, unit| first_match(&limits.rate_rules, name, scope, unit);
         let own = |unit, default| find(RateScope::Client, unit).map_or(default, |(_, limit)| limit);
         self.update(

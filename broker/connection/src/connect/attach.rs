@@ -276,7 +276,13 @@ impl ConnectingClient {
         };
         turn.conditions.hold_for_commit(attached.commit);
         let mut rates = RateLimits::new(slot);
-        rates.configure(limits, &principal, self.admission.shared_rates(), now);
+        rates.configure(
+            limits,
+            self.listener.access.load().tenancy(),
+            &principal,
+            self.admission.shared_rates(),
+            now,
+        );
         let has_assigned_id = negotiated.has_assigned_client_id();
         let mut client = Client {
             kind: limits.client_kind(),
@@ -441,9 +447,10 @@ fn log_connect(
     principal: &Principal,
     attached: &Attached,
 ) {
+    let user = listener.access.load().tenancy().user_of(principal);
     tracing::info!(
         client_id = principal.client_id(),
-        user = principal.username(),
+        user = user.as_deref(),
         address = peer.address.map(tracing::field::display),
         listener = %listener.name,
         protocol = %peer.protocol,

@@ -203,6 +203,13 @@ impl ConnectingClient {
                         let bans = self.admission.bans();
                         bans.login_failed(from.ip(), user, password.as_deref(), self.worker.now());
                     }
+                    // A ban that had to wait for the plugin must not reveal the right password either.
+                    if let Some(user) = request.username.as_deref()
+                        && access.plugin_may_choose_tenant(user)
+                        && !matches!(denial, Denial::Unavailable(_))
+                    {
+                        self.check_bans_of(&negotiated, "", Some(user))?;
+                    }
                     return Err(Refusal {
                         details,
                         ..Refusal::new(&negotiated, denial_failure(&denial))
@@ -272,10 +279,13 @@ impl ConnectingClient {
     /// clients can't test passwords, and again afterwards, because the user name may differ and bans may have been
     /// added.
     pub fn check_bans(&self, negotiated: &Negotiated, user: Option<&str>) -> Result<(), Refusal> {
-        self.check_bans_of(negotiated, &negotiated.client_id, user)
+        let access = self.listener.access.load();
+        let tenant = tenant::of(&negotiated.client_id);
+        let user = user.map(|user| access.tenancy().full_name(tenant, user));
+        self.check_bans_of(negotiated, &negotiated.client_id, user.as_deref())
     }
 
-    /// Like [`Self::check_bans`], but skips the client ID if the login may put it into a tenant.
+    /// Like [`Self::check_bans`], but skips names that the login may still put into a tenant.
     fn check_bans_before_login(
         &self,
         access: &AccessPolicy,
@@ -287,7 +297,16 @@ impl ConnectingClient {
         } else {
             &negotiated.client_id
         };
-        self.check_bans_of(negotiated, client_id, user)
+        let tenancy = access.tenancy();
+        let user = user.filter(|user| !access.plugin_may_choose_tenant(user));
+        let user = user.map(|user| {
+            if access.has_user(user) {
+                tenancy.name_of_file_user(user)
+            } else {
+                tenancy.full_name(tenancy.listener.as_deref(), user)
+            }
+        });
+        self.check_bans_of(negotiated, client_id, user.as_deref())
     }
 
     fn check_bans_of(

@@ -20,13 +20,13 @@ fn start(users: &[&str], acl: Option<&str>) -> Daemon {
 }
 
 /// Returns the lines of a password file, with new salts.
-fn lines(users: &[&str]) -> String {
+pub fn lines(users: &[&str]) -> String {
     let hash = |name| dunlin_auth::hash_password(password_of(name).as_bytes()).expect("a hash");
     let lines = users.iter().map(|name| format!("{name}:{}\n", hash(name)));
     lines.collect::<Vec<_>>().concat()
 }
 
-fn reload(daemon: &Daemon) {
+pub fn reload(daemon: &Daemon) {
     succeed(daemon, "POST", "reload", &json!({}));
 }
 

@@ -26,6 +26,7 @@ mod schema;
 mod sparkplug;
 mod streams;
 mod templates;
+mod tenant_users;
 mod tokens;
 mod topics;
 mod user_changes;

@@ -2,7 +2,9 @@
 
 use dunlin_codec::{Qos, ReasonCode};
 use dunlin_testkit::fleet::{Device, offer};
+use dunlin_testkit::managed::succeed;
 use dunlin_testkit::{Daemon, LISTENER};
+use serde_json::json;
 
 use crate::rules::rules;
 use crate::{KEY, plugin, subscribed, token};
@@ -48,7 +50,18 @@ fn a_claim_chooses_the_tenant_whose_names_the_other_plugins_see() {
             ReasonCode::NotAuthorized
         );
     }
+    for user in ["ada", "ada@b"] {
+        succeed(
+            &broker,
+            "POST",
+            "bans",
+            &json!({ "kind": "user", "value": user }),
+        );
+    }
+    clients[1].expect_end(ReasonCode::AdministrativeAction);
     clients[0].ping();
+    assert_eq!(ask("b").1, ReasonCode::Banned);
+    assert_eq!(ask("a").1, ReasonCode::Success);
 }
 
 #[test]

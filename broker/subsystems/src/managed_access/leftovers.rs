@@ -20,8 +20,8 @@ const MAX_LOGGED_USERS: usize = 10;
 pub fn removal(policies: &Policies, mut users: BTreeSet<String>) -> RuleRemoval {
     let policies = policies.iter().map(|(_, policy)| policy);
     let mut affected = policies.filter(|policy| policy.uses_managed_rules());
-    for (_, file) in affected.clone().filter_map(|it| it.password_file()) {
-        users.retain(|user| !file.file().contains_user(user));
+    for policy in affected.clone() {
+        users.retain(|user| !policy.has_file_user(user));
     }
     RuleRemoval {
         users,

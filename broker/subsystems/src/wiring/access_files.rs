@@ -74,17 +74,14 @@ impl AccessFiles {
         find(&self.rules, path)
     }
 
-    /// Returns the users that were deleted from the password files since these were read as `earlier`.
-    pub fn deleted_users(&self, earlier: &AccessFiles) -> BTreeSet<String> {
-        let versions = self.passwords.iter().filter_map(|(path, new)| {
-            Some((
-                new.as_ref().ok()?,
-                earlier.passwords.get(path)?.as_ref().ok()?,
-            ))
-        });
-        let changed = versions.filter(|(new, old)| !Arc::ptr_eq(new, old));
-        let deleted = changed.flat_map(|(new, old)| new.deleted_since(old));
-        deleted.map(str::to_owned).collect()
+    /// Returns the users that were deleted from a password file since it was read as `earlier`.
+    pub fn deleted_users(&self, earlier: &AccessFiles, path: &Path) -> Vec<String> {
+        match (self.passwords.get(path), earlier.passwords.get(path)) {
+            (Some(Ok(new)), Some(Ok(old))) if !Arc::ptr_eq(new, old) => {
+                new.deleted_since(old).map(str::to_owned).collect()
+            }
+            _ => Vec::new(),
+        }
     }
 
     fn read_again(&self, paths: AccessPaths) -> Self {
