@@ -12,10 +12,8 @@ use crate::context::Admin;
 pub fn all(admin: &Admin) -> Vec<Tenant> {
     let (running, accounts) = (admin.config.running(), admin.router.tenants());
     let mut tenants = BTreeMap::new();
-    for (name, account) in accounts.all() {
-        if account.sessions.get() + account.retained_messages.get() > 0 {
-            tenants.insert(name, None);
-        }
+    for name in admin.unconfigured_tenants() {
+        tenants.insert(name, None);
     }
     tenants.extend(
         running

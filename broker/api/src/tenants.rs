@@ -13,7 +13,7 @@ responses! {
     pub struct Tenant {
         /// Name of the tenant.
         pub name: String,
-        /// Whether the configuration has the tenant. If not, only its sessions or retained messages remain.
+        /// Whether the configuration has the tenant. If not, only its users or data remain, and its clients are refused.
         pub configured: bool,
         /// Connected clients.
         pub connections: u64,

@@ -108,6 +108,12 @@ impl Grant {
             ..Self::default()
         }
     }
+
+    /// Returns the first value of an attribute.
+    pub fn attribute(&self, name: &str) -> Option<&str> {
+        let found = self.attributes.iter().find(|(key, _)| key == name);
+        found.map(|(_, value)| value.as_str())
+    }
 }
 
 /// Reason for refusing a client. The caller maps each one to a reason code.

@@ -78,4 +78,4 @@ pub use principal::{Principal, PrincipalDetails};
 pub use recheck::Recheck;
 pub use request::{AccessRequest, Action, Coverage, Decision, RequestedSubscription};
 pub use rules::{GrantedRules, InvalidFilter, Permission};
-pub use tenancy::{TENANT_ATTRIBUTE, Tenancy, TenantError};
+pub use tenancy::{RecordedTenants, TENANT_ATTRIBUTE, Tenancy, TenantError};

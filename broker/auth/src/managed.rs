@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::acl::{RuleTable, RuleTableBuilder};
 use crate::{
     AclFile, AclRule, HashError, HashingPool, InvalidFilter, InvalidHash, PasswordAuthenticator,
-    PasswordFile, PasswordHash, RuleClients, UserGeneration,
+    PasswordFile, PasswordHash, RecordedTenants, RuleClients, UserGeneration,
 };
 
 /// Reason why managed users or rules cannot be used.
@@ -26,6 +26,7 @@ pub struct ManagedAccess {
     pub(crate) revision: u64,
     pub(crate) users: Option<Arc<PasswordAuthenticator>>,
     rules: Arc<RuleTable>,
+    pub(crate) tenants: Arc<RecordedTenants>,
 }
 
 impl ManagedAccess {
@@ -82,6 +83,13 @@ impl ManagedAccess {
             rules: Arc::new(table.build()),
             ..self
         })
+    }
+
+    /// Sets the tenants of the users.
+    #[must_use]
+    pub fn with_tenants(mut self, tenants: RecordedTenants) -> Self {
+        self.tenants = Arc::new(tenants);
+        self
     }
 
     /// Returns whether there is any managed user.

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use dunlin_topic::tenant;
 
@@ -12,7 +13,7 @@ use crate::principal::Principal;
 /// Attribute with which an authentication plugin chooses the tenant of a client.
 pub const TENANT_ATTRIBUTE: &str = "tenant";
 
-/// Tenants as seen from one listener. Without tenants, user names and attributes have no special meaning.
+/// Tenants as seen from one listener. Without configured or recorded tenants, user names and attributes have no special meaning.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tenancy {
     /// Names of all tenants.
@@ -23,6 +24,17 @@ pub struct Tenancy {
     pub listener: Option<String>,
     /// Whether the listener has its own password file, whose users then belong to its tenant.
     pub has_own_users: bool,
+    /// Tenants that have managed users, whether or not they are configured.
+    pub recorded: Arc<RecordedTenants>,
+}
+
+/// Tenants that are stored with the managed users.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct RecordedTenants {
+    /// Names of the tenants.
+    pub names: BTreeSet<String>,
+    /// Tenants of users whose names don't end in `@TENANT`.
+    pub users: BTreeMap<String, String>,
 }
 
 /// Reason why an authenticated client fits no tenant.
@@ -31,6 +43,11 @@ pub enum TenantError {
     /// The user name or a plugin names a tenant that doesn't exist.
     #[error("the tenant {0:?} is not in [[tenants]]")]
     Unknown(String),
+    /// The client belongs to a tenant that only the store or another node knows.
+    #[error(
+        "the tenant {0:?} has users or data, but is not configured on this node: add [[tenants]] with name = {0:?}"
+    )]
+    NotConfigured(String),
     /// Listener, user and plugin disagree.
     #[error("listener, user and plugin name different tenants: {0:?} and {1:?}")]
     Conflict(String, String),
@@ -85,6 +102,7 @@ impl Tenancy {
         user: Option<&str>,
         attribute: Option<&str>,
     ) -> Result<Option<&str>, TenantError> {
+        self.require_configured(user, attribute, |name| self.recorded.names.contains(name))?;
         if !self.is_enabled() {
             return Ok(None);
         }
@@ -107,19 +125,36 @@ impl Tenancy {
         known.ok_or_else(|| TenantError::Unknown(first.into()))
     }
 
+    /// Checks that a client belongs to no tenant that `is_stored`, but not configured.
+    ///
+    /// # Errors
+    /// The client must be refused, because it would share topics with the clients of other tenants.
+    pub fn require_configured(
+        &self,
+        user: Option<&str>,
+        attribute: Option<&str>,
+        is_stored: impl Fn(&str) -> bool,
+    ) -> Result<(), TenantError> {
+        let of_user = user.and_then(|user| {
+            let listed = self.users.get(user).or(self.recorded.users.get(user));
+            listed.map(String::as_str).or_else(|| self.of_user(user))
+        });
+        let mut named = of_user.into_iter().chain(attribute);
+        match named.find(|name| !self.tenants.contains(*name) && is_stored(name)) {
+            Some(name) => Err(TenantError::NotConfigured(name.into())),
+            None => Ok(()),
+        }
+    }
+
     /// Returns the tenant for the result of an authentication, like [`Tenancy::choose`].
     ///
     /// # Errors
     /// The client must be refused.
     pub fn of_grant(&self, grant: &Grant) -> Result<Option<&str>, TenantError> {
-        let attribute = grant
-            .attributes
-            .iter()
-            .find(|(name, _)| name == TENANT_ATTRIBUTE);
         self.choose(
             grant.login,
             grant.username.as_deref(),
-            attribute.map(|(_, value)| &**value),
+            grant.attribute(TENANT_ATTRIBUTE),
         )
     }
 
@@ -142,7 +177,7 @@ mod tests {
             tenants: ["a", "b"].map(String::from).into(),
             users: [("pump".into(), "b".into())].into(),
             listener: listener.map(Into::into),
-            has_own_users: false,
+            ..Tenancy::default()
         }
     }
 

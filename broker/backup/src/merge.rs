@@ -23,13 +23,14 @@ mod scan;
 mod sessions;
 mod transit;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use dunlin_journal::{Change, MissingMessage, Page};
 use dunlin_log::Disk;
 use dunlin_session::{Message, MessageId, MessageParts};
 use dunlin_time::{ClockReading, WallTime};
+use dunlin_topic::tenant;
 
 use self::backlogs::PageFiles;
 use self::output::Output;
@@ -53,7 +54,7 @@ pub struct Merge<'a> {
 }
 
 /// Content of a merged store.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MergeSummary {
     pub sessions: usize,
     /// Number of queued messages. A message in several queues counts several times.
@@ -63,6 +64,8 @@ pub struct MergeSummary {
     pub undeliverable: usize,
     /// Number of queued messages that are left out, because they are damaged.
     pub damaged: usize,
+    /// Tenants that have sessions or retained messages, in any part.
+    pub tenants: BTreeSet<String>,
 }
 
 /// A message of a source that the new store needs.
@@ -195,6 +198,8 @@ impl Merge<'_> {
     ) -> Vec<NeededMessages> {
         let mut needed: Vec<_> = scans.iter().map(|_| NeededMessages::new()).collect();
         for session in &sessions.list {
+            let owner = tenant::of(&session.record.client_id);
+            summary.tenants.extend(owner.map(str::to_owned));
             if self.part.contains(session.id, &session.record.client_id) {
                 let queued = session.record.entries().filter_map(|it| it.message);
                 needed[session.source].extend(queued.map(|id| (id, Needed::default())));
@@ -218,6 +223,8 @@ impl Merge<'_> {
         for (source, id, message) in newest.into_values() {
             let is_tombstone = message.payload().is_empty();
             summary.retained += usize::from(!is_tombstone);
+            let owner = tenant::of(message.topic()).filter(|_| !is_tombstone);
+            summary.tenants.extend(owner.map(str::to_owned));
             if !is_tombstone || self.keeps_tombstones {
                 needed[source].entry(id).or_default().is_retained = true;
             }

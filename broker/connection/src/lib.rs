@@ -27,6 +27,7 @@
 //!  session_locator · worker     what all connections of a thread share, and the context of a turn
 //!  rate · listener · admission  rate limits · settings of a listener · connection limits and bans
 //!  quotas                       limits for all clients of a tenant
+//!  stored_tenants               tenants that have data, even if they are not configured
 //!  relays                       relayed connections, which pause while their session moves
 //!  close_reason · spans         reasons for the end of a connection · spans for OpenTelemetry
 //!  control_topic                topics of Mosquitto's plugins, which are refused
@@ -52,6 +53,7 @@ mod reauthentication;
 mod relays;
 mod session_locator;
 mod spans;
+mod stored_tenants;
 mod subscriber;
 mod will_rules;
 mod worker;
@@ -78,6 +80,7 @@ pub use session_locator::{
     LocateError, PreAuthenticated, SessionLocation, SessionLocator, SessionRequest,
 };
 pub use spans::{Span, SpanBuffer, SpanOperation, TraceParent};
+pub use stored_tenants::{stored_tenants, tenants_of_feeds};
 pub use will_rules::WillRules;
 pub use worker::samples::{SampleBatch, TopicSample};
 pub use worker::trace::{Trace, TraceFilter, TracedPacket, Traces};

@@ -255,6 +255,7 @@ pub async fn start(
         fallback::save(accepted).await;
     }
     follow_logins(&admin);
+    admin.update_tenants();
     startup.finish(admin.clone());
     tracing::info!("ready for clients");
     supervisor.notify_ready(READY_STATUS);

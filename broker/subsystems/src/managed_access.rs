@@ -7,6 +7,7 @@
 //!  file        `access.json` in the data directory
 //!  document    users, rules, queues and streams with their version
 //!  feeds       definitions of queues and streams
+//!  tenants     tenants that have managed users
 //! ```
 //!
 //! On a single broker, a change takes effect after it is in the file. In a cluster, it takes effect after it is in the
@@ -19,3 +20,4 @@ pub mod feeds;
 pub mod file;
 pub mod leftovers;
 pub mod store;
+pub mod tenants;

@@ -9,6 +9,7 @@ mod options;
 mod quotas;
 mod sockets;
 
+pub(crate) use access::configured_tenants;
 pub use access::has_logins;
 pub(crate) use access::{LoginState, check_listeners, load_access_policy};
 pub use access_files::{AccessFiles, AccessPaths};

@@ -1,13 +1,14 @@
 //! The running broker, as API handlers see it.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use dunlin_config::{Config, LoadedConfig};
-use dunlin_connection::{Admissions, Traces};
+use dunlin_connection::{Admissions, Traces, stored_tenants};
 use dunlin_router::{Dispatch, MemoryPressure, Router, ServiceState};
 use dunlin_subsystems::bridges::Bridges;
 use dunlin_subsystems::cluster::{Alternatives, Cluster};
@@ -95,6 +96,30 @@ impl Admin {
         self.topic_history.set_budget(history_bytes.0);
         self.feeds.set_configured(&loaded.config);
         self.config.replace(loaded);
+        self.update_tenants();
+    }
+
+    /// Records the configured tenants with their managed users, and logs those that the configuration lacks.
+    pub fn update_tenants(&self) {
+        self.access
+            .set_tenants(&self.config.running().current.config);
+        let tenants = self.unconfigured_tenants();
+        if !tenants.is_empty() {
+            tracing::warn!(
+                ?tenants,
+                "tenants have users or data but are not configured, refusing their clients; add them to [[tenants]]"
+            );
+        }
+    }
+
+    /// Returns the tenants that have users or data, but are missing from the configuration.
+    pub fn unconfigured_tenants(&self) -> BTreeSet<String> {
+        let mut names = stored_tenants(&self.router, &self.feeds.feeds);
+        names.extend(self.access.document().tenants.names.iter().cloned());
+        for tenant in &self.config.running().current.config.tenants {
+            names.remove(&tenant.name);
+        }
+        names
     }
 
     /// Applies the admin tokens of a configuration, and disconnects MQTT clients whose token is no longer valid.

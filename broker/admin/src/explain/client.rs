@@ -106,10 +106,11 @@ pub fn assume(
         as_whom(user)
     );
     let access = listener.access.load_full();
-    let client_id = match access
-        .tenancy()
-        .choose(Login::Unknown, user, tenant::of(client_id))
-    {
+    let tenancy = access.tenancy();
+    let named = tenant::of(client_id);
+    let is_stored = |name: &str| admin.unconfigured_tenants().contains(name);
+    let configured = tenancy.require_configured(user, named, is_stored);
+    let client_id = match configured.and_then(|()| tenancy.choose(Login::Unknown, user, named)) {
         Ok(Some(name)) => tenant::client_id(name, tenant::local(client_id)),
         Ok(None) => client_id.into(),
         Err(error) => {

@@ -40,6 +40,7 @@ impl MergedAlarm {
             }
             "queue_nearly_full" => "The queue of a client is nearly full",
             "tenant_quota_reached" => "A tenant has reached a quota",
+            "tenant_not_configured" => "A tenant is not configured",
             "client_flooding" => "A client publishes far more than usual",
             "shared_client_id" => "Several devices use the same client ID",
             "login_failures" => "Logins from an address keep failing",

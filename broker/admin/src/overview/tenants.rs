@@ -1,4 +1,4 @@
-//! The problem that a tenant has reached a quota.
+//! The problems that a tenant has reached a quota, or is not configured.
 
 use dunlin_api::overview::Problem;
 use dunlin_config::TenantConfig;
@@ -8,13 +8,28 @@ use crate::context::Admin;
 /// Returns a problem for each tenant whose messages or new clients are refused.
 pub fn find(admin: &Admin) -> Vec<Problem> {
     let running = admin.config.running();
-    running
-        .current
-        .config
-        .tenants
+    let configured = running.current.config.tenants.iter();
+    let full = configured.filter_map(|tenant| check(admin, tenant));
+    let missing = admin.unconfigured_tenants();
+    missing
         .iter()
-        .filter_map(|it| check(admin, it))
+        .map(|name| not_configured(name))
+        .chain(full)
         .collect()
+}
+
+fn not_configured(name: &str) -> Problem {
+    let text = format!(
+        "The tenant {name} has users or data, but is not configured, so its clients are refused. Add [[tenants]] with \
+         name = \"{name}\" on all nodes. If the tenant is gone for good, delete its users, sessions, retained messages, queues and streams."
+    );
+    Problem::new(
+        "tenant_not_configured",
+        name,
+        "A tenant is not configured",
+        text,
+        &["tenants", name],
+    )
 }
 
 fn check(admin: &Admin, tenant: &TenantConfig) -> Option<Problem> {

@@ -69,6 +69,9 @@ impl AccessPolicy {
             policy.authorizers.drain(..usize::from(file.is_some()));
             policy.authorizers.insert(0, Arc::new(rules));
         }
+        if policy.guards_tenants {
+            Arc::make_mut(&mut policy.tenancy).recorded = managed.tenants.clone();
+        }
         policy.sources.revision = managed.revision;
         policy.sources.configured = Some(configured);
         policy

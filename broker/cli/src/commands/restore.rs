@@ -1,5 +1,6 @@
 //! `dunlin restore`: verifies a backup, and merges its stores into one data directory.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
@@ -34,10 +35,11 @@ pub fn restore(options: RestoreOptions) -> Result<(), String> {
     let input = input.map_err(at(path))?;
     if options.verify {
         let archive = open(input, path, &std::env::temp_dir())?;
-        let content = unpack(&archive, path, part, None)?;
+        let (content, tenants) = unpack(&archive, path, part, None)?;
         return print(&format!(
-            "{}The backup is intact. It has {content}.\n",
-            origin(&archive)
+            "{}The backup is intact. It has {content}.\n{}",
+            origin(&archive),
+            tenant_advice(&tenants)
         ));
     }
     let (config, start) = config_of_stopped_broker(options.options)?;
@@ -60,7 +62,7 @@ pub fn restore(options: RestoreOptions) -> Result<(), String> {
         .transpose()?;
     let archive = open(input, path, data)?;
     let staging = locked.map_or_else(begin, Ok)?;
-    let content = unpack(&archive, path, part, Some(&staging.path()))?;
+    let (content, mut tenants) = unpack(&archive, path, part, Some(&staging.path()))?;
     let mut text = format!(
         "{}Restored {content} to {}.\n",
         origin(&archive),
@@ -69,6 +71,10 @@ pub fn restore(options: RestoreOptions) -> Result<(), String> {
     if let Some(replaced) = staging.commit().map_err(|error| error.to_string())? {
         text += &format!("The previous data is in {}.\n", replaced.display());
     }
+    for configured in &config.tenants {
+        tenants.remove(&configured.name);
+    }
+    text += &tenant_advice(&tenants);
     print(&(text + &next_steps(part, &start)))
 }
 
@@ -89,13 +95,14 @@ fn is_file(input: &File) -> bool {
     input.metadata().is_ok_and(|it| it.is_file())
 }
 
-/// Writes the files of a data directory to `target`, or only checks that this is possible. Describes the content.
+/// Writes the files of a data directory to `target`, or only checks that this is possible. Returns a description of the content,
+/// and its tenants.
 fn unpack(
     archive: &Archive,
     path: &Path,
     part: Part,
     target: Option<&Path>,
-) -> Result<String, String> {
+) -> Result<(String, BTreeSet<String>), String> {
     // Missing files are replaced too, so that no users or bans of the previous data remain.
     let access = archive.read(ACCESS_ENTRY).map_err(at(path))?;
     let access = access.unwrap_or_else(|| access_file::encode(&Default::default()));
@@ -137,14 +144,29 @@ fn unpack(
         1 => "1 managed queue or stream, ".into(),
         feeds => format!("{feeds} managed queues and streams, "),
     };
-    Ok(format!(
+    let content = format!(
         "{}, {}, {}, {feeds}{} and {}",
         count(merged.sessions, "session"),
         count(merged.queued, "queued message"),
         count(merged.retained, "retained message"),
         count(document.users.len(), "managed user"),
         count(document.rules.len(), "managed rule"),
-    ))
+    );
+    let mut tenants = document.tenant_names().map_err(at(path))?;
+    tenants.extend(merged.tenants);
+    Ok((content, tenants))
+}
+
+fn tenant_advice(tenants: &BTreeSet<String>) -> String {
+    if tenants.is_empty() {
+        return String::new();
+    }
+    let list = Vec::from_iter(tenants.iter().map(String::as_str)).join(", ");
+    format!(
+        "Tenants in the backup: {}. Their clients are refused unless you start the broker with --config and a file that \
+         has them in [[tenants]].\n",
+        printable(&list)
+    )
 }
 
 fn origin(archive: &Archive) -> String {

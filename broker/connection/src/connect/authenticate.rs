@@ -141,7 +141,7 @@ impl ConnectingClient {
                     if limits.client_id_from_username {
                         use_username_as_client_id(&mut negotiated, username)?;
                     }
-                    tenants::assign(&access, &grant, &mut negotiated)?;
+                    tenants::assign(&self.worker, &access, &grant, &mut negotiated)?;
                     if relayed_tenant.is_some_and(|it| {
                         it.as_deref() != negotiated.options().mount_point.tenant()
                     }) {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dunlin_auth::{AccessPolicy, ConnectRequest, Grant};
+use dunlin_auth::{AccessPolicy, ConnectRequest, Grant, TENANT_ATTRIBUTE, TenantError};
 use dunlin_codec::ReasonCode;
 use dunlin_session::{Failure, Negotiated};
 use dunlin_topic::tenant;
@@ -11,6 +11,7 @@ use tokio::time::sleep;
 use crate::connect::connecting::Refusal;
 use crate::listener::ConnectionLimits;
 use crate::quotas::TenantSlot;
+use crate::stored_tenants::stored_tenants;
 use crate::worker::Worker;
 
 /// Number of times that a client checks for a free slot. Its previous connection may still count, here or on another node.
@@ -29,6 +30,7 @@ pub(super) fn complete_user_name(access: &AccessPolicy, request: &mut ConnectReq
 
 /// Moves an authenticated client into its tenant, if it has one.
 pub(super) fn assign(
+    worker: &Worker,
     access: &AccessPolicy,
     grant: &Grant,
     negotiated: &mut Negotiated,
@@ -39,7 +41,11 @@ pub(super) fn assign(
             Failure::new(ReasonCode::ClientIdentifierNotValid, cause),
         )
     };
-    match access.tenancy().of_grant(grant) {
+    let tenancy = access.tenancy();
+    let is_stored = |name: &str| stored_tenants(&worker.router, &worker.feeds).contains(name);
+    let attribute = grant.attribute(TENANT_ATTRIBUTE);
+    let configured = tenancy.require_configured(grant.username.as_deref(), attribute, is_stored);
+    match configured.and_then(|()| tenancy.of_grant(grant)) {
         Ok(None) if negotiated.client_id.starts_with(tenant::PREFIX) => Err(invalid_id(
             "client IDs that begin with $tenant/ are reserved for tenants",
         )),
@@ -54,6 +60,10 @@ pub(super) fn assign(
         Ok(Some(name)) => {
             negotiated.enter_tenant(name);
             Ok(())
+        }
+        Err(error @ TenantError::NotConfigured(_)) => {
+            let failure = Failure::new(ReasonCode::NotAuthorized, error.to_string());
+            Err(Refusal::new(negotiated, failure))
         }
         Err(error) => {
             let failure = Failure::new(ReasonCode::NotAuthorized, "the client fits no tenant");

@@ -12,13 +12,13 @@ use rustix::process::Signal;
 use serde_json::json;
 use tempfile::TempDir;
 
-fn dunlin(directory: impl AsRef<Path>, arguments: &[&str]) -> Command {
+pub fn dunlin(directory: impl AsRef<Path>, arguments: &[&str]) -> Command {
     let mut command = Command::new(binary());
     command.args(arguments).current_dir(directory);
     command
 }
 
-fn backup(daemon: &Daemon, arguments: &[&str]) -> Command {
+pub fn backup(daemon: &Daemon, arguments: &[&str]) -> Command {
     let mut command = dunlin(
         daemon.file(""),
         &["backup", "--admin", &daemon.admin().to_string()],
@@ -27,7 +27,7 @@ fn backup(daemon: &Daemon, arguments: &[&str]) -> Command {
     command
 }
 
-fn output(mut command: Command) -> String {
+pub fn output(mut command: Command) -> String {
     Program::start(&mut command).succeed().join("\n")
 }
 

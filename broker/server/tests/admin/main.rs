@@ -24,6 +24,7 @@ mod retained;
 mod revocation;
 mod schema;
 mod sparkplug;
+mod stored_tenants;
 mod streams;
 mod templates;
 mod tenant_users;

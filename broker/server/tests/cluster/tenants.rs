@@ -3,7 +3,7 @@
 use dunlin_codec::{Qos, ReasonCode};
 use dunlin_testkit::Wait;
 use dunlin_testkit::fleet::{Device, offer};
-use dunlin_testkit::managed::get;
+use dunlin_testkit::managed::{get, log_in, log_in_with, password_of, succeed, user};
 
 use crate::nodes::three_nodes_with;
 
@@ -45,4 +45,15 @@ fn quotas_count_all_nodes_and_sessions_stay_separate_in_a_failover() {
         sink.expect_message("t", user.repeat(1000).as_bytes());
         sink.ping();
     }
+}
+
+#[test]
+fn a_node_without_the_tenant_refuses_its_users() {
+    let nodes = three_nodes_with("tenants = [{ name = 'of{node}', users = ['pump{node}'] }]\n");
+    succeed(&nodes[0], "POST", "users", &user("pump0"));
+    log_in(&nodes[0], "pump0");
+    Wait::seconds(30).matching(
+        || log_in_with(&nodes[1], "pump0", &password_of("pump0")).1,
+        |reason| *reason == ReasonCode::NotAuthorized,
+    );
 }

@@ -19,6 +19,8 @@ const GENERATIONS_VERSION: u16 = 4;
 const FEEDS_VERSION: u16 = 4;
 /// Cluster version that introduced changes in several parts.
 const PARTS_VERSION: u16 = 4;
+/// Cluster version from which all nodes can read the tenants of users.
+const TENANTS_VERSION: u16 = 5;
 /// Description of the changes that need several parts.
 const LARGE_CHANGES: &str = "changes of more than 128 KiB (about 1,000 users)";
 /// Maximum time to wait for the result of a command.
@@ -58,6 +60,12 @@ impl AccessLog {
     pub async fn stores_generations(&self) -> bool {
         let view = self.node.view().await;
         view.is_some_and(|view| view.state.version() >= GENERATIONS_VERSION)
+    }
+
+    /// Returns whether entries may contain the tenants of users.
+    pub async fn stores_tenants(&self) -> bool {
+        let view = self.node.view().await;
+        view.is_some_and(|view| view.state.version() >= TENANTS_VERSION)
     }
 
     /// Waits for another version. Returns `false` if the node has stopped.
@@ -131,6 +139,15 @@ impl AccessLog {
     /// A node has an older release, or the cluster is unavailable.
     pub async fn require_feeds(&self) -> Result<(), CommitError> {
         self.require(FEEDS_VERSION, "queues and streams").await
+    }
+
+    /// Checks that entries may contain the tenants of users.
+    ///
+    /// # Errors
+    /// A node has an older release, or the cluster is unavailable.
+    pub async fn require_tenants(&self) -> Result<(), CommitError> {
+        self.require(TENANTS_VERSION, "the tenants of managed users")
+            .await
     }
 
     async fn require_support(&self) -> Result<(), CommitError> {

@@ -203,12 +203,20 @@ impl AccessLog {
         (0, Arc::default())
     }
 
+    pub async fn stores_tenants(&self) -> bool {
+        false
+    }
+
     pub async fn stores_generations(&self) -> bool {
         false
     }
 
     pub async fn changed(&mut self) -> bool {
         false
+    }
+
+    pub async fn require_tenants(&self) -> Result<(), CommitError> {
+        Err(CommitError::Unavailable(NOT_BUILT.into()))
     }
 
     pub async fn require_feeds(&self) -> Result<(), CommitError> {

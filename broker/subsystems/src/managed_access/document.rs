@@ -1,20 +1,26 @@
 //! Managed users, rules, queues and streams with their version, and their form in the metadata log.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub use dunlin_api::access::RuleRecord;
-use dunlin_auth::{AclRule, HashingPool, ManagedAccess, RuleAccess, RuleClients, UserGeneration};
+use dunlin_auth::{
+    AclRule, HashingPool, ManagedAccess, RecordedTenants, RuleAccess, RuleClients, UserGeneration,
+};
+use dunlin_connection::tenants_of_feeds;
 use serde::{Deserialize, Serialize};
 
 use super::error::{DocumentError, RuleError};
 use super::feeds::{self, ManagedFeeds};
+use super::tenants::TenantRecord;
 
-/// Keys of the entries in the metadata log. A user name or rule ID follows the prefixes.
+/// Keys of the entries in the metadata log. A name or rule ID follows the prefixes.
 const HEAD_KEY: &str = "head";
 const USER_PREFIX: &str = "user/";
 const GENERATION_PREFIX: &str = "generation/";
 const RULE_PREFIX: &str = "rule/";
+const TENANT_PREFIX: &str = "tenant/";
+const TENANT_USER_PREFIX: &str = "tenant-user/";
 
 /// Entries of a document in the metadata log, by key.
 pub type Entries = BTreeMap<String, String>;
@@ -36,6 +42,9 @@ pub struct Document {
     /// Queues and streams, which need cluster version 4.
     #[serde(default, skip_serializing_if = "ManagedFeeds::is_empty")]
     pub feeds: ManagedFeeds,
+    /// Tenants of the users, which need cluster version 5.
+    #[serde(default, skip_serializing_if = "TenantRecord::is_empty")]
+    pub tenants: TenantRecord,
 }
 
 /// Properties of a document that outlast its users and rules.
@@ -118,7 +127,21 @@ impl Document {
                 UserGeneration::new(generation),
             )
         });
+        let managed = managed.with_tenants(RecordedTenants {
+            names: self.tenants.names.clone(),
+            users: self.tenants.users.clone(),
+        });
         Ok(managed.with_users(users, pool.clone())?)
+    }
+
+    /// Returns the tenants that have managed users, queues or streams.
+    ///
+    /// # Errors
+    /// A queue or stream is invalid.
+    pub fn tenant_names(&self) -> Result<BTreeSet<String>, DocumentError> {
+        let mut names = tenants_of_feeds(&self.feeds.catalog()?);
+        names.extend(self.tenants.names.iter().cloned());
+        Ok(names)
     }
 
     /// Returns the IDs of the rules for this user.
@@ -144,6 +167,22 @@ impl Document {
         for (name, version) in changes(&older.generations, &self.generations) {
             let version = version.map(to_json).unwrap_or_default();
             entries.insert(format!("{GENERATION_PREFIX}{name}"), version);
+        }
+        for name in self
+            .tenants
+            .names
+            .symmetric_difference(&older.tenants.names)
+        {
+            let value = if self.tenants.names.contains(name) {
+                "{}"
+            } else {
+                ""
+            };
+            entries.insert(format!("{TENANT_PREFIX}{name}"), value.into());
+        }
+        for (user, tenant) in changes(&older.tenants.users, &self.tenants.users) {
+            let tenant = tenant.cloned().unwrap_or_default();
+            entries.insert(format!("{TENANT_USER_PREFIX}{user}"), tenant);
         }
         for (id, rule) in changes(&older.rules, &self.rules) {
             let rule = rule.map(to_json).unwrap_or_default();
@@ -172,6 +211,10 @@ impl Document {
             } else if let Some(name) = key.strip_prefix(GENERATION_PREFIX) {
                 let version = serde_json::from_str(value).map_err(invalid)?;
                 document.generations.insert(name.into(), version);
+            } else if let Some(name) = key.strip_prefix(TENANT_PREFIX) {
+                document.tenants.names.insert(name.into());
+            } else if let Some(user) = key.strip_prefix(TENANT_USER_PREFIX) {
+                document.tenants.users.insert(user.into(), value.clone());
             } else if let Some(id) = rule_id {
                 let rule = serde_json::from_str(value).map_err(invalid)?;
                 document.rules.insert(id, rule);
@@ -227,6 +270,7 @@ pub(super) mod tests {
             generations: BTreeMap::new(),
             rules: [(2, rule)].into(),
             feeds: ManagedFeeds::default(),
+            tenants: TenantRecord::default(),
         }
     }
 
@@ -269,6 +313,19 @@ pub(super) mod tests {
         assert_eq!(entries["stream/log"], r#"{"topics":["b"]}"#);
         assert!(to_json(&document).ends_with(&format!(r#""feeds":{feeds}}}"#)));
         assert_eq!(example().entries_since(&document)["queue/jobs"], "");
+        assert!(Document::from_entries(3, &entries).ok() == Some(document));
+    }
+
+    #[test]
+    fn tenants_have_the_bytes_of_cluster_version_5() {
+        let tenants = r#"{"names":["acme"],"users":{"ada":"acme"}}"#;
+        let mut document = example();
+        document.tenants = serde_json::from_str(tenants).expect("valid JSON");
+        let entries = document.entries_since(&Document::default());
+        assert_eq!(entries["tenant/acme"], "{}");
+        assert_eq!(entries["tenant-user/ada"], "acme");
+        assert!(to_json(&document).contains(&format!(r#""tenants":{tenants}"#)));
+        assert_eq!(example().entries_since(&document)["tenant/acme"], "");
         assert!(Document::from_entries(3, &entries).ok() == Some(document));
     }
 

@@ -7,8 +7,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_auth::{HashingPool, ManagedAccess};
-use dunlin_config::{LoadedConfig, StoreKind};
+use dunlin_auth::{HashingPool, ManagedAccess, Tenancy};
+use dunlin_config::{Config, LoadedConfig, StoreKind};
 use dunlin_feeds::Catalog;
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::task::{spawn_blocking, spawn_local};
@@ -17,8 +17,10 @@ use tokio::time::{Instant, sleep, timeout};
 use super::document::Document;
 use super::error::{AccessError, DocumentError};
 use super::file;
+use super::tenants::TenantRecord;
 use crate::cluster::{AccessLog, Cluster, CommitError};
 use crate::feeds::Declarations;
+use crate::wiring::configured_tenants;
 
 /// Interval at which a node repeats a failed write of its file, or a failed import into the metadata log.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -35,6 +37,10 @@ pub struct AccessStore {
     log: Option<AccessLog>,
     pool: Arc<HashingPool>,
     feeds: Rc<Declarations>,
+    /// Tenants in the configuration of this node.
+    tenancy: RefCell<Tenancy>,
+    /// Whether a task is updating the recorded tenants.
+    is_recording: Cell<bool>,
     document: RefCell<Arc<Document>>,
     compiled: RefCell<ManagedAccess>,
     /// Number of documents compiled so far.
@@ -89,6 +95,8 @@ impl AccessStore {
             log,
             pool,
             feeds,
+            tenancy: RefCell::default(),
+            is_recording: Cell::new(false),
             document: RefCell::default(),
             compiled: RefCell::default(),
             revision: Cell::new(0),
@@ -130,6 +138,14 @@ impl AccessStore {
         self.adopt(&log)?;
         spawn_local(self.clone().keep_importing(log));
         Ok(())
+    }
+
+    /// Records which tenants of a configuration have managed users: in the background now, and with each later change.
+    pub fn set_tenants(self: &Rc<Self>, config: &Config) {
+        self.tenancy.replace(configured_tenants(config));
+        if self.path.is_some() && !self.is_recording.replace(true) {
+            spawn_local(self.clone().record_tenants());
+        }
     }
 
     /// Calls `observer` now and after each change. Its flag is set if rules have changed.
@@ -208,6 +224,11 @@ impl AccessStore {
             let random = getrandom::u64().map_err(unavailable)?;
             next.head.origin = format!("{random:016x}");
         }
+        if let Some(tenants) = self.changed_tenants(&next)
+            && self.can_store_tenants().await
+        {
+            next.tenants = tenants;
+        }
         if let Some(log) = &self.log {
             if !next.feeds.is_empty() {
                 log.require_feeds().await?;
@@ -235,6 +256,52 @@ impl AccessStore {
         saved.map_err(CommitError::Storage)?;
         self.install(next, compiled);
         Ok(())
+    }
+
+    /// Returns the tenants of a document's users, unless the document has recorded exactly these.
+    fn changed_tenants(&self, document: &Document) -> Option<TenantRecord> {
+        let tenants = document
+            .tenants
+            .updated(document.users.keys(), &self.tenancy.borrow());
+        (tenants != document.tenants).then_some(tenants)
+    }
+
+    async fn can_store_tenants(&self) -> bool {
+        match &self.log {
+            Some(log) => log.require_tenants().await.is_ok(),
+            None => true,
+        }
+    }
+
+    /// Updates the recorded tenants. During a rolling update, waits for the last node.
+    async fn record_tenants(self: Rc<Self>) {
+        let prepare = |base: &Document| {
+            let tenants = self.changed_tenants(base).ok_or(())?;
+            Ok::<_, ()>(Document {
+                version: base.version + 1,
+                tenants,
+                ..base.clone()
+            })
+        };
+        let mut is_logged = false;
+        while self.tenancy.borrow().is_enabled() {
+            if self.changed_tenants(&self.document()).is_none() {
+                match &self.log {
+                    // With an older cluster version, later changes add users without their tenants.
+                    Some(log) if !log.stores_tenants().await => {}
+                    _ => break,
+                }
+            } else if self.can_store_tenants().await {
+                let Ok((_, Err(error))) = self.change(None, prepare).await else {
+                    break;
+                };
+                if !std::mem::replace(&mut is_logged, true) {
+                    tracing::warn!(%error, "cannot record the tenants of managed users, retrying");
+                }
+            }
+            sleep(RETRY_INTERVAL).await;
+        }
+        self.is_recording.set(false);
     }
 
     fn load(&self, path: &Path) -> Result<(), DocumentError> {
@@ -358,6 +425,9 @@ impl AccessStore {
         }
         if !own.feeds.is_empty() {
             log.require_feeds().await?;
+        }
+        if !own.tenants.is_empty() {
+            log.require_tenants().await?;
         }
         let mut own = Document::clone(&own);
         if !log.stores_generations().await {

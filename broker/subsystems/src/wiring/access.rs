@@ -158,19 +158,23 @@ pub fn load_access_policy(
     Ok(access.with_anonymous(anonymous))
 }
 
+/// Returns the tenants of a configuration, without the settings of a listener.
+pub(crate) fn configured_tenants(config: &Config) -> Tenancy {
+    let mut tenancy = Tenancy::default();
+    for tenant in &config.tenants {
+        tenancy.tenants.insert(tenant.name.clone());
+        for user in &tenant.users {
+            tenancy.users.insert(user.clone(), tenant.name.clone());
+        }
+    }
+    tenancy
+}
+
 fn tenancy(config: &Config, listener: &ListenerConfig) -> Tenancy {
-    let tenants = config.tenants.iter();
-    let users = tenants.clone().flat_map(|tenant| {
-        tenant
-            .users
-            .iter()
-            .map(|user| (user.clone(), tenant.name.clone()))
-    });
     Tenancy {
-        users: users.collect(),
-        tenants: tenants.map(|it| it.name.clone()).collect(),
-        listener: Some(listener.tenant.clone()).filter(|it| !it.is_empty()),
+        listener: Some(listener.tenant.clone()).filter(|name| !name.is_empty()),
         has_own_users: config.access.for_listener(&listener.access).password_file
             != config.access.password_file,
+        ..configured_tenants(config)
     }
 }
