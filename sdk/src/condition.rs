@@ -3,7 +3,9 @@
 use std::{cmp::Ordering, fmt};
 
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Number, Value};
+
+use crate::log;
 
 /// Comparison with the values at a place in a message. The condition is true if any of them matches.
 #[derive(Deserialize)]
@@ -37,17 +39,31 @@ enum Comparison {
 }
 
 impl<At: fmt::Display> Condition<At> {
-    /// Checks that the condition has a value if its operator requires one.
+    /// Checks that the condition has a value if its operator requires one. Logs a warning if it
+    /// orders by a number in quotes.
     ///
     /// # Errors
     /// If the value is missing or not allowed.
     pub fn check(&self) -> Result<(), String> {
         let unary = matches!(self.is, Comparison::Present | Comparison::Absent);
+        let equality = matches!(self.is, Comparison::Equal | Comparison::NotEqual);
         match &self.value {
             None if !unary => Err(format!("{self}: the value is missing")),
             Some(_) if unary => Err(format!("{self} does not use a value")),
+            Some(Value::String(text)) if !equality && text.parse::<Number>().is_ok() => {
+                log::warn(format!(
+                    "the condition {self} compares text in alphabetical order; to compare numbers, write `value = {text}` without quotes"
+                ));
+                Ok(())
+            }
             _ => Ok(()),
         }
+    }
+
+    /// Returns whether the condition is `!= ""`.
+    pub fn excludes_empty_text(&self) -> bool {
+        let text = self.value.as_ref().and_then(Value::as_str);
+        self.is == Comparison::NotEqual && text == Some("")
     }
 
     /// Returns whether the condition is true for the values that were found at its place.

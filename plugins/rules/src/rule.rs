@@ -9,9 +9,6 @@ use dunlin_sdk::{
 use serde::Deserialize;
 use serde_json::Value as Json;
 
-/// Maximum length of an array that is split. The broker accepts no more derived messages.
-const MAX_ELEMENTS: usize = 10_000;
-
 /// Valid rule.
 pub struct Rule {
     pub filter: String,
@@ -41,6 +38,9 @@ pub struct Output {
     pub payload: Vec<u8>,
 }
 
+/// Result of testing a condition.
+type Outcome = Result<bool, RenderError>;
+
 impl Rule {
     /// Returns whether the rule is for a topic. `direction` is `None` if the plugin is a filter.
     pub fn selects(&self, name: &str, direction: Option<Direction>) -> bool {
@@ -48,24 +48,39 @@ impl Rule {
             && topic::matches(&self.filter, name)
     }
 
-    /// Returns a result for the message, or for each of its elements, unless a condition is false.
+    /// Returns a result for the message, or for each of its items, unless a condition is false.
     pub fn apply(&self, input: &Input<'_>) -> Vec<Result<Output, String>> {
-        let result = |input: &Input<'_>| {
-            self.output(input)
-                .map_err(|error| error.to_string())
-                .transpose()
+        // Conditions on the whole message are tested once, and may exclude one that can't be split.
+        let mut outcomes = Vec::with_capacity(self.when.len());
+        for (place, condition) in &self.when {
+            let outcome = (!place.uses_item()).then(|| holds(place, condition, input));
+            if outcome == Some(Ok(false)) {
+                return Vec::new();
+            }
+            outcomes.push(outcome);
+        }
+        let result = |input: &Input<'_>| match self.accepts(input, &outcomes) {
+            Ok(true) => Some(self.output(input).map_err(String::from)),
+            Ok(false) => None,
+            Err(error) => Some(Err(error.into())),
         };
         let Some(split) = &self.split else {
             return Vec::from_iter(result(input));
         };
-        match elements(split, input) {
+        match split.items_in(input) {
             Ok(items) => {
-                let items = items.iter().enumerate();
-                items
-                    .filter_map(|(index, item)| result(&input.for_item(index, item)))
-                    .collect()
+                let mut results = Vec::with_capacity(items.len());
+                for (index, item) in items.iter().enumerate() {
+                    let input = input.for_item(index, &item.value);
+                    results.extend(result(&input.with_key(item.key.as_deref())));
+                }
+                results
             }
-            Err(error) => vec![Err(error)],
+            // Without the array, `{item}` is missing too, which a condition may exclude.
+            Err(_) if split.lacks_value(input) && self.accepts(input, &outcomes) == Ok(false) => {
+                Vec::new()
+            }
+            Err(error) => vec![Err(error.into())],
         }
     }
 
@@ -78,42 +93,45 @@ impl Rule {
         })
     }
 
-    fn output(&self, input: &Input<'_>) -> Result<Option<Output>, RenderError> {
-        for (place, condition) in &self.when {
-            let found = match place.value_in(input) {
-                Ok(value) => Some(comparable(&value, condition.value.as_ref())),
-                Err(error) if error.reason == Reason::Missing => None,
-                Err(error) => return Err(error),
-            };
-            if !condition.holds(found.as_ref().as_slice()) {
-                return Ok(None);
+    /// Returns whether all conditions are true. `known` has an entry for each, which is `None` if it is yet to be tested.
+    fn accepts(&self, input: &Input<'_>, known: &[Option<Outcome>]) -> Outcome {
+        for ((place, condition), known) in self.when.iter().zip(known) {
+            let outcome = known
+                .clone()
+                .unwrap_or_else(|| holds(place, condition, input));
+            if !outcome? {
+                return Ok(false);
             }
         }
-        let (topic, mut payload) = (self.render_topic(input)?, Vec::new());
+        Ok(true)
+    }
+
+    fn output(&self, input: &Input<'_>) -> Result<Output, RenderError> {
+        let topic = self.render_topic(input)?;
+        let mut payload = Vec::with_capacity(self.payload.as_str().len());
         self.payload.render(input, self.escape, &mut payload)?;
-        Ok(Some(Output { topic, payload }))
+        Ok(Output { topic, payload })
     }
 
     fn render_topic(&self, input: &Input<'_>) -> Result<String, RenderError> {
-        let mut topic = Vec::new();
+        let mut topic = Vec::with_capacity(self.topic.as_str().len());
         self.topic.render(input, Escape::Topic, &mut topic)?;
         String::from_utf8(topic).map_err(|_| Reason::NotUtf8.into())
     }
 }
 
-fn elements<'a>(split: &'a Template, input: &'a Input<'_>) -> Result<Vec<Value<'a>>, String> {
-    let name = split.as_str();
-    let array = split.json_in(input).map_err(|error| error.to_string())?;
-    let elements = array
-        .elements()
-        .ok_or_else(|| format!("{name}: the value is not an array"))?;
-    let items: Vec<_> = elements.take(MAX_ELEMENTS + 1).collect();
-    if items.len() > MAX_ELEMENTS {
-        return Err(format!(
-            "{name}: the array has more than {MAX_ELEMENTS} elements"
-        ));
-    }
-    Ok(items)
+fn holds(place: &Template, condition: &Condition<String>, input: &Input<'_>) -> Outcome {
+    let expected = condition.value.as_ref();
+    let found = match place.value_in(input) {
+        // Devices send either `null` or an empty text for "no value", and `!= ""` must exclude both.
+        Ok(Value::Null) if condition.excludes_empty_text() => return Ok(false),
+        Ok(Value::Null) => None,
+        Ok(value) => Some(comparable(&value, expected)),
+        Err(error) if error.reason == Reason::Missing => None,
+        Err(error) if error.reason == Reason::NotJson && place.lacks_value(input) => None,
+        Err(error) => return Err(error),
+    };
+    Ok(condition.holds(found.as_ref().as_slice()))
 }
 
 /// Converts a value for a comparison. Topic levels and plain payloads are always text, so text is read as JSON unless
@@ -121,6 +139,8 @@ fn elements<'a>(split: &'a Template, input: &'a Input<'_>) -> Result<Vec<Value<'
 fn comparable(value: &Value<'_>, expected: Option<&Json>) -> Json {
     let text = || String::from_utf8_lossy(value.as_bytes()).into();
     match (value, expected) {
+        // `present` and `absent` don't read the value, which may be large.
+        (_, None) => Json::Null,
         (Value::Text(_), Some(Json::String(_))) => text(),
         _ => serde_json::from_slice(value.as_bytes()).unwrap_or_else(|_| text()),
     }

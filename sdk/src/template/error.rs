@@ -107,6 +107,10 @@ pub enum Reason {
     BorrowsInput,
     /// The [`Input`](super::Input) was created without the ID and the publisher of the message.
     NoMetadata,
+    /// The value to split is not an array or an object.
+    NotSplittable,
+    /// The value to split has more than this number of elements or members.
+    TooManyItems(usize),
     /// The result exceeds this number of bytes.
     TooLong(usize),
     /// The value could change the structure of the result. Contains a description.
@@ -145,6 +149,8 @@ impl fmt::Display for RenderError {
             Reason::NoMetadata => f.write_str(
                 "the plugin doesn't support this placeholder, which needs Input::from_batch",
             ),
+            Reason::NotSplittable => f.write_str("the value is not an array or an object"),
+            Reason::TooManyItems(limit) => write!(f, "the value has more than {limit} items"),
             Reason::TooLong(limit) => write!(f, "the result is longer than {limit} bytes"),
             Reason::Forbidden(description) => f.write_str(description),
         }

@@ -33,7 +33,7 @@ pub enum Escape {
     Header,
     /// MQTT topic name. Values must not contain wildcards or U+0000, or start the topic with `$`.
     /// Only values from the message's topic, from the plugin's own placeholders and with the filter
-    /// `levels` may contain slashes.
+    /// `levels` may contain slashes. `levels` also percent-encodes wildcards. `null` is a missing value.
     Topic,
 }
 
@@ -82,6 +82,16 @@ impl<'b> Output<'b> {
                 "a header must not contain control characters",
             )),
             (Escape::Header, _) => self.push(value.as_bytes()),
+            (Escape::Topic, _) if *value == Value::Null && !placeholder.has_default() => {
+                Err(Reason::Missing)
+            }
+            (Escape::Topic, _)
+                if placeholder.filters.contains(&Filter::Levels)
+                    && text()?.contains(['+', '#']) =>
+            {
+                let encoded = text()?.replace('+', "%2B").replace('#', "%23");
+                self.topic(placeholder, &encoded)
+            }
             (Escape::Topic, _) => self.topic(placeholder, text()?),
         }
     }

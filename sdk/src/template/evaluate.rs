@@ -6,7 +6,7 @@ use super::{
     escape::MAX_OUTPUT_BYTES,
     format::{MAX_TIME_MS, Short},
     input::Input,
-    scan,
+    path::find,
     syntax::{Filter, Placeholder, Source, Step},
     value::Value,
 };
@@ -54,7 +54,7 @@ pub fn evaluate<'a>(
     expected: Expected,
 ) -> Result<Evaluated<'a>, Reason> {
     evaluate_with(placeholder, input, expected, &|path| {
-        find(input.sparkplug()?, path)
+        input.sparkplug_field(path)
     })
 }
 
@@ -68,7 +68,7 @@ pub fn evaluate_detached<'a, 'm: 'a>(
         placeholder,
         input,
         expected,
-        &|path| match find(input.sparkplug()?, path)? {
+        &|path| match input.sparkplug_field(path)? {
             Value::Json(json) if expected == Expected::Text => {
                 Ok(Value::Text(json.to_owned().into()))
             }
@@ -122,21 +122,35 @@ fn evaluate_with<'a, 'm: 'a>(
     result
 }
 
+/// Returns whether a message certainly has no value for a placeholder, or only `null`.
+pub fn is_absent(placeholder: &Placeholder, input: &Input<'_>) -> bool {
+    match evaluate(placeholder, input, Expected::Json) {
+        Ok(Evaluated::Value(Value::Null)) | Err(Reason::Missing) => true,
+        Err(Reason::NotJson) => !resembles_json(&placeholder.source, input),
+        _ => false,
+    }
+}
+
 /// Returns whether a default may replace a value whose lookup has failed. It must not hide a value
-/// that the message may have, such as a field of a damaged JSON object. A payload such as `ON` has
-/// no fields.
+/// that the message may have, such as a field of a damaged JSON object.
 fn may_use_default(reason: Reason, source: &Source, input: &Input<'_>) -> bool {
     match (reason, source) {
         (Reason::NoMetadata | Reason::Sparkplug(_) | Reason::BorrowsInput, _) => false,
-        (Reason::NotJson | Reason::TooDeep, Source::Field(path)) => {
-            let opening: &[u8] = match path.first() {
-                Some(Step::Element(_)) => b"[",
-                _ => b"{",
-            };
-            !input.json_bytes().trim_ascii_start().starts_with(opening)
-        }
+        (Reason::NotJson | Reason::TooDeep, Source::Field(_)) => !resembles_json(source, input),
         _ => true,
     }
+}
+
+/// Returns whether the payload starts like the object or array that a source needs. A payload such
+/// as `ON` has no fields.
+fn resembles_json(source: &Source, input: &Input<'_>) -> bool {
+    let openings: &[u8] = match source {
+        Source::Field(path) if matches!(path.first(), Some(Step::Element(_))) => b"[",
+        Source::Field(_) => b"{",
+        _ => b"[{",
+    };
+    let first = input.json_bytes().trim_ascii_start().first();
+    first.is_some_and(|byte| openings.contains(byte))
 }
 
 fn lookup<'a, 'm: 'a>(
@@ -166,13 +180,16 @@ fn lookup<'a, 'm: 'a>(
         ),
         Source::Payload if expected == Expected::Json => input.document().map(Value::from_json),
         Source::Payload => bytes(fields.payload),
-        Source::Field(path) => find(input.document()?, path),
+        Source::Field(path) => input.field(path),
         Source::Sparkplug(path) => sparkplug(path),
         Source::Item(path) => match input.item.ok_or(Reason::Missing)?.value {
-            Value::Json(json) => find(json, path),
+            Value::Json(json) => find(json, path)
+                .map(Value::from_json)
+                .ok_or(Reason::Missing),
             scalar if path.is_empty() => Ok(scalar.clone()),
             _ => Err(Reason::Missing),
         },
+        Source::Key => text(input.item.and_then(|item| item.key)),
         Source::Index => return Ok(integer(input.item.ok_or(Reason::Missing)?.index as u64)),
         Source::Timestamp => return fields.timestamp_ms.map(integer).ok_or(Reason::Missing),
         Source::Metadata(field) => input.metadata(*field).map(Value::Text),
@@ -190,36 +207,6 @@ fn lookup<'a, 'm: 'a>(
         }
     };
     value.map(Evaluated::Value)
-}
-
-/// Returns the value at a path in valid JSON.
-fn find<'a>(json: &'a str, path: &[Step]) -> Result<Value<'a>, Reason> {
-    let json = path.iter().try_fold(json, child);
-    json.map(Value::from_json).ok_or(Reason::Missing)
-}
-
-/// Returns a member of an object or an element of an array.
-///
-/// The last of several members with the same name counts, as in most parsers. Otherwise, a filter
-/// plugin could validate one value while a template uses another.
-fn child<'a>(mut json: &'a str, step: &Step) -> Option<&'a str> {
-    match step {
-        Step::Member(name) if json.starts_with('{') => {
-            let mut found = None;
-            while let Some(key) = scan::next_item(&mut json) {
-                let value = scan::next_item(&mut json);
-                // Escape sequences only make a name longer.
-                if key.len() >= name.len() + 2 && scan::unquote(key) == name.as_str() {
-                    found = value;
-                }
-            }
-            found
-        }
-        Step::Element(index) if json.starts_with('[') => {
-            std::iter::from_fn(|| scan::next_item(&mut json)).nth(*index)
-        }
-        _ => None,
-    }
 }
 
 fn encode(

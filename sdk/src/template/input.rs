@@ -4,7 +4,9 @@ use std::{borrow::Cow, cell::OnceCell};
 
 use super::{
     error::{Reason, RenderError},
+    path::{self, PathCache},
     scan::{self, Invalid},
+    syntax::Step,
     value::Value,
 };
 use crate::{
@@ -22,19 +24,26 @@ pub struct Input<'a> {
     metadata: MetadataSource<'a>,
     document: OnceCell<Result<&'a str, Reason>>,
     birth: BirthSource<'a>,
-    sparkplug: SparkplugCache,
-    pub(super) item: Option<Item<'a>>,
+    cache: Cache,
+    pub(super) item: Option<CurrentItem<'a>>,
 }
 
-type SparkplugCache = OnceCell<Result<String, sparkplug::Error>>;
+/// Results that the items of a message share, so that splitting takes linear time.
+#[derive(Default)]
+struct Cache {
+    payload_paths: PathCache,
+    sparkplug: OnceCell<Result<String, sparkplug::Error>>,
+    sparkplug_paths: PathCache,
+}
 
-/// Current element of an array that a plugin splits.
+/// Current element of an array, or member of an object, that a plugin splits.
 #[derive(Clone, Copy)]
-pub(super) struct Item<'a> {
+pub(super) struct CurrentItem<'a> {
     pub index: usize,
+    pub key: Option<&'a str>,
     pub value: &'a Value<'a>,
-    /// Cache of the input for the whole message, which all elements share.
-    sparkplug: &'a SparkplugCache,
+    /// Cache of the input for the whole message.
+    cache: &'a Cache,
 }
 
 /// Source of the ID and the publisher of a message.
@@ -167,7 +176,7 @@ impl<'a> Input<'a> {
     fn with_birth_source(self, birth: BirthSource<'a>) -> Self {
         Input {
             birth,
-            sparkplug: OnceCell::new(),
+            cache: Cache::default(),
             ..self
         }
     }
@@ -189,20 +198,30 @@ impl<'a> Input<'a> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn for_item<'i>(&'i self, index: usize, value: &'i Value<'i>) -> Input<'i> {
-        let document = self.document.get().copied();
         Input {
             fields: self.fields,
             named: self.named,
             metadata: self.metadata,
-            document: document.map(OnceCell::from).unwrap_or_default(),
+            // Otherwise, each item would validate the payload again.
+            document: OnceCell::from(self.document()),
             birth: self.birth,
-            sparkplug: OnceCell::new(),
-            item: Some(Item {
+            cache: Cache::default(),
+            item: Some(CurrentItem {
                 index,
+                key: None,
                 value,
-                sparkplug: self.sparkplug_cache(),
+                cache: self.cache(),
             }),
         }
+    }
+
+    /// Adds the value for `{key}` to the result of [`Input::for_item`].
+    #[must_use]
+    pub fn with_key(mut self, key: Option<&'a str>) -> Self {
+        if let Some(item) = &mut self.item {
+            item.key = key;
+        }
+        self
     }
 
     /// Returns the whole payload as a JSON value.
@@ -224,8 +243,33 @@ impl<'a> Input<'a> {
         })
     }
 
+    /// Returns the value at a path in a JSON payload.
+    pub(super) fn field(&self, path: &[Step]) -> Result<Value<'a>, Reason> {
+        self.find(self.document()?, path, &self.cache().payload_paths)
+    }
+
+    /// Returns the value at a path in a Sparkplug payload.
+    pub(super) fn sparkplug_field(&self, path: &[Step]) -> Result<Value<'_>, Reason> {
+        self.find(self.sparkplug()?, path, &self.cache().sparkplug_paths)
+    }
+
+    fn find<'j>(
+        &self,
+        json: &'j str,
+        path: &[Step],
+        cache: &PathCache,
+    ) -> Result<Value<'j>, Reason> {
+        // The cache allocates, which only pays off if lookups repeat.
+        let found = if self.item.is_some() {
+            cache.find(json, path)
+        } else {
+            path::find(json, path)
+        };
+        found.map(Value::from_json).ok_or(Reason::Missing)
+    }
+
     /// Returns the JSON for a Sparkplug payload.
-    pub(super) fn sparkplug(&self) -> Result<&str, Reason> {
+    fn sparkplug(&self) -> Result<&str, Reason> {
         let payload = self.fields.payload;
         let to_json = |birth| sparkplug::to_json(payload, birth);
         let decode = || match self.birth {
@@ -238,12 +282,12 @@ impl<'a> Input<'a> {
                 None => to_json(None),
             },
         };
-        let json = self.sparkplug_cache().get_or_init(decode);
+        let json = self.cache().sparkplug.get_or_init(decode);
         json.as_deref().map_err(|error| Reason::Sparkplug(*error))
     }
 
-    fn sparkplug_cache(&self) -> &SparkplugCache {
-        self.item.map_or(&self.sparkplug, |item| item.sparkplug)
+    fn cache(&self) -> &Cache {
+        self.item.map_or(&self.cache, |item| item.cache)
     }
 
     /// Returns the payload without a byte order mark, which parsers may ignore (RFC 8259, section 8.1).
@@ -270,7 +314,7 @@ impl<'a> From<Fields<'a>> for Input<'a> {
             metadata: MetadataSource::None,
             document: OnceCell::new(),
             birth: BirthSource::None,
-            sparkplug: OnceCell::new(),
+            cache: Cache::default(),
             item: None,
         }
     }

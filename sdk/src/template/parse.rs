@@ -87,6 +87,7 @@ impl<'t> Parser<'t> {
                 (None, "sparkplug") => Source::Sparkplug(self.path()?),
                 (None, "item") if self.scope.has_item => Source::Item(self.path()?),
                 (None, "index") if self.scope.has_item => Source::Index,
+                (None, "key") if self.scope.has_item => Source::Key,
                 (None, _) => return Err(self.unknown_placeholder(start)),
             },
         })
@@ -97,7 +98,7 @@ impl<'t> Parser<'t> {
             names, has_item, ..
         } = self.scope;
         let names: String = names.iter().flat_map(|name| [name, ", "]).collect();
-        let item = if has_item { "item, index, " } else { "" };
+        let item = if has_item { "item, index, key, " } else { "" };
         let reason = format!(
             "unknown placeholder (expected {names}{item}topic, payload, sparkplug, timestamp, \
             message_id, client_id, username, qos, retain, content_type, response_topic, \

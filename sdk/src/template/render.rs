@@ -8,12 +8,12 @@ use super::{
     check,
     error::{ParseError, Reason, RenderError},
     escape::{Escape, MAX_OUTPUT_BYTES, Output},
-    evaluate::{Evaluated, Expected, evaluate, evaluate_detached},
+    evaluate::{Evaluated, Expected, evaluate, evaluate_detached, is_absent},
     input::Input,
     parse,
     scope::Scope,
     syntax::{JsonContext, Part, Placeholder, Source},
-    value::Value,
+    value::{Item, Value},
 };
 
 /// Parsed template. Can be deserialized from a string.
@@ -163,6 +163,19 @@ impl Template {
         self.placeholders().next().is_none()
     }
 
+    /// Returns whether the template contains `{item}`, `{index}` or `{key}`.
+    pub fn uses_item(&self) -> bool {
+        let mut sources = self.placeholders().map(|placeholder| &placeholder.source);
+        sources.any(|source| matches!(source, Source::Item(_) | Source::Index | Source::Key))
+    }
+
+    /// Returns whether a value is missing or `null` when the payload is read as JSON. A payload such
+    /// as `ON` lacks all fields, whereas damaged JSON may have them.
+    pub fn lacks_value(&self, input: &Input<'_>) -> bool {
+        self.placeholders()
+            .any(|placeholder| is_absent(placeholder, input))
+    }
+
     /// Appends the result for a message to a buffer.
     ///
     /// # Errors
@@ -227,6 +240,18 @@ impl Template {
     /// If a value is missing or binary, the payload is not JSON, or the result is too long.
     pub fn json_in<'a>(&'a self, input: &'a Input<'_>) -> Result<Value<'a>, RenderError> {
         self.typed(input, |it| evaluate(it, input, Expected::Json))
+    }
+
+    /// Returns the items of the array or object that the template selects, for [`Input::for_item`].
+    ///
+    /// # Errors
+    /// If [`Template::json_in`] fails, or the value has another type or more than 10,000 items.
+    pub fn items_in<'a>(&'a self, input: &'a Input<'_>) -> Result<Vec<Item<'a>>, RenderError> {
+        let items = self.json_in(input)?.items();
+        items.map_err(|reason| match self.placeholders().next() {
+            Some(placeholder) => self.error(placeholder, reason),
+            None => reason.into(),
+        })
     }
 
     fn detached<'a, 'm: 'a>(

@@ -23,7 +23,7 @@ impl<'a> Scope<'a> {
         self
     }
 
-    /// Adds `{item}` and `{index}`, for [`Input::for_item`](super::Input::for_item).
+    /// Adds `{item}`, `{index}` and `{key}`, for [`Input::for_item`](super::Input::for_item).
     #[must_use]
     pub fn with_item(mut self) -> Self {
         self.has_item = true;

@@ -23,6 +23,14 @@ pub struct Placeholder {
     pub after_percent: bool,
 }
 
+impl Placeholder {
+    pub fn has_default(&self) -> bool {
+        self.filters
+            .iter()
+            .any(|filter| matches!(filter, Filter::Default(_)))
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
     Topic,
@@ -44,6 +52,8 @@ pub enum Source {
     Item(Vec<Step>),
     /// Position of the current element in its array, from 0.
     Index,
+    /// Name of the current member of an object that the plugin splits.
+    Key,
     Timestamp,
     Metadata(Metadata),
     Qos,
@@ -56,7 +66,7 @@ pub enum Source {
     Named(usize),
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Step {
     Member(String),
     Element(usize),
@@ -74,7 +84,7 @@ pub enum Filter {
     Seconds,
     FromSeconds,
     Calculate(Operation),
-    /// Allows slashes if the result is a topic.
+    /// Allows slashes, and encodes wildcards, if the result is a topic.
     Levels,
 }
 

@@ -1,8 +1,11 @@
 //! Typed values of placeholders.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, collections::HashMap};
 
-use super::scan;
+use super::{error::Reason, scan};
+
+/// Maximum size of an array or object that is split. The broker accepts no more derived messages.
+const MAX_ITEMS: usize = 10_000;
 
 /// Value of a placeholder.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,6 +81,28 @@ impl<'a> Value<'a> {
         }
     }
 
+    /// Splits an array or an object.
+    pub(super) fn items(&self) -> Result<Vec<Item<'a>>, Reason> {
+        if let Some(elements) = self.elements() {
+            return bounded(elements.map(|value| Item { key: None, value }));
+        }
+        let members = bounded(self.members().ok_or(Reason::NotSplittable)?)?;
+        let mut items: Vec<Item<'a>> = Vec::with_capacity(members.len());
+        let mut positions = HashMap::with_capacity(members.len());
+        for (name, value) in members {
+            // As in paths, the last member with a name counts, which is the one that a schema checks.
+            let position = *positions.entry(name.clone()).or_insert(items.len());
+            match items.get_mut(position) {
+                Some(earlier) => earlier.value = value,
+                None => items.push(Item {
+                    key: Some(name),
+                    value,
+                }),
+            }
+        }
+        Ok(items)
+    }
+
     /// Copies the value. Returns `None` for [`Value::Json`], which can only borrow.
     pub(super) fn into_owned(self) -> Option<Value<'static>> {
         Some(match self {
@@ -89,6 +114,15 @@ impl<'a> Value<'a> {
             Value::Json(_) => return None,
         })
     }
+}
+
+/// Element of an array, or member of an object.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Item<'a> {
+    /// Name of a member, for `{key}`.
+    pub key: Option<Cow<'a, str>>,
+    /// Value for `{item}`.
+    pub value: Value<'a>,
 }
 
 /// Iterator over the values in a JSON array.
@@ -115,4 +149,12 @@ impl<'a> Iterator for Members<'a> {
         let value = scan::next_item(&mut self.0)?;
         Some((scan::unquote(name), Value::from_json(value)))
     }
+}
+
+fn bounded<T>(items: impl Iterator<Item = T>) -> Result<Vec<T>, Reason> {
+    let items: Vec<_> = items.take(MAX_ITEMS + 1).collect();
+    if items.len() > MAX_ITEMS {
+        return Err(Reason::TooManyItems(MAX_ITEMS));
+    }
+    Ok(items)
 }

@@ -36,7 +36,7 @@ pub struct TemplateTest {
     /// Topic filter whose wildcards are {1}, {2} and {#}
     #[arg(long, conflicts_with_all = ["webhook", "connector"])]
     pub filter: Option<String>,
-    /// Show one result for each {item} of an array, such as '{payload.readings}'
+    /// Show one result for each {item} of an array or object, such as '{payload.readings}'
     #[arg(long, value_name = "ARRAY", conflicts_with_all = ["webhook", "connector"])]
     pub split: Option<String>,
     #[command(flatten)]

@@ -63,11 +63,15 @@ fn test(text: &str, options: &TemplateTest, sample: &Sample<'_>) -> Result<(), S
     let Some(split) = &options.split else {
         return show(&input);
     };
-    let array = Template::parse(split).map_err(invalid("--split"))?;
-    let items = array.json_in(&input)?.elements();
-    let items = items.ok_or_else(|| format!("--split: {split} is not an array"))?;
-    items.enumerate().try_for_each(|(index, item)| {
-        show(&input.for_item(index, &item)).map_err(|error| format!("{error} (index {index})"))
+    let split = Template::parse(split).map_err(invalid("--split"))?;
+    let items = split
+        .items_in(&input)
+        .map_err(|error| format!("--split: {error}"))?;
+    items.iter().enumerate().try_for_each(|(index, item)| {
+        let input = input
+            .for_item(index, &item.value)
+            .with_key(item.key.as_deref());
+        show(&input).map_err(|error| format!("{error} (index {index})"))
     })
 }
 

@@ -50,9 +50,23 @@ fn values_add_topic_levels_only_with_the_filter_levels() {
     assert!(topics("{item.name}").is_err());
     let allowed = topics("{sparkplug.seq}/{item.name|levels}");
     assert_eq!(allowed.unwrap(), ["0/Hall/Temperature", "0/Levels"]);
-    for payload in [br#"["$SYS/a"]"#, br#"["hall/+"]"#] {
+    for payload in [br#"["$SYS/#"]"#, br#"["\u0000"]"#] {
         assert!(split(payload, "{payload}", "{item|levels}", Escape::Topic).is_err());
     }
+}
+
+#[test]
+fn the_filter_levels_encodes_wildcards() {
+    let topics = |text| {
+        split(
+            br#"["Pump #1", "hall/+"]"#,
+            "{payload}",
+            text,
+            Escape::Topic,
+        )
+    };
+    assert_eq!(topics("{item|levels}").unwrap(), ["Pump %231", "hall/%2B"]);
+    assert!(topics("{item}").is_err());
 }
 
 #[test]
