@@ -51,3 +51,32 @@ pub fn base64(bytes: &[u8]) -> String {
     }
     text
 }
+
+/// Decodes Base64 with the standard or the URL alphabet (RFC 4648). Padding is optional, and line
+/// breaks are ignored.
+pub fn from_base64(text: &[u8]) -> Option<Vec<u8>> {
+    let text = text.trim_ascii_end();
+    let unpadded = text.strip_suffix(b"==").or(text.strip_suffix(b"="));
+    let mut bytes = Vec::with_capacity(text.len() * 3 / 4);
+    let mut bits = 0_u32;
+    let mut bit_count = 0;
+    for &character in unpadded.unwrap_or(text) {
+        let digit = match character {
+            b'A'..=b'Z' => character - b'A',
+            b'a'..=b'z' => character - b'a' + 26,
+            b'0'..=b'9' => character - b'0' + 52,
+            b'+' | b'-' => 62,
+            b'/' | b'_' => 63,
+            b'\r' | b'\n' => continue,
+            _ => return None,
+        };
+        bits = bits << 6 | u32::from(digit);
+        bit_count += 6;
+        if bit_count >= 8 {
+            bit_count -= 8;
+            bytes.push((bits >> bit_count) as u8);
+        }
+    }
+    // A single digit in the last group is no complete byte.
+    (bit_count < 6).then_some(bytes)
+}

@@ -77,6 +77,7 @@ mod manifest;
 pub mod metrics;
 mod plugin;
 pub mod random;
+pub mod rfc3339;
 #[path = "sparkplug/mod.rs"]
 pub mod sparkplug;
 pub mod tcp;

@@ -1,7 +1,6 @@
 //! Timestamps of points, in nanoseconds since 1970.
 
-use dunlin_sdk::connector::Batch;
-use time::{Date, Month, OffsetDateTime};
+use dunlin_sdk::{connector::Batch, rfc3339};
 
 use crate::config::TimeUnit;
 
@@ -58,7 +57,7 @@ pub fn parse(text: &str, unit: TimeUnit) -> Option<u64> {
         TimeUnit::Us => 3,
         TimeUnit::Ns => 0,
     };
-    let ns = scaled(text, decimals).or_else(|| rfc3339(text))?;
+    let ns = scaled(text, decimals).or_else(|| rfc3339::parse(text)?.as_nanos().try_into().ok())?;
     (ns < i64::MAX as u64).then_some(ns)
 }
 
@@ -80,45 +79,6 @@ fn scaled(text: &str, decimals: usize) -> Option<u64> {
     whole.bytes().chain(fraction).try_fold(0_u64, |sum, digit| {
         sum.checked_mul(10)?.checked_add(u64::from(digit - b'0'))
     })
-}
-
-fn rfc3339(text: &str) -> Option<u64> {
-    let (date, time) = text.split_once(['T', 't', ' '])?;
-    let (time, zone) = time.split_at(time.find(['Z', 'z', '+', '-'])?);
-    let (time, seconds) = time.rsplit_once(':')?;
-    let minutes = |text: &str| {
-        let (hour, minute) = text.split_once(':')?;
-        Some(
-            digits(hour, 2).filter(|&hour| hour < 24)? * 60
-                + digits(minute, 2).filter(|&minute| minute < 60)?,
-        )
-    };
-    let offset = match zone.split_at(1) {
-        ("Z" | "z", "") => 0,
-        ("+", offset) => minutes(offset)?,
-        ("-", offset) => -minutes(offset)?,
-        _ => return None,
-    };
-    let minutes = u64::try_from(days(date)? * 1440 + minutes(time)? - offset).ok()?;
-    // Second 60 is a leap second.
-    let ns = scaled(seconds, 9).filter(|&ns| ns < 61_000 * NS_PER_MS)?;
-    minutes.checked_mul(60_000 * NS_PER_MS)?.checked_add(ns)
-}
-
-/// Returns the days from 1970-01-01 to a date.
-fn days(date: &str) -> Option<i64> {
-    const EPOCH: i32 = OffsetDateTime::UNIX_EPOCH.to_julian_day();
-    let mut parts = date.splitn(3, '-');
-    let mut part = |length| digits(parts.next()?, length);
-    let (year, month, day) = (part(4)?, part(2)?, part(2)?);
-    let month = Month::try_from(month as u8).ok()?;
-    let date = Date::from_calendar_date(year as i32, month, day as u8).ok()?;
-    Some((date.to_julian_day() - EPOCH).into())
-}
-
-fn digits(text: &str, length: usize) -> Option<i64> {
-    let valid = text.len() == length && text.bytes().all(|byte| byte.is_ascii_digit());
-    text.parse().ok().filter(|_| valid)
 }
 
 #[cfg(test)]

@@ -93,10 +93,15 @@ pub enum Reason {
     TooDeep,
     /// Binary data is used as text.
     NotUtf8,
-    /// The input of a time filter is not an integer in the range of the years 1970 to 9999.
+    /// The input of a time filter is not an integer in the range of the years 1970 to 9999, or
+    /// looks like a time in seconds.
     NotTime,
     /// The input of the filter `from_seconds` is not a number in the range of the years 1970 to 9999.
     NotSeconds,
+    /// The input of the filter `from_rfc3339` is not a time with a zone, or is before 1970.
+    NotRfc3339,
+    /// The input of the filter `from_base64` is not Base64.
+    NotBase64,
     /// The input of an arithmetic filter is not a number.
     NotNumber,
     /// The result of an arithmetic filter exceeds the range of floating-point numbers.
@@ -140,6 +145,10 @@ impl fmt::Display for RenderError {
                 "the value is not a time in milliseconds since 1970; for seconds, apply from_seconds first",
             ),
             Reason::NotSeconds => f.write_str("the value is not a time in seconds since 1970"),
+            Reason::NotRfc3339 => f.write_str(
+                "the value is not an RFC 3339 time since 1970 with a zone, such as 2026-03-01T12:30:00Z",
+            ),
+            Reason::NotBase64 => f.write_str("the value is not valid Base64"),
             Reason::NotNumber => f.write_str("the value is not a number"),
             Reason::Overflow => f.write_str("the result of the calculation is too large"),
             Reason::Sparkplug(error) => error.fmt(f),

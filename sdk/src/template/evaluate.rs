@@ -1,5 +1,7 @@
 //! Lookup of a placeholder's value, and filters.
 
+use std::ops::Range;
+
 use super::{
     arithmetic::{Number, Operation},
     error::Reason,
@@ -10,7 +12,10 @@ use super::{
     syntax::{Filter, Placeholder, Source, Step},
     value::Value,
 };
-use crate::encoding;
+use crate::{encoding, rfc3339};
+
+/// Numbers that are times from 1973 to 5138 in seconds, but before 1974 in milliseconds.
+const PROBABLY_SECONDS: Range<u64> = 100_000_000..100_000_000_000;
 
 /// Kind of value that the destination of a placeholder accepts.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -91,13 +96,14 @@ fn evaluate_with<'a, 'm: 'a>(
     let converted = filters
         .iter()
         .any(|f| !matches!(f, Filter::Default(_) | Filter::Levels));
-    let expected = if converted { Expected::Any } else { expected };
-    let mut result = lookup(&placeholder.source, input, expected, sparkplug);
+    let original = if converted { Expected::Any } else { expected };
+    let mut result = lookup(&placeholder.source, input, original, sparkplug);
     if let Err(reason) = result
         && !may_use_default(reason, &placeholder.source, input)
     {
         return Err(reason);
     }
+    let time = |value: &Evaluated<'_>| time_in_ms(value, placeholder);
     for filter in filters {
         result = match (filter, result) {
             (Filter::Default(json), Err(_) | Ok(Evaluated::Value(Value::Null))) => {
@@ -106,11 +112,15 @@ fn evaluate_with<'a, 'm: 'a>(
             (Filter::Default(_) | Filter::Levels, result)
             | (_, result @ (Err(_) | Ok(Evaluated::Value(Value::Null)))) => result,
             (Filter::Base64, Ok(value)) => Ok(encode(&value, encoding::base64)?),
+            (Filter::FromBase64, Ok(value)) => decode_base64(&value),
             (Filter::Hex, Ok(value)) => Ok(encode(&value, encoding::hex)?),
             (Filter::UrlEncode, Ok(value)) => Ok(encode(&value, encoding::percent)?),
             (Filter::Calculate(operation), Ok(value)) => calculate(&value, *operation),
             (Filter::FromSeconds, Ok(value)) => {
                 time_in_seconds(&value).map(|ms| Evaluated::Number(Short::integer(ms)))
+            }
+            (Filter::FromRfc3339, Ok(value)) => {
+                time_in_rfc3339(&value).map(|ms| Evaluated::Number(Short::integer(ms)))
             }
             (Filter::Rfc3339, Ok(value)) => time(&value).map(Short::rfc3339).map(Evaluated::Time),
             (Filter::Date, Ok(value)) => time(&value).map(Short::date).map(Evaluated::Time),
@@ -119,7 +129,10 @@ fn evaluate_with<'a, 'm: 'a>(
             }
         };
     }
-    result
+    match result {
+        Ok(Evaluated::Value(Value::Bytes(_))) if expected != Expected::Any => Err(Reason::NotUtf8),
+        result => result,
+    }
 }
 
 /// Returns whether a message certainly has no value for a placeholder, or only `null`.
@@ -222,6 +235,18 @@ fn encode(
     })
 }
 
+fn decode_base64(value: &Evaluated<'_>) -> Result<Evaluated<'static>, Reason> {
+    let bytes = value.with_value(|value| match value {
+        Value::Text(text) => encoding::from_base64(text.as_bytes()),
+        _ => None,
+    });
+    let decoded = match String::from_utf8(bytes.ok_or(Reason::NotBase64)?) {
+        Ok(text) => Value::Text(text.into()),
+        Err(binary) => Value::Bytes(binary.into_bytes().into()),
+    };
+    Ok(Evaluated::Value(decoded))
+}
+
 fn calculate(value: &Evaluated<'_>, operation: Operation) -> Result<Evaluated<'static>, Reason> {
     let number = value.with_value(|value| Number::parse(value.as_str()?));
     let result = operation.apply(number.ok_or(Reason::NotNumber)?);
@@ -229,9 +254,28 @@ fn calculate(value: &Evaluated<'_>, operation: Operation) -> Result<Evaluated<'s
     Ok(Evaluated::Value(Value::Number(text.into())))
 }
 
-fn time(value: &Evaluated<'_>) -> Result<u64, Reason> {
+/// Reads milliseconds since 1970. Refuses what looks like seconds, unless the unit is known.
+fn time_in_ms(value: &Evaluated<'_>, placeholder: &Placeholder) -> Result<u64, Reason> {
     let ms = value.with_value(|value| value.as_str()?.parse().ok());
-    ms.filter(|ms| *ms <= MAX_TIME_MS).ok_or(Reason::NotTime)
+    let ms = ms.filter(|ms| *ms <= MAX_TIME_MS).ok_or(Reason::NotTime)?;
+    let sets_unit = |filter: &Filter| {
+        matches!(
+            filter,
+            Filter::FromSeconds | Filter::FromRfc3339 | Filter::Calculate(Operation::Multiply(_))
+        )
+    };
+    let has_unit =
+        placeholder.source == Source::Timestamp || placeholder.filters.iter().any(sets_unit);
+    if PROBABLY_SECONDS.contains(&ms) && !has_unit {
+        return Err(Reason::NotTime);
+    }
+    Ok(ms)
+}
+
+/// Converts a time in the format of RFC 3339 to whole milliseconds since 1970.
+fn time_in_rfc3339(value: &Evaluated<'_>) -> Result<u64, Reason> {
+    let time = value.with_value(|value| rfc3339::parse(value.as_str()?));
+    Ok(time.ok_or(Reason::NotRfc3339)?.as_millis() as u64)
 }
 
 /// Converts seconds since 1970, which may have a fraction, to the nearest millisecond.

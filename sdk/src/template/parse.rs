@@ -164,9 +164,11 @@ impl<'t> Parser<'t> {
         let start = self.at;
         Ok(match self.word() {
             "base64" => Filter::Base64,
+            "from_base64" => Filter::FromBase64,
             "hex" => Filter::Hex,
             "urlencode" => Filter::UrlEncode,
             "from_seconds" => Filter::FromSeconds,
+            "from_rfc3339" => Filter::FromRfc3339,
             "rfc3339" => Filter::Rfc3339,
             "date" => Filter::Date,
             "seconds" => Filter::Seconds,
@@ -184,8 +186,8 @@ impl<'t> Parser<'t> {
                 Filter::Default(self.json()?.to_owned())
             }
             _ => {
-                let reason = "unknown filter (expected base64, hex, urlencode, default, rfc3339, date, \
-                    seconds, from_seconds, add, subtract, multiply, divide, round or levels)";
+                let reason = "unknown filter (expected base64, from_base64, hex, urlencode, default, rfc3339, date, \
+                    seconds, from_seconds, from_rfc3339, add, subtract, multiply, divide, round or levels)";
                 return Err(self.error(start, reason));
             }
         })

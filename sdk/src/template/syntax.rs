@@ -75,6 +75,7 @@ pub enum Step {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Filter {
     Base64,
+    FromBase64,
     Hex,
     UrlEncode,
     /// Replacement for a missing value, as valid JSON.
@@ -83,6 +84,7 @@ pub enum Filter {
     Date,
     Seconds,
     FromSeconds,
+    FromRfc3339,
     Calculate(Operation),
     /// Allows slashes, and encodes wildcards, if the result is a topic.
     Levels,

@@ -1,6 +1,7 @@
 //! Tests of the template language.
 
 mod arithmetic;
+mod decoding;
 mod injection;
 mod items;
 mod language;
