@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
 use dunlin_router::Router;
-use dunlin_sdk::sparkplug::{Birth, LazyBirth};
+use dunlin_sdk::sparkplug::{self, Birth, LazyBirth};
 use dunlin_topic::{TopicName, tenant};
 use parking_lot::Mutex;
 
@@ -31,6 +31,8 @@ struct Cache {
 
 struct Certificate {
     payload: Box<[u8]>,
+    /// Size of the payload, or of its decompressed content if that is larger.
+    bytes: usize,
     /// `None` if the payload is invalid.
     birth: Option<Arc<Birth>>,
 }
@@ -64,9 +66,14 @@ impl Births {
         if let Some(cached) = cached.filter(|it| *it.payload == *message.payload()) {
             return cached.birth.clone();
         }
-        let birth = Birth::decode(message.payload()).ok().map(Arc::new);
+        let content = sparkplug::decompress(message.payload()).ok();
+        let content_bytes = content.as_deref().map_or(0, <[u8]>::len);
+        let birth = content
+            .and_then(|content| Birth::decode(&content).ok())
+            .map(Arc::new);
         let certificate = Certificate {
             payload: message.payload().into(),
+            bytes: content_bytes.max(message.payload().len()),
             birth: birth.clone(),
         };
         self.cache.lock().insert(topic, certificate);
@@ -79,7 +86,7 @@ impl Cache {
         if self.bytes >= MAX_CACHED_BYTES {
             *self = Cache::default();
         }
-        self.bytes += topic.len() + certificate.payload.len();
+        self.bytes += topic.len() + certificate.bytes;
         self.by_topic.insert(topic, Arc::new(certificate));
     }
 }

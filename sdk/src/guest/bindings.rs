@@ -1601,7 +1601,7 @@ pub mod dunlin {
             /// names and types from the retained birth certificate for its topic. `index` is its position in
             /// the batch of `deliver` or `egress`, and 0 in `on-publish`.
             ///
-            /// Returns none if there is no such message or certificate, or if the certificate is newer than
+            /// Returns none if there is no such message or certificate. Ignores aliases if it is newer than
             /// the message. Returns an error if the payload can't be decoded with the certificate.
             #[allow(async_fn_in_trait)]
             pub fn decode(index: u32) -> Option<Result<_rt::String, ()>> {

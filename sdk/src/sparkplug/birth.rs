@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{
+    compression::decompress,
     error::{Error, MAX_BIRTH_METRICS, Result},
     schema::{DataType, metric, payload, template},
     wire::Message,
@@ -32,7 +33,8 @@ impl Birth {
     /// # Errors
     /// If the payload is not Sparkplug B, or exceeds a limit.
     pub fn decode(payload: &[u8]) -> Result<Self> {
-        let message = Message::parse(payload)?;
+        let payload = decompress(payload)?;
+        let message = Message::parse(&payload)?;
         Ok(Birth {
             timestamp: message.integer(payload::TIMESTAMP)?,
             ..Self::from_metrics(&message, payload::METRICS, &mut 0)?
@@ -42,7 +44,8 @@ impl Birth {
     /// Returns whether a payload has an earlier timestamp, so that its aliases may have had other
     /// meanings.
     pub fn is_newer_than(&self, payload: &[u8]) -> bool {
-        let other = Message::parse(payload).and_then(|it| it.integer(payload::TIMESTAMP));
+        let other = decompress(payload)
+            .and_then(|content| Message::parse(&content)?.integer(payload::TIMESTAMP));
         matches!((self.timestamp, other), (Some(own), Ok(Some(other))) if own > other)
     }
 
@@ -76,13 +79,29 @@ impl Birth {
             timestamp: None,
         })
     }
+}
 
-    fn find(&self, name: Option<&[u8]>, alias: Option<u64>) -> Option<&Declaration> {
+/// Birth certificate as it applies to one payload.
+#[derive(Clone, Copy)]
+pub struct Declarations<'a> {
+    pub birth: &'a Birth,
+    /// Whether aliases mean the same in the payload and in the certificate.
+    pub same_aliases: bool,
+}
+
+impl<'a> Declarations<'a> {
+    fn find(self, name: Option<&[u8]>, alias: Option<u64>) -> Option<&'a Declaration> {
+        let Birth {
+            metrics, aliases, ..
+        } = self.birth;
         let index = match name {
-            Some(name) => self.metrics.binary_search_by_key(&name, |it| &it.name).ok(),
-            None => self.aliases.get(&alias?).copied(),
+            Some(name) => metrics
+                .binary_search_by_key(&name, |metric| &metric.name)
+                .ok(),
+            None if self.same_aliases => aliases.get(&alias?).copied(),
+            None => None,
         };
-        self.metrics.get(index?)
+        metrics.get(index?)
     }
 }
 
@@ -93,11 +112,11 @@ pub struct Metric<'a> {
     pub alias: Option<u64>,
     pub data_type: Option<DataType>,
     /// Declared members, if the metric is a template.
-    pub members: Option<&'a Birth>,
+    pub members: Option<Declarations<'a>>,
 }
 
 impl<'a> Metric<'a> {
-    pub fn new(message: Message<'a>, birth: Option<&'a Birth>) -> Result<Self> {
+    pub fn new(message: Message<'a>, birth: Option<Declarations<'a>>) -> Result<Self> {
         // Some encoders send an empty name with an alias.
         let name = message.bytes(metric::NAME)?.filter(|name| !name.is_empty());
         let alias = message.integer(metric::ALIAS)?;
@@ -108,7 +127,10 @@ impl<'a> Metric<'a> {
             name: name.or(declared.map(|it| &*it.name)),
             alias,
             data_type: data_type.or(declared.and_then(|it| it.data_type)),
-            members: declared.map(|it| &it.members),
+            members: birth.zip(declared).map(|(parent, template)| Declarations {
+                birth: &template.members,
+                ..parent
+            }),
         })
     }
 }

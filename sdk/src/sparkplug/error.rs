@@ -5,7 +5,7 @@ use std::fmt;
 /// Maximum nesting of Protocol Buffers messages. Each template or property set takes two levels.
 pub const MAX_DEPTH: usize = 32;
 
-/// Maximum size of the JSON for a payload.
+/// Maximum size of the JSON for a payload, and of a payload after decompression.
 pub const MAX_JSON_BYTES: usize = 4 << 20;
 
 /// Maximum number of metrics in a birth certificate, including the members of templates.
@@ -21,7 +21,7 @@ pub enum Error {
     Malformed(&'static str),
     /// Templates or property sets are nested too deeply.
     TooDeep,
-    /// The JSON would exceed 4 MiB.
+    /// The JSON or the decompressed payload would exceed 4 MiB.
     TooLong,
     /// A birth certificate has more than 65,536 metrics.
     TooManyMetrics,
@@ -41,7 +41,9 @@ impl fmt::Display for Error {
                 f,
                 "the decoded Sparkplug payload is longer than {MAX_JSON_BYTES} bytes"
             ),
-Error::BirthMismatch => f.write_str("the Sparkplug payload doesn't fit the types in its birth certificate, or is too long with its names"),
+            Error::BirthMismatch => f.write_str(
+                "the Sparkplug payload doesn't fit the types in its birth certificate, or is too long with its names",
+            ),
             Error::TooManyMetrics => write!(
                 f,
                 "the birth certificate has more than {MAX_BIRTH_METRICS} metrics"

@@ -17,8 +17,13 @@ impl LazyBirth {
         LazyBirth(Arc::new(LazyLock::new(Box::new(lookup))))
     }
 
+    /// Returns the certificate, for [`to_json_with_latest`](super::to_json_with_latest).
+    pub fn get(&self) -> Option<&Birth> {
+        self.0.as_deref()
+    }
+
     /// Returns the certificate, unless it is missing or [newer](Birth::is_newer_than) than the payload.
     pub fn for_payload(&self, payload: &[u8]) -> Option<&Birth> {
-        self.0.as_deref().filter(|it| !it.is_newer_than(payload))
+        self.get().filter(|birth| !birth.is_newer_than(payload))
     }
 }

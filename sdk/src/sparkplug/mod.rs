@@ -2,7 +2,7 @@
 //!
 //! [`to_json`] returns the value of the placeholder `{sparkplug}`, which `reference/templates.md` in
 //! Dunlin's manual describes. Data messages may leave out the names and types of their metrics. A
-//! [`Birth`] supplies them.
+//! [`Birth`] supplies them. Both kinds of messages may be compressed.
 //!
 //! ```
 //! use dunlin_sdk::sparkplug::{self, Birth};
@@ -15,6 +15,7 @@
 //! ```
 
 mod birth;
+mod compression;
 mod error;
 mod lazy_birth;
 mod primitive;
@@ -24,7 +25,8 @@ mod wire;
 mod writer;
 
 pub use birth::Birth;
+pub use compression::{decompress, decompress_prefix};
 pub use error::Error;
 pub use lazy_birth::LazyBirth;
-pub use view::to_json;
+pub use view::{to_json, to_json_with_latest};
 pub use wire::complete_prefix;

@@ -3,7 +3,8 @@
 use std::{borrow::Cow, collections::BTreeMap};
 
 use super::{
-    birth::{Birth, Metric},
+    birth::{Birth, Declarations, Metric},
+    compression::decompress,
     error::{Error, Result},
     primitive,
     schema::{
@@ -18,6 +19,28 @@ use super::{
 /// # Errors
 /// If the payload is not Sparkplug B, or exceeds a limit.
 pub fn to_json(payload: &[u8], birth: Option<&Birth>) -> Result<String> {
+    let birth = birth.map(|birth| Declarations {
+        birth,
+        same_aliases: true,
+    });
+    convert(&decompress(payload)?, birth)
+}
+
+/// Like [`to_json`], with the latest certificate of the publisher. If that is
+/// [newer](Birth::is_newer_than) than the payload, it only supplies the types of metrics with names.
+///
+/// # Errors
+/// If the payload is not Sparkplug B, or exceeds a limit.
+pub fn to_json_with_latest(payload: &[u8], birth: Option<&Birth>) -> Result<String> {
+    let payload = decompress(payload)?;
+    let birth = birth.map(|birth| Declarations {
+        birth,
+        same_aliases: !birth.is_newer_than(&payload),
+    });
+    convert(&payload, birth)
+}
+
+fn convert(payload: &[u8], birth: Option<Declarations<'_>>) -> Result<String> {
     let message = Message::parse(payload)?;
     // Many short texts are valid messages that consist of unknown fields.
     if (payload::TIMESTAMP..=payload::BODY).all(|number| message.field(number).is_none()) {
@@ -39,7 +62,12 @@ pub fn to_json(payload: &[u8], birth: Option<&Birth>) -> Result<String> {
 }
 
 /// Writes the metrics in a field of a payload or template as an array.
-fn metrics(json: &mut Writer, parent: &Message<'_>, field: usize, birth: Option<&Birth>) -> Result {
+fn metrics(
+    json: &mut Writer,
+    parent: &Message<'_>,
+    field: usize,
+    birth: Option<Declarations<'_>>,
+) -> Result {
     json.array(parent.messages(field), |json, message| {
         let metric = Metric::new(message?, birth)?;
         json.object(|json| metric_members(json, &metric))
@@ -68,7 +96,12 @@ fn metric_members(json: &mut Writer, metric: &Metric<'_>) -> Result {
 }
 
 /// Writes the current value of each metric in a field as an object, by name or else by alias.
-fn values(json: &mut Writer, parent: &Message<'_>, field: usize, birth: Option<&Birth>) -> Result {
+fn values(
+    json: &mut Writer,
+    parent: &Message<'_>,
+    field: usize,
+    birth: Option<Declarations<'_>>,
+) -> Result {
     // The metrics have already been written, so the limit of the JSON also bounds these collections.
     let (mut latest, mut positions) = (Vec::new(), BTreeMap::new());
     for encoded in parent.repeated(field) {
@@ -98,7 +131,7 @@ fn values(json: &mut Writer, parent: &Message<'_>, field: usize, birth: Option<&
 fn value(
     json: &mut Writer,
     metric: &Metric<'_>,
-    write_template: fn(&mut Writer, &Message<'_>, Option<&Birth>) -> Result,
+    write_template: fn(&mut Writer, &Message<'_>, Option<Declarations<'_>>) -> Result,
 ) -> Result {
     let message = &metric.message;
     if message.flag(metric::IS_NULL)? {
@@ -114,7 +147,7 @@ fn value(
     }
 }
 
-fn template(json: &mut Writer, message: &Message<'_>, members: Option<&Birth>) -> Result {
+fn template(json: &mut Writer, message: &Message<'_>, members: Option<Declarations<'_>>) -> Result {
     json.object(|json| {
         optional_text(json, "template_ref", message, template::REFERENCE)?;
         optional_text(json, "version", message, template::VERSION)?;

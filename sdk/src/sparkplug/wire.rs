@@ -23,6 +23,13 @@ pub fn complete_prefix(truncated: &[u8]) -> &[u8] {
     &truncated[..length]
 }
 
+/// Returns the start of the value of a truncated field, if it has this number and a length.
+pub fn partial_bytes(mut field: &[u8], number: usize) -> Option<&[u8]> {
+    let tag = take_varint(&mut field).ok()?;
+    let _length = take_varint(&mut field).ok()?;
+    (tag == (number as u64) << 3 | 2).then_some(field)
+}
+
 /// Value of a field. Sparkplug uses the types of fixed size only for floating-point numbers.
 #[derive(Clone, Copy)]
 pub enum Field<'a> {

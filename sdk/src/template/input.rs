@@ -275,7 +275,7 @@ impl<'a> Input<'a> {
         let decode = || match self.birth {
             BirthSource::None => to_json(None),
             BirthSource::Given(birth) => to_json(Some(birth)),
-            BirthSource::Lazy(birth) => to_json(birth.for_payload(payload)),
+            BirthSource::Lazy(birth) => sparkplug::to_json_with_latest(payload, birth.get()),
             BirthSource::Broker(decode, index) => match decode(index) {
                 Some(Ok(json)) => Ok(json),
                 Some(Err(())) => to_json(None).and(Err(sparkplug::Error::BirthMismatch)),

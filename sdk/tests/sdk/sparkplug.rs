@@ -1,6 +1,11 @@
 //! Tests of the Sparkplug decoder with payloads from other implementations.
 
-use dunlin_sdk::sparkplug::{Birth, Error, complete_prefix, to_json};
+use std::io::Write;
+
+use dunlin_sdk::sparkplug::{
+    Birth, Error, complete_prefix, decompress_prefix, to_json, to_json_with_latest,
+};
+use flate2::{Compression, write::ZlibEncoder};
 use proptest::{
     collection::vec,
     prelude::*,
@@ -15,6 +20,9 @@ const STRUCTURES: &[u8] = include_bytes!("sparkplug/structures.bin");
 const ARRAYS: &[u8] = include_bytes!("sparkplug/arrays.bin");
 pub const BIRTH: &[u8] = include_bytes!("sparkplug/birth.bin");
 pub const DATA: &[u8] = include_bytes!("sparkplug/data.bin");
+// `BIRTH` and `DATA` in envelopes, compressed by Python's `zlib` and `gzip`.
+const DEFLATE_BIRTH: &[u8] = include_bytes!("sparkplug/birth-deflate.bin");
+const GZIP_DATA: &[u8] = include_bytes!("sparkplug/data-gzip.bin");
 
 const TIME: u64 = 1_772_368_200_250;
 
@@ -112,6 +120,56 @@ fn a_birth_supplies_names_and_types() {
 }
 
 #[test]
+fn a_newer_birth_supplies_types_by_name_but_not_by_alias() {
+    let birth = Birth::decode(BIRTH).unwrap();
+    let named = field(b"\x08\x01\x12", b"\x0a\x10Hall/Temperature\x50\xfb\xff\x03");
+    let older = [DATA, &named].concat();
+    for payload in [envelope(&deflate(&older)), older] {
+        let json = to_json_with_latest(&payload, Some(&birth)).unwrap();
+        let values = r#"{"7":65531,"Levels":[-1,2],"Hall/Temperature":-5}}"#;
+        assert!(json.ends_with(values), "{json}");
+    }
+}
+
+fn deflate(content: &[u8]) -> Vec<u8> {
+    let mut encoder = ZlibEncoder::new(Vec::new(), Compression::default());
+    encoder.write_all(content).expect("enough memory");
+    encoder.finish().expect("enough memory")
+}
+
+fn envelope(body: &[u8]) -> Vec<u8> {
+    field(b"\x22\x12SPBV1.0_COMPRESSED\x2a", body)
+}
+
+#[test]
+fn compressed_payloads_are_decoded_like_their_content() {
+    assert_eq!(decode(DEFLATE_BIRTH, None), decode(BIRTH, None));
+    assert_eq!(decode(GZIP_DATA, None), decode(DATA, None));
+    let birth = Birth::decode(DEFLATE_BIRTH).unwrap();
+    assert_eq!(
+        decode(GZIP_DATA, Some(&birth))["values"]["Hall/Temperature"],
+        -5
+    );
+
+    let compressed = envelope(&deflate(SCALARS));
+    let start = decompress_prefix(&compressed[..compressed.len() - 50]).unwrap();
+    assert!(start.len() < SCALARS.len());
+    assert_eq!(decode(&start, None)["values"]["Int8"], i8::MIN);
+}
+
+#[test]
+fn damaged_nested_and_oversized_compression_is_refused() {
+    let body = deflate(DATA);
+    for body in [&b""[..], DATA, &body[..body.len() - 1], &deflate(GZIP_DATA)] {
+        let error = to_json(&envelope(body), None).unwrap_err();
+        assert!(error.to_string().contains("compressed"), "{error}");
+    }
+    let oversized = envelope(&deflate(&vec![8; 5 << 20]));
+    assert_eq!(to_json(&oversized, None), Err(Error::TooLong));
+    assert_eq!(Birth::decode(&oversized).err(), Some(Error::TooLong));
+}
+
+#[test]
 fn extensions_are_skipped_and_column_types_may_be_packed() {
     let set = field(b"\x10\x01\x8a\x01", b"\x1a\x02\x01\x0c\xf8\x07\x00");
     let payload = decode(&field(b"\x12", &set), None);
@@ -159,7 +217,7 @@ proptest! {
 
     #[test]
     fn a_damaged_payload_gives_json_or_an_error(
-        original in select(vec![SCALARS, STRUCTURES, ARRAYS, DATA]),
+        original in select(vec![SCALARS, STRUCTURES, ARRAYS, DATA, DEFLATE_BIRTH, GZIP_DATA]),
         changes in vec(any::<(Index, u8)>(), 1..5),
         end: Index,
     ) {

@@ -15,6 +15,8 @@ use serde_json::json;
 /// Maximum size of the birth certificates, and of the decoded payloads, for one response. Decoding blocks the main
 /// thread, and a short payload can refer to long names.
 const BUDGET_BYTES: usize = 8 << 20;
+/// Charge for a failure that has discarded a result of unknown size.
+const FAILURE_BYTES: usize = BUDGET_BYTES / 4;
 
 /// Decoder for the payloads of one response.
 pub struct Decoder<'r> {
@@ -64,24 +66,23 @@ impl<'r> Decoder<'r> {
         };
         let truncated = start.len() < payload_bytes;
         let payload = if truncated {
-            sparkplug::complete_prefix(&start)
+            sparkplug::decompress_prefix(&start)
         } else {
-            &start
+            sparkplug::decompress(&start)
         };
+        let payload = payload.map_err(|error| self.charge_failure(error))?;
+        self.json_bytes += payload.len().saturating_sub(start.len());
         if payload.is_empty() {
             return Err("the start of the payload has no complete Sparkplug metric".into());
         }
-        // Without the birth, the work is proportional to the excerpt, so damaged payloads need no budget.
-        let mut json = sparkplug::to_json(payload, None).map_err(|it| it.to_string())?;
-        if let Some(birth) = self
-            .birth(certificate)
-            .filter(|it| !it.is_newer_than(payload))
-        {
-            json = sparkplug::to_json(payload, Some(birth)).map_err(|error| {
-                // The size of the discarded JSON is unknown.
-                self.json_bytes += BUDGET_BYTES / 4;
-                error.to_string()
-            })?;
+        // Without the birth, the work is proportional to the payload, so damaged ones need no further budget.
+        let mut json = sparkplug::to_json(&payload, None).map_err(|error| match error {
+            sparkplug::Error::TooLong => self.charge_failure(error),
+            _ => error.to_string(),
+        })?;
+        if let Some(birth) = self.birth(certificate) {
+            let completed = sparkplug::to_json_with_latest(&payload, Some(birth));
+            json = completed.map_err(|error| self.charge_failure(error))?;
         }
         self.json_bytes += json.len();
         let decoded = Value::Json(&json);
@@ -93,13 +94,21 @@ impl<'r> Decoder<'r> {
         })
     }
 
+    fn charge_failure(&mut self, error: sparkplug::Error) -> String {
+        self.json_bytes += FAILURE_BYTES;
+        error.to_string()
+    }
+
     fn birth(&mut self, topic: String) -> Option<&Birth> {
         let birth = self.births.entry(topic).or_insert_with_key(|topic| {
             let topic = TopicName::new_bounded(topic, usize::MAX).ok()?;
             let message = self.router.retained_message(topic)?;
-            let total = self.birth_bytes + message.payload().len();
-            self.birth_bytes = (total <= BUDGET_BYTES).then_some(total)?;
-            Birth::decode(message.payload()).ok()
+            if self.birth_bytes + message.payload().len() > BUDGET_BYTES {
+                return None;
+            }
+            let content = sparkplug::decompress(message.payload());
+            self.birth_bytes += content.as_deref().map_or(FAILURE_BYTES, <[u8]>::len);
+            Birth::decode(&content.ok()?).ok()
         });
         birth.as_ref()
     }

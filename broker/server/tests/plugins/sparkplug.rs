@@ -121,3 +121,28 @@ fn webhooks_connectors_and_maps_use_births() {
         sink.expect(expected);
     }
 }
+
+#[test]
+fn rules_read_compressed_payloads_and_named_metrics_from_before_the_birth() {
+    let birth = include_bytes!("../../../../sdk/tests/sdk/sparkplug/birth-deflate.bin");
+    let data = include_bytes!("../../../../sdk/tests/sdk/sparkplug/data-gzip.bin");
+    let daemon = Daemon::start(&format!("{LISTENER}{}{}", sparkplug(), rules(VALUES)));
+    let mut node = daemon.client("node");
+    node.subscribe("values", Qos::AtMostOnce);
+    node.publish(DATA_TOPIC, data, Qos::AtMostOnce);
+    node.expect_message("values", br#"{"7":65531,"Levels":"/wI="}"#);
+
+    node.publish(BIRTH_TOPIC, birth, Qos::AtMostOnce);
+    node.publish_retained(DATA_TOPIC, data, Qos::AtMostOnce);
+    node.expect_message("values", br#"{"Hall/Temperature":-5,"Levels":[-1,2]}"#);
+    let (_, list) = daemon.http(
+        "GET",
+        &format!("/api/v1/topics/list?filter={DATA_TOPIC}"),
+        "",
+    );
+    assert!(list.contains("Hall/Temperature"), "{list}");
+
+    let older = b"\x08\x01\x12\x16\x0a\x10Hall/Temperature\x50\xfb\xff\x03";
+    node.publish(DATA_TOPIC, older, Qos::AtMostOnce);
+    node.expect_message("values", br#"{"Hall/Temperature":-5}"#);
+}

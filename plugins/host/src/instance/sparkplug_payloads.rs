@@ -21,13 +21,10 @@ impl SparkplugPayloads {
         SparkplugPayloads(copies.collect())
     }
 
-    /// Returns a payload as JSON, or `None` if no certificate applies to it.
+    /// Returns a payload as JSON, or `None` if it has no certificate.
     pub(crate) fn decode(&self, index: usize) -> Option<Result<String, sparkplug::Error>> {
         let position = self.0.binary_search_by_key(&index, |it| it.0).ok()?;
         let (_, payload, birth) = &self.0[position];
-        Some(sparkplug::to_json(
-            payload,
-            Some(birth.for_payload(payload)?),
-        ))
+        Some(sparkplug::to_json_with_latest(payload, Some(birth.get()?)))
     }
 }
