@@ -2,7 +2,7 @@
 //!
 //! The plugin never changes messages, and doesn't load the schemas of external references.
 
-use boon::{CompileError, Compiler, SchemaIndex, Schemas, SchemeUrlLoader};
+use dunlin_json_schema::{Formats, Schema};
 use dunlin_sdk::{Client, Filter, Manifest, Message, Plugin, Verdict, topic};
 use serde::Deserialize;
 use serde_json::Value;
@@ -34,8 +34,7 @@ struct SchemaConfig {
 /// Compiled schema with its topic filters.
 struct Validator {
     topics: Vec<String>,
-    schemas: Schemas,
-    root: SchemaIndex,
+    schema: Schema,
 }
 
 impl Plugin for FilterSchema {
@@ -76,7 +75,7 @@ impl Filter for FilterSchema {
             Ok(json) => json,
             Err(cause) => return Verdict::Drop(format!("payload: {cause}")),
         };
-        match validators.find_map(|it| it.schemas.validate(&json, it.root).err()) {
+        match validators.find_map(|validator| validator.schema.violations(&json)) {
             Some(error) => Verdict::Drop(violation::describe(&error)),
             None => Verdict::Pass,
         }
@@ -86,7 +85,6 @@ impl Filter for FilterSchema {
 impl SchemaConfig {
     /// Compiles the schema. An error starts with the key of the invalid value.
     fn compile(self) -> Result<Validator, String> {
-        const LOCATION: &str = "plugin:///schema.json";
         let SchemaConfig { topics, schema } = self;
         if let Some(filter) = topics
             .iter()
@@ -97,33 +95,24 @@ impl SchemaConfig {
             ));
         }
         let schema = match schema {
-            Value::String(text) => serde_json::from_str(&text).map_err(|error| {
-                format!(
-                    "schema: not JSON: {error}; to read a file, write {{ from_file = \"PATH\" }}"
-                )
-            })?,
+            Value::String(text) => parse_schema(&text)?,
             schema => schema,
         };
-        let (mut compiler, mut schemas) = (Compiler::new(), Schemas::new());
-        compiler.use_loader(Box::new(SchemeUrlLoader::new()));
-        compiler.enable_format_assertions();
-        compiler
-            .add_resource(LOCATION, schema)
-            .map_err(|error| format!("schema: {error:#}"))?;
-        match compiler.compile(LOCATION, &mut schemas) {
-            Ok(root) => Ok(Validator {
-                topics,
-                schemas,
-                root,
-            }),
-            Err(
-                CompileError::LoadUrlError { url, .. } | CompileError::UnsupportedUrlScheme { url },
-            ) => Err(format!(
-                "schema: cannot load {url}; copy other schemas into `$defs`"
-            )),
-            Err(error) => Err(format!("schema: {error:#}")),
-        }
+        let schema = Schema::compile(schema, Formats::Enforced)
+            .map_err(|error| format!("schema: {error}"))?;
+        Ok(Validator { topics, schema })
     }
+}
+
+fn parse_schema(text: &str) -> Result<Value, String> {
+    serde_json::from_str(text).map_err(|error| {
+        let may_be_path = !text.is_empty() && !text.contains(['{', '\n']);
+        if may_be_path {
+            format!("schema: not JSON: {error}; to read a file, write {{ from_file = \"PATH\" }}")
+        } else {
+            format!("schema: not JSON: {error}")
+        }
+    })
 }
 
 fn parse(payload: &[u8]) -> Result<Value, String> {
@@ -158,6 +147,24 @@ mod tests {
         cases::filter::<FilterSchema>(
             include_str!("../config.json"),
             include_str!("../cases.jsonl"),
+        );
+    }
+
+    #[test]
+    fn violations_name_the_divisor_and_the_format() {
+        let schema = json!({"multipleOf": 0.1, "format": "email"});
+        let config = json!({"schemas": [{"topics": ["t"], "schema": schema}]});
+        let mut plugin: FilterSchema = cases::configure(&config.to_string()).unwrap();
+        let mut verdict =
+            |payload| plugin.on_publish(&Client::new("c"), &Message::new("t", payload));
+        assert_eq!(verdict("21.4"), Verdict::Pass);
+        assert_eq!(
+            verdict("21.45"),
+            Verdict::Drop("payload: must be a multiple of 0.1".into())
+        );
+        assert_eq!(
+            verdict("\"@example.com\""),
+            Verdict::Drop("payload: is not a valid email".into())
         );
     }
 

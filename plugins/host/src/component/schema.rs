@@ -1,13 +1,11 @@
 //! Validation of a plugin's configuration against its JSON Schema.
 
 use std::borrow::Cow;
-use std::error::Error;
 
-use boon::{Compiler, ErrorKind, InstanceToken, Schemas, UrlLoader, ValidationError};
+use boon::{ErrorKind, InstanceToken, ValidationError};
+use dunlin_json_schema::{Formats, Schema};
 use serde_json::Value;
 
-/// URL of the JSON Schema, used to resolve references within the schema.
-const LOCATION: &str = "plugin:///schema.json";
 /// Replacement for configuration values in error messages.
 const REDACTED: &str = "(secret)";
 
@@ -27,22 +25,16 @@ pub(crate) fn check(schema: Option<&Value>, config: &Value) -> Result<(), String
             )),
         };
     };
-    let mut compiler = Compiler::new();
-    compiler.use_loader(Box::new(RejectExternalReferences));
-    let bad_schema = |error: boon::CompileError| {
-        format!("invalid schema in the manifest: {error:#}").replace('\n', " ")
+    let schema = Schema::compile(schema.clone(), Formats::ByDraft)
+        .map_err(|error| format!("invalid schema in the manifest: {error}").replace('\n', " "))?;
+    let Some(mut error) = schema.violations(config) else {
+        return Ok(());
     };
-    compiler
-        .add_resource(LOCATION, schema.clone())
-        .map_err(bad_schema)?;
-    let mut schemas = Schemas::new();
-    let index = compiler
-        .compile(LOCATION, &mut schemas)
-        .map_err(bad_schema)?;
-    schemas.validate(config, index).map_err(|mut error| {
-        redact_values(&mut error);
-        format!("config violates the plugin's schema: {}", describe(&error))
-    })
+    redact_values(&mut error);
+    Err(format!(
+        "config violates the plugin's schema: {}",
+        describe(&error)
+    ))
 }
 
 /// Describes a validation error with the keys of the configuration, such as "config.prefix is
@@ -95,15 +87,6 @@ fn redact_values(error: &mut ValidationError<'_, '_>) {
     error.causes.iter_mut().for_each(redact_values);
 }
 
-/// Loader that rejects references to files and URLs outside the schema.
-struct RejectExternalReferences;
-
-impl UrlLoader for RejectExternalReferences {
-    fn load(&self, url: &str) -> Result<Value, Box<dyn Error>> {
-        Err(format!("external reference not allowed: {url}").into())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -143,6 +126,14 @@ mod tests {
             let error = check(config).expect_err(expected);
             assert!(error.contains(expected), "{error}");
         }
+    }
+
+    #[test]
+    fn decimal_multiples_are_exact() {
+        let schema = json!({"properties": {"ratio": {"multipleOf": 0.1}}});
+        assert_eq!(check(Some(&schema), &json!({"ratio": 0.3})), Ok(()));
+        let error = check(Some(&schema), &json!({"ratio": 0.35})).expect_err("no multiple");
+        assert!(error.contains("config.ratio: "), "{error}");
     }
 
     #[test]

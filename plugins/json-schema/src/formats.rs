@@ -1,0 +1,121 @@
+//! Custom formats that stand in for keywords.
+//!
+//! A format of `boon` is a function pointer without state. So each divisor of a schema gets its own function, which finds
+//! the divisor by its index in a thread-local list.
+
+use std::{
+    borrow::Cow,
+    cell::RefCell,
+    error::Error,
+    sync::{Arc, OnceLock},
+};
+
+use boon::{Compiler, ErrorKind, Format, ValidationError};
+use serde_json::{Number, Value};
+
+use crate::decimal;
+
+/// Maximum number of different values for `multipleOf` in a schema.
+pub const MAX_DIVISORS: usize = 16 * 16;
+
+/// Name of the format with the checks that `email` lacks.
+pub const EMAIL: &str = "dunlin-email";
+const MULTIPLE_OF: &str = "dunlin-multiple-of-";
+
+type Check = fn(&Value) -> Result<(), Box<dyn Error>>;
+
+/// Expands to a square table with an instance of `check_multiple` for each pair of indexes.
+macro_rules! checks {
+    ($($index:literal)*) => { checks!(@rows [$($index)*] $($index)*) };
+    (@rows $columns:tt $($row:literal)*) => { [$(checks!(@row $row $columns)),*] };
+    (@row $row:literal [$($column:literal)*]) => { [$(check_multiple::<{ $row * 16 + $column }>),*] };
+}
+
+static CHECKS: [[Check; 16]; 16] = checks!(0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15);
+static NAMES: [OnceLock<String>; MAX_DIVISORS] = [const { OnceLock::new() }; MAX_DIVISORS];
+
+thread_local! {
+    /// Divisors of the schema with which this thread validates.
+    static DIVISORS: RefCell<Arc<[Number]>> = RefCell::default();
+}
+
+/// Returns the name of the format for the divisor with an index.
+pub fn multiple_of(index: usize) -> String {
+    format!("{MULTIPLE_OF}{index}")
+}
+
+/// Custom formats of one schema.
+pub struct CustomFormats {
+    divisors: Arc<[Number]>,
+}
+
+impl CustomFormats {
+    /// Adds the formats to a compiler. Returns `None` if there are too many divisors.
+    pub fn register(compiler: &mut Compiler, divisors: Vec<Number>) -> Option<Self> {
+        compiler.enable_format_assertions();
+        compiler.register_format(Format {
+            name: EMAIL,
+            func: check_email,
+        });
+        let checks = CHECKS.as_flattened().get(..divisors.len())?;
+        for (index, &func) in checks.iter().enumerate() {
+            let name = NAMES[index].get_or_init(|| multiple_of(index));
+            compiler.register_format(Format { name, func });
+        }
+        Some(CustomFormats {
+            divisors: divisors.into(),
+        })
+    }
+
+    /// Selects these formats for the next validation on this thread.
+    pub fn activate(&self) {
+        DIVISORS.set(self.divisors.clone());
+    }
+
+    /// Replaces violations of custom formats with those of the original keywords.
+    pub fn restore_keywords<'s>(&'s self, error: &mut ValidationError<'s, '_>) {
+        if let ErrorKind::Format { got, want, .. } = &mut error.kind {
+            if *want == EMAIL {
+                *want = "email";
+            } else if let (Some(number), Some(divisor)) = (got.as_number(), self.divisor(want)) {
+                error.kind = ErrorKind::MultipleOf {
+                    got: Cow::Owned(number.clone()),
+                    want: divisor,
+                };
+            }
+        }
+        for cause in &mut error.causes {
+            self.restore_keywords(cause);
+        }
+    }
+
+    fn divisor(&self, format: &str) -> Option<&Number> {
+        let index: usize = format.strip_prefix(MULTIPLE_OF)?.parse().ok()?;
+        self.divisors.get(index)
+    }
+}
+
+fn check_multiple<const INDEX: usize>(value: &Value) -> Result<(), Box<dyn Error>> {
+    check_divisor(value, INDEX)
+}
+
+// Inlining would copy the function for each index.
+#[inline(never)]
+fn check_divisor(value: &Value, index: usize) -> Result<(), Box<dyn Error>> {
+    DIVISORS.with_borrow(|divisors| match value {
+        Value::Number(number) if !decimal::is_multiple(number, &divisors[index]) => {
+            Err("not a multiple".into())
+        }
+        _ => Ok(()),
+    })
+}
+
+/// Requires a local part, and printable ASCII also within quotes (RFC 5321, section 4.1.2).
+fn check_email(value: &Value) -> Result<(), Box<dyn Error>> {
+    let is_printable = |byte| matches!(byte, b' '..=b'~');
+    match value.as_str() {
+        Some(text) if text.starts_with('@') => Err("empty local part".into()),
+        Some(text) if !text.bytes().all(is_printable) => Err("invalid character".into()),
+        _ => Ok(()),
+    }
+}
