@@ -54,8 +54,14 @@ impl FreeformTable {
 
     /// Returns the files to which the table refers with the key `from_file`.
     pub fn referenced_files(&self) -> Vec<PathBuf> {
+        let files = self.files_by_key().into_iter();
+        files.map(|(_, file)| file).collect()
+    }
+
+    /// Returns each key that is read from a file, such as `schemas[0].schema`, with that file.
+    pub fn files_by_key(&self) -> Vec<(String, PathBuf)> {
         let mut files = Vec::new();
-        add_files(&Value::Table(self.0.clone()), &mut files);
+        add_files(&Value::Table(self.0.clone()), "", &mut files);
         files
     }
 
@@ -73,19 +79,25 @@ impl FreeformTable {
     }
 }
 
-fn add_files(value: &Value, files: &mut Vec<PathBuf>) {
+fn add_files(value: &Value, path: &str, files: &mut Vec<(String, PathBuf)>) {
     match value {
         Value::Table(entries) => match entries.as_slice() {
             [(key, node)] if key == "from_file" => {
-                if let Value::Text(path) = &node.value {
-                    files.push(path.into());
+                if let Value::Text(file) = &node.value {
+                    files.push((path.trim_start_matches('.').into(), file.into()));
                 }
             }
-            _ => entries
-                .iter()
-                .for_each(|(_, node)| add_files(&node.value, files)),
+            _ => {
+                for (key, node) in entries {
+                    add_files(&node.value, &format!("{path}.{key}"), files);
+                }
+            }
         },
-        Value::List(nodes) => nodes.iter().for_each(|node| add_files(&node.value, files)),
+        Value::List(nodes) => {
+            for (at, node) in nodes.iter().enumerate() {
+                add_files(&node.value, &format!("{path}[{at}]"), files);
+            }
+        }
         _ => {}
     }
 }

@@ -1,12 +1,14 @@
 //! The plugin `filter-schema`.
 
+use std::process::Command;
+
 use dunlin_codec::{Connect, Packet, Property, Qos, ReasonCode, Version};
-use dunlin_testkit::{Client, Daemon, properties, tenants};
+use dunlin_testkit::{Client, Daemon, LISTENER, binary, properties, tenants};
 
 use crate::plugin;
 use crate::rules::message;
 
-const SCHEMA: &str = r##"{"properties": {"celsius": {"maximum": 200}}, "additionalProperties": false, "items": {"$ref": "#"}}"##;
+const SCHEMA: &str = r##"{"properties": {"celsius": {"maximum": 200, "multipleOf": 0.1}}, "additionalProperties": false, "items": {"$ref": "#"}}"##;
 
 #[test]
 fn publishers_and_operators_learn_the_path_of_a_violation() {
@@ -29,6 +31,11 @@ fn publishers_and_operators_learn_the_path_of_a_violation() {
     let small = Property::MaximumPacketSize(100.try_into().expect("not zero"));
     for (property, payload, expected) in [
         (None, hot, Some(violation)),
+        (
+            None,
+            r#"[{"celsius": 21.4}, {"celsius": 21.45}]"#,
+            Some("/1/celsius: must be a multiple of 0.1"),
+        ),
         (Some(Property::RequestProblemInformation(false)), hot, None),
         (
             Some(small),
@@ -72,4 +79,22 @@ fn publishers_and_operators_learn_the_path_of_a_violation() {
     watcher.expect_message("t", nested(32).as_bytes());
     let (_, drops) = daemon.http("GET", "/api/v1/drops", "");
     assert!(drops.contains(violation), "{drops}");
+}
+
+#[test]
+fn a_syntax_error_in_a_schema_names_its_file() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let entries =
+        [("valid.json", "{}"), ("comma.json", "{\"maximum\": 1,\n}")].map(|(name, text)| {
+            let file = directory.path().join(name);
+            std::fs::write(&file, text).expect("a file");
+            format!("{{ topics = ['t'], schema.from_file = {file:?} }}")
+        });
+    let config = format!("config.schemas = [{}]", entries.join(", "));
+    let toml = format!("{LISTENER}{}", plugin("filter-schema", &config));
+    let (_, output) = Daemon::refused(Command::new(binary()), directory, &toml);
+    for expected in ["comma.json", "trailing comma at line 2"] {
+        assert!(output.contains(expected), "{output}");
+    }
+    assert!(!output.contains("from_file"), "{output}");
 }

@@ -16,6 +16,9 @@ pub enum PluginError {
     /// File of `dunlin plugin check` or `test` that has the problem.
     #[error("{0}: {1}")]
     File(PathBuf, Box<Self>),
+    /// Problem with the value of a key, the key, and the file that contains the value.
+    #[error("{0} ({1} is read from {2})")]
+    ValueFromFile(Box<Self>, String, PathBuf),
     #[error(transparent)]
     Read(#[from] ReadError),
     #[error(transparent)]

@@ -22,7 +22,7 @@ use super::connector::PluginConnector;
 use super::error::PluginError;
 use super::mapper::PluginMapper;
 use super::requests::{PluginRequests, execute_requests, request_channel};
-use super::settings::{connector_settings, plugin_settings};
+use super::settings::{connector_settings, plugin_settings, with_source_file};
 use super::stats::PluginStats;
 use crate::births::Births;
 
@@ -127,7 +127,8 @@ impl Plugins {
         let mut settings = plugin_settings(wanted).map_err(invalid)?;
         let mut systems = config.remote_systems.iter();
         settings.is_mapper = systems.any(|(_, system)| system.map() == Some(&wanted.name));
-        let mut loaded = self.reuse_or_load(&wanted.name, settings)?;
+        let loaded = self.reuse_or_load(&wanted.name, settings);
+        let mut loaded = loaded.map_err(|error| with_source_file(error, &wanted.config))?;
         if let Plugin::Connector(_) = loaded.plugin {
             return Err(invalid(PluginError::IsConnector));
         }
@@ -142,7 +143,8 @@ impl Plugins {
         let invalid =
             |error| PluginError::Section("connector", wanted.name.clone(), Box::new(error));
         let settings = connector_settings(wanted).map_err(invalid)?;
-        let mut loaded = self.reuse_or_load(&wanted.name, settings)?;
+        let loaded = self.reuse_or_load(&wanted.name, settings);
+        let mut loaded = loaded.map_err(|error| with_source_file(error, &wanted.config))?;
         let Plugin::Connector(plugin) = &loaded.plugin else {
             let class = loaded.plugin.status().class.as_str();
             return Err(invalid(PluginError::NotConnector(

@@ -1,5 +1,6 @@
 //! Converts the configuration of a plugin into the settings of the plugin host.
 
+use dunlin_config::FreeformTable;
 use dunlin_config::schema::text_file::read_secret_file;
 use dunlin_plugins::{
     Grants, KeySetSettings, KeySource, LimitSettings, OnFailure, PluginSettings, TlsFiles,
@@ -76,6 +77,19 @@ pub fn connector_settings(
         is_mapper: false,
         cases: wanted.cases.clone(),
     })
+}
+
+/// Adds the name of the file to an error about a key with `from_file`. The plugin only knows the file's content.
+pub fn with_source_file(error: PluginError, config: &FreeformTable) -> PluginError {
+    let message = error.to_string();
+    let is_named = |key: &str| {
+        message.contains(&format!(" {key}: ")) || message.contains(&format!(" config.{key}: "))
+    };
+    let mut files = config.files_by_key().into_iter();
+    match files.find(|(key, _)| is_named(key)) {
+        Some((key, file)) => PluginError::ValueFromFile(Box::new(error), key, file),
+        None => error,
+    }
 }
 
 fn tls_files(wanted: &dunlin_config::PluginTls) -> TlsFiles {
