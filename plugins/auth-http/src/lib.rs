@@ -1,7 +1,7 @@
 //! Plugin that authenticates clients with a web service.
 //!
 //! ```text
-//!   200, 201 with JSON or nothing   granted: username, attributes, rules, ttl
+//!   200, 201                        granted, unless the body has another verdict
 //!   401, 403                        denied
 //!   204, 404                        the next plugin is asked
 //!   anything else                   unavailable
@@ -15,11 +15,13 @@ use dunlin_sdk::{
     Auth, Denial, Grant, Import, Manifest, Outcome, Plugin, Request, clock, http, json, metrics,
 };
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 pub mod template;
+mod verdict;
 
 use template::Body;
+use verdict::Verdict;
 
 /// Plugin with its configuration.
 #[derive(Deserialize)]
@@ -108,8 +110,8 @@ impl AuthHttp {
             Err(error) => return unavailable(error.to_string()),
         };
         match response.status {
-            200 | 201 => match grant(request, &response.body) {
-                Ok(grant) => Outcome::Granted(grant),
+            200 | 201 => match decide(request, &response.body) {
+                Ok(outcome) => outcome,
                 Err(error) => unavailable(format!("invalid response from the service: {error}")),
             },
             204 | 404 => Outcome::Next,
@@ -120,13 +122,30 @@ impl AuthHttp {
     }
 }
 
-fn grant(request: &Request, body: &[u8]) -> Result<Grant, String> {
-    let body = match body.trim_ascii() {
-        b"" => b"{}",
-        body => body,
+/// Evaluates the body of a successful response.
+fn decide(request: &Request, body: &[u8]) -> Result<Outcome, String> {
+    let body = body.trim_ascii();
+    let mut fields = Map::new();
+    let verdict = match Verdict::from_word(body) {
+        Some(verdict) => verdict,
+        None if body.is_empty() => Verdict::Allow,
+        None => {
+            fields = serde_json::from_slice(body).map_err(|error| {
+                format!("expected a JSON object, or a word such as allow or deny: {error}")
+            })?;
+            Verdict::from_fields(&fields)?
+        }
     };
+    Ok(match verdict {
+        Verdict::Allow => Outcome::Granted(grant(request, fields)?),
+        Verdict::Next => Outcome::Next,
+        Verdict::Deny => Outcome::Denied(Denial::BadCredentials),
+    })
+}
+
+fn grant(request: &Request, fields: Map<String, Value>) -> Result<Grant, String> {
     let details: ServiceResponse =
-        serde_json::from_slice(body).map_err(|error| error.to_string())?;
+        serde_json::from_value(fields.into()).map_err(|error| error.to_string())?;
     let mut attributes = Vec::new();
     for (name, value) in &details.attributes {
         json::attribute(&mut attributes, name, value);

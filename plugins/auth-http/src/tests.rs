@@ -60,3 +60,50 @@ fn invalid_configuration_is_explained() {
     };
     assert!(error.contains("unknown placeholder %{user}"), "{error}");
 }
+
+#[test]
+fn the_body_of_status_200_decides() {
+    let mut plugin: AuthHttp = cases::configure(include_str!("../config.json")).unwrap();
+    let mut ask = |body: &'static str| {
+        mock::http(move |_| Ok(http::Response::new(200, body)));
+        plugin.authenticate(&Request::new("c").login("alice", "x"))
+    };
+    for body in [
+        r#"{"result": "allow"}"#,
+        r#"{"result": "ok"}"#,
+        r#"{"Ok": true, "Error": ""}"#,
+        r#"{"error": null}"#,
+        "ok\n",
+        "allow",
+    ] {
+        assert_eq!(ask(body), Outcome::Granted(Grant::to("alice")), "{body}");
+    }
+    for body in [r#"{"result": "ignore"}"#, r#"{"result": "next"}"#, "ignore"] {
+        assert_eq!(ask(body), Outcome::Next, "{body}");
+    }
+    for body in [
+        r#"{"result": "deny", "ok": true, "ttl": "none"}"#,
+        r#"{"result": {"error": "not_allowed"}}"#,
+        r#"{"result": "allow", "ok": false}"#,
+        r#"{"Ok": false}"#,
+        r#"{"error": "wrong password"}"#,
+        "deny",
+    ] {
+        assert_eq!(ask(body), Outcome::Denied(Denial::BadCredentials), "{body}");
+    }
+    for body in [
+        r#"{"result": "maybe"}"#,
+        r#"{"result": null}"#,
+        r#"{"result": false}"#,
+        r#"{"result": {}}"#,
+        r#"{"ok": "false"}"#,
+        "result=deny",
+        "false",
+        "[]",
+    ] {
+        assert!(
+            matches!(ask(body), Outcome::Denied(Denial::Unavailable(_))),
+            "{body}"
+        );
+    }
+}

@@ -1,0 +1,63 @@
+//! Decision in the body of a response. Services for EMQX, VerneMQ and mosquitto-go-auth also refuse with status 200.
+
+use serde_json::{Map, Value};
+
+/// Decision of the service, from the most permissive to the strictest.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Verdict {
+    Allow,
+    Next,
+    Deny,
+}
+
+impl Verdict {
+    /// Parses a body of plain text, or the value of `result`.
+    pub fn from_word(word: &[u8]) -> Option<Self> {
+        match word {
+            b"allow" | b"ok" => Some(Verdict::Allow),
+            b"ignore" | b"next" => Some(Verdict::Next),
+            b"deny" | b"error" => Some(Verdict::Deny),
+            _ => None,
+        }
+    }
+
+    /// Returns the strictest decision in the fields of a JSON object. An object without any allows the client.
+    pub fn from_fields(fields: &Map<String, Value>) -> Result<Self, &'static str> {
+        let mut strictest = None;
+        let mut has_error = false;
+        for (name, value) in fields {
+            // Go writes names with a capital letter, and reads them in any case.
+            match &*name.to_ascii_lowercase() {
+                "result" => strictest = strictest.max(Some(Self::from_result(value)?)),
+                "ok" => strictest = strictest.max(Some(Self::from_ok(value)?)),
+                "error" if value.as_str().is_some_and(|text| !text.is_empty()) => has_error = true,
+                _ => {}
+            }
+        }
+        Ok(match strictest {
+            Some(verdict) => verdict,
+            // mosquitto-go-auth takes a missing `ok` for false.
+            None if has_error => Verdict::Deny,
+            None => Verdict::Allow,
+        })
+    }
+
+    fn from_result(value: &Value) -> Result<Self, &'static str> {
+        let verdict = match value {
+            Value::String(word) => Self::from_word(word.as_bytes()),
+            Value::Object(fields) if fields.contains_key("error") => Some(Verdict::Deny),
+            _ => None,
+        };
+        verdict.ok_or(
+            "`result` must be allow, ok, ignore, next, deny, error or an object with `error`",
+        )
+    }
+
+    fn from_ok(value: &Value) -> Result<Self, &'static str> {
+        match value {
+            Value::Bool(true) => Ok(Verdict::Allow),
+            Value::Bool(false) => Ok(Verdict::Deny),
+            _ => Err("`ok` must be true or false"),
+        }
+    }
+}
