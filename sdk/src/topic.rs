@@ -4,9 +4,15 @@
 /// `#`.
 ///
 /// Check names of clients before you add them to a topic filter. Otherwise, a client could choose a
-/// name that matches the topics of others.
+/// name that matches the topics of others. At the start of a filter, use [`is_first_level`].
 pub fn is_level(name: &str) -> bool {
     !name.contains(['/', '+', '#', '\0'])
+}
+
+/// Returns whether a name can be used as the first level of a topic: it [is a level](is_level), and
+/// doesn't start with `$` like the broker's own topics, such as `$SYS/#` and `$tenant/#`.
+pub fn is_first_level(name: &str) -> bool {
+    is_level(name) && !name.starts_with('$')
 }
 
 /// Returns whether a topic filter is valid: each wildcard occupies a complete level, and `#` is

@@ -103,7 +103,7 @@ impl AclPattern {
     /// Decides whether the client may publish or receive a message.
     fn message(&self, client: &Client, action: Action, topic: &str) -> Answer {
         let mut allowed = None;
-        for rule in self.rules.iter().filter(|rule| rule.access.covers(action)) {
+        for rule in self.rules.iter().filter(|rule| rule.applies(action, topic)) {
             if rule.effect == RuleEffect::Allow && allowed.is_some() {
                 continue;
             }
@@ -132,7 +132,7 @@ impl AclPattern {
         for rule in self
             .rules
             .iter()
-            .filter(|rule| rule.access.covers(Action::Receive))
+            .filter(|rule| rule.applies(Action::Receive, filter))
         {
             match rule.effect {
                 RuleEffect::Deny if rule.pattern.covers(client, filter) => return Answer::deny(),
@@ -160,6 +160,17 @@ impl AclPattern {
             Otherwise::Next => Effect::Next,
             Otherwise::Deny => Effect::Deny,
         })
+    }
+}
+
+impl Rule {
+    /// Returns whether the rule may decide about an action on a topic or topic filter.
+    fn applies(&self, action: Action, topic: &str) -> bool {
+        // A client must not reach the broker's own topics by calling itself `$SYS` or `$tenant`.
+        let opens_reserved_topic = self.effect == RuleEffect::Allow
+            && topic.starts_with('$')
+            && self.pattern.starts_with_client_value();
+        self.access.covers(action) && !opens_reserved_topic
     }
 }
 

@@ -137,6 +137,14 @@ impl Pattern {
         Ok(Level::FromTable)
     }
 
+    /// Returns whether the first level is a name or an attribute of the client.
+    pub fn starts_with_client_value(&self) -> bool {
+        matches!(
+            self.levels[0],
+            Level::Username | Level::ClientId | Level::Attribute(_)
+        )
+    }
+
     /// Returns the topic filter that results from replacing the placeholders for this client and topic. Returns `None`
     /// if the topic doesn't match.
     pub fn matches(&self, client: &Client, name: &str) -> Option<String> {

@@ -83,3 +83,29 @@ fn invalid_configuration_is_explained() {
         assert!(error.contains(expected), "{config}: {error}");
     }
 }
+
+#[test]
+fn names_cannot_open_reserved_topics() {
+    let client = Client::new("$tenant")
+        .username("$tenant")
+        .attribute("site", "$tenant");
+    for (rule, expected) in [
+        (r#"{"topic": "%c/#"}"#, Effect::Next),
+        (r#"{"topic": "%u/#"}"#, Effect::Next),
+        (r#"{"topic": "%{site}/#"}"#, Effect::Next),
+        (r#"{"topic": "%c/#", "effect": "deny"}"#, Effect::Deny),
+        (r#"{"topic": "$tenant/+/%c"}"#, Effect::Allow),
+    ] {
+        let mut plugin: AclPattern =
+            cases::configure(&format!(r#"{{"rules": [{rule}]}}"#)).unwrap();
+        for (action, topic) in [
+            (Action::Publish, "$tenant/acme/$tenant"),
+            (Action::Receive, "$tenant/acme/$tenant"),
+            (Action::Subscribe, "$tenant/#"),
+            (Action::Subscribe, "$share/group/$tenant/#"),
+        ] {
+            let answer = plugin.authorize(&client, &Question::new(action, topic));
+            assert_eq!(answer.effect, expected, "{rule} {action:?} {topic}");
+        }
+    }
+}

@@ -74,15 +74,20 @@ impl Template {
     fn expand(&self, claims: &Value, rules: &mut Vec<Rule>) -> Result<(), String> {
         let permission = Permission::from_name(&self.permission).ok_or("checked before")?;
         let mut filters = vec![self.filter.clone()];
-        while let Some((_, _, name)) = placeholder(&filters[0]) {
+        while let Some((start, _, name)) = placeholder(&filters[0]) {
             let name = name.to_owned();
             let values: Vec<String> = match claim(claims, &name) {
                 Some(value) => json::texts(value).collect(),
                 None => Vec::new(),
             };
+            let fits = if start == 0 && permission != Permission::Deny {
+                topic::is_first_level
+            } else {
+                topic::is_level
+            };
             let (valid, invalid): (Vec<_>, Vec<_>) = values
                 .iter()
-                .partition(|value| topic::is_level(value) && !is_special(value));
+                .partition(|value| fits(value) && !is_special(value));
             if permission == Permission::Deny && values.is_empty() {
                 return Err(format!("claim `{name}` has no value for {:?}", self.filter));
             }
@@ -123,7 +128,7 @@ pub(crate) fn claim<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
 
 /// Returns whether the value would be interpreted as a placeholder, by the broker or during further replacements.
 fn is_special(value: &str) -> bool {
-    value == "%u" || value == "%c" || value.contains("%{")
+    value.contains("%u") || value.contains("%c") || value.contains("%{")
 }
 
 /// Replaces the first placeholder in a filter.
@@ -178,7 +183,7 @@ mod tests {
     #[test]
     fn claim_values_cannot_add_wildcards() {
         let template = |permission| json!([{"permission": permission, "filter": "d/%{sub}/#"}]);
-        for value in ["+", "#", "a/b", "%u", "%c", "%{other}"] {
+        for value in ["+", "#", "a/b", "%u", "%c", "a%c", "%{other}"] {
             let claims = json!({"sub": value, "other": "#"});
             assert_eq!(
                 filters(template("read"), claims.clone()),
@@ -189,6 +194,19 @@ mod tests {
         }
         assert_eq!(filters(template("read"), json!({})), Ok(vec![]));
         assert!(filters(template("deny"), json!({})).is_err());
+    }
+
+    #[test]
+    fn claim_values_cannot_open_reserved_topics() {
+        for (permission, filter, expected) in [
+            ("read-write", "%{sub}/#", &["a/#"][..]),
+            ("read", "$SYS/%{sub}", &["$SYS/$tenant", "$SYS/a"]),
+            ("deny", "%{sub}/#", &["$tenant/#", "a/#"]),
+        ] {
+            let templates = json!([{"permission": permission, "filter": filter}]);
+            let claims = json!({"sub": ["$tenant", "a"]});
+            assert_eq!(filters(templates, claims).unwrap(), expected);
+        }
     }
 
     #[test]
