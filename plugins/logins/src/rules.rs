@@ -27,6 +27,7 @@ impl Filters {
             rules.allow(write, Permission::Write)?;
         }
         let subscribe = valid(&self.subscribe, username)?;
+        let subscribe: BTreeSet<_> = subscribe.into_iter().map(strip_share).collect();
         for read in valid(&self.read, username)? {
             if subscribe.contains(read) {
                 rules.allow(read, Permission::Read)?;
@@ -83,6 +84,15 @@ fn valid<'f>(filters: &'f [String], username: &str) -> Result<BTreeSet<&'f str>,
     Ok(valid)
 }
 
+/// Removes `$share/GROUP/` from a rule for subscribing. The rules of a grant apply to the topics of messages.
+fn strip_share(filter: &str) -> &str {
+    match filter.strip_prefix("$share/") {
+        Some("#") => "#",
+        Some(rest) => rest.split_once('/').map_or(filter, |(_, topics)| topics),
+        None => filter,
+    }
+}
+
 fn too_many() -> String {
     let kib = MAX_RULES_BYTES >> 10;
     format!("the user has more than {MAX_RULES} rules or {kib} KiB of them; use wildcards")
@@ -92,6 +102,13 @@ fn too_many() -> String {
 ///
 /// Placeholders are left to the broker. It knows the final client ID, and doesn't insert names with wildcards.
 fn intersect(one: &str, other: &str, username: &str) -> Option<String> {
+    // A placeholder never stands for the first level of the broker's own topics.
+    if matches!(
+        (one.chars().next(), other.chars().next()),
+        (Some('$'), Some('%')) | (Some('%'), Some('$'))
+    ) {
+        return None;
+    }
     // The text must be literal, or the user `%c` would make both placeholders equal.
     let expands_to = |pattern: &str, text: &str| {
         pattern.contains('%') && !text.contains('%') && pattern.replace("%u", username) == text
@@ -147,6 +164,33 @@ mod tests {
         assert_eq!(intersect("a/+", "+/%c", "bob").unwrap(), "a/%c");
         assert_eq!(intersect("a/b", "a/%u", "+"), None);
         assert_eq!(intersect("a/%c", "a/%u", "%c"), None);
+    }
+
+    #[test]
+    fn names_cannot_open_reserved_topics() {
+        assert_eq!(intersect("$tenant/#", "%u/#", "$tenant"), None);
+        assert_eq!(intersect("%u/#", "$tenant/#", "$tenant"), None);
+    }
+
+    #[test]
+    fn rules_for_shared_subscriptions_apply_to_their_topics() {
+        for (subscribe, expected) in [
+            ("$share/group/+/eu", &["news/eu"][..]),
+            ("$share/#", &["news/#"]),
+            ("$share/+/sport", &[]),
+            ("$share/group/", &[]),
+        ] {
+            let filters = Filters {
+                read: vec!["news/#".into()],
+                subscribe: vec![subscribe.into()],
+                ..Filters::default()
+            };
+            let rules = filters.to_rules("a").unwrap();
+            assert_eq!(
+                Vec::from_iter(rules.into_iter().map(|rule| rule.filter)),
+                expected
+            );
+        }
     }
 
     #[test]
