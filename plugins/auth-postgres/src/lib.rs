@@ -10,6 +10,10 @@ use dunlin_postgres_client::{error::Error, login::Login, session::Session, wire:
 use dunlin_sdk::{Import, Manifest, clock};
 use serde::Deserialize;
 
+mod connection;
+
+use connection::{Connection, IDLE_TIMEOUT};
+
 const NAME: &str = "auth-postgres";
 
 // Values of `$2` in `acl_query`: Mosquitto's kinds of access.
@@ -17,9 +21,10 @@ const READ: &str = "1";
 const WRITE: &str = "2";
 const SUBSCRIBE: &str = "4";
 
-/// Sets the server's time limit for the rest of the transaction, and returns no rows. Without it, abandoned queries
-/// that wait for a lock would use up the server's connections.
-const LIMIT_TIME: &str = "SELECT 1 WHERE set_config('statement_timeout', $1, true) IS NULL";
+/// Sets the server's time limit and the format of `bytea` for the rest of the transaction, and returns no rows. Without
+/// the limit, abandoned queries that wait for a lock would use up the server's connections.
+const SET_OPTIONS: &str = "SELECT 1 WHERE set_config('statement_timeout', $1, true) IS NULL \
+    OR set_config('bytea_output', 'hex', true) IS NULL";
 
 /// SQLSTATEs for a user name that doesn't fit the type of its column, such as `uuid`, or the database's encoding.
 const INVALID_NAME_CODES: [&str; 3] = ["22P02", "22003", "22P05"];
@@ -35,10 +40,15 @@ pub struct Postgres {
     superuser_query: Option<String>,
     acl_query: Option<String>,
     tenant_query: Option<String>,
+    #[serde(default)]
+    keep_connections: bool,
+    /// Monotonic time at which the previous lookup ended.
+    #[serde(skip)]
+    released_at: Option<Duration>,
 }
 
 impl Database for Postgres {
-    type Connection = Session;
+    type Connection = Connection;
 
     fn describe() -> Manifest {
         Manifest::new(NAME, env!("CARGO_PKG_VERSION"))
@@ -69,19 +79,26 @@ impl Database for Postgres {
         self.login().check()
     }
 
-    fn connect(&self, address: &str, deadline: Duration) -> Result<Session, String> {
+    fn connect(&self, address: &str, deadline: Duration) -> Result<Connection, String> {
         let session = Session::connect(address, Duration::MAX, deadline);
         session
             .and_then(|mut session| self.login().perform(&mut session, NAME).map(|()| session))
+            .map(Connection::new)
             .map_err(|error| error.to_string())
+    }
+
+    fn check_replica(&self, connection: &mut Connection, deadline: Duration) -> Result<(), String> {
+        connection.session.set_deadline(deadline);
+        connection.check_standby()
     }
 
     fn account(
         &self,
-        session: &mut Session,
+        connection: &mut Connection,
         username: &str,
         deadline: Duration,
     ) -> Result<Option<Account>, String> {
+        let session = &mut connection.session;
         session.set_deadline(deadline);
         let mut lookup = Lookup {
             session,
@@ -98,10 +115,22 @@ impl Database for Postgres {
         };
         let tenant = self.tenant_query.as_ref().map(|sql| lookup.tenant(sql));
         Ok(Some(Account {
-            hash: hash.into_bytes(),
+            hash,
             filters,
             tenant: tenant.transpose()?,
         }))
+    }
+
+    /// Keeps a connection only while lookups are frequent. Idle ones would take the server's slots from other nodes.
+    fn release(&mut self, mut connection: Connection) -> Option<Connection> {
+        let now = clock::monotonic();
+        let previous = self.released_at.replace(now);
+        let is_busy = previous.is_some_and(|previous| now < previous + IDLE_TIMEOUT);
+        if self.keep_connections || (is_busy && connection.limit_idle_time()) {
+            return Some(connection);
+        }
+        connection.close();
+        None
     }
 }
 
@@ -124,9 +153,13 @@ struct Lookup<'a> {
 }
 
 impl Lookup<'_> {
-    fn hash(&mut self, sql: &str) -> Result<Option<String>, String> {
+    fn hash(&mut self, sql: &str) -> Result<Option<Vec<u8>>, String> {
         match self.run(sql, &[self.username]) {
-            Ok(rows) => Ok(rows.into_iter().next().filter(|hash| !hash.is_empty())),
+            Ok(rows) => {
+                let text = rows.into_iter().next().unwrap_or_default();
+                let hash = decode_bytea(&text).unwrap_or_else(|| text.into_bytes());
+                Ok((!hash.is_empty()).then_some(hash))
+            }
             Err(error) if INVALID_NAME_CODES.iter().any(|code| error.has_code(code)) => Ok(None),
             Err(error) => Err(format!("`user_query` failed: {error}")),
         }
@@ -169,9 +202,16 @@ impl Lookup<'_> {
         let remaining = self.deadline.saturating_sub(clock::monotonic());
         let limit_ms = remaining.as_millis().max(1).to_string();
         let mut request = Request::default();
-        request.run(LIMIT_TIME, &[&limit_ms]).run(sql, parameters);
+        request.run(SET_OPTIONS, &[&limit_ms]).run(sql, parameters);
         self.session.column(request.sync(), MAX_ANSWER_BYTES)
     }
+}
+
+/// Decodes a value of the type `bytea`. No hash in a text column starts with its prefix `\x`.
+fn decode_bytea(text: &str) -> Option<Vec<u8>> {
+    let digits = text.strip_prefix("\\x")?;
+    let byte = |start: usize| u8::from_str_radix(digits.get(start..start + 2)?, 16).ok();
+    (0..digits.len()).step_by(2).map(byte).collect()
 }
 
 dunlin_sdk::auth!(Logins<Postgres>);

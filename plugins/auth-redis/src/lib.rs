@@ -4,16 +4,18 @@
 //! and chooses the server.
 #![forbid(unsafe_code)]
 
-use std::time::Duration;
+use std::{cell::Cell, time::Duration};
 
 use dunlin_logins::{Account, Database, Filters, Logins};
 use dunlin_sdk::{Import, Manifest, log};
 use serde::Deserialize;
 
+mod replication;
 mod session;
 #[cfg(test)]
 mod tests;
 
+use replication::Role;
 use session::{Error, Session};
 
 /// Settings that are specific to Redis. `schema.json` describes them.
@@ -25,6 +27,9 @@ pub struct Redis {
     database: u32,
     tls: bool,
     superusers: bool,
+    /// Whether a server with an unknown role has been logged.
+    #[serde(skip)]
+    has_warned: Cell<bool>,
 }
 
 impl Default for Redis {
@@ -35,6 +40,7 @@ impl Default for Redis {
             database: 1,
             tls: true,
             superusers: true,
+            has_warned: Cell::new(false),
         }
     }
 }
@@ -67,6 +73,29 @@ impl Database for Redis {
             session.run(["SELECT", &self.database.to_string()])?;
         }
         Ok(session)
+    }
+
+    fn check_replica(&self, session: &mut Session, deadline: Duration) -> Result<(), String> {
+        session.set_deadline(deadline);
+        match replication::role(session)? {
+            Role::Current => Ok(()),
+            Role::DisconnectedReplica => Err(
+                "the replica has no link to its primary; restore the link, or promote it".into(),
+            ),
+            Role::UncheckedReplica => {
+                Err("cannot check the replica's link to its primary; allow the command INFO".into())
+            }
+            // Proxies have neither command, and choose the server themselves.
+            Role::Unknown => {
+                if !self.has_warned.replace(true) {
+                    log::warn(
+                        "cannot tell whether the server is a replica, treating it as a primary; \
+                        allow the command INFO, or set check_replicas = false",
+                    );
+                }
+                Ok(())
+            }
+        }
     }
 
     fn account(

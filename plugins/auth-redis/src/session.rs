@@ -7,6 +7,9 @@ use dunlin_sdk::{clock, tcp};
 
 const MAX_LINE_BYTES: usize = 1024;
 
+/// Maximum number of elements in a reply with nested arrays.
+const MAX_NESTED_ELEMENTS: usize = 1024;
+
 /// Smallest size of a member in a reply: `$0\r\n\r\n`.
 const MEMBER_OVERHEAD_BYTES: usize = 6;
 
@@ -67,16 +70,8 @@ impl Session {
 
     /// Reads the reply to `GET`.
     pub fn value(&mut self) -> Result<Option<Vec<u8>>, Error> {
-        let length: usize = match &*self.header(b'$')? {
-            "-1" => return Ok(None),
-            digits => digits.parse().map_err(|_| Error::Malformed)?,
-        };
-        if length > MAX_ANSWER_BYTES {
-            return Err(Error::TooLarge);
-        }
-        let bytes = self.limited().read_exact(length + 2)?;
-        let value = bytes.strip_suffix(b"\r\n").ok_or(Error::Malformed)?;
-        Ok(Some(value.to_vec()))
+        let digits = self.header(b'$')?;
+        self.content(&digits, MAX_ANSWER_BYTES)
     }
 
     /// Reads the reply to `SMEMBERS`. Omits members that are not UTF-8, which no topic can match.
@@ -94,16 +89,60 @@ impl Session {
         Ok(members)
     }
 
+    /// Reads the reply to `HELLO`, and returns the texts in its nested arrays.
+    pub fn nested_texts(&mut self) -> Result<Vec<Vec<u8>>, Error> {
+        let mut texts = Vec::new();
+        let mut missing: usize = 1;
+        for _ in 0..MAX_NESTED_ELEMENTS {
+            match self.any_header()? {
+                (b'*', digits) => {
+                    let count: u16 = digits.parse().map_err(|_| Error::Malformed)?;
+                    missing += usize::from(count);
+                }
+                (b'$', digits) => texts.extend(self.content(&digits, MAX_LINE_BYTES)?),
+                (b'+', text) => texts.push(text.into_bytes()),
+                (b':', _) => {}
+                _ => return Err(Error::Malformed),
+            }
+            missing -= 1;
+            if missing == 0 {
+                return Ok(texts);
+            }
+        }
+        Err(Error::Malformed)
+    }
+
+    /// Reads the content of a bulk string, whose header has the length `digits`.
+    fn content(&mut self, digits: &str, max_bytes: usize) -> Result<Option<Vec<u8>>, Error> {
+        if digits == "-1" {
+            return Ok(None);
+        }
+        let length: usize = digits.parse().map_err(|_| Error::Malformed)?;
+        if length > max_bytes {
+            return Err(Error::TooLarge);
+        }
+        let bytes = self.limited().read_exact(length + 2)?;
+        let value = bytes.strip_suffix(b"\r\n").ok_or(Error::Malformed)?;
+        Ok(Some(value.to_vec()))
+    }
+
     /// Returns the first line of a reply, without the byte that names its type.
     fn header(&mut self, expected: u8) -> Result<String, Error> {
+        match self.any_header()? {
+            (kind, text) if kind == expected => Ok(text),
+            _ => Err(Error::Malformed),
+        }
+    }
+
+    /// Returns the type of a reply, and the rest of its first line.
+    fn any_header(&mut self) -> Result<(u8, String), Error> {
         let line = self.limited().read_line(MAX_LINE_BYTES)?;
         let (&kind, text) = line.split_first().ok_or(Error::Malformed)?;
         let text = String::from_utf8_lossy(text).into_owned();
-        match kind {
-            b'-' => Err(Error::Server(text)),
-            _ if kind == expected => Ok(text),
-            _ => Err(Error::Malformed),
+        if kind == b'-' {
+            return Err(Error::Server(text));
         }
+        Ok((kind, text))
     }
 
     /// Returns the connection, with the remaining time as its timeout.
@@ -123,7 +162,7 @@ impl From<tcp::Error> for Error {
 impl From<Error> for String {
     fn from(error: Error) -> Self {
         match error {
-            Error::Server(text) if text.starts_with("MOVED ") => {
+            Error::Server(text) if is_from_cluster(&text) => {
                 "Redis Cluster is not supported; use a server that has all keys".into()
             }
             Error::Server(text) => format!("the server replied {text:?}"),
@@ -132,4 +171,15 @@ impl From<Error> for String {
             Error::TooLarge => format!("a key has more than {MAX_ANSWER_BYTES} bytes"),
         }
     }
+}
+
+/// Returns whether only a node of Redis Cluster sends this error.
+fn is_from_cluster(error: &str) -> bool {
+    let starts = [
+        "MOVED ",
+        "ASK ",
+        "CLUSTERDOWN ",
+        "ERR SELECT is not allowed in cluster mode",
+    ];
+    starts.iter().any(|start| error.starts_with(start))
 }

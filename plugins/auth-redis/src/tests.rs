@@ -9,6 +9,8 @@ use super::*;
 /// Hash of `secret`, also in `cases.jsonl`.
 const HASH: &str = "PBKDF2$sha512$10$c2FsdA==$8e8nbMl8TkPmlA3KlrndPb8DwxTpKp4NmFv5nmErH6o=";
 
+const PRIMARY: &[u8] = b"$11\r\nrole:master\r\n";
+
 fn plugin(more: &str) -> Logins<Redis> {
     mock::password(HASH, "secret");
     let config = format!(r#"{{"hosts": ["a:1", "b:1"], "database": 0{more}}}"#);
@@ -17,11 +19,16 @@ fn plugin(more: &str) -> Logins<Redis> {
 
 /// Returns a server on which everybody is a superuser without rules.
 fn superusers() -> Server {
-    Server::answering(|request| match str::from_utf8(request).unwrap() {
+    Server::answering(answer)
+}
+
+fn answer(request: &[u8]) -> Vec<u8> {
+    match str::from_utf8(request).unwrap() {
+        request if request.contains("INFO") => PRIMARY.into(),
         request if request.contains("SMEMBERS") => b"*0\r\n".repeat(4),
         request if request.contains(":su") => b"$4\r\ntrue\r\n$-1\r\n".into(),
         _ => format!("${}\r\n{HASH}\r\n", HASH.len()).into(),
-    })
+    }
 }
 
 fn login(plugin: &mut Logins<Redis>, password: &str) -> Outcome {
@@ -80,7 +87,7 @@ fn superusers_can_be_disabled() {
 #[test]
 fn a_silently_dropped_connection_is_replaced_within_the_login() {
     let mut plugin = plugin("");
-    let mut replies = vec![b"$-1\r\n".to_vec()];
+    let mut replies = vec![b"$-1\r\n".to_vec(), PRIMARY.to_vec()];
     Server::answering(move |_| replies.pop().unwrap_or_default()).listen("a", 1);
     assert_eq!(login(&mut plugin, "secret"), Outcome::Next);
     superusers().listen("a", 1);
@@ -100,10 +107,54 @@ fn hung_servers_delay_a_login_by_two_timeouts_at_most() {
     assert_eq!(login(&mut plugin, "secret"), granted());
 }
 
+#[test]
+fn a_hung_host_is_replaced_within_the_login_and_preferred_again_later() {
+    let mut plugin = plugin(r#", "cache": {"granted": 0}"#);
+    let mut replies = vec![b"$-1\r\n".to_vec(), PRIMARY.to_vec()];
+    let first = Server::answering(move |_| replies.pop().unwrap_or_default());
+    let hung = first.clone();
+    mock::tcp(move |host, _| {
+        Ok(if host == "a" {
+            hung.accept()
+        } else {
+            superusers().accept()
+        })
+    });
+    assert_eq!(login(&mut plugin, "secret"), Outcome::Next);
+    for (seconds, connections) in [(0, 1), (9, 1), (1, 2), (1, 2)] {
+        mock::pass(Duration::from_secs(seconds));
+        assert_eq!(login(&mut plugin, "secret"), granted());
+        assert_eq!(first.connections(), connections);
+    }
+}
+
+#[test]
+fn a_proxy_without_a_role_is_used_with_one_warning() {
+    let proxy = Server::answering(|request| match str::from_utf8(request).unwrap() {
+        text if text.contains("INFO") || text.contains("HELLO") => {
+            b"-ERR unknown command\r\n".into()
+        }
+        _ => answer(request),
+    });
+    proxy.listen("a", 1);
+    let mut plugin = plugin(r#", "cache": {"granted": 0}"#);
+    for _ in 0..2 {
+        assert_eq!(login(&mut plugin, "secret"), granted());
+    }
+    assert_eq!(
+        format!("{:?}", mock::lines())
+            .matches("cannot tell")
+            .count(),
+        1
+    );
+}
+
 proptest! {
     #[test]
     fn arbitrary_replies_grant_nothing(reply in "(\\$1\r\nx\r\n){0,3}([-+*$]?(-1|[0-3]|9{20}|.)\r\n){0,12}") {
         Server::answering(move |_| reply.clone().into()).listen("a", 1);
-        prop_assert!(!matches!(login(&mut plugin(""), "secret"), Outcome::Granted(_)));
+        for settings in ["", r#", "check_replicas": false"#] {
+            prop_assert!(!matches!(login(&mut plugin(settings), "secret"), Outcome::Granted(_)));
+        }
     }
 }

@@ -23,6 +23,13 @@ pub trait Database: DeserializeOwned {
     /// Connects to a server, and logs in.
     fn connect(&self, address: &str, deadline: Duration) -> Result<Self::Connection, String>;
 
+    /// Fails if the server is a replica that doesn't follow its primary. Its accounts may be outdated or missing.
+    fn check_replica(
+        &self,
+        connection: &mut Self::Connection,
+        deadline: Duration,
+    ) -> Result<(), String>;
+
     /// Reads the account of a user, or `None` if the user is unknown. After an error, the connection is dropped.
     fn account(
         &self,
@@ -30,6 +37,11 @@ pub trait Database: DeserializeOwned {
         username: &str,
         deadline: Duration,
     ) -> Result<Option<Account>, String>;
+
+    /// Ends a successful lookup. Returns the connection if it may stay open, possibly without ever being used again.
+    fn release(&mut self, connection: Self::Connection) -> Option<Self::Connection> {
+        Some(connection)
+    }
 }
 
 /// Stored data of a user.

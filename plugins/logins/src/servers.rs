@@ -1,6 +1,6 @@
 //! Choice of a server, and reuse of the connection to it.
 
-use std::time::Duration;
+use std::{collections::VecDeque, time::Duration};
 
 use dunlin_sdk::{clock, log, metrics, tcp};
 use serde::Deserialize;
@@ -10,6 +10,9 @@ use crate::database::{Account, Database};
 /// Maximum duration of a lookup, as a multiple of the time for one attempt.
 const TIMEOUTS_PER_LOOKUP: u32 = 2;
 
+/// Time after its failure at which the first host is preferred again.
+const FAILBACK_DELAY: Duration = Duration::from_secs(10);
+
 /// Servers that have the same accounts.
 #[derive(Deserialize)]
 #[serde(bound = "")]
@@ -17,13 +20,18 @@ pub struct Servers<D: Database> {
     hosts: Vec<String>,
     #[serde(default = "default_timeout_ms")]
     timeout_ms: u32,
+    check_replicas: Option<bool>,
     #[serde(flatten)]
     database: D,
+    /// Index of the host that answered last, or that is next after a failed lookup.
+    #[serde(skip)]
+    current: usize,
+    /// Open connection to the current host.
     #[serde(skip)]
     idle: Option<D::Connection>,
-    /// Index of the host to try first.
+    /// Monotonic time from which lookups start at the first host.
     #[serde(skip)]
-    next_host: usize,
+    failback_at: Duration,
 }
 
 impl<D: Database> Servers<D> {
@@ -40,34 +48,73 @@ impl<D: Database> Servers<D> {
         let timeout = Duration::from_millis(self.timeout_ms.into());
         let end = clock::monotonic() + timeout * TIMEOUTS_PER_LOOKUP;
         let mut errors = Vec::new();
-        while errors.len() < self.hosts.len() && clock::monotonic() < end {
-            let is_reused = self.idle.is_some();
-            match self.attempt(username, end.min(clock::monotonic() + timeout)) {
-                Ok(account) => return Ok(account),
-                // The server may have restarted, or a firewall may have dropped the idle connection.
-                Err(error) if is_reused && clock::monotonic() < end => {
-                    log::debug(format!("lookup failed, connecting again: {error}"));
-                }
-                Err(error) => {
-                    errors.push(format!("{}: {error}", self.hosts[self.next_host]));
-                    self.next_host = (self.next_host + 1) % self.hosts.len();
-                }
+        let mut candidates = self.candidates();
+        while let Some(host) = candidates.pop_front() {
+            if host != self.current {
+                self.current = host;
+                self.idle = None;
             }
+            let start = clock::monotonic();
+            if start >= end {
+                break;
+            }
+            let is_reused = self.idle.is_some();
+            let error = match self.attempt(username, end.min(start + timeout)) {
+                Ok(account) => {
+                    if !errors.is_empty() {
+                        let address = &self.hosts[host];
+                        log::warn(format!(
+                            "lookup failed at {}; using {address}",
+                            errors.join("; ")
+                        ));
+                    }
+                    return Ok(account);
+                }
+                Err(error) => error,
+            };
+            let now = clock::monotonic();
+            if is_reused && now - start < timeout / 2 {
+                // The server has restarted, or has closed the idle connection.
+                log::debug(format!("lookup failed, connecting again: {error}"));
+                candidates.push_front(host);
+                continue;
+            }
+            if is_reused {
+                // A firewall may have dropped the idle connection. The server may also hang, so the others go first.
+                candidates.push_back(host);
+            }
+            if host == 0 {
+                self.failback_at = now + FAILBACK_DELAY;
+            }
+            errors.push(format!("{}: {error}", self.hosts[host]));
         }
         metrics::add("failed_lookups", 1);
         Err(errors.join("; "))
     }
 
+    /// Returns the indices of the hosts in the order in which to try them.
+    fn candidates(&self) -> VecDeque<usize> {
+        let mut hosts = VecDeque::from_iter(0..self.hosts.len());
+        hosts.rotate_left(self.current);
+        if clock::monotonic() >= self.failback_at {
+            hosts.retain(|&host| host != 0);
+            hosts.push_front(0);
+        }
+        hosts
+    }
+
     fn attempt(&mut self, username: &str, deadline: Duration) -> Result<Option<Account>, String> {
+        // A failed connection is not reused, because a late answer would be taken for that of the next user.
         let mut connection = match self.idle.take() {
             Some(connection) => connection,
-            None => self
-                .database
-                .connect(&self.hosts[self.next_host], deadline)?,
+            None => self.database.connect(&self.hosts[self.current], deadline)?,
         };
-        // A failed connection is not reused, because a late answer would be taken for that of the next user.
+        // The check comes first, because an empty replica could finish its synchronization right after the read.
+        if self.check_replicas.unwrap_or(true) {
+            self.database.check_replica(&mut connection, deadline)?;
+        }
         let account = self.database.account(&mut connection, username, deadline)?;
-        self.idle = Some(connection);
+        self.idle = self.database.release(connection);
         Ok(account)
     }
 }

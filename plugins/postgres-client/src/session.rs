@@ -41,6 +41,7 @@ pub struct Session {
     body: Vec<u8>,
     /// Cached results of [`Session::base_type`].
     base_types: Vec<(Oid, Oid)>,
+    process_id: i32,
 }
 
 /// Answer to the messages up to a Sync.
@@ -75,6 +76,7 @@ impl Session {
             consumed: 0,
             body: Vec::new(),
             base_types: Vec::new(),
+            process_id: 0,
         })
     }
 
@@ -95,6 +97,11 @@ impl Session {
 
     pub fn set_deadline(&mut self, deadline: Duration) {
         self.deadline = deadline;
+    }
+
+    /// Returns the process ID that the server has named at the login. Connection poolers invent one.
+    pub fn process_id(&self) -> i32 {
+        self.process_id
     }
 
     pub fn is_closed(&mut self) -> bool {
@@ -207,9 +214,12 @@ impl Session {
                 }
                 b'D' => on_row(&self.body)?,
                 b't' => answer.parameter_types = wire::parameter_types(&self.body)?,
-                // ParseComplete, RowDescription, NoData, BackendKeyData, and the messages that
+                b'K' => {
+                    self.process_id = i32::from_be_bytes(wire::take(&mut self.body.as_slice())?)
+                }
+                // ParseComplete, RowDescription, NoData, and the messages that
                 // can arrive at any time: NoticeResponse, NotificationResponse and ParameterStatus.
-                b'1' | b'T' | b'n' | b'K' | b'N' | b'A' | b'S' => {}
+                b'1' | b'T' | b'n' | b'N' | b'A' | b'S' => {}
                 _ => return Err(Error::malformed()),
             }
         }

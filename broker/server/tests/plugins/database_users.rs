@@ -23,7 +23,7 @@ const DEFAULT_HASHES: [&str; 4] = [
 ];
 
 /// Cheap hash of `secret` with the salt `salt`.
-const HASH: &str = "PBKDF2$sha512$10$c2FsdA==$8e8nbMl8TkPmlA3KlrndPb8DwxTpKp4NmFv5nmErH6o=";
+pub const HASH: &str = "PBKDF2$sha512$10$c2FsdA==$8e8nbMl8TkPmlA3KlrndPb8DwxTpKp4NmFv5nmErH6o=";
 
 const QUERIES: &str = r#"
 user = "dunlin"
@@ -34,7 +34,7 @@ acl_query = "SELECT topic FROM acls WHERE name = $1 AND (rw = $2 OR rw = 3)"
 tenant_query = "SELECT NULL FROM users WHERE name = $1"
 "#;
 
-const WAIT: Wait = Wait::seconds(60);
+pub const WAIT: Wait = Wait::seconds(60);
 
 #[test]
 fn users_from_postgres() {
@@ -211,18 +211,23 @@ fn check_removal(daemon: &Daemon, alice: &mut Client, remove: impl FnOnce()) {
 }
 
 /// Logs in with the client ID `of-USER`. Tries again if the machine was too slow for the time limits.
-fn login(daemon: &Daemon, user: &str, password: &str) -> (Client, ReasonCode) {
+pub fn login(daemon: &Daemon, user: &str, password: &str) -> (Client, ReasonCode) {
     WAIT.some("an answer from the database", || {
         let answer = attempt(daemon, &format!("of-{user}"), user, password);
         (answer.1 != ServerUnavailable).then_some(answer)
     })
 }
 
-fn attempt(daemon: &Daemon, client_id: &str, user: &str, password: &str) -> (Client, ReasonCode) {
+pub fn attempt(
+    daemon: &Daemon,
+    client_id: &str,
+    user: &str,
+    password: &str,
+) -> (Client, ReasonCode) {
     daemon.ask(&connect(client_id, user, password))
 }
 
-fn connect<'a>(client_id: &'a str, user: &'a str, password: &'a str) -> Connect<'a> {
+pub fn connect<'a>(client_id: &'a str, user: &'a str, password: &'a str) -> Connect<'a> {
     Connect {
         version: Version::Mqtt5,
         client_id,
