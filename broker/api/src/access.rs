@@ -158,7 +158,7 @@ responses! {
         /// What the user changes for other clients and for operators.
         pub effects: Vec<String>,
     } optional {
-        /// Notes about rules that exist already for this name.
+        /// Notes about rules that exist already for this name, or about an unknown tenant.
         pub warnings: Option<Vec<String>>,
         /// Token that the API requires from now on, if the request needed none.
         pub admin_token: Option<String>,

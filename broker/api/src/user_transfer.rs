@@ -51,7 +51,7 @@ responses! {
         pub obstacle: Option<String>,
         /// Effects of the new users on other clients and on operators.
         pub effects: Vec<String>,
-        /// Notes about rules that exist already for the names of new users.
+        /// Notes about rules that exist already for the names of new users, and about unknown tenants.
         pub warnings: Vec<String>,
     }
 

@@ -14,7 +14,7 @@ use dunlin_subsystems::managed_access::leftovers;
 
 use super::change::{self, VERSION};
 use super::status::Scope;
-use super::users::{overriding_file, token_for};
+use super::users::{overriding_file, token_for, unknown_tenants};
 use crate::call::Call;
 use crate::http::parameter::{Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
@@ -77,7 +77,8 @@ async fn import(call: &Call, records: UserRecords) -> Answer<UsersImported> {
         _ => Ok(()),
     };
     let (base, change) = change::commit(call, &edit, refuse_files).await?;
-    let done = plan(&scope, &base, &users);
+    let mut done = plan(&scope, &base, &users);
+    done.warnings.extend(unknown_tenants(call, users.keys()));
     Ok(UsersImported {
         counts: done.counts,
         outcome: UserCreated {
@@ -93,7 +94,8 @@ async fn check(call: &Call, records: UserRecords) -> Answer<ImportPlan> {
     let scope = Scope::of(&call.admin);
     let base = change::base(call, scope.user_obstacle()).await?;
     let users = validate(records)?;
-    let plan = plan(&scope, &base, &users);
+    let mut plan = plan(&scope, &base, &users);
+    plan.warnings.extend(unknown_tenants(call, users.keys()));
     let edit = Edit::ImportUsers {
         users,
         may_replace: true,

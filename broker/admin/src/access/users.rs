@@ -1,6 +1,6 @@
 //! `users`: lists users, and creates, changes and deletes managed ones.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_api::access::{
     AccessChanged, NewPassword, NewUser, User, UserCreated, UserDeleted, Users,
@@ -11,6 +11,7 @@ use dunlin_subsystems::managed_access::edit::{
     DEFAULT_DENY_TOPIC, Edit, MAX_HASH_BYTES, MAX_PASSWORD_BYTES, check_hash,
 };
 use dunlin_subsystems::managed_access::leftovers;
+use dunlin_topic::tenant;
 use hyper::StatusCode;
 use serde_json::Value;
 use tokio::sync::Semaphore;
@@ -105,11 +106,41 @@ async fn create(call: &Call, user: NewUser) -> Answer<UserCreated> {
             places.join(", ")
         )
     });
+    let warnings = Vec::from_iter(warning.into_iter().chain(unknown_tenants(call, [&name])));
     Ok(UserCreated {
         change,
         effects: scope.first_user_effects(),
-        warnings: warning.map(|warning| vec![warning]),
+        warnings: (!warnings.is_empty()).then_some(warnings),
         admin_token: token_for(call),
+    })
+}
+
+/// Returns a warning if users can't log in, because their names end in a tenant that the configuration lacks.
+pub fn unknown_tenants<'a>(
+    call: &Call,
+    names: impl IntoIterator<Item = &'a String>,
+) -> Option<String> {
+    let running = call.admin.config.running();
+    let tenants = &running.current.config.tenants;
+    // Without tenants, `@` has no meaning.
+    if tenants.is_empty() {
+        return None;
+    }
+    let known: BTreeSet<_> = tenants.iter().map(|tenant| tenant.name.as_str()).collect();
+    let listed: BTreeSet<_> = tenants.iter().flat_map(|tenant| &tenant.users).collect();
+    let mut refused = names.into_iter().filter_map(|name| {
+        let (tenant, _) = tenant::split_user(name)?;
+        (!known.contains(tenant) && !listed.contains(name)).then_some((name, tenant))
+    });
+    let (name, tenant) = refused.next()?;
+    let warning =
+        format!("User {name:?} cannot log in until the tenant {tenant:?} is in [[tenants]].");
+    Some(match refused.count() {
+        0 => warning,
+        others => format!(
+            "{warning} In total, {} users have an unknown tenant.",
+            others + 1
+        ),
     })
 }
 

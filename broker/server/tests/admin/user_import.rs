@@ -204,3 +204,92 @@ fn generated_passwords_are_only_set_after_they_are_written() {
     ));
     assert!(!is_accepted(&daemon, "ada", old.trim_end()));
 }
+
+#[test]
+fn rows_that_would_give_another_user_are_errors() {
+    let daemon = Daemon::with("tenants = [{ name = \"north\" }]\n");
+    let digest = "5e".repeat(32);
+    let separators = ",".repeat(20_000);
+    for (text, error) in [
+        ("name,password\nada,NULL", "a missing value"),
+        ("name\tpassword\nada\t\\N", "a missing value"),
+        ("name,password\n(null),x", "a missing value"),
+        ("name,password,tenant\nada,x,NULL", "a missing value"),
+        ("name,password,salt\nada,XohImNoo,abc", "separate `salt`"),
+        (
+            &format!("name,password,salt\nada,{digest},"),
+            "separate `salt`",
+        ),
+        (
+            &format!("name,hash,salt\nada,{digest},abc"),
+            "separate `salt`",
+        ),
+        ("name,password\nada,pbkdf2_sha256$9$a$b", "unsupported hash"),
+        ("name,password,tenant\nada,x,North", "no such tenant"),
+        ("name,password,mountpoint\nada,x,south", "no such tenant"),
+        ("name,password,tenant\nada,x,Acme Inc", "letters, digits"),
+        ("name,password,tenant\nada,x,zenith.io", "letters, digits"),
+        (
+            "name,password,tenant\nada@north,x,north",
+            "already ends with",
+        ),
+        (
+            &format!("name,password\n{separators}\nada,x"),
+            "16384 columns",
+        ),
+    ] {
+        daemon.write("a.csv", text);
+        for arguments in ["import a.csv", "import a.csv --dry-run --generate"] {
+            expect_errors(&daemon, arguments, &["line 2", error]);
+        }
+    }
+    assert_eq!(users(&daemon, "export --no-hashes"), "name\n");
+}
+
+#[test]
+fn exports_of_other_systems_give_the_intended_users() {
+    let daemon = Daemon::with("tenants = [{ name = \"north\" }]\n");
+    let generated = generate_password().expect("randomness");
+    let token = "5e".repeat(16);
+    let rows = format!(
+        "ada,\"NULL\",,NULL,north\n\"NULL\",,{},abc,",
+        generated.hash
+    );
+    daemon.write(
+        "a.csv",
+        &format!("user_id,password,password_hash,salt,namespace\n{rows}"),
+    );
+    users(&daemon, "import a.csv");
+    assert!(is_accepted(&daemon, "ada@north", "NULL"));
+    assert!(is_accepted(&daemon, "NULL", &generated.password));
+    assert_eq!(
+        users(&daemon, "export --no-hashes"),
+        "name\n\"NULL\"\nada@north\n"
+    );
+
+    daemon.write("a.csv", &format!("name,password\npump,{token}"));
+    let output = Program::start(&mut command(&daemon, "import a.csv")).succeed();
+    assert!(output.concat().contains("hexadecimal hash"), "{output:?}");
+    assert!(is_accepted(&daemon, "pump", &token));
+}
+
+#[test]
+fn names_with_an_unknown_tenant_get_a_warning() {
+    let daemon = Daemon::with("tenants = [{ name = \"north\", users = [\"pi@home\"] }]\n");
+    daemon.write("a.csv", "name,password\nbob@North,x");
+    for (arguments, is_unknown) in [
+        ("add ada@south --generate", true),
+        ("import a.csv --dry-run", true),
+        ("import a.csv", true),
+        ("add ada@north --generate", false),
+        ("add ada@example.org --generate", false),
+        ("add pi@home --generate", false),
+    ] {
+        let output = Program::start(&mut command(&daemon, arguments)).succeed();
+        assert_eq!(
+            output.concat().contains("[[tenants]]"),
+            is_unknown,
+            "{output:?}"
+        );
+    }
+}

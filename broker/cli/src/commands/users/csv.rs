@@ -5,6 +5,21 @@ use csv_core::{ReadFieldResult, Reader, ReaderBuilder};
 /// Characters with which a formula begins. Spreadsheets in East Asian locales also accept their full-width forms.
 const FORMULA_STARTS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
 
+/// Maximum number of cells in a record, as in spreadsheets.
+const MAX_COLUMNS: usize = 16_384;
+
+/// Texts besides `NULL` that databases and scripts write for a missing value.
+const NULL_MARKERS: [&str; 8] = [
+    "\\N",
+    "None",
+    "NaN",
+    "N/A",
+    "<NA>",
+    "<nil>",
+    "(nil)",
+    "undefined",
+];
+
 /// Cell of a record.
 #[derive(Default)]
 pub struct Cell {
@@ -21,7 +36,30 @@ pub struct Record {
     pub cells: Vec<Cell>,
 }
 
-/// Iterator over the records of a text whose line breaks are `\n`.
+impl Cell {
+    /// Returns whether the cell looks like a missing value in the export of a database.
+    pub fn is_null(&self) -> bool {
+        !self.is_quoted && is_null_marker(self.text.trim())
+    }
+}
+
+impl Record {
+    /// Checks that the record was read completely.
+    ///
+    /// # Errors
+    /// The record has too many cells.
+    pub fn check_width(&self) -> Result<(), String> {
+        if self.cells.len() > MAX_COLUMNS {
+            let line = self.line;
+            return Err(format!(
+                "line {line}: has more than {MAX_COLUMNS} columns; delete those that the import ignores"
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// Iterator over the records of a text whose line breaks are `\n`. Ends with a record that fails [`Record::check_width`].
 pub struct Records<'a> {
     reader: Reader,
     rest: &'a str,
@@ -85,6 +123,10 @@ impl Iterator for Records<'_> {
         loop {
             let (cell, is_last) = self.read_cell();
             cells.push(cell);
+            if cells.len() > MAX_COLUMNS {
+                self.rest = "";
+                return Some(Record { line, cells });
+            }
             if is_last {
                 return Some(Record { line, cells });
             }
@@ -120,7 +162,7 @@ fn format_cell(text: &str) -> String {
     let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_.@$/=".contains(it);
     if needs_escape(text) {
         quote(&format!("'{text}"))
-    } else if text.chars().all(is_plain) {
+    } else if text.chars().all(is_plain) && !is_null_marker(text) {
         text.into()
     } else {
         quote(text)
@@ -130,6 +172,11 @@ fn format_cell(text: &str) -> String {
 /// Returns whether a text looks like a formula, or like an escaped one.
 fn needs_escape(text: &str) -> bool {
     text.trim_start_matches('\'').starts_with(FORMULA_STARTS)
+}
+
+fn is_null_marker(text: &str) -> bool {
+    let word = text.trim_matches(['(', ')', '[', ']', '<', '>']);
+    word.eq_ignore_ascii_case("null") || NULL_MARKERS.contains(&text)
 }
 
 fn quote(text: &str) -> String {

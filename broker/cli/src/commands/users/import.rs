@@ -8,6 +8,7 @@ use std::sync::mpsc;
 use std::thread;
 
 use dunlin_api::access::Access;
+use dunlin_api::tenants::Tenants;
 use dunlin_api::user_transfer::{ImportCounts, ImportPlan, UserRecord, UserRecords};
 use dunlin_auth::{HashError, generate_password, hash_password};
 use serde_json::{Value, json};
@@ -107,7 +108,7 @@ fn check(
     Err(errors.join("\n") + "\nNo user was imported.")
 }
 
-/// Adds an error to the sheet for each user that exists already, or removes its row with `--skip-existing`.
+/// Adds an error to the sheet for each unknown tenant and existing user. `--skip-existing` removes such users instead.
 fn compare_with_broker(
     api: &ApiClient,
     options: &UserImportOptions,
@@ -119,6 +120,11 @@ fn compare_with_broker(
         return Err(format!(
             "an import needs a token with the role admin, but this one has the role {role}"
         ));
+    }
+    if sheet.rows.iter().any(|row| row.tenant.is_some()) {
+        let Tenants { mut tenants, .. } = parse(&api.get("tenants")?)?;
+        tenants.retain(|tenant| tenant.configured);
+        sheet.check_tenants(&tenants.into_iter().map(|tenant| tenant.name).collect());
     }
     let path = change_path(&options.change, "access/users/check", None);
     let ask = |rows: &[Row]| {

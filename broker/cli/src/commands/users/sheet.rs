@@ -1,20 +1,25 @@
 //! Reads a table of users, as people and spreadsheets save it.
 
 mod header;
+mod secret;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use dunlin_auth::{DecodedText, is_invisible};
-use dunlin_subsystems::managed_access::edit::{
-    MAX_PASSWORD_BYTES, MAX_USERS, check_hash, check_user_name,
-};
+use dunlin_subsystems::managed_access::edit::{MAX_USERS, check_hash, check_user_name};
+use dunlin_topic::tenant;
 
 use self::header::{Header, declared_separator};
+pub use self::secret::Secret;
+use self::secret::{hash, is_digest, password};
 use super::csv::{Cell, Record, Records, unescape_formula};
 use super::problems::{Column, Problems};
 
 /// Texts that spreadsheets save for a formula that has failed.
 const FORMULA_ERRORS: [&str; 5] = ["#NAME?", "#REF!", "#VALUE!", "#N/A", "#DIV/0!"];
+
+const SALTED_HASH: &str = "hashes with a separate `salt` cannot be imported; enter the password and delete the \
+    column `salt`, or empty the cell and add --generate";
 
 /// Users of a file, and everything that is wrong with it.
 pub struct Sheet {
@@ -32,24 +37,16 @@ pub struct Row {
     pub line: usize,
     /// User name, including the tenant.
     pub name: String,
+    /// Content of the column `tenant`.
+    pub tenant: Option<String>,
     pub secret: Secret,
-}
-
-/// Password or hash of a row.
-#[derive(PartialEq, Eq)]
-pub enum Secret {
-    Password(String),
-    Hash(String),
-    Missing,
-    /// The reason is in [`Sheet::errors`].
-    Invalid,
 }
 
 impl Sheet {
     /// Parses the content of a file.
     ///
     /// # Errors
-    /// The file is no table of users, or has too many rows.
+    /// The file is no table of users, or has too many rows or columns.
     pub fn parse(bytes: &[u8]) -> Result<Sheet, String> {
         let decoded = DecodedText::decode(bytes).filter(|it| !it.text.contains('\0'));
         let decoded = decoded
@@ -66,29 +63,59 @@ impl Sheet {
             header,
         };
         let mut first_lines = HashMap::new();
-        let filled = records.filter(|it| it.line >= header_line && it.cells.iter().any(is_filled));
-        for (count, record) in filled.enumerate() {
+        let mut count = 0;
+        for record in records {
+            record.check_width()?;
+            if record.line < header_line || !record.cells.iter().any(is_filled) {
+                continue;
+            }
             if count > MAX_USERS {
                 return Err(format!(
                     "has more rows than the limit of {MAX_USERS} managed users; use access.password_file"
                 ));
             }
-            if !sheet.check_cells(&record) || count == 0 || sheet.header.is_repeated_by(&record) {
+            count += 1;
+            if !sheet.check_cells(&record)
+                || record.line == header_line
+                || sheet.header.is_repeated_by(&record)
+            {
                 continue;
             }
             let (line, secret) = (record.line, sheet.secret(&record));
-            let Some(name) = sheet.name(&record) else {
+            let Some((name, tenant)) = sheet.name(&record) else {
                 continue;
             };
             let first = *first_lines.entry(name.clone()).or_insert(line);
             if first == line {
-                sheet.rows.push(Row { line, name, secret });
+                sheet.rows.push(Row {
+                    line,
+                    name,
+                    tenant,
+                    secret,
+                });
             } else {
                 let text = format!("the user is also in line {first}; keep only one row");
                 sheet.errors.add(line, sheet.header.name, text);
             }
         }
         Ok(sheet)
+    }
+
+    /// Adds an error for each row whose tenant is not among the `known` ones.
+    pub fn check_tenants(&mut self, known: &HashSet<String>) {
+        let Some(column) = self.header.tenant else {
+            return;
+        };
+        for row in &self.rows {
+            if row
+                .tenant
+                .as_ref()
+                .is_some_and(|name| !known.contains(name))
+            {
+                let text = "the broker has no such tenant; check spelling and case, or add it to [[tenants]]";
+                self.errors.add(row.line, column, text);
+            }
+        }
     }
 
     pub fn name_column(&self) -> Column {
@@ -116,6 +143,8 @@ impl Sheet {
             } else if column.heading.is_some() && !cell.is_quoted && is_converted(&cell.text) {
                 "a spreadsheet has made a number or formula of this cell; format the column as text and enter it \
                  again, or put the cell in quotes if it is right"
+            } else if column.heading.is_some() && cell.is_null() {
+                "the cell has a marker for a missing value, such as NULL; empty it, or put it in quotes if it is right"
             } else {
                 continue;
             };
@@ -125,7 +154,8 @@ impl Sheet {
         is_valid
     }
 
-    fn name(&mut self, record: &Record) -> Option<String> {
+    /// Returns the full user name, and the tenant from its own column.
+    fn name(&mut self, record: &Record) -> Option<(String, Option<String>)> {
         let (line, column) = (record.line, self.header.name);
         let text = |cell: &Cell| unescape_formula(cell.text.trim()).to_owned();
         let Some(mut name) = filled(record, Some(column)).map(|(_, cell)| text(cell)) else {
@@ -136,18 +166,20 @@ impl Sheet {
             );
             return None;
         };
-        if let Some((column, tenant)) = filled(record, self.header.tenant) {
-            if tenant.text.contains('@') {
-                self.errors.add(line, column, "enter the tenant without @");
+        let tenant = filled(record, self.header.tenant).map(|(_, cell)| text(cell));
+        if let (Some(column), Some(tenant)) = (self.header.tenant, &tenant) {
+            if let Err(problem) = check_tenant(&name, tenant) {
+                self.errors.add(line, column, problem);
+                return None;
             }
-            name = format!("{name}@{}", text(tenant));
+            name = format!("{name}@{tenant}");
         }
         if let Err(problem) = check_user_name(&name) {
             self.errors.add(line, column, format!("the name {problem}"));
             return None;
         }
         self.warn_of_invisible(line, column, &name);
-        Some(name)
+        Some((name, tenant))
     }
 
     fn secret(&mut self, record: &Record) -> Secret {
@@ -155,6 +187,11 @@ impl Sheet {
         let (column, secret) = match (filled(record, header.password), filled(record, header.hash))
         {
             (None, None) => return Secret::Missing,
+            (Some((column, cell)), None) | (None, Some((column, cell)))
+                if self.is_salted(record, cell) =>
+            {
+                (column, Err(SALTED_HASH.into()))
+            }
             (Some((column, cell)), None) => (column, password(cell, header.is_padded(column))),
             (None, Some((column, cell))) => (column, hash(cell.text.trim())),
             (Some(_), Some((column, _))) => (
@@ -164,11 +201,25 @@ impl Sheet {
         };
         if let Ok(Secret::Password(text)) = &secret {
             self.warn_of_invisible(record.line, column, text);
+            if is_digest(text) {
+                let text = "looks like a hexadecimal hash, but becomes the password; check that the client sends this text";
+                self.warnings.add(record.line, column, text);
+            }
         }
         secret.unwrap_or_else(|problem| {
             self.errors.add(record.line, column, problem);
             Secret::Invalid
         })
+    }
+
+    /// Returns whether the column `salt` shows that a cell is a hash without its parameters.
+    fn is_salted(&self, record: &Record, secret: &Cell) -> bool {
+        let text = secret.text.trim();
+        match filled(record, self.header.salt) {
+            // EMQX also fills the column for bcrypt, whose hashes contain their salt.
+            Some((_, salt)) if !salt.is_null() => check_hash(text).is_err(),
+            _ => self.header.salt.is_some() && is_digest(text),
+        }
     }
 
     fn warn_of_invisible(&mut self, line: usize, column: Column, text: &str) {
@@ -199,36 +250,20 @@ fn notes(decoded: &DecodedText, header: &Header) -> Vec<String> {
     notes
 }
 
-fn password(cell: &Cell, is_padded: bool) -> Result<Secret, String> {
-    let text = if cell.is_quoted {
-        &cell.text
-    } else {
-        cell.text.trim()
-    };
-    if text != cell.text && !is_padded {
-        Err("the password begins or ends with a space; delete it, or put the cell in quotes".into())
-    } else if text.contains('\n') {
-        Err("the password contains a line break; delete it".into())
-    } else if text.len() > MAX_PASSWORD_BYTES {
+/// Checks that `USER@TENANT` names the user within the tenant.
+fn check_tenant(user: &str, name: &str) -> Result<(), String> {
+    if name.contains('@') {
+        Err("enter the tenant without @".into())
+    } else if !tenant::is_name(name) {
+        let limit = tenant::MAX_NAME_BYTES;
         Err(format!(
-            "the password must have at most {MAX_PASSWORD_BYTES} bytes"
+            "a tenant has up to {limit} ASCII letters, digits, - and _; enter its name from [[tenants]]"
         ))
-    } else if check_hash(text).is_ok() {
-        Err("this is a hash; move it to a column `password_hash`".into())
+    } else if tenant::split_user(user).is_some_and(|(suffix, _)| suffix == name) {
+        Err("the name already ends with this tenant; delete it in one of the cells".into())
     } else {
-        Ok(Secret::Password(text.into()))
+        Ok(())
     }
-}
-
-fn hash(text: &str) -> Result<Secret, String> {
-    let checked = if text.starts_with('$') {
-        check_hash(text)
-    } else {
-        Err("only hashes that begin with $argon2id$, $7$, $6$ or $2b$ are supported".into())
-    };
-    let fix = "copy the hash again, or put the password into a column `password`";
-    checked.map_err(|problem| format!("{problem}; {fix}"))?;
-    Ok(Secret::Hash(text.into()))
 }
 
 /// Returns whether a text is a formula's error, a formula such as `="007"`, or a rounded number such as `3.57E+14`.

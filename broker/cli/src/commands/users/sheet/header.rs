@@ -30,7 +30,15 @@ const PASSWORD: &[&str] = &[
     "mqttpassword",
 ];
 const HASH: &[&str] = &["passwordhash", "hashedpassword", "hash"];
-const TENANT: &[&str] = &["tenant", "tenantid", "tenantname"];
+const SALT: &[&str] = &["salt", "passwordsalt", "passwdsalt", "pwdsalt", "hashsalt"];
+/// Includes the terms of EMQX and VerneMQ.
+const TENANT: &[&str] = &[
+    "tenant",
+    "tenantid",
+    "tenantname",
+    "namespace",
+    "mountpoint",
+];
 
 /// Row with the headings, and the meaning of its columns.
 pub struct Header {
@@ -40,6 +48,8 @@ pub struct Header {
     pub password: Option<Column>,
     pub hash: Option<Column>,
     pub tenant: Option<Column>,
+    /// Column that is not imported, but shows that the passwords are hashes.
+    pub salt: Option<Column>,
 }
 
 impl Header {
@@ -56,6 +66,7 @@ impl Header {
         let known = [LOGIN, NAME, PASSWORD, HASH, TENANT].concat();
         let best = rows.min_by_key(|(_, row)| (Reverse(positions(row, &known).len()), row.line));
         let (separator, record) = best.ok_or("is empty; start it with the line `name,password`")?;
+        record.check_width()?;
         let line = record.line;
         let column = |heading, spellings| match positions(&record, spellings)[..] {
             [] => Ok(None),
@@ -79,6 +90,7 @@ impl Header {
             password: column("password", PASSWORD)?,
             hash: column("password_hash", HASH)?,
             tenant: column("tenant", TENANT)?,
+            salt: column("salt", SALT)?,
             separator,
             record,
         })

@@ -72,7 +72,7 @@ fn refuses_other_files() {
 
 proptest! {
     #[test]
-    fn exported_names_are_no_formulas_and_return_unchanged(name in "([-=+@＝'\",; é#\u{FEFF}]|1E\\+1|name|hash){1,5}") {
+    fn exported_names_are_no_formulas_and_return_unchanged(name in "([-=+@＝'\",; é#\u{FEFF}]|1E\\+1|name|hash|NULL){1,5}") {
         prop_assume!(check_user_name(&name).is_ok());
         let text = csv::format(["name"], [[&*name]].into_iter());
         for separator in *b",;" {

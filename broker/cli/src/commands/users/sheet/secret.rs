@@ -1,0 +1,69 @@
+//! Tells passwords from hashes.
+
+use dunlin_subsystems::managed_access::edit::{MAX_PASSWORD_BYTES, check_hash};
+
+use crate::commands::users::csv::Cell;
+
+/// Numbers of hexadecimal digits of MD5, SHA-1 and SHA-2.
+const DIGEST_LENGTHS: [usize; 6] = [32, 40, 56, 64, 96, 128];
+
+/// Beginnings of the hashes of crypt, mosquitto-go-auth, Django, LDAP and PostgreSQL.
+const HASH_PREFIXES: &str = "$1$ $2a$ $2b$ $2y$ $5$ $6$ $7$ $y$ $apr1$ $argon2 $pbkdf2 $scrypt$ \
+    PBKDF2$ pbkdf2_sha {SHA} {SSHA} SCRAM-SHA-256$";
+
+/// Password or hash of a row.
+#[derive(PartialEq, Eq)]
+pub enum Secret {
+    Password(String),
+    Hash(String),
+    Missing,
+    /// The reason is in the errors of the sheet.
+    Invalid,
+}
+
+/// Reads a cell of the column `password`.
+pub fn password(cell: &Cell, is_padded: bool) -> Result<Secret, String> {
+    let text = if cell.is_quoted {
+        &cell.text
+    } else {
+        cell.text.trim()
+    };
+    if text != cell.text && !is_padded {
+        Err("the password begins or ends with a space; delete it, or put the cell in quotes".into())
+    } else if text.contains('\n') {
+        Err("the password contains a line break; delete it".into())
+    } else if text.len() > MAX_PASSWORD_BYTES {
+        Err(format!(
+            "the password must have at most {MAX_PASSWORD_BYTES} bytes"
+        ))
+    } else if check_hash(text).is_ok() {
+        Err("this is a hash; move it to a column `password_hash`".into())
+    } else if HASH_PREFIXES
+        .split(' ')
+        .any(|prefix| text.starts_with(prefix))
+    {
+        Err(
+            "this is an unsupported hash; enter the password, or empty the cell and add --generate"
+                .into(),
+        )
+    } else {
+        Ok(Secret::Password(text.into()))
+    }
+}
+
+/// Reads a cell of the column `password_hash`.
+pub fn hash(text: &str) -> Result<Secret, String> {
+    let checked = if text.starts_with('$') {
+        check_hash(text)
+    } else {
+        Err("only hashes that begin with $argon2id$, $7$, $6$ or $2b$ are supported".into())
+    };
+    let fix = "copy the hash again, or put the password into a column `password`";
+    checked.map_err(|problem| format!("{problem}; {fix}"))?;
+    Ok(Secret::Hash(text.into()))
+}
+
+/// Returns whether a text looks like a hexadecimal hash. It may also be a random token.
+pub fn is_digest(text: &str) -> bool {
+    DIGEST_LENGTHS.contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
